@@ -1,0 +1,1 @@
+"""Suites that test one client each."""

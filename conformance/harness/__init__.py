@@ -1,0 +1,1 @@
+"""Installs packages, starts servers and runs the suites."""

@@ -1,0 +1,5 @@
+"""Errors of the harness itself."""
+
+
+class SetupError(Exception):
+    """A suite cannot run. This says nothing about the server's conformance."""

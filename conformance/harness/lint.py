@@ -1,0 +1,28 @@
+"""Checks the Python code of this folder, and the checker of the recipes."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from harness import packages
+from harness.suites import FOLDER
+
+
+def lint(cache: Path) -> bool:
+    packages.install(packages.LINTERS, cache)
+    linters = packages.LINTERS.directory(cache)
+    ruff = str(linters / "bin/ruff")
+    mypy = [sys.executable, "-m", "mypy", "--cache-dir", str(cache / "mypy")]
+    commands = [
+        [ruff, "check", "--no-cache", ".", "run"],
+        [ruff, "format", "--no-cache", "--check", ".", "run"],
+        [*mypy, "."],
+        [sys.executable, "-B", "-m", "unittest", "--quiet", "recipes.test_history"],
+    ]
+    environment = dict(os.environ, PYTHONPATH=str(linters))
+    results = [
+        subprocess.run(command, cwd=FOLDER, env=environment, check=False)
+        for command in commands
+    ]
+    return all(result.returncode == 0 for result in results)

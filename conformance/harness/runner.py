@@ -1,0 +1,162 @@
+"""Runs one suite on a new ensemble."""
+
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+import threading
+import time
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+
+from harness import packages
+from harness.control_server import serve_control
+from harness.ensemble import Ensemble, Zabkeeper, ZooKeeper
+from harness.errors import SetupError
+from harness.ports import reserve_ports
+from harness.suites import FOLDER, Suite
+
+ENSEMBLE_SIZE = 3
+CLEANUP_TIMEOUT_SECONDS = 30
+SERVER_LOG_LINES = 15
+
+
+class Outcome(Enum):
+    """The values are exit codes."""
+
+    PASSED = 0
+    FAILED = 1
+    ERROR = 2
+
+
+@dataclass(frozen=True)
+class Result:
+    suite: Suite
+    outcome: Outcome
+    seconds: float
+    summary: str
+    output: str = ""
+
+
+@dataclass(frozen=True)
+class Runner:
+    # None selects ZooKeeper.
+    zabkeeper: Path | None
+    cache: Path
+    keep_files: bool
+    cancelled: threading.Event
+
+    def install(self, suite: Suite) -> None:
+        debian = suite.debian_packages
+        if self.zabkeeper is None or "{reference}" in suite.command:
+            debian += ZooKeeper.DEBIAN_PACKAGES
+        packages.install_debian(debian)
+        for package in suite.cached_packages:
+            packages.install(package, self.cache)
+
+    def run(self, suite: Suite) -> Result:
+        started = time.monotonic()
+        directory = Path(tempfile.mkdtemp(prefix="zabkeeper-conformance-"))
+        # PostgreSQL runs as another user.
+        directory.chmod(0o711)
+        log = directory / "output.log"
+        log.touch()
+        try:
+            outcome, summary = self.run_with_servers(suite, log)
+        except (SetupError, OSError) as error:
+            outcome, summary = Outcome.ERROR, str(error)
+        output = log.read_text(errors="replace")
+        summary = summary or output.strip().rpartition("\n")[2]
+        if outcome is not Outcome.PASSED:
+            output += server_log_tails(directory)
+        if self.keep_files:
+            output += f"kept {directory}\n"
+        else:
+            shutil.rmtree(directory)
+        return Result(suite, outcome, time.monotonic() - started, summary, output)
+
+    def run_with_servers(self, suite: Suite, log: Path) -> tuple[Outcome, str | None]:
+        """Also returns the reason for the outcome, unless the suite has printed it."""
+        directory = log.parent
+        with ExitStack() as stack:
+            subject = start_ensemble(
+                stack, directory / "subject", ENSEMBLE_SIZE, self.zabkeeper
+            )
+            values = {"{endpoints}": subject.endpoints()}
+            if "{reference}" in suite.command:
+                reference = start_ensemble(stack, directory / "reference", 1, None)
+                values["{reference}"] = reference.endpoints()
+            environment = self.environment(suite)
+            environment["FIRST_PORT"] = str(stack.enter_context(reserve_ports())[0])
+            if suite.stops_nodes:
+                environment["SERVER_CTL"] = stack.enter_context(serve_control(subject))
+            (directory / "work").mkdir()
+            process = subprocess.Popen(
+                [values.get(argument, argument) for argument in suite.command],
+                cwd=directory / "work",
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                stdout=stack.enter_context(log.open("ab")),
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+            stack.callback(end_process_group, process)
+            status = self.wait(process, suite.timeout_seconds)
+        if subject.failures:
+            return Outcome.FAILED, "; ".join(subject.failures)
+        if status is None:
+            return Outcome.FAILED, f"no result after {suite.timeout_seconds} s"
+        return Outcome(status) if status in (0, 1) else Outcome.ERROR, None
+
+    def environment(self, suite: Suite) -> dict[str, str]:
+        environment = dict(
+            os.environ, PYTHONDONTWRITEBYTECODE="1", PYTHONUNBUFFERED="1"
+        )
+        environment.pop("SERVER_CTL", None)
+        environment["PYTHONPATH"] = str(FOLDER)
+        environment["SERVER_KIND"] = "zabkeeper" if self.zabkeeper else "zookeeper"
+        for package in suite.cached_packages:
+            environment[package.variable] = str(package.directory(self.cache))
+        return environment
+
+    def wait(self, process: subprocess.Popen[bytes], seconds: int) -> int | None:
+        deadline = time.monotonic() + seconds
+        while process.poll() is None and time.monotonic() < deadline:
+            if self.cancelled.wait(0.1):
+                raise SetupError("interrupted")
+        return process.poll()
+
+
+def start_ensemble(
+    stack: ExitStack, directory: Path, size: int, zabkeeper: Path | None
+) -> Ensemble:
+    ports = stack.enter_context(reserve_ports())
+    ensemble: Ensemble
+    if zabkeeper:
+        ensemble = Zabkeeper(directory, ports, size, zabkeeper)
+    else:
+        ensemble = ZooKeeper(directory, ports, size)
+    stack.callback(ensemble.kill_all)
+    ensemble.start_all()
+    return ensemble
+
+
+def end_process_group(process: subprocess.Popen[bytes]) -> None:
+    # SIGTERM comes first, so that a script can end the applications that it started.
+    with suppress(ProcessLookupError, subprocess.TimeoutExpired):
+        os.killpg(process.pid, signal.SIGTERM)
+        process.wait(CLEANUP_TIMEOUT_SECONDS)
+    with suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
+
+
+def server_log_tails(directory: Path) -> str:
+    lines = []
+    for log in sorted(directory.glob("*/node-*/server.log")):
+        lines.append(f"--- {log.relative_to(directory)}")
+        lines += log.read_text(errors="replace").splitlines()[-SERVER_LOG_LINES:]
+    return "".join(line[:240] + "\n" for line in lines)

@@ -1,0 +1,119 @@
+"""The list of suites."""
+
+import sys
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from harness import packages
+from harness.packages import Package
+
+FOLDER = Path(__file__).resolve().parent.parent
+JRE = "default-jre-headless"
+JDK = "default-jdk-headless"
+CURATOR = (JDK, "libcurator-recipes-java")
+
+
+@dataclass(frozen=True)
+class Suite:
+    """A command that tests an ensemble of its own.
+
+    It exits with 0 if all checks pass, 1 after a difference, and 2 if it cannot run.
+    Its last line of output is a summary. The argument {endpoints} stands for the
+    ensemble, and {reference} for a single ZooKeeper server that is started for it.
+    """
+
+    name: str
+    command: tuple[str, ...]
+    cached_packages: tuple[Package, ...] = ()
+    debian_packages: tuple[str, ...] = ()
+    # Whether the command gets SERVER_CTL.
+    stops_nodes: bool = False
+    timeout_seconds: int = 1800
+
+
+def module(name: str, *arguments: str) -> tuple[str, ...]:
+    return (sys.executable, "-m", name, "{endpoints}", *arguments)
+
+
+def differential(*arguments: str) -> tuple[str, ...]:
+    script = str(FOLDER / "protocol/differential.py")
+    servers = ("--reference", "{reference}", "--subject", "{endpoints}")
+    return (sys.executable, script, *servers, *arguments)
+
+
+def application(
+    name: str, cached: tuple[Package, ...], debian: tuple[str, ...]
+) -> list[Suite]:
+    """The scenario on a healthy ensemble, and with the leader stopped in mid-run."""
+    command = ("bash", str(FOLDER / f"apps/{name}.sh"), "{endpoints}")
+    steady = Suite(f"{name}/steady", command, cached, (*debian, "curl", "jq"))
+    return [steady, replace(steady, name=f"{name}/failover", stops_nodes=True)]
+
+
+PITFALLS = (sys.executable, str(FOLDER / "protocol/pitfalls.py"), "{endpoints}")
+
+PROTOCOL_SUITES = [
+    Suite("kazoo", module("clients.kazoo_suite"), (packages.KAZOO,), stops_nodes=True),
+    Suite("zkcli", module("clients.zkcli"), debian_packages=("zookeeper",)),
+    Suite(
+        "node",
+        ("node", str(FOLDER / "clients/node_client.mjs"), "{endpoints}"),
+        (packages.NODE_CLIENT,),
+    ),
+    Suite("words", module("clients.words")),
+    Suite(
+        "c",
+        ("sh", str(FOLDER / "clients/c_client.sh"), "{endpoints}"),
+        debian_packages=("gcc", "libc6-dev", "libzookeeper-mt-dev"),
+        stops_nodes=True,
+    ),
+    Suite("pitfalls", PITFALLS, stops_nodes=True),
+    Suite("differential/seeds", differential("--seeds", "200")),
+    Suite("differential/self-test", differential("--self-test")),
+    Suite(
+        "recipes/kazoo",
+        module("recipes.faults", "kazoo"),
+        (packages.KAZOO,),
+        stops_nodes=True,
+    ),
+    Suite(
+        "recipes/curator",
+        module("recipes.faults", "curator"),
+        debian_packages=CURATOR,
+        stops_nodes=True,
+    ),
+]
+
+APPLICATION_SUITES = [
+    *application("curator", (), CURATOR),
+    *application("patroni", (packages.PATRONI,), ("postgresql", "python3")),
+    *application("clickhouse", (), ("clickhouse-server", "tzdata")),
+    *application("chdb", (packages.CHDB,), ()),
+    *application("kafka", (packages.SOLR, packages.KAFKA_CLIENT), (JRE,)),
+    *application("solr", (packages.SOLR,), (JRE,)),
+    # No failover: by design, an active master exits when it loses its connection.
+    application("spark", (packages.SPARK,), (JDK,))[0],
+]
+
+QUICK_SUITES = [
+    replace(suite, timeout_seconds=300)
+    for suite in (
+        Suite(
+            "quick/kazoo", module("clients.kazoo_suite", "--quick"), (packages.KAZOO,)
+        ),
+        Suite("quick/words", module("clients.words")),
+        Suite("quick/pitfalls", PITFALLS, stops_nodes=True),
+        Suite("quick/differential", differential("--seeds", "20")),
+        Suite("quick/self-test", differential("--self-test")),
+    )
+]
+
+
+def select(name: str) -> list[Suite]:
+    """The suite with this name, or the suites of this group."""
+    if name == "all":
+        return PROTOCOL_SUITES + APPLICATION_SUITES
+    if name == "apps":
+        return APPLICATION_SUITES
+    suites = PROTOCOL_SUITES + APPLICATION_SUITES + QUICK_SUITES
+    return [suite for suite in suites if name in (suite.name, suite.name.split("/")[0])]

@@ -1,0 +1,1 @@
+"""Recipes of kazoo and Curator under faults."""
