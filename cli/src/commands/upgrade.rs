@@ -9,6 +9,7 @@ use serde_json::json;
 use std::io::{self, Write};
 use std::thread;
 use std::time::Instant;
+use zabkeeper_core::api::ZOOKEEPER_FEATURE_LEVEL;
 use zabkeeper_core::types::{NodeId, Version};
 use zabkeeper_core::zab::{AdminRequest, ChangeError, MIN_RECONFIG_LEVEL, SUPPORTED_VERSIONS};
 use zabkeeper_runtime_mio::admin_client::AdminClient;
@@ -87,6 +88,8 @@ pub(crate) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
 fn describe_feature_level(level: Version) -> &'static str {
     if level < MIN_RECONFIG_LEVEL {
         "the members cannot change"
+    } else if level < ZOOKEEPER_FEATURE_LEVEL {
+        "ZooKeeper clients cannot connect"
     } else {
         "all features of this release"
     }

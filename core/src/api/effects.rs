@@ -2,13 +2,13 @@
 
 use super::key::Key;
 use super::path::{self, Path};
-use super::zookeeper::acl::Acl;
+use super::zookeeper::acl::{Acl, Permissions};
 use crate::types::Payload;
 use alloc::sync::Arc;
 
 /// A change to one key. A command's changes are ordered: a key is created after its parent, and
 /// deleted before its parent.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct Effect {
     pub(crate) key: Key,
     /// Version of the value before the change. `None` if the key did not exist.
@@ -25,11 +25,23 @@ pub struct Effect {
 }
 
 /// The ACLs at the time of a change. The store may have dropped them when the change is reported.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct EffectAcls {
     pub(crate) node: Acl,
+    /// Open if only the value was set, since the children of the parent are then the same.
     pub(crate) parent: Acl,
 }
+
+/// Ignores the ACLs, which neither the history nor a client gets.
+impl PartialEq for Effect {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { key, before, after, access, value, acls: _ } = self;
+        (key, before, after, access, value)
+            == (&other.key, &other.before, &other.after, &other.access, &other.value)
+    }
+}
+
+impl Eq for Effect {}
 
 impl Effect {
     /// Creates a change. `before` and `after` are the versions of the key's value before and after
@@ -54,20 +66,9 @@ impl Effect {
         Self { key: self.key.clone(), value, acls: self.acls.clone(), ..*self }
     }
 
-    /// Replaces the change's key with the deepest common parent of that key and `key`. The change
-    /// then stands for any changes at or below this parent.
-    pub(crate) fn widen_to_cover(&mut self, key: &str) {
-        let parent = path::common_ancestor_key(key, &self.key);
-        if *parent != *self.key {
-            *self = Self {
-                key: parent.into(),
-                before: None,
-                after: None,
-                access: 0,
-                value: None,
-                acls: None,
-            };
-        }
+    /// True if `world:anyone` may read the changed key. Native watches report only such changes.
+    pub(crate) const fn is_public(&self) -> bool {
+        Permissions::of_anyone(self.access).intersects(Permissions::READ)
     }
 
     /// Path of the changed key.

@@ -41,12 +41,14 @@ pub enum CommandError {
     NoSession = 12,
     /// The path of a new key would be too long with the generated number at its end.
     PathTooLong = 13,
+    /// The ACL of a key does not give the required permission to `world:anyone`.
+    PermissionDenied = 15,
     /// A reason that this release does not recognize. This release itself never returns it.
     Other = 0,
 }
 
 impl CommandError {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Exists,
         Self::NotFound,
         Self::HasChildren,
@@ -60,6 +62,7 @@ impl CommandError {
         Self::EphemeralParent,
         Self::NoSession,
         Self::PathTooLong,
+        Self::PermissionDenied,
     ];
 
     /// The number that represents the error in stored results.
@@ -92,6 +95,9 @@ impl fmt::Display for CommandError {
             }
             Self::NoSession => "only a session can create a key that ends with it",
             Self::PathTooLong => "the key would be too long with its number",
+            Self::PermissionDenied => {
+                "an ACL forbids this: use a ZooKeeper client that has the permission"
+            }
             Self::Other => "for a reason that only a newer release of this program knows",
         })
     }

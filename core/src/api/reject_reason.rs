@@ -59,7 +59,7 @@ impl From<CommandError> for RejectReason {
             CommandError::EphemeralParent => Self::Ephemeral,
             CommandError::NoSession => Self::NoSession,
             CommandError::PathTooLong => Self::TooLong,
-            CommandError::Other => Self::Other,
+            CommandError::PermissionDenied | CommandError::Other => Self::Other,
         }
     }
 }

@@ -57,6 +57,9 @@ pub enum Command {
     Sequenced(SessionSeq, Box<Self>),
     /// A command of a ZooKeeper client. The native protocol cannot express it.
     ZooKeeper(ZkCommand),
+    /// A transaction with which the leader deletes expired keys, from feature level 4 on. ACLs do
+    /// not apply to it, so no client protocol can express it.
+    Expiry(Txn),
 }
 
 /// A read of the tree.

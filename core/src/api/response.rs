@@ -45,6 +45,8 @@ pub enum Response {
     Changes(WatchReport),
     /// A reply or event for a ZooKeeper client.
     ZooKeeper(ZkResponse),
+    /// Response to a query of a key that `world:anyone` may not read.
+    PermissionDenied,
 }
 
 impl Response {

@@ -75,15 +75,17 @@ impl Watch {
         self.path.starts_with(subtree) || covers_from_above()
     }
 
-    /// Selects the changes that the watch covers. Omits the new values unless the watch asks for
-    /// them.
+    /// Selects the changes that the watch covers, and that everybody may read. Omits the new values
+    /// unless the watch asks for them.
     pub fn filter_effects(&self, effects: &Arc<[Effect]>) -> Arc<[Effect]> {
         let watched_key = self.path.to_key();
-        let covers_all = effects.iter().all(|effect| self.reach.covers(&watched_key, &effect.key));
+        let is_covered =
+            |effect: &Effect| effect.is_public() && self.reach.covers(&watched_key, &effect.key);
+        let covers_all = effects.iter().all(is_covered);
         if covers_all && (self.values || effects.iter().all(|effect| effect.value.is_none())) {
             return effects.clone();
         }
-        let covered = effects.iter().filter(|effect| self.reach.covers(&watched_key, &effect.key));
+        let covered = effects.iter().filter(|effect| is_covered(effect));
         let to_reported =
             |effect: &Effect| if self.values { effect.clone() } else { effect.without_value() };
         covered.map(to_reported).collect()

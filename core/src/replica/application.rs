@@ -84,9 +84,6 @@ pub trait Application: Clone + fmt::Debug {
 
     /// Removes and returns the changes that the last command made, in an order in which a client
     /// can apply them to its own copy of the state.
-    ///
-    /// The list must cover all changes. If there are too many for watches to report, one element
-    /// can stand for several changes.
     fn drain_effects(&mut self) -> impl Iterator<Item = Self::Effect> {
         core::iter::empty()
     }

@@ -2,13 +2,15 @@
 
 use super::codec::command::{self, CommandRef, KeyOp};
 use super::codec::txn::StepOp;
-
+use super::codec::zookeeper::ZkCommandRef;
 use super::expiry::keepalives::{ExpiryState, Keepalives};
 use super::snapshot::checkpoint::CheckpointCursor;
 use super::snapshot::format::ElementKind;
 use super::snapshot::frozen::FrozenSnapshot;
 use super::tree::Store;
+use super::tree::access::Principal;
 use super::watch::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
+use super::zookeeper;
 use crate::api::{Attachment, Command, Effect, Key, Query, Response, SessionCommand};
 use crate::replica::application::Application;
 use crate::replica::{LoadError, Request};
@@ -26,6 +28,9 @@ const MIN_KEYS_OF_SLOW_SESSION_END: usize = 1_000;
 /// While there are fewer open sessions than this, clients can open further ones even if the state
 /// has reached its memory limit.
 const MAX_SESSIONS_WHEN_STORE_FULL: usize = 10_000;
+
+/// Cost of a refused query. A listing may have read most of a page before it is refused.
+const REFUSED_QUERY_COST: usize = 100;
 
 impl Application for Store {
     type Query = Query;
@@ -55,18 +60,7 @@ impl Application for Store {
     }
 
     fn query(&self, query: &Query) -> Response {
-        match query {
-            Query::Get { path } => Response::KeyValue(self.get(path)),
-            Query::List { path, recursive, after, limit, with_values } => {
-                Response::List(self.list(path, *recursive, after.as_ref(), *limit, *with_values))
-            }
-            Query::Watch { watch, after } => Response::Changes(self.changes_since(watch, *after)),
-            Query::ZooKeeper(_) => Response::ZooKeeper(crate::api::ZkResponse::Error(
-                crate::api::ZkError::Unimplemented,
-            )),
-            Query::Session(attachment) => self.query_session(*attachment),
-            Query::Sessions { after, limit } => self.list_sessions(*after, *limit),
-        }
+        self.answer(query, Principal::Anyone)
     }
 
     fn response_cost(response: &Response) -> usize {
@@ -75,8 +69,9 @@ impl Application for Store {
             | Response::KeyValue(_)
             | Response::List(None)
             | Response::Status(_)
-            | Response::ZooKeeper(_)
             | Response::Session(_) => 1,
+            Response::ZooKeeper(response) => zookeeper::cost::response_cost(response),
+            Response::PermissionDenied => REFUSED_QUERY_COST,
             Response::Sessions { sessions, .. } => 1 + sessions.len(),
             Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
             Response::List(Some(page)) => 1 + page.nodes.len(),
@@ -118,11 +113,12 @@ impl Application for Store {
     }
 
     fn needs_undo_if_unanswered(command: &[u8]) -> bool {
-        command::is_session_command(command)
-            && matches!(
-                command::decode_ref(command),
-                Ok((_, CommandRef::Session(SessionCommand::Open { .. })))
-            )
+        command::opens_zookeeper_session(command)
+            || command::is_session_command(command)
+                && matches!(
+                    command::decode_ref(command),
+                    Ok((_, CommandRef::Session(SessionCommand::Open { .. })))
+                )
     }
 
     fn undo_command(response: &Response) -> Option<Payload> {
@@ -181,8 +177,11 @@ impl Application for Store {
         if !command::may_delete_many_keys(command) {
             return false;
         }
-        let has_children =
-            |path| self.node(&Key::from_path(path)).is_some_and(|node| node.stat().children > 0);
+        let has_children = |path| {
+            self.all_elements()
+                .get(&Key::from_path(path))
+                .is_some_and(|node| node.stat().children > 0)
+        };
         let deletes_subtree =
             |(path, step)| matches!(step, StepOp::Delete { recursive: true }) && has_children(path);
         match command::decode_trusted(command) {
@@ -212,16 +211,21 @@ impl Application for Store {
         };
         match decoded {
             Ok(CommandRef::Key(path, KeyOp::Set(value))) => {
-                let node = self.node(&Key::from_path(path));
+                let node = self.all_elements().get(&Key::from_path(path));
                 node.is_none_or(|node| node.value().len() < value.len())
             }
             Ok(CommandRef::Key(_, op)) => matches!(op, KeyOp::Add(_)),
-            Ok(CommandRef::Txn(txn)) => txn.stores_values(),
+            Ok(CommandRef::Txn(txn) | CommandRef::Expiry(txn)) => txn.stores_values(),
+            Ok(CommandRef::ZooKeeper(ZkCommandRef::Write(write))) => self.may_zk_write_grow(&write),
             // While the state exceeds its memory limit, commands that may make it grow are refused.
             // Clients may need a session to delete keys, so opening a session is refused only if
             // there are many sessions already.
             Ok(CommandRef::Session(command)) => {
                 matches!(command, SessionCommand::Open { .. })
+                    && self.indexes.session_count() >= MAX_SESSIONS_WHEN_STORE_FULL
+            }
+            Ok(CommandRef::ZooKeeper(ZkCommandRef::Handshake(handshake))) => {
+                handshake.session.is_none()
                     && self.indexes.session_count() >= MAX_SESSIONS_WHEN_STORE_FULL
             }
             // An invalid command is refused, so the state does not grow.
@@ -230,9 +234,11 @@ impl Application for Store {
     }
 
     fn writes_data(&self, command: &[u8]) -> bool {
-        let is_set =
-            matches!(command::decode_ref(command), Ok((_, CommandRef::Key(_, KeyOp::Set(_)))));
-        is_set || self.may_grow(command)
+        match command::decode_ref(command) {
+            Ok((_, CommandRef::Key(_, KeyOp::Set(_)))) => true,
+            Ok((_, CommandRef::ZooKeeper(ZkCommandRef::Write(write)))) => write.writes_data(),
+            _ => self.may_grow(command),
+        }
     }
 
     fn digest(&self) -> Digest {

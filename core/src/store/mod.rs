@@ -6,27 +6,31 @@
 //!
 //! In this module, "node" means a node of the tree, and "replica" means a member of the ensemble.
 //!
-//! Commands change nodes only through a few functions in `tree/write.rs`. These functions also
-//! update everything that depends on the nodes, such as the digest.
+//! `native/` and `zookeeper/` execute the requests of the two protocols. They reach nodes only
+//! through `tree/access.rs`, which checks the ACLs. All changes end in a few functions in
+//! `tree/write.rs`, which also update everything that depends on the nodes, such as the digest.
 
 mod app;
 mod codec;
+mod dispatch;
 mod expiry;
 #[cfg(feature = "mutants")]
 mod mutant;
+mod native;
 mod session;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod watch;
+mod zookeeper;
 
 pub use codec::primitives::{DecodeError, MAX_VALUE_BYTES};
 pub use expiry::keepalives::{ExpiryState, Keepalives};
+pub use native::list::MAX_PAGE_BYTES;
 pub use tree::Store;
 pub use tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES};
 pub use tree::cost::request_cost;
-pub use tree::list::MAX_PAGE_BYTES;
 pub use watch::fanout::WatchFanout;
 pub use watch::history::{HISTORY_BYTES, MAX_EVENT_BYTES_PER_ENTRY, exceeds_event_limits};
 pub use watch::index::WatchIndex;

@@ -7,6 +7,9 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+/// The kind of the only encoded commands that [`Command`] cannot represent.
+const ZOOKEEPER_COMMAND_KIND: u8 = 11;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Op {
@@ -138,7 +141,8 @@ impl Command {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        api::Command::decode(bytes).map(Self::from)
+        let command = api::Command::decode(bytes)?;
+        Self::try_from(command).map_err(|_| DecodeError::Kind(ZOOKEEPER_COMMAND_KIND))
     }
 }
 
@@ -190,8 +194,11 @@ impl TryFrom<api::Op> for Op {
 
     fn try_from(op: api::Op) -> Result<Self, api::Op> {
         match op {
-            api::Op::Write(command) => Ok(Self::Write(command.into())),
-            api::Op::Read { query, level } => Ok(Self::Read { query: query.into(), level }),
+            api::Op::Write(command) => command.try_into().map(Self::Write).map_err(api::Op::Write),
+            api::Op::Read { query, level } => match query.try_into() {
+                Ok(query) => Ok(Self::Read { query, level }),
+                Err(query) => Err(api::Op::Read { query, level }),
+            },
             api::Op::Status => Ok(Self::Status),
             api::Op::Operator(_) | api::Op::ZooKeeper(_) => Err(op),
         }
@@ -215,23 +222,25 @@ impl From<Command> for api::Command {
     }
 }
 
-impl From<api::Command> for Command {
-    fn from(command: api::Command) -> Self {
-        match command {
+/// Fails, and returns the command, if it belongs to a ZooKeeper client.
+impl TryFrom<api::Command> for Command {
+    type Error = api::Command;
+
+    fn try_from(command: api::Command) -> Result<Self, api::Command> {
+        Ok(match command {
             api::Command::Add { path, value } => Self::Add { path, value },
             api::Command::Set { path, value } => Self::Set { path, value },
             api::Command::Delete { path, recursive } => Self::Delete { path, recursive },
             api::Command::Clear { path } => Self::Clear { path },
-            api::Command::ZooKeeper(_) => {
-                unreachable!("only the ZooKeeper port creates such commands")
-            }
-            api::Command::Txn(txn) => Self::Transact(txn.into()),
+            api::Command::ZooKeeper(_) => return Err(command),
+            api::Command::Txn(txn) | api::Command::Expiry(txn) => Self::Transact(txn.into()),
             api::Command::DeleteExpired { path, created } => Self::Reap { path, created },
             api::Command::Session(command) => Self::Session(command.into()),
-            api::Command::Sequenced(seq, command) => {
-                Self::Numbered(seq.into(), Box::new((*command).into()))
-            }
-        }
+            api::Command::Sequenced(seq, command) => match Self::try_from(*command) {
+                Ok(command) => Self::Numbered(seq.into(), Box::new(command)),
+                Err(command) => return Err(api::Command::Sequenced(seq, Box::new(command))),
+            },
+        })
     }
 }
 
@@ -249,12 +258,13 @@ impl From<Query> for api::Query {
     }
 }
 
-impl From<api::Query> for Query {
-    fn from(query: api::Query) -> Self {
-        match query {
-            api::Query::ZooKeeper(_) => {
-                unreachable!("only the ZooKeeper port creates such queries")
-            }
+/// Fails, and returns the query, if it belongs to a ZooKeeper client.
+impl TryFrom<api::Query> for Query {
+    type Error = api::Query;
+
+    fn try_from(query: api::Query) -> Result<Self, api::Query> {
+        Ok(match query {
+            api::Query::ZooKeeper(_) => return Err(query),
             api::Query::Get { path } => Self::Get { path },
             api::Query::List { path, recursive, after, limit, with_values: values } => {
                 Self::List { path, recursive, after, limit, values }
@@ -262,7 +272,7 @@ impl From<api::Query> for Query {
             api::Query::Session(attachment) => Self::Session(attachment),
             api::Query::Sessions { after, limit } => Self::Sessions { after, limit },
             api::Query::Watch { watch, after } => Self::Watch { watch, after },
-        }
+        })
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn command_error_to_wire(error: CommandError) -> i32 {
         CommandError::EphemeralParent => Wire::Ephemeral,
         CommandError::NoSession => Wire::NoSession,
         CommandError::PathTooLong => Wire::TooLong,
-        CommandError::Other => Wire::Other,
+        CommandError::PermissionDenied | CommandError::Other => Wire::Other,
         _ => unknown_variant(),
     })
 }

@@ -62,6 +62,7 @@ pub(super) fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::
                         more: *more,
                     })
                 }
+                Response::PermissionDenied => Wire::Invalid("an ACL forbids this read".into()),
                 _ => unknown_variant(),
             },
             RequestResult::Refused(reason) => Wire::Refused(refuse_reason_to_wire(*reason)),

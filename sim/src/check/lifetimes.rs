@@ -72,7 +72,7 @@ impl TtlChecker {
     /// Returns the keys that a leader's own command deletes because they have expired.
     pub fn expired_paths(command: &Command) -> Vec<&Path> {
         match command {
-            Command::Txn(txn) => txn.steps().map(Step::path).collect(),
+            Command::Txn(txn) | Command::Expiry(txn) => txn.steps().map(Step::path).collect(),
             _ => Vec::new(),
         }
     }

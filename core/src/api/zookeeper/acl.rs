@@ -1,5 +1,7 @@
 //! Access control lists, and the ids that they are checked against.
 
+use super::grants::{NetworkGrants, find_bits, sort_and_merge};
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,6 +13,8 @@ use core::ops::BitOr;
 pub struct Permissions(pub u32);
 
 impl Permissions {
+    /// No permission.
+    pub const NONE: Self = Self(0);
     /// Read a node's data and list its children.
     pub const READ: Self = Self(1);
     /// Set a node's data.
@@ -27,6 +31,12 @@ impl Permissions {
     /// True if the two sets have a permission in common.
     pub const fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
+    }
+
+    /// The permissions of `world:anyone` in the stored list with this id. The lowest bits of an id
+    /// are the permissions that it lacks.
+    pub(crate) const fn of_anyone(list_id: u32) -> Self {
+        Self(!list_id & Self::ALL.0)
     }
 }
 
@@ -99,23 +109,6 @@ impl ZkId {
         let bits = prefix.map_or(Some(max_bits), |prefix| prefix.parse().ok())?;
         (bits <= max_bits).then_some((address, bits))
     }
-
-    /// True if this id of an ACL entry applies to a connection with the id `client`.
-    fn matches(&self, client: &Self) -> bool {
-        if self.scheme != client.scheme {
-            return false;
-        }
-        if self.scheme != AclScheme::Ip {
-            return self.id == client.id;
-        }
-        let common_bits = |network| match (network, client.id.parse().ok()?) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
-            (IpAddr::V6(a), IpAddr::V6(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
-            _ => None,
-        };
-        Self::parse_network(&self.id)
-            .is_some_and(|(network, bits)| common_bits(network).is_some_and(|count| count >= bits))
-    }
 }
 
 /// The identities of a connection. Cloning shares them. The default has none, and so has only the
@@ -127,6 +120,10 @@ impl ZkIds {
     /// The ids, in the order in which the connection got them.
     pub fn as_slice(&self) -> &[ZkId] {
         self.0.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (AclScheme, &str)> {
+        self.as_slice().iter().map(|id| (id.scheme, id.id.as_str()))
     }
 }
 
@@ -146,7 +143,48 @@ pub struct AclEntry {
 
 /// A normalised access control list. Cloning shares the entries. The default is [`Acl::OPEN`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Acl(Option<Arc<[AclEntry]>>);
+pub struct Acl(Option<Arc<IndexedEntries>>);
+
+/// The entries of an [`Acl`], and their permissions by grantee.
+#[derive(PartialEq, Eq, Hash, Debug)]
+struct IndexedEntries {
+    entries: Vec<AclEntry>,
+    public: Permissions,
+    networks: NetworkGrants,
+    /// For each id that is compared as text, the index of an entry and the bits of all its entries.
+    by_id: Vec<(usize, u32)>,
+}
+
+impl IndexedEntries {
+    fn new(entries: Vec<AclEntry>) -> Self {
+        let mut public = Permissions::NONE;
+        let mut networks = Vec::new();
+        let mut by_id = Vec::new();
+        for (index, AclEntry { permissions, id }) in entries.iter().enumerate() {
+            match id.scheme {
+                AclScheme::World => public = public | *permissions,
+                AclScheme::Ip => {
+                    networks.extend(ZkId::parse_network(&id.id).map(|it| (it, permissions.0)));
+                }
+                _ => by_id.push((index, permissions.0)),
+            }
+        }
+        let by_id = sort_and_merge(by_id, |index| id_at(&entries, *index));
+        Self { entries, public, networks: NetworkGrants::new(networks.into_iter()), by_id }
+    }
+
+    fn permissions_of(&self, (scheme, id): (AclScheme, &str)) -> Permissions {
+        Permissions(match scheme {
+            AclScheme::Super => u32::MAX,
+            AclScheme::Ip => id.parse().map_or(0, |address| self.networks.bits_of(address)),
+            _ => find_bits(&self.by_id, &Some((scheme, id)), |index| id_at(&self.entries, *index)),
+        })
+    }
+}
+
+fn id_at(entries: &[AclEntry], index: usize) -> Option<(AclScheme, &str)> {
+    entries.get(index).map(|entry| (entry.id.scheme, entry.id.id.as_str()))
+}
 
 impl Acl {
     /// The list whose only entry gives all permissions to `world:anyone`.
@@ -158,24 +196,48 @@ impl Acl {
             [AclEntry { permissions: Permissions::ALL, id }] if id.scheme == AclScheme::World => {
                 Self::OPEN
             }
-            _ => Self(Some(entries.into())),
+            _ => Self(Some(Arc::new(IndexedEntries::new(entries)))),
         }
     }
 
     /// The entries, or `None` for [`Acl::OPEN`].
     pub fn entries(&self) -> Option<&[AclEntry]> {
-        self.0.as_deref()
+        self.0.as_ref().map(|list| list.entries.as_slice())
     }
 
     /// True if a connection with these ids has at least one of the permissions `wanted`.
     pub fn permits(&self, ids: &ZkIds, wanted: Permissions) -> bool {
-        let Some(entries) = self.entries() else { return true };
-        let ids = ids.as_slice();
-        let applies = |entry: &AclEntry| {
-            entry.id.scheme == AclScheme::World || ids.iter().any(|id| entry.id.matches(id))
-        };
-        ids.iter().any(|id| id.scheme == AclScheme::Super)
-            || entries.iter().any(|entry| entry.permissions.intersects(wanted) && applies(entry))
+        self.permissions_of(ids.iter()).intersects(wanted)
+    }
+
+    /// Returns a copy in which the hash of each `digest` id is replaced by `x`.
+    #[must_use]
+    pub fn with_masked_digests(&self) -> Self {
+        let Some(entries) = self.entries() else { return Self::OPEN };
+        let mut entries = entries.to_vec();
+        for AclEntry { id, .. } in entries.iter_mut().filter(|it| it.id.scheme == AclScheme::Digest)
+        {
+            id.id = format!("{}:x", id.id.split(':').next().unwrap_or_default());
+        }
+        Self::new(entries)
+    }
+
+    /// The permissions of a connection with these ids.
+    pub(crate) fn permissions_of<'a>(
+        &self,
+        ids: impl Iterator<Item = (AclScheme, &'a str)>,
+    ) -> Permissions {
+        let Some(list) = &self.0 else { return Permissions::ALL };
+        ids.fold(list.public, |sum, id| sum | list.permissions_of(id))
+    }
+
+    /// Approximate heap memory of the list, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        const LIST_OVERHEAD_BYTES: usize = 256;
+        const ENTRY_OVERHEAD_BYTES: usize = 96;
+        let Some(entries) = self.entries() else { return 0 };
+        let entry_bytes = entries.iter().map(|entry| ENTRY_OVERHEAD_BYTES + entry.id.id.len());
+        LIST_OVERHEAD_BYTES + entry_bytes.sum::<usize>()
     }
 }
 

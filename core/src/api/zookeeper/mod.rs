@@ -6,6 +6,7 @@
 
 pub(super) mod acl;
 pub(super) mod error;
+mod grants;
 pub(super) mod names;
 pub(super) mod read;
 pub(super) mod request;

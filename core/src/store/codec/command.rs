@@ -4,7 +4,8 @@ use super::primitives::{
     DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_path, read_text, read_value,
 };
 use super::txn::TxnRef;
-use crate::api::{Command, Path, SessionCommand, SessionSeq, Step};
+use super::zookeeper::{COMMAND_OPEN, ZkCommandRef};
+use crate::api::{Command, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp};
 use crate::store::tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
 use crate::types::{Payload, Revision};
 use alloc::boxed::Box;
@@ -23,9 +24,10 @@ const OP_DELETE_EXPIRED: u8 = 7;
 const OP_SESSION: u8 = 8;
 const OP_SEQUENCED: u8 = 9;
 const OP_ZOOKEEPER: u8 = 11;
+const OP_EXPIRY: u8 = 12;
 
 impl Command {
-    /// Paths that the command refers to.
+    /// Paths that a native command refers to.
     pub fn paths(&self) -> Vec<&Path> {
         match self {
             Self::Add { path, .. }
@@ -33,7 +35,7 @@ impl Command {
             | Self::Delete { path, .. }
             | Self::Clear { path }
             | Self::DeleteExpired { path, .. } => alloc::vec![path],
-            Self::Txn(txn) => txn.steps().map(Step::path).collect(),
+            Self::Txn(txn) | Self::Expiry(txn) => txn.steps().map(Step::path).collect(),
             Self::Session(_) | Self::ZooKeeper(_) => Vec::new(),
             Self::Sequenced(_, command) => command.paths(),
         }
@@ -43,12 +45,15 @@ impl Command {
     pub fn max_value_bytes(&self) -> usize {
         match self {
             Self::Add { value, .. } | Self::Set { value, .. } => value.len(),
+            Self::ZooKeeper(ZkCommand::Write { ops, .. }) => {
+                ops.iter().map(ZkOp::data_bytes).max().unwrap_or(0)
+            }
             Self::Delete { .. }
             | Self::Clear { .. }
             | Self::DeleteExpired { .. }
             | Self::ZooKeeper(_)
             | Self::Session(_) => 0,
-            Self::Txn(txn) => txn.max_value_bytes(),
+            Self::Txn(txn) | Self::Expiry(txn) => txn.max_value_bytes(),
             Self::Sequenced(_, command) => command.max_value_bytes(),
         }
     }
@@ -73,12 +78,14 @@ impl Command {
                 (OP_DELETE_RECURSIVE, path, None, Some(MAX_KEYS_PER_DELETE))
             }
             Self::Clear { path } => (OP_CLEAR, path, None, Some(MAX_KEYS_PER_CLEAR)),
-            Self::ZooKeeper(_) => {
+            Self::ZooKeeper(command) => {
                 out.extend([FORMAT_VERSION, OP_ZOOKEEPER]);
+                command.encode_into(out);
                 return;
             }
-            Self::Txn(txn) => {
-                out.extend([FORMAT_VERSION, OP_TXN]);
+            Self::Txn(txn) | Self::Expiry(txn) => {
+                let kind = if matches!(self, Self::Txn(_)) { OP_TXN } else { OP_EXPIRY };
+                out.extend([FORMAT_VERSION, kind]);
                 txn.encode_into(out);
                 return;
             }
@@ -132,6 +139,8 @@ impl Command {
             CommandRef::Key(path, op) => (path, op),
             CommandRef::Txn(txn) => return Ok(Self::Txn(txn.decode())),
             CommandRef::Session(session) => return Ok(Self::Session(session)),
+            CommandRef::ZooKeeper(command) => return Ok(Self::ZooKeeper(command.decode())),
+            CommandRef::Expiry(txn) => return Ok(Self::Expiry(txn.decode())),
         };
         let path = Path::parse(path).map_err(DecodeError::Path)?;
         Ok(match op {
@@ -169,6 +178,8 @@ pub(crate) enum CommandRef<'a> {
     Txn(TxnRef<'a>),
     /// A command that opens, attaches or ends a session.
     Session(SessionCommand),
+    ZooKeeper(ZkCommandRef<'a>),
+    Expiry(TxnRef<'a>),
 }
 
 /// Decodes a command, and its sequence number if it has one.
@@ -199,7 +210,9 @@ fn decode_with_path_decoder(
     let seq = SessionSeq::read(&mut reader)?;
     match decode_unsequenced(reader, read_path)? {
         // These commands are invalid here: session commands have no sequence number, and clients
-        // cannot send DeleteExpired.
+        // cannot send those of the leader.
+        CommandRef::ZooKeeper(ZkCommandRef::Handshake(_)) => Err(DecodeError::Kind(OP_ZOOKEEPER)),
+        CommandRef::Expiry(_) => Err(DecodeError::Kind(OP_EXPIRY)),
         CommandRef::Session(_) => Err(DecodeError::Kind(OP_SESSION)),
         CommandRef::Key(_, KeyOp::DeleteExpired(_)) => Err(DecodeError::Kind(OP_DELETE_EXPIRED)),
         decoded => Ok((Some(seq), decoded)),
@@ -217,6 +230,10 @@ pub(crate) fn is_session_command(bytes: &[u8]) -> bool {
     matches!(bytes, [FORMAT_VERSION, OP_SESSION, ..])
 }
 
+pub(crate) fn opens_zookeeper_session(bytes: &[u8]) -> bool {
+    matches!(bytes, [FORMAT_VERSION, OP_ZOOKEEPER, COMMAND_OPEN, ..])
+}
+
 pub(crate) fn may_delete_many_keys(bytes: &[u8]) -> bool {
     matches!(
         strip_session_seq(bytes),
@@ -224,11 +241,14 @@ pub(crate) fn may_delete_many_keys(bytes: &[u8]) -> bool {
     )
 }
 
-/// True for a transaction that may have thousands of steps.
+/// True for a transaction or multi that may have thousands of steps.
 pub(crate) fn is_large_transaction(bytes: &[u8]) -> bool {
     const LARGE_TXN_BYTES: usize = 64 << 10;
     bytes.len() > LARGE_TXN_BYTES
-        && matches!(strip_session_seq(bytes), Some([FORMAT_VERSION, OP_TXN, ..]))
+        && matches!(
+            strip_session_seq(bytes),
+            Some([FORMAT_VERSION, OP_TXN | OP_ZOOKEEPER | OP_EXPIRY, ..])
+        )
 }
 
 /// The encoded command without its sequence number. `None` if the number is malformed.
@@ -251,32 +271,26 @@ fn decode_unsequenced(
         return Err(DecodeError::Format(format));
     }
     let kind = reader.byte()?;
-    if !(OP_ADD..=OP_SESSION).contains(&kind) {
-        return Err(DecodeError::Kind(kind));
-    }
-    if kind == OP_TXN {
-        let txn = TxnRef::read(&mut reader, read_path)?;
-        return reader.expect_end().map(|()| CommandRef::Txn(txn));
-    }
-    if kind == OP_SESSION {
-        let session = SessionCommand::read(&mut reader)?;
-        return reader.expect_end().map(|()| CommandRef::Session(session));
-    }
-    let path = read_path(&mut reader)?;
-    let op = match kind {
-        OP_ADD => KeyOp::Add(read_value(&mut reader)?),
-        OP_SET => KeyOp::Set(read_value(&mut reader)?),
-        OP_DELETE => KeyOp::Delete,
-        OP_DELETE_RECURSIVE => KeyOp::DeleteRecursive(read_key_limit(&mut reader)?),
-        OP_DELETE_EXPIRED => KeyOp::DeleteExpired(reader.revision()?),
-        _ => KeyOp::Clear(read_key_limit(&mut reader)?),
+    let reader = &mut reader;
+    let decoded = match kind {
+        OP_ADD => CommandRef::Key(read_path(reader)?, KeyOp::Add(read_value(reader)?)),
+        OP_SET => CommandRef::Key(read_path(reader)?, KeyOp::Set(read_value(reader)?)),
+        OP_DELETE => CommandRef::Key(read_path(reader)?, KeyOp::Delete),
+        OP_DELETE_RECURSIVE => {
+            CommandRef::Key(read_path(reader)?, KeyOp::DeleteRecursive(reader.varint_u32()?))
+        }
+        OP_CLEAR => CommandRef::Key(read_path(reader)?, KeyOp::Clear(reader.varint_u32()?)),
+        OP_DELETE_EXPIRED => {
+            CommandRef::Key(read_path(reader)?, KeyOp::DeleteExpired(reader.revision()?))
+        }
+        OP_TXN => CommandRef::Txn(TxnRef::read(reader, read_path)?),
+        OP_EXPIRY => CommandRef::Expiry(TxnRef::read(reader, read_path)?),
+        OP_SESSION => CommandRef::Session(SessionCommand::read(reader)?),
+        OP_ZOOKEEPER => CommandRef::ZooKeeper(ZkCommandRef::read(reader, read_path)?),
+        _ => return Err(DecodeError::Kind(kind)),
     };
     reader.expect_end()?;
-    Ok(CommandRef::Key(path, op))
-}
-
-fn read_key_limit(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
-    u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number)
+    Ok(decoded)
 }
 
 #[cfg(test)]

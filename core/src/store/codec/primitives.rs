@@ -106,6 +106,10 @@ impl<'a> Reader<'a> {
         Err(DecodeError::Number)
     }
 
+    pub(crate) fn varint_u32(&mut self) -> Result<u32, DecodeError> {
+        u32::try_from(self.varint()?).map_err(|_| DecodeError::Number)
+    }
+
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = usize::try_from(self.varint()?).map_err(|_| DecodeError::Short)?;
         let (bytes, rest) = self.0.split_at_checked(length).ok_or(DecodeError::Short)?;

@@ -6,7 +6,7 @@ use crate::types::SessionId;
 use alloc::vec::Vec;
 
 /// Flags of an encoded stat. Most flags show that optional numbers follow. These numbers are in the
-/// order of the flags.
+/// order of the flags. An encoded node uses two more bits of the same byte: see `tree/node.rs`.
 mod flag {
     /// The node has or had children. Followed by `children_version`, `children_changed` and
     /// `children`.
@@ -36,6 +36,11 @@ pub(crate) fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
 /// Reverses [`put_stat`].
 pub(crate) fn read_stat(reader: &mut Reader<'_>) -> Result<Stat, DecodeError> {
     let flags = reader.byte()?;
+    read_stat_fields(reader, flags)
+}
+
+/// Reads the numbers of a stat with these flags.
+pub(crate) fn read_stat_fields(reader: &mut Reader<'_>, flags: u8) -> Result<Stat, DecodeError> {
     let mut stat = Stat {
         created: reader.revision()?,
         modified: reader.revision()?,
@@ -59,8 +64,7 @@ pub(crate) fn read_stat(reader: &mut Reader<'_>) -> Result<Stat, DecodeError> {
         };
     }
     if flags & flag::HAS_ACL != 0 {
-        let mut read_u32 = || u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number);
-        stat.access = AclRef { list: read_u32()?, version: read_u32()? };
+        stat.access = AclRef { list: reader.varint_u32()?, version: reader.varint_u32()? };
     }
     // Refuses unknown flags, and flags whose numbers are all defaults.
     if stat.flags() == flags { Ok(stat) } else { Err(DecodeError::Kind(flags)) }

@@ -9,11 +9,13 @@
 use super::keepalives::{DeletionProposal, ExpiryState, Keepalives, TrackedSession};
 use crate::api::{
     Attachment, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat, Step, Txn,
+    ZOOKEEPER_FEATURE_LEVEL,
 };
 use crate::replica::Request;
 use crate::replica::application::Application;
 use crate::store::codec::command::peek_session_seq;
 use crate::store::codec::primitives::{Reader, put_varint};
+use crate::store::session::record::SessionKind;
 use crate::store::tree::Store;
 use crate::types::{Instant, Micros, Now, Payload, SessionId};
 use crate::zab::KeepaliveGrace;
@@ -80,6 +82,7 @@ impl Store {
     ) {
         let session = match request {
             Request::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
+            Request::Read { query: Query::ZooKeeper(query), .. } => Some(query.attachment.session),
             Request::Read { .. } => None,
             Request::Write(command) => peek_session_seq(command).map(|it| it.attachment.session),
         };
@@ -223,7 +226,11 @@ impl Store {
                 || expiry.session_timers.first().is_some_and(|(at, _)| *at <= now.at);
         expiry.backlog_retry_at = is_behind.then(|| now.at.after(BACKLOG_RETRY_DELAY));
         if is_sweep_due {
-            commands.extend(self.delete_expired_keys(expiry, keepalives, now.at));
+            // Below this level there are no ACLs, and older releases know only transactions.
+            let has_acls = self.feature_level >= ZOOKEEPER_FEATURE_LEVEL;
+            let to_command = if has_acls { Command::Expiry } else { Command::Txn };
+            let txns = self.delete_expired_keys(expiry, keepalives, now.at);
+            commands.extend(txns.into_iter().map(to_command));
         }
         (commands.iter().map(Command::encode).collect(), expiry.next_step_at())
     }
@@ -285,10 +292,11 @@ impl Store {
             let timeout = Micros::millis(session.timeout_millis);
             let mut expires_at =
                 last_keepalive.after(timeout).after(grace.silence).after(SWEEP_INTERVAL);
-            if grace.blind > last_keepalive {
+            if grace.blind > last_keepalive && session.kind == SessionKind::Native {
                 // Another replica may have received a newer keepalive, without reporting it to this
                 // leader. The client relies on that keepalive, so the leader waits for the timeout
-                // a second time.
+                // a second time. A ZooKeeper client gives up after two thirds of the timeout, and
+                // gets no replies from a replica without a leader.
                 expires_at = expires_at.after(timeout);
             }
             let expires_at =
@@ -335,7 +343,7 @@ impl Store {
         expiry: &mut ExpiryState,
         keepalives: &mut Keepalives,
         now: Instant,
-    ) -> Vec<Command> {
+    ) -> Vec<Txn> {
         let expired = keepalives.key_timers.expired_keys(
             self.all_elements(),
             now,
@@ -377,18 +385,18 @@ impl Store {
                 }
             }
         }
-        let mut commands = Vec::new();
+        let mut txns = Vec::new();
         let mut remaining = batched.as_slice();
         while !remaining.is_empty() {
             let (keys, rest) = remaining
                 .split_at(next_batch_key_count(remaining, failed_batches.next_batch_size()));
-            commands.push(propose_deletion(expiry, keys, ExpiredKey::sweeps_since_proposal));
+            txns.push(propose_deletion(expiry, keys, ExpiredKey::sweeps_since_proposal));
             remaining = rest;
         }
         for key in singles {
-            commands.push(propose_deletion(expiry, &[key], |_| None));
+            txns.push(propose_deletion(expiry, &[key], |_| None));
         }
-        commands
+        txns
     }
 }
 
@@ -463,7 +471,7 @@ fn propose_deletion(
     expiry: &mut ExpiryState,
     keys: &[&ExpiredKey],
     sweeps_of: fn(&ExpiredKey) -> Option<u32>,
-) -> Command {
+) -> Txn {
     expiry.deletion_txn_count += 1;
     let mut txn = Txn::default();
     for key in keys {
@@ -480,5 +488,5 @@ fn propose_deletion(
         txn.checks.push(Check { path: path.clone(), expected });
         txn.then.push(Step::Delete { path, recursive: false });
     }
-    Command::Txn(txn)
+    txn
 }

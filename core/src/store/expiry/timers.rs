@@ -19,22 +19,29 @@ use core::ops::Bound;
 /// timers that one search for outdated timers examines.
 const MAX_TIMERS_PER_UPDATE: usize = 10_000;
 
+/// Time for which a container of a ZooKeeper client outlives its last child, in milliseconds.
+const ZOOKEEPER_CONTAINER_DELAY_MILLIS: u64 = 60_000;
+
 /// Beginning and length of a key's lifetime. An expired key is kept as long as it has children.
 struct Lifetime {
     start_revision: Revision,
-    start_time: WallTime,
+    /// `None` if the stat does not record this time.
+    start_time: Option<WallTime>,
     duration: Micros,
 }
 
 /// Lifetime of a key. `None` if it is unlimited or depends on a session.
-fn lifetime_of(stat: &Stat) -> Option<Lifetime> {
+fn lifetime_of(node: &Node) -> Option<Lifetime> {
+    let stat = node.stat();
+    let creation = (stat.created, Some(stat.created_at));
     let ((start_revision, start_time), millis) = match stat.owner {
         Owner::None | Owner::Session(_) => return None,
-        Owner::Container { used: true } => ((stat.created, stat.created_at), 0),
-        Owner::Container { used: false } => {
-            ((stat.created, stat.created_at), UNUSED_CONTAINER_TTL_MILLIS)
+        Owner::Container { used } if node.private_stat().is_zookeeper_container => {
+            used.then_some(((stat.children_changed, None), ZOOKEEPER_CONTAINER_DELAY_MILLIS))?
         }
-        Owner::TimeToLive(millis) => ((stat.modified, stat.modified_at), millis),
+        Owner::Container { used: true } => (creation, 0),
+        Owner::Container { used: false } => (creation, UNUSED_CONTAINER_TTL_MILLIS),
+        Owner::TimeToLive(millis) => ((stat.modified, Some(stat.modified_at)), millis),
     };
     Some(Lifetime {
         start_revision,
@@ -96,8 +103,8 @@ impl ExpiryTimers {
         let mut last = None;
         for change in indexes.expiring_keys_after(last_processed.as_ref()).take(limit) {
             let (_, key) = change;
-            if let Some(stat) = nodes.get(key).map(Node::stat) {
-                self.set_timer(key, &stat, now);
+            if let Some(node) = nodes.get(key) {
+                self.set_timer(key, node, now);
             }
             processed += 1;
             last = Some(change.clone());
@@ -142,10 +149,10 @@ impl ExpiryTimers {
     /// `None`: the key may have been deleted, and perhaps created again, since the timer began.
     fn validate_timer(&mut self, key: &Key, nodes: ElementView<'_>) -> Option<Stat> {
         let Entry::Occupied(timer) = self.by_key.entry(key.clone()) else { return None };
-        let stat = nodes.get(key).map(Node::stat);
-        let stat = stat.filter(|stat| {
-            lifetime_of(stat).is_some_and(|it| it.start_revision == timer.get().start_revision)
+        let node = nodes.get(key).filter(|node| {
+            lifetime_of(node).is_some_and(|it| it.start_revision == timer.get().start_revision)
         });
+        let stat = node.map(Node::stat);
         if stat.is_none()
             && let Some(expires_at) = timer.remove().expires_at
         {
@@ -154,8 +161,8 @@ impl ExpiryTimers {
         stat
     }
 
-    fn set_timer(&mut self, key: &Key, stat: &Stat, now: Now) {
-        let Some(Lifetime { start_revision, start_time, duration }) = lifetime_of(stat) else {
+    fn set_timer(&mut self, key: &Key, node: &Node, now: Now) {
+        let Some(Lifetime { start_revision, start_time, duration }) = lifetime_of(node) else {
             return;
         };
         let entry = self.by_key.entry(key.clone());
@@ -168,12 +175,13 @@ impl ExpiryTimers {
                 Some(existing) => (existing.observed_at, existing.initial_age),
                 None if is_caught_up => (now.at, Micros::new(0)),
                 None => {
+                    let start_time = start_time.unwrap_or(now.wall);
                     let initial_age = now.wall.as_millis().saturating_sub(start_time.as_millis());
                     (now.at, Micros::millis(initial_age))
                 }
             };
         let remaining = Micros::new(duration.get().saturating_sub(initial_age.get()));
-        let expires_at = (stat.children == 0).then(|| observed_at.after(remaining));
+        let expires_at = (node.stat().children == 0).then(|| observed_at.after(remaining));
         mutant!(KeepInheritedKeys: expires_at = expires_at.filter(|_| is_caught_up));
         if let Some(old_deadline) = existing.and_then(|existing| existing.expires_at) {
             self.by_deadline.remove(&(old_deadline, key.clone()));

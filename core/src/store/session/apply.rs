@@ -1,13 +1,14 @@
 //! Opens, attaches and ends sessions, and applies each sequenced command exactly once.
 
-use super::record::{IssuingSession, SessionState};
+use super::record::{IssuingSession, SessionKind, SessionState};
 use crate::api::{
     Attachment, CommandError, Key, Response, SessionCommand, SessionError, SessionInfo, SessionSeq,
-    TxnFailure, TxnResult,
+    TxnFailure, TxnResult, ZOOKEEPER_FEATURE_LEVEL,
 };
 use crate::replica::LoadError;
 use crate::store::codec::command::CommandRef;
 use crate::store::codec::results;
+use crate::store::codec::zookeeper::Handshake;
 use crate::store::snapshot::format::{
     parse_session_key, result_key, session_key, session_key_range,
 };
@@ -31,45 +32,24 @@ impl Store {
     ) -> Response {
         Response::Session(match command {
             SessionCommand::Open { secret, timeout, stores_results } => {
-                let attached_at = meta.revision;
-                let session = SessionState {
-                    secret,
-                    timeout_millis: timeout,
-                    attached_at,
-                    stores_results,
-                    last_sequence: 0,
-                    first_unacked: 1,
-                    stored_result_bytes: 0,
-                };
-                let id = SessionId::new(attached_at.get());
-                self.indexes.attach_session(id, None, attached_at);
-                self.put_session(meta, id, &session);
-                Ok(self.session_info(id, &session))
+                let session =
+                    SessionState::new(SessionKind::Native, secret, timeout, meta.revision);
+                Ok(self.open_session(meta, &SessionState { stores_results, ..session }))
             }
             SessionCommand::Attach { session: id, secret, timeout, max_attached_at } => {
                 match self.get_session(id) {
                     None => Err(SessionError::Gone),
-                    Some(session) if session.secret != secret => Err(SessionError::Denied),
+                    Some(session)
+                        if session.secret != secret || session.kind != SessionKind::Native =>
+                    {
+                        Err(SessionError::Denied)
+                    }
                     // Another client has attached the session. A delayed copy of this command must
                     // not take the session away from that client.
                     Some(session) if session.attached_at > max_attached_at => {
                         Err(SessionError::Moved)
                     }
-                    Some(session) => {
-                        let attached_at = meta.revision;
-                        if session.timeout_millis > timeout {
-                            self.earlier_timeouts.record(
-                                id,
-                                attached_at,
-                                Micros::millis(session.timeout_millis),
-                            );
-                        }
-                        let attached =
-                            SessionState { timeout_millis: timeout, attached_at, ..session };
-                        self.indexes.attach_session(id, Some(session.attached_at), attached_at);
-                        self.put_session(meta, id, &attached);
-                        Ok(self.session_info(id, &attached))
-                    }
+                    Some(session) => Ok(self.attach_session(meta, id, session, timeout)),
                 }
             }
             SessionCommand::End(attachment) => self.attached_session(attachment).map(|session| {
@@ -78,6 +58,54 @@ impl Store {
                 info
             }),
         })
+    }
+
+    /// Opens or resumes the session of a ZooKeeper client. As in ZooKeeper, the last resume wins.
+    pub(crate) fn apply_handshake(
+        &mut self,
+        meta: EntryMeta,
+        Handshake { session, secret, timeout_millis, cluster }: Handshake,
+    ) -> Result<SessionInfo, SessionError> {
+        // Every other write of ZooKeeper's clients needs such a session. So below this level, the
+        // state contains nothing that older releases cannot read.
+        if self.feature_level < ZOOKEEPER_FEATURE_LEVEL {
+            return Err(SessionError::Denied);
+        }
+        let kind = SessionKind::ZooKeeper(Some(cluster));
+        let Some(id) = session else {
+            let session = SessionState::new(kind, secret, timeout_millis, meta.revision);
+            return Ok(self.open_session(meta, &session));
+        };
+        let session = self.get_session(id).ok_or(SessionError::Gone)?;
+        let is_resumable = session.kind == kind || session.kind == SessionKind::ZooKeeper(None);
+        if session.secret != secret || !is_resumable {
+            return Err(SessionError::Denied);
+        }
+        Ok(self.attach_session(meta, id, SessionState { kind, ..session }, timeout_millis))
+    }
+
+    fn open_session(&mut self, meta: EntryMeta, session: &SessionState) -> SessionInfo {
+        let id = SessionId::new(meta.revision.get());
+        self.indexes.attach_session(id, None, meta.revision);
+        self.put_session(meta, id, session);
+        self.session_info(id, session)
+    }
+
+    fn attach_session(
+        &mut self,
+        meta: EntryMeta,
+        id: SessionId,
+        session: SessionState,
+        timeout_millis: u64,
+    ) -> SessionInfo {
+        let attached_at = meta.revision;
+        if session.timeout_millis > timeout_millis {
+            self.earlier_timeouts.record(id, attached_at, Micros::millis(session.timeout_millis));
+        }
+        self.indexes.attach_session(id, Some(session.attached_at), attached_at);
+        let attached = SessionState { timeout_millis, attached_at, ..session };
+        self.put_session(meta, id, &attached);
+        self.session_info(id, &attached)
     }
 
     /// Applies a sequenced command, unless it was applied before, or an earlier command is missing.
@@ -92,6 +120,9 @@ impl Store {
             Ok(session) => session,
             Err(error) => return Response::Session(Err(error)),
         };
+        if matches!(command, CommandRef::ZooKeeper(_)) == (session.kind == SessionKind::Native) {
+            return Response::Session(Err(SessionError::Denied));
+        }
         let is_duplicate = sequence <= session.last_sequence;
         mutant!(DoAgain: is_duplicate = false);
         if is_duplicate {
@@ -231,6 +262,14 @@ impl Store {
         Ok(session)
     }
 
+    /// Like [`Self::attached_session`], but does not decode a session that is still attached.
+    pub(crate) fn check_attachment(&self, attachment: Attachment) -> Result<(), SessionError> {
+        if self.indexes.session_attached_at(attachment.since) == Some(attachment.session) {
+            return Ok(());
+        }
+        self.attached_session(attachment).map(|_| ())
+    }
+
     pub(crate) fn get_session(&self, id: SessionId) -> Option<SessionState> {
         let node = self.internal_element(&session_key(id))?;
         Some(
@@ -240,7 +279,11 @@ impl Store {
     }
 
     fn put_session(&mut self, meta: EntryMeta, id: SessionId, session: &SessionState) {
-        self.put_internal(meta, &session_key(id), &session.encode());
+        let mut bytes = core::mem::take(&mut self.session_buffer);
+        bytes.clear();
+        session.encode_into(&mut bytes);
+        self.put_internal(meta, &session_key(id), &bytes);
+        self.session_buffer = bytes;
     }
 
     fn session_info(&self, id: SessionId, session: &SessionState) -> SessionInfo {
@@ -260,6 +303,11 @@ impl Store {
             self.attached_session(attachment)
                 .map(|session| self.session_info(attachment.session, &session)),
         )
+    }
+
+    /// True if this session is open, and belongs to a ZooKeeper client.
+    pub fn is_zookeeper_session(&self, id: SessionId) -> bool {
+        self.get_session(id).is_some_and(|session| session.kind != SessionKind::Native)
     }
 
     /// Lists the sessions that were opened after the session `after`, in the order in which they

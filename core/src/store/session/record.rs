@@ -4,7 +4,7 @@ use crate::api::{
     Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionSeq,
 };
 use crate::store::codec::primitives::{DecodeError, Reader, put_varint, read_flag};
-use crate::types::{Revision, SessionId};
+use crate::types::{ClusterId, Revision, SessionId};
 use alloc::vec::Vec;
 
 /// The session that sent a command.
@@ -16,9 +16,20 @@ pub(crate) struct IssuingSession {
     pub(crate) max_result_bytes: u64,
 }
 
+/// The protocol of a session's client. A client of the other protocol cannot use the session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SessionKind {
+    Native,
+    /// Contains the cluster in which the session may be resumed. Without this check, a client could
+    /// resume its session after a restore, and never notice that its locks are gone. `None` admits
+    /// the cluster of the next resume.
+    ZooKeeper(Option<ClusterId>),
+}
+
 /// Replicated state of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SessionState {
+    pub(crate) kind: SessionKind,
     pub(crate) secret: Secret,
     pub(crate) timeout_millis: u64,
     /// Revision at which the session was opened or last attached.
@@ -33,12 +44,50 @@ pub(crate) struct SessionState {
     pub(super) stored_result_bytes: u64,
 }
 
-/// Version of the session encoding: the first byte of every encoded session.
-const FORMAT_VERSION: u8 = 1;
+/// First byte of an encoded native session. The second byte is [`FLAG_STORES_RESULTS`] or 0.
+const NATIVE_FORMAT: u8 = 1;
+/// First byte of a session that needs further flags, from feature level 4 on.
+const EXTENDED_FORMAT: u8 = 2;
+
+const FLAG_STORES_RESULTS: u8 = 1;
+const FLAG_ZOOKEEPER: u8 = 2;
+/// The id of a cluster follows the other numbers.
+const FLAG_HAS_CLUSTER: u8 = 4;
 
 impl SessionState {
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = alloc::vec![FORMAT_VERSION, self.stores_results.into()];
+    /// The state of a session that is opened at the revision `attached_at`, and stores no results.
+    pub(super) const fn new(
+        kind: SessionKind,
+        secret: Secret,
+        timeout_millis: u64,
+        attached_at: Revision,
+    ) -> Self {
+        Self {
+            kind,
+            secret,
+            timeout_millis,
+            attached_at,
+            stores_results: false,
+            last_sequence: 0,
+            first_unacked: 1,
+            stored_result_bytes: 0,
+        }
+    }
+
+    /// The format and the flags.
+    fn header(&self) -> [u8; 2] {
+        let flags = if self.stores_results { FLAG_STORES_RESULTS } else { 0 };
+        match self.kind {
+            SessionKind::Native => [NATIVE_FORMAT, flags],
+            SessionKind::ZooKeeper(None) => [EXTENDED_FORMAT, flags | FLAG_ZOOKEEPER],
+            SessionKind::ZooKeeper(Some(_)) => {
+                [EXTENDED_FORMAT, flags | FLAG_ZOOKEEPER | FLAG_HAS_CLUSTER]
+            }
+        }
+    }
+
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+        out.extend(self.header());
         out.extend(self.secret.reveal());
         for number in [
             self.timeout_millis,
@@ -47,19 +96,23 @@ impl SessionState {
             self.first_unacked,
             self.stored_result_bytes,
         ] {
-            put_varint(&mut out, number);
+            put_varint(out, number);
         }
-        out
+        if let SessionKind::ZooKeeper(Some(cluster)) = self.kind {
+            put_varint(out, cluster.get());
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader(bytes);
         let format = reader.byte()?;
-        if format != FORMAT_VERSION {
+        if !matches!(format, NATIVE_FORMAT | EXTENDED_FORMAT) {
             return Err(DecodeError::Format(format));
         }
-        let session = Self {
-            stores_results: read_flag(&mut reader)?,
+        let flags = reader.byte()?;
+        let mut session = Self {
+            kind: SessionKind::Native,
+            stores_results: flags & FLAG_STORES_RESULTS != 0,
             secret: read_secret(&mut reader)?,
             timeout_millis: reader.varint()?,
             attached_at: reader.revision()?,
@@ -67,24 +120,32 @@ impl SessionState {
             first_unacked: reader.varint()?,
             stored_result_bytes: reader.varint()?,
         };
+        if flags & FLAG_ZOOKEEPER != 0 {
+            let cluster = (flags & FLAG_HAS_CLUSTER != 0).then(|| reader.varint()).transpose()?;
+            session.kind = SessionKind::ZooKeeper(cluster.map(ClusterId::new));
+        }
+        // Refuses unknown flags, and flags that do not belong to the format.
+        if session.header() != [format, flags] {
+            return Err(DecodeError::Kind(flags));
+        }
         reader.expect_end().map(|()| session)
     }
 }
 
-fn read_secret(reader: &mut Reader<'_>) -> Result<Secret, DecodeError> {
+pub(crate) fn read_secret(reader: &mut Reader<'_>) -> Result<Secret, DecodeError> {
     let (secret, rest) = reader.0.split_first_chunk().ok_or(DecodeError::Short)?;
     reader.0 = rest;
     Ok(Secret::new(*secret))
 }
 
-fn read_session_id(reader: &mut Reader<'_>) -> Result<SessionId, DecodeError> {
+pub(crate) fn read_session_id(reader: &mut Reader<'_>) -> Result<SessionId, DecodeError> {
     match reader.varint()? {
         0 => Err(DecodeError::Number),
         id => Ok(SessionId::new(id)),
     }
 }
 
-fn read_timeout(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
+pub(crate) fn read_timeout(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
     let timeout = reader.varint()?;
     let is_valid = (MIN_SESSION_MILLIS..=MAX_SESSION_MILLIS).contains(&timeout);
     is_valid.then_some(timeout).ok_or(DecodeError::Number)
@@ -176,6 +237,7 @@ mod tests {
     #[test]
     fn a_stored_session_has_one_encoding() {
         let session = SessionState {
+            kind: SessionKind::Native,
             secret: Secret::new([9; 16]),
             timeout_millis: 3000,
             attached_at: Revision::new(300),
@@ -184,11 +246,12 @@ mod tests {
             first_unacked: 4,
             stored_result_bytes: 77,
         };
-        let bytes = session.encode();
+        let mut bytes = Vec::new();
+        session.encode_into(&mut bytes);
         let expected = [&[1, 1][..], &[9; 16], &[0xb8, 0x17, 0xac, 0x02, 5, 4, 77]].concat();
         assert_eq!(bytes, expected, "snapshots hold these bytes");
         assert_eq!(SessionState::decode(&bytes), Ok(session));
         assert_eq!(SessionState::decode(&[&*bytes, &[0]].concat()), Err(DecodeError::Trailing));
-        assert_eq!(SessionState::decode(&[2]), Err(DecodeError::Format(2)));
+        assert_eq!(SessionState::decode(&[3]), Err(DecodeError::Format(3)));
     }
 }

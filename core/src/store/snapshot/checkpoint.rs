@@ -8,8 +8,8 @@
 //! of limited length when they are added, and the runs are merged while the keys are read.
 
 use super::format::element_name;
-use crate::api::{Key, Stat};
-use crate::store::tree::node::Node;
+use crate::api::Key;
+use crate::store::tree::node::{Node, NodeRevisions};
 use crate::store::tree::view::ElementView;
 use crate::types::Revision;
 use crate::zab::ItemChange;
@@ -93,12 +93,12 @@ impl CheckpointCursor {
     /// `before` is `None` if the node does not exist yet.
     ///
     /// This function is called for every change while a checkpoint is read, so it must be fast.
-    pub(crate) fn needs_old_version(&self, key: &Key, before: Option<&Stat>) -> bool {
+    pub(crate) fn needs_old_version(&self, key: &Key, before: Option<NodeRevisions>) -> bool {
         let is_in_range = |changed_at: Revision| {
             self.previous_revision < changed_at && changed_at <= self.revision
         };
         self.last_read_key.as_ref().is_none_or(|last_read_key| key > last_read_key)
-            && before.is_some_and(|before| is_in_range(before.last_change()))
+            && before.is_some_and(|before| is_in_range(before.last_change))
     }
 
     /// Keeps the old version of a changed tree node for which [`Self::needs_old_version`] is true.
@@ -124,7 +124,7 @@ impl CheckpointCursor {
             // the node did not exist when the checkpoint began. The checkpoint then records its
             // deletion.
             let unchanged_node =
-                || elements.get(&key).filter(|it| it.stat().last_change() <= last_revision);
+                || elements.get(&key).filter(|it| it.revisions().last_change <= last_revision);
             let value = old_version
                 .as_ref()
                 .or_else(unchanged_node)

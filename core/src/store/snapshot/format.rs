@@ -27,6 +27,8 @@ pub(crate) enum ElementKind {
     /// A block of the history of recent changes. Only checkpoints contain this kind: see
     /// `history_checkpoint.rs`.
     HistoryBlock = 4,
+    /// An ACL, from feature level 4 on. The rest of the element's name is the id of the list.
+    Acl = 8,
 }
 
 /// First character in the map key of an element that is not a node.
@@ -44,6 +46,7 @@ impl ElementKind {
             2 => Self::Session,
             3 => Self::StoredResult,
             4 => Self::HistoryBlock,
+            8 => Self::Acl,
             other => return Err(DecodeError::Kind(*other)),
         };
         Ok((kind, rest))
@@ -68,26 +71,41 @@ pub(super) fn element_name(key: &Key) -> Payload {
 /// Number of bytes that encode an integer in a key. Each byte holds seven bits of the integer, and
 /// the most significant bits come first. So the key is valid UTF-8, and keys sort in numerical
 /// order.
-const DIGITS_PER_NUMBER: u32 = 10;
-
-fn put_digits(out: &mut String, number: u64) {
-    for digit in (0..DIGITS_PER_NUMBER).rev() {
-        out.push(char::from((number >> (7 * digit) & 0x7f) as u8));
-    }
-}
+const DIGITS_PER_NUMBER: usize = 10;
 
 fn read_digits(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let (digits, rest) = bytes.split_at_checked(DIGITS_PER_NUMBER as usize)?;
+    let (digits, rest) = bytes.split_at_checked(DIGITS_PER_NUMBER)?;
     let is_valid = digits.iter().all(|digit| *digit < 0x80) && digits.first()? >> 1 == 0;
     let number = digits.iter().fold(0, |number, digit| number << 7 | u64::from(*digit));
     is_valid.then_some((number, rest))
 }
 
+/// Takes at most two numbers. Needs no allocation, since every sequenced command calls it.
+#[inline]
 fn internal_key(kind: ElementKind, numbers: &[u64]) -> Key {
-    let mut key = String::with_capacity(2 + DIGITS_PER_NUMBER as usize * numbers.len());
-    key.extend([INTERNAL_KEY_PREFIX, char::from(kind as u8)]);
-    numbers.iter().for_each(|number| put_digits(&mut key, *number));
-    Key::from(&*key)
+    let mut bytes = [0; 2 + 2 * DIGITS_PER_NUMBER];
+    let [prefix, kind_byte, digits @ ..] = &mut bytes;
+    *prefix = INTERNAL_KEY_PREFIX as u8;
+    *kind_byte = kind as u8;
+    for (digits, number) in digits.as_chunks_mut::<DIGITS_PER_NUMBER>().0.iter_mut().zip(numbers) {
+        for (position, digit) in digits.iter_mut().rev().enumerate() {
+            *digit = (number >> (7 * position) & 0x7f) as u8;
+        }
+    }
+    let (bytes, _) = bytes.split_at(2 + DIGITS_PER_NUMBER * numbers.len());
+    Key::from(core::str::from_utf8(bytes).expect("all bytes are ASCII"))
+}
+
+pub(crate) fn acl_key(id: u32) -> Key {
+    internal_key(ElementKind::Acl, &[id.into()])
+}
+
+/// The id of an ACL. `None` if the element is not an ACL.
+pub(super) fn parse_acl_key(key: &Key) -> Option<u32> {
+    let digits =
+        key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8, ElementKind::Acl as u8])?;
+    let (id, rest) = read_digits(digits)?;
+    u32::try_from(id).ok().filter(|id| *id != 0 && rest.is_empty())
 }
 
 pub(crate) fn session_key(session: SessionId) -> Key {
@@ -118,7 +136,7 @@ pub(crate) fn parse_session_key(key: &Key) -> Option<SessionKey> {
         ElementKind::split_name(key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8])?).ok()?;
     let (id, rest) = read_digits(rest).filter(|(id, _)| *id != 0)?;
     let sequence = match kind {
-        ElementKind::Node | ElementKind::HistoryBlock => return None,
+        ElementKind::Node | ElementKind::HistoryBlock | ElementKind::Acl => return None,
         ElementKind::Session => None,
         ElementKind::StoredResult => Some(read_digits(rest)?),
     };
@@ -144,11 +162,13 @@ pub(super) fn from_item(name: &[u8], value: &[u8]) -> Result<(Key, Node), Decode
             check_key(key).map_err(DecodeError::Path)?;
             key.into()
         }
-        ElementKind::Session | ElementKind::StoredResult => {
+        ElementKind::Session | ElementKind::StoredResult | ElementKind::Acl => {
             let mut key = String::from(INTERNAL_KEY_PREFIX);
             key.push_str(to_str(name)?);
             let key = Key::from(&*key);
-            parse_session_key(&key).ok_or(DecodeError::Number)?;
+            if parse_session_key(&key).is_none() && parse_acl_key(&key).is_none() {
+                return Err(DecodeError::Number);
+            }
             key
         }
         ElementKind::HistoryBlock => return Err(DecodeError::Kind(kind as u8)),

@@ -4,8 +4,8 @@
 //! since the state was frozen. So freezing a state copies nothing.
 
 use super::format::to_item;
-use crate::api::{Key, Stat};
-use crate::store::tree::node::Node;
+use crate::api::Key;
+use crate::store::tree::node::{Node, NodeRevisions};
 use crate::store::tree::view::ElementView;
 use crate::types::Revision;
 use crate::zab::SnapshotItem;
@@ -38,13 +38,13 @@ impl FrozenSnapshot {
     }
 
     /// True if the snapshot needs the current version of a node that is about to change.
-    pub(crate) fn needs_old_version(&self, key: &Key, before: &Stat) -> bool {
+    pub(crate) fn needs_old_version(&self, key: &Key, before: NodeRevisions) -> bool {
         let is_unread = self.cursor.as_ref().is_none_or(|cursor| key > cursor);
         is_unread && before.created <= self.revision && !self.old_versions.contains_key(key)
     }
 
     /// Keeps the old version of a changed node, if the snapshot needs it.
-    pub(crate) fn save_old_version(&mut self, key: &Key, before: &Stat, old: &Node) {
+    pub(crate) fn save_old_version(&mut self, key: &Key, before: NodeRevisions, old: &Node) {
         if self.needs_old_version(key, before) {
             self.old_versions.insert(key.clone(), old.clone());
         }

@@ -1,8 +1,11 @@
 //! Loading of a tree from the elements of a snapshot or checkpoint.
 
-use super::format::{ElementKind, SessionKey, from_item, is_internal_key, parse_session_key};
-use crate::api::{Key, Owner, parent_key};
+use super::format::{
+    ElementKind, SessionKey, from_item, is_internal_key, parse_acl_key, parse_session_key,
+};
+use crate::api::{Key, Owner, Permissions, parent_key};
 use crate::replica::LoadError;
+use crate::store::codec::acl::EncodedAcl;
 use crate::store::session::apply::check_stored_results;
 use crate::store::session::record::SessionState;
 use crate::store::tree::node::Node;
@@ -47,9 +50,24 @@ impl Store {
         if stat.children > 0 && matches!(stat.owner, Owner::Session(_)) {
             return Err(LoadError::Inconsistent("an ephemeral node has children"));
         }
-        self.mark_loaded(stat.last_change());
+        if let Some(id) = parse_acl_key(&key) {
+            self.load_acl(id, node.value())?;
+        }
+        self.mark_loaded(node.revisions().last_change);
         self.account_for_added_element(&key, &node);
         self.loaded_elements.push((key, node));
+        Ok(())
+    }
+
+    fn load_acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), LoadError> {
+        let acl = EncodedAcl::validate(bytes).map_err(|error| error.to_load_error("an ACL"))?;
+        let public = Permissions(acl.public_permissions().0 & Permissions::ALL.0);
+        if acl.is_open() || public != Permissions::of_anyone(id) {
+            return Err(LoadError::Inconsistent("an ACL has other permissions than its id says"));
+        }
+        if !self.register_acl(id, acl) {
+            return Err(LoadError::Inconsistent("two elements are the same ACL"));
+        }
         Ok(())
     }
 
@@ -59,6 +77,11 @@ impl Store {
         let mut loaded = core::mem::take(&mut self.loaded_elements);
         loaded.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.check_sessions(&loaded)?;
+        if !self.indexes.acls.is_consistent() {
+            return Err(LoadError::Inconsistent(
+                "the ACL of a node is missing, or an ACL is unused",
+            ));
+        }
         check_tree_structure(loaded.iter().filter(|(key, _)| !is_internal_key(key)))?;
         self.install_elements(loaded);
         Ok(())
@@ -82,6 +105,7 @@ impl Store {
                 Some(SessionKey { session: id, sequence: Some(sequence) }) => {
                     results.entry(id).or_default().push((sequence, node))
                 }
+                None if parse_acl_key(key).is_some() => {}
                 None => return Err(LoadError::Malformed("an element of the state")),
             }
         }

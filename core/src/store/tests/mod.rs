@@ -17,13 +17,33 @@ mod txns;
 mod watches;
 
 use super::Store;
-use crate::api::{Command, Path, Response, WriteResult};
+use super::tree::access::{AuthorizedTree, Principal};
+use crate::api::{Command, KeyValue, Page, Path, Response, WriteResult};
 use crate::replica::application::Application;
 use crate::zab::{ItemChange, SnapshotItem};
 use alloc::string::String;
 use alloc::vec::Vec;
 use proptest::prelude::*;
 use reference_tree::{ReferenceTree, entry_meta};
+
+/// Reads that ignore ACLs.
+impl Store {
+    fn get(&self, path: &Path) -> Option<KeyValue> {
+        AuthorizedTree::new(self, Principal::System).get(path).unwrap()
+    }
+
+    fn list(
+        &self,
+        path: &Path,
+        recursive: bool,
+        after: Option<&Path>,
+        limit: u32,
+        with_values: bool,
+    ) -> Option<Page> {
+        let tree = AuthorizedTree::new(self, Principal::System);
+        tree.list(path, recursive, after, limit, with_values).ok()
+    }
+}
 
 fn path(text: &str) -> Path {
     Path::parse(text).unwrap()

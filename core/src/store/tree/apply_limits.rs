@@ -17,14 +17,14 @@ pub const MAX_KEYS_PER_CLEAR: u32 = 10_000;
 
 /// Maximum number of changes in a transaction, including changes to parents. The number is checked
 /// after each step, so a step can exceed the maximum before the transaction fails.
-pub(super) const MAX_CHANGES_PER_TXN: usize = 110_000;
+pub(crate) const MAX_CHANGES_PER_TXN: usize = 110_000;
 
 /// Number of bytes that each step adds to the size of a transaction's result, in addition to the
 /// step's path and value.
-pub(super) const STEP_OVERHEAD_BYTES: usize = 96;
+pub(crate) const STEP_OVERHEAD_BYTES: usize = 96;
 
 /// Maximum size of a transaction's result, in bytes.
-pub(super) const MAX_TXN_RESULT_BYTES: usize = 4 << 20;
+pub(crate) const MAX_TXN_RESULT_BYTES: usize = 4 << 20;
 
 /// Maximum number of missing parents that are created for one new key. Without a limit, deep paths
 /// could make the state a thousand times as large as the requests.
@@ -64,7 +64,7 @@ fn result_bytes(response: &Response) -> u64 {
 }
 
 /// Size of a transaction's result in bytes, as counted towards [`MAX_STORED_RESULT_BYTES`].
-pub(super) fn txn_result_bytes(result: &TxnResult) -> u64 {
+pub(crate) fn txn_result_bytes(result: &TxnResult) -> u64 {
     match &result.steps {
         Ok(steps) => 2 + steps.iter().map(step_bytes).sum::<u64>(),
         Err(failure) => 3 + varint_bytes(failure.index.into()),

@@ -1,7 +1,7 @@
 //! The cost of a request, which a node estimates before it starts the request.
 
 use super::Store;
-use crate::api::{Command, Path, SessionCommand, Step};
+use crate::api::{Command, Path, SessionCommand, Step, ZkCommand};
 
 /// Minimum cost of each check and each step of a transaction, in bytes. An element can be encoded
 /// in four bytes, but takes as long to process as a much larger part of a value.
@@ -17,10 +17,12 @@ pub fn request_cost(bytes: usize, elements: usize) -> usize {
 }
 
 impl Command {
-    /// Number of checks and steps, or 0 if the command is not a transaction.
+    /// Number of checks and steps of a transaction, or of operations of a multi. 0 for a single
+    /// write.
     pub(crate) fn txn_element_count(&self) -> usize {
         match self {
             Self::Txn(txn) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
+            Self::ZooKeeper(ZkCommand::Write { ops, .. }) if ops.len() > 1 => ops.len(),
             Self::Sequenced(_, command) => command.txn_element_count(),
             _ => 0,
         }
@@ -36,7 +38,9 @@ impl Store {
             Command::Delete { path, recursive: true } | Command::Clear { path } => {
                 self.count_descendants(path, limit)
             }
-            Command::Txn(txn) => self.implicit_key_count_of_steps(txn.steps(), limit),
+            Command::Txn(txn) | Command::Expiry(txn) => {
+                self.implicit_key_count_of_steps(txn.steps(), limit)
+            }
             Command::Session(SessionCommand::End(attachment)) => {
                 self.indexes.ephemeral_key_count(attachment.session).min(limit)
             }

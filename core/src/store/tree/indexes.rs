@@ -1,6 +1,7 @@
 //! Indexes that are derived from the state: ephemeral keys by session, expiring keys by their last
-//! change, and sessions by their last attachment.
+//! change, sessions by their last attachment, and the decoded ACLs.
 
+use super::acl_table::AclTable;
 use super::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
 use crate::api::{Key, Owner, Stat};
 use crate::types::{Revision, SessionId, WallTime};
@@ -17,6 +18,7 @@ pub(crate) struct DerivedIndexes {
     sessions_by_attachment: BTreeMap<Revision, SessionId>,
     /// Number of elements of the state that are not nodes of the tree, such as sessions.
     pub(super) internal_key_count: usize,
+    pub(crate) acls: AclTable,
 }
 
 fn can_expire(stat: &Stat) -> bool {
@@ -26,7 +28,7 @@ fn can_expire(stat: &Stat) -> bool {
 /// Wall-clock time at which a key expires. Only the command `DeleteExpired`
 /// uses this time, and only old logs contain this command. Leaders measure lifetimes with monotonic
 /// clocks.
-pub(super) fn wall_clock_expiry(stat: &Stat) -> Option<WallTime> {
+pub(crate) fn wall_clock_expiry(stat: &Stat) -> Option<WallTime> {
     let add_millis = |time: WallTime, millis| time.as_millis().saturating_add(millis);
     let expiry_millis = match stat.owner {
         _ if stat.children > 0 => return None,
@@ -101,6 +103,11 @@ impl DerivedIndexes {
         self.sessions_by_attachment.len()
     }
 
+    /// The session whose current attachment began at this revision.
+    pub(crate) fn session_attached_at(&self, revision: Revision) -> Option<SessionId> {
+        self.sessions_by_attachment.get(&revision).copied()
+    }
+
     /// Sessions that were attached after this revision.
     pub(crate) fn sessions_attached_after(
         &self,
@@ -115,6 +122,15 @@ impl DerivedIndexes {
     /// Removes all ephemeral keys of an ending session from the index, and returns them.
     pub(crate) fn take_ephemeral_keys(&mut self, session: SessionId) -> BTreeSet<Key> {
         self.ephemeral_keys.remove(&session).unwrap_or_default()
+    }
+
+    /// The ephemeral keys of a session from `start` on, in order.
+    pub(crate) fn ephemeral_keys_from(
+        &self,
+        session: SessionId,
+        start: Key,
+    ) -> impl Iterator<Item = &Key> {
+        self.ephemeral_keys.get(&session).map(|keys| keys.range(start..)).unwrap_or_default()
     }
 
     pub(crate) fn ephemeral_key_count(&self, session: SessionId) -> usize {

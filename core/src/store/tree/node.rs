@@ -1,9 +1,10 @@
 //! A node of the tree: its representation in memory, its digest, and its encoding in snapshots and
 //! checkpoints.
 
+use super::acl_table::OPEN_ACL_ID;
 use crate::api::{Key, Owner, Stat};
-use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader};
-use crate::store::codec::stat::{put_stat, read_stat};
+use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader, put_varint};
+use crate::store::codec::stat::{put_stat, read_stat_fields};
 use crate::types::{Digest, Digester, EntryMeta, Payload, Revision, WallTime};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -11,6 +12,11 @@ use alloc::vec::Vec;
 
 /// Version of the node format, stored as the first byte of every encoded node.
 const FORMAT_VERSION: u8 = 1;
+
+/// Flags of a [`PrivateStat`], from feature level 4 on. They share a byte with those of the stat.
+/// With the first flag, the revision follows the numbers of the stat.
+const FLAG_ACL_CHANGED: u8 = 16;
+const FLAG_ZOOKEEPER_CONTAINER: u8 = 32;
 
 /// Maximum size, in bytes, of a value that is stored in the same buffer as its stat. A larger value
 /// has a buffer of its own, so that responses can share the value instead of copying it.
@@ -33,8 +39,44 @@ pub(crate) enum Node {
 pub(crate) struct FullNode {
     digest: Digest,
     stat: Stat,
+    private: PrivateStat,
     /// The value. Responses share this buffer instead of copying it.
     value: Arc<[u8]>,
+}
+
+/// Metadata that clients do not see. [`Stat`] is a released type, and cannot grow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct PrivateStat {
+    /// Revision at which the ACL was last set. Zero if the node still has its first ACL.
+    pub(crate) acl_changed: Revision,
+    /// True for a container that expires as in ZooKeeper: only after it has had a child, and with a
+    /// delay. The recipes of Curator race with a faster deletion.
+    pub(crate) is_zookeeper_container: bool,
+}
+
+impl PrivateStat {
+    fn flags(self) -> u8 {
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        flag(self.acl_changed != Revision::ZERO, FLAG_ACL_CHANGED)
+            | flag(self.is_zookeeper_container, FLAG_ZOOKEEPER_CONTAINER)
+    }
+
+    /// Zero for the default, so that it does not affect the digests of lower feature levels.
+    fn digest(self, key: &[u8]) -> Digest {
+        if self == Self::default() {
+            return Digest::ZERO;
+        }
+        let digester = Digester::after(Digest::ZERO).number(3).bytes(key);
+        digester.number(self.flags().into()).number(self.acl_changed.get()).finish()
+    }
+}
+
+/// The revisions that decide whether a snapshot, checkpoint or rollback needs a version of a node.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeRevisions {
+    pub(crate) created: Revision,
+    /// Revision of the last change of any kind, including one of the ACL.
+    pub(crate) last_change: Revision,
 }
 
 /// Digest and stat of a [`Node::Compact`], stored before its value. Each number takes eight bytes.
@@ -149,18 +191,29 @@ fn unpack_bits(word: u64, bits: u32) -> (u64, u64) {
 
 impl Node {
     pub(crate) fn new(key: &str, value: &[u8], stat: Stat) -> Self {
-        Self::with_digest(digest(key.as_bytes(), value, &stat), value, stat)
+        Self::with_private_stat(key.as_bytes(), value, stat, PrivateStat::default())
     }
 
-    fn with_digest(digest: Digest, value: &[u8], stat: Stat) -> Self {
-        match PackedStat::new(&stat).filter(|_| value.len() <= MAX_INLINE_VALUE_BYTES) {
+    pub(super) fn with_private_stat(
+        key: &[u8],
+        value: &[u8],
+        stat: Stat,
+        private: PrivateStat,
+    ) -> Self {
+        Self::with_digest(digest(key, value, &stat).plus(private.digest(key)), value, stat, private)
+    }
+
+    fn with_digest(digest: Digest, value: &[u8], stat: Stat, private: PrivateStat) -> Self {
+        let may_be_compact =
+            value.len() <= MAX_INLINE_VALUE_BYTES && private == PrivateStat::default();
+        match PackedStat::new(&stat).filter(|_| may_be_compact) {
             Some(stat) => {
                 let mut bytes = Vec::with_capacity(HEADER_BYTES + value.len());
                 bytes.extend_from_slice(&CompactHeader { digest, stat }.to_bytes());
                 bytes.extend_from_slice(value);
                 Self::Compact(bytes.into())
             }
-            None => Self::Full(Box::new(FullNode { digest, stat, value: value.into() })),
+            None => Self::Full(Box::new(FullNode { digest, stat, private, value: value.into() })),
         }
     }
 
@@ -197,6 +250,27 @@ impl Node {
         }
     }
 
+    pub(crate) fn private_stat(&self) -> PrivateStat {
+        match self {
+            Self::Compact(_) => PrivateStat::default(),
+            Self::Full(full) => full.private,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn revisions(&self) -> NodeRevisions {
+        let stat = self.stat();
+        let last_change = stat.last_change().max(self.private_stat().acl_changed);
+        NodeRevisions { created: stat.created, last_change }
+    }
+
+    pub(super) fn has_open_acl(&self) -> bool {
+        match self {
+            Self::Compact(_) => true,
+            Self::Full(full) => full.stat.access.list == OPEN_ACL_ID,
+        }
+    }
+
     /// The node's contribution to the tree's digest.
     pub(crate) fn digest(&self) -> Digest {
         match self {
@@ -215,7 +289,8 @@ impl Node {
             *header = CompactHeader { digest, stat }.to_bytes();
             old.copy_from_slice(value);
         } else {
-            *self = Self::with_digest(digest, value, stat);
+            let private = self.private_stat();
+            *self = Self::with_digest(digest.plus(private.digest(key)), value, stat, private);
         }
     }
 
@@ -227,11 +302,29 @@ impl Node {
             Self::Compact(bytes) => match PackedStat::new(&stat).zip(bytes.split_first_chunk_mut())
             {
                 Some((stat, (header, _))) => *header = CompactHeader { digest, stat }.to_bytes(),
-                None => *self = Self::with_digest(digest, self.value(), stat),
+                None => {
+                    *self = Self::with_digest(digest, self.value(), stat, PrivateStat::default())
+                }
             },
             Self::Full(full) => {
                 full.digest = digest;
                 full.stat = stat;
+            }
+        }
+    }
+
+    /// Records that the ACL was set at this revision. Does not read or copy a large value.
+    pub(super) fn set_acl_changed(&mut self, key: &[u8], acl_changed: Revision) {
+        let before = self.private_stat();
+        let private = PrivateStat { acl_changed, ..before };
+        let digest = self.digest().minus(before.digest(key)).plus(private.digest(key));
+        match self {
+            Self::Compact(_) => {
+                *self = Self::with_digest(digest, self.value(), self.stat(), private)
+            }
+            Self::Full(full) => {
+                full.digest = digest;
+                full.private = private;
             }
         }
     }
@@ -246,6 +339,13 @@ impl Node {
         scratch.clear();
         scratch.push(FORMAT_VERSION);
         put_stat(scratch, &self.stat());
+        let private = self.private_stat();
+        if let Some(flags) = scratch.get_mut(1) {
+            *flags |= private.flags();
+        }
+        if private.acl_changed != Revision::ZERO {
+            put_varint(scratch, private.acl_changed.get());
+        }
         scratch.extend_from_slice(self.value());
         scratch.as_slice().into()
     }
@@ -256,14 +356,28 @@ impl Node {
         if format != FORMAT_VERSION {
             return Err(DecodeError::Format(format));
         }
-        let stat = read_stat(&mut reader)?;
+        let flags = reader.byte()?;
+        let private_flags = flags & (FLAG_ACL_CHANGED | FLAG_ZOOKEEPER_CONTAINER);
+        let stat = read_stat_fields(&mut reader, flags & !private_flags)?;
+        let private = PrivateStat {
+            acl_changed: if flags & FLAG_ACL_CHANGED != 0 {
+                reader.revision()?
+            } else {
+                Revision::ZERO
+            },
+            is_zookeeper_container: flags & FLAG_ZOOKEEPER_CONTAINER != 0
+                && matches!(stat.owner, Owner::Container { .. }),
+        };
+        if private.flags() != private_flags {
+            return Err(DecodeError::Kind(flags));
+        }
         if reader.0.len() > MAX_VALUE_BYTES {
             return Err(DecodeError::ValueTooLarge(reader.0.len()));
         }
         if stat.null && !reader.0.is_empty() {
             return Err(DecodeError::Trailing);
         }
-        Ok(Self::new(key, reader.0, stat))
+        Ok(Self::with_private_stat(key.as_bytes(), reader.0, stat, private))
     }
 }
 
@@ -276,7 +390,7 @@ pub(crate) fn element_bytes(key: &Key, node: &Node) -> usize {
 
 impl PartialEq for Node {
     fn eq(&self, other: &Self) -> bool {
-        let metadata = |node: &Self| (node.stat(), node.digest());
+        let metadata = |node: &Self| (node.stat(), node.private_stat(), node.digest());
         self.value() == other.value() && metadata(self) == metadata(other)
     }
 }
@@ -324,6 +438,12 @@ impl Stat {
         let version = self.children_version;
         let children = self.children;
         version >= children && (version - children).is_multiple_of(2)
+    }
+
+    /// Number of additions of children: the mean of `children_version`, which counts additions plus
+    /// deletions, and `children`, which counts additions minus deletions.
+    pub(crate) const fn children_ever_created(&self) -> u64 {
+        self.children_version.midpoint(self.children)
     }
 
     /// Revision of the last change to the node's value or to its set of children.

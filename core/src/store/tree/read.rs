@@ -1,37 +1,30 @@
-//! The functions through which code outside `tree/` reads the map of elements.
+//! The functions that read the map of elements.
 //!
-//! A request reads one node or a subtree. Sessions and stored results have functions of their own,
-//! so that a rule for the nodes that a client may read need not cover them.
+//! Those that return nodes are private to `tree/`, so that a request can read nodes only through
+//! `access.rs`. Sessions, stored results and ACLs have functions of their own.
 
 use super::Store;
 use super::node::Node;
 use super::view::ElementView;
-use crate::api::{Key, KeyValue, Path, end_of_subtree, is_below};
+use crate::api::{Key, Path, end_of_subtree, is_below};
 use crate::store::snapshot::format::{FIRST_CHILD_KEY, is_internal_key};
+use alloc::vec::Vec;
 use core::ops::{Bound, RangeInclusive};
 
 impl Store {
-    pub(crate) fn node(&self, key: &Key) -> Option<&Node> {
+    pub(super) fn node(&self, key: &Key) -> Option<&Node> {
         debug_assert!(!is_internal_key(key));
         self.nodes.get(key)
     }
 
     /// Like [`Store::node`], for callers that would have to allocate a [`Key`].
-    pub(crate) fn node_by_str(&self, key: &str) -> Option<&Node> {
+    pub(super) fn node_by_str(&self, key: &str) -> Option<&Node> {
         self.nodes.get(key.as_bytes())
-    }
-
-    pub(crate) fn get(&self, path: &Path) -> Option<KeyValue> {
-        self.node(&path.to_key()).map(|node| KeyValue {
-            path: path.clone(),
-            value: Some(node.payload()),
-            stat: node.stat(),
-        })
     }
 
     /// Nodes below `parent` and after `after`, in order. Without `recursive`, only the children of
     /// `parent`.
-    pub(crate) fn descendants<'a>(
+    pub(super) fn descendants<'a>(
         &'a self,
         parent: &'a str,
         after: Option<&Path>,
@@ -64,7 +57,15 @@ impl Store {
         })
     }
 
-    /// A session or a stored result.
+    /// At most `max_keys` keys of a subtree, beginning with the last. `top` must not be the root.
+    pub(super) fn last_keys_of_subtree(&self, top: &Key, max_keys: usize) -> Vec<Key> {
+        let end = end_of_subtree(top);
+        let bounds = (Bound::Included(top.as_bytes()), Bound::Excluded(end.as_bytes()));
+        let keys = self.nodes.range::<[u8], _>(bounds).rev().map(|(key, _)| key.clone());
+        keys.take(max_keys).collect()
+    }
+
+    /// A session, a stored result or an ACL.
     pub(crate) fn internal_element(&self, key: &Key) -> Option<&Node> {
         debug_assert!(is_internal_key(key));
         self.nodes.get(key)
@@ -83,7 +84,7 @@ impl Store {
         ElementView(&self.nodes)
     }
 
-    /// Number of nodes, sessions and stored results.
+    /// Number of nodes, sessions, stored results and ACLs.
     pub(crate) fn total_element_count(&self) -> usize {
         self.nodes.len()
     }

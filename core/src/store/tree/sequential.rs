@@ -1,9 +1,6 @@
 //! Names that end with a generated number, for example for jobs in a queue.
 //!
-//! The next number is the number of children that the parent has ever had. In the parent's stat,
-//! `children_version` is the number of additions plus the number of deletions, and `children` is
-//! the number of additions minus the number of deletions. So the mean of both is the number of
-//! additions.
+//! The next number is the number of children that the parent has ever had.
 
 use super::Store;
 use crate::api::{CommandError, Path, Stat};
@@ -25,10 +22,6 @@ const SUFFIX_DIGIT_RANGE: RangeInclusive<usize> = 10..=18;
 /// suitable number. All searches in a transaction share this limit.
 const MAX_SUFFIX_SEARCH_SKIPS: usize = 1_000;
 
-fn children_ever_created(stat: &Stat) -> u64 {
-    stat.children_version.midpoint(stat.children)
-}
-
 impl Store {
     /// Path of the next sequential child.
     pub(super) fn next_sequential_path(
@@ -43,7 +36,7 @@ impl Store {
             stat.has_consistent_child_count(),
             "children were added or deleted and not counted"
         );
-        let mut number = children_ever_created(&stat);
+        let mut number = stat.children_ever_created();
         let mut skipped_names = self.suffix_search_skip_count;
         let highest = self.highest_suffix(&parent, prefix, &mut skipped_names);
         self.apply_cost_in_nodes += (skipped_names - self.suffix_search_skip_count).max(1);
@@ -57,10 +50,10 @@ impl Store {
             let skipped_numbers = highest + 1 - number;
             number += skipped_numbers;
             let children_version = stat.children_version.saturating_add(2 * skipped_numbers);
-            self.set_stat(
-                &parent,
-                Stat { children_version, children_changed: meta.revision, ..stat },
-            );
+            let children_changed = meta.revision;
+            self.update_stat(&parent, |_, _| {
+                Ok(Stat { children_version, children_changed, ..stat })
+            })?;
         }
         mutant!(NumberByPresent: number = stat.children);
         parent_path.child(&format!("{prefix}{number:010}")).map_err(|_| CommandError::PathTooLong)

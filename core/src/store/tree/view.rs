@@ -5,8 +5,8 @@ use crate::api::Key;
 use alloc::collections::BTreeMap;
 use core::ops::Bound;
 
-/// All elements: the nodes of the tree, sessions and stored results. Snapshots, checkpoints and
-/// expiry use this view. Requests of clients must use the methods in `read.rs` instead.
+/// All elements: the nodes of the tree, sessions, stored results and ACLs. Snapshots, checkpoints,
+/// expiry and estimates of costs use this view. Requests of clients must use `access.rs` instead.
 #[derive(Clone, Copy)]
 pub(crate) struct ElementView<'a>(pub(super) &'a BTreeMap<Key, Node>);
 

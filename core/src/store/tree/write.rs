@@ -1,84 +1,107 @@
 //! The only functions that change the map of elements. They also update everything that depends on
 //! the elements: the digest, the indexes, the effects, the undo log, and the frozen states.
 
-use super::node::{Node, element_bytes};
+use super::acl_table::{AclTable, OPEN_ACL_ID};
+use super::node::{Node, NodeRevisions, PrivateStat, element_bytes};
 use super::{Store, UndoLog};
-use crate::api::{CommandError, Effect, Key, Owner, Stat};
+use crate::api::{
+    CommandError, Effect, EffectAcls, Key, Owner, Permissions, Stat, WriteResult, parent_key,
+};
 use crate::store::snapshot::checkpoint::CheckpointCursor;
 use crate::store::snapshot::format::is_internal_key;
 use crate::store::snapshot::frozen::FrozenSnapshot;
-use crate::store::watch::history::MAX_EVENTS_PER_ENTRY;
 use crate::types::{ConnId, EntryMeta, Revision};
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
 impl Store {
-    /// Sets the value of a node, and returns its new stat. `None` if the node does not exist.
-    pub(super) fn set_value(&mut self, meta: EntryMeta, key: &Key, value: &[u8]) -> Option<Stat> {
-        let node = self.nodes.get_mut(key)?;
+    /// Sets the value of an element if `check` accepts its stat, and returns the new stat. `None`
+    /// stands for null data.
+    pub(super) fn set_value(
+        &mut self,
+        meta: EntryMeta,
+        key: &Key,
+        value: Option<&[u8]>,
+        check: impl FnOnce(&Stat, &AclTable) -> Result<(), CommandError>,
+    ) -> WriteResult {
+        let node = self.nodes.get_mut(key).ok_or(CommandError::NotFound)?;
         let before = node.stat();
-        let needs_copy = needs_undo_copy(self.undo_log.as_ref(), self.last_revision, Some(&before))
-            || needs_frozen_copy(&self.frozen_snapshots, self.checkpoint.as_ref(), key, &before);
+        check(&before, &self.indexes.acls)?;
+        let revisions = node.revisions();
+        let needs_copy =
+            needs_undo_copy(self.undo_log.as_ref(), self.last_revision, Some(revisions))
+                || needs_frozen_copy(
+                    &self.frozen_snapshots,
+                    self.checkpoint.as_ref(),
+                    key,
+                    revisions,
+                );
         let old = needs_copy.then(|| node.clone());
-        let after = before.after_set(meta);
+        let after = Stat { null: value.is_none(), ..before.after_set(meta) };
+        let value = value.unwrap_or_default();
         self.digest = self.digest.minus(node.digest());
         self.memory_bytes = self.memory_bytes.saturating_sub(node.heap_bytes());
         node.set(key.as_bytes(), value, after);
         self.memory_bytes += node.heap_bytes();
         self.digest = self.digest.plus(node.digest());
         self.update_indexes(key, Some(&before), Some(&after));
-        self.record_change(key, Some(&before), old);
+        self.record_change(key, Some(revisions), old);
         self.record_effect(key, Some(&before), Some(&after), Some(value));
-        Some(after)
+        Ok(after)
     }
 
-    /// Replaces a node's number of children with the result of `update`, which receives the current
-    /// number. Returns false if the node does not exist.
-    ///
-    /// Fails without a change if an ephemeral node would get a child.
-    pub(super) fn update_child_count(
+    /// Replaces the stat of a node with the result of `update`, and returns the new stat. Watches
+    /// do not report this change.
+    pub(super) fn update_stat(
         &mut self,
-        meta: EntryMeta,
-        key: &str,
-        update: impl FnOnce(u64) -> u64,
-    ) -> Result<bool, CommandError> {
-        let key = &Key::from(key);
-        let Some(node) = self.nodes.get(key) else { return Ok(false) };
+        key: &Key,
+        update: impl FnOnce(&Stat, &AclTable) -> WriteResult,
+    ) -> WriteResult {
+        let node = self.nodes.get_mut(key).ok_or(CommandError::NotFound)?;
         let before = node.stat();
-        let after = before.with_child_count(meta.revision, update(before.children));
-        if matches!(before.owner, Owner::Session(_)) && after.children > 0 {
-            return Err(CommandError::EphemeralParent);
-        }
-        self.set_stat(key, after);
-        Ok(true)
-    }
-
-    /// Replaces the stat of an existing node.
-    pub(super) fn set_stat(&mut self, key: &Key, after: Stat) {
-        let Some(node) = self.nodes.get_mut(key) else { return };
-        let before = node.stat();
-        let needs_copy = needs_undo_copy(self.undo_log.as_ref(), self.last_revision, Some(&before))
-            || needs_frozen_copy(&self.frozen_snapshots, self.checkpoint.as_ref(), key, &before);
+        let after = update(&before, &self.indexes.acls)?;
+        let revisions = node.revisions();
+        let needs_copy =
+            needs_undo_copy(self.undo_log.as_ref(), self.last_revision, Some(revisions))
+                || needs_frozen_copy(
+                    &self.frozen_snapshots,
+                    self.checkpoint.as_ref(),
+                    key,
+                    revisions,
+                );
         let old = needs_copy.then(|| node.clone());
         self.digest = self.digest.minus(node.digest());
         self.memory_bytes = self.memory_bytes.saturating_sub(node.heap_bytes());
         node.set_stat(key.as_bytes(), after);
+        if after.access != before.access {
+            node.set_acl_changed(key.as_bytes(), self.last_revision);
+        }
         self.memory_bytes += node.heap_bytes();
         self.digest = self.digest.plus(node.digest());
         self.update_indexes(key, Some(&before), Some(&after));
-        self.record_change(key, Some(&before), old);
+        mutant!(AclChangeUntracked => if after.access != before.access { return Ok(after) });
+        self.record_change(key, Some(revisions), old);
+        Ok(after)
     }
 
     /// Writes an element that is not a node, such as a session. Watches do not report this change.
     pub(crate) fn put_internal(&mut self, meta: EntryMeta, key: &Key, value: &[u8]) {
-        if self.set_value(meta, key, value).is_none() {
-            self.insert_element(key.clone(), value, Stat::for_new_node(meta));
+        if self.set_value(meta, key, Some(value), |_, _| Ok(())).is_err() {
+            let stat = Stat::for_new_node(meta);
+            self.insert_element(key.clone(), value, stat, PrivateStat::default());
         }
     }
 
-    pub(super) fn insert_element(&mut self, key: Key, value: &[u8], stat: Stat) {
-        let node = Node::new(&key, value, stat);
+    pub(super) fn insert_element(
+        &mut self,
+        key: Key,
+        value: &[u8],
+        stat: Stat,
+        private: PrivateStat,
+    ) {
+        let node = Node::with_private_stat(key.as_bytes(), value, stat, private);
         self.digest = self.digest.plus(node.digest());
         self.memory_bytes += element_bytes(&key, &node);
         self.record_change(&key, None, None);
@@ -95,7 +118,7 @@ impl Store {
         let stat = old.stat();
         self.update_indexes(key, Some(&stat), None);
         self.record_effect(key, Some(&stat), None, None);
-        self.record_change(key, Some(&stat), Some(old));
+        self.record_change(key, Some(old.revisions()), Some(old));
     }
 
     /// Updates the derived indexes after an element was added, changed or removed.
@@ -108,6 +131,10 @@ impl Store {
             if let Some(stat) = after {
                 self.indexes.add_key(key, stat);
             }
+        }
+        let acl_id = |stat: Option<&Stat>| stat.map_or(OPEN_ACL_ID, |stat| stat.access.list);
+        if acl_id(before) != acl_id(after) {
+            self.indexes.acls.move_user(acl_id(before), acl_id(after));
         }
         if before.is_some() != after.is_some() && is_internal_key(key) {
             let count = self.indexes.internal_key_count;
@@ -125,32 +152,40 @@ impl Store {
         if is_internal_key(key) {
             return;
         }
-        if self.effects.len() > MAX_EVENTS_PER_ENTRY {
-            // There are too many changes to report one by one. So the last element of `effects` is
-            // extended to a subtree that contains all further changes.
-            if let Some(last) = self.effects.last_mut() {
-                last.widen_to_cover(key);
-            }
-            return;
-        }
         // Most values are part of the command, which the log keeps in memory anyway. Sharing this
         // memory avoids a copy.
         let shared_slice =
             |value| self.current_command.as_ref().and_then(|command| command.subslice(value));
         let value = value.map(|value| shared_slice(value).unwrap_or_else(|| value.into()));
+        let access = after.or(before).map_or(OPEN_ACL_ID, |stat| stat.access.list);
+        let changes_parent = before.is_some() != after.is_some();
+        let has_acls = !self.indexes.acls.is_empty();
+        let acls = if has_acls { self.effect_acls(key, access, changes_parent) } else { None };
         self.effects.push(Effect {
             key: key.clone(),
             before: before.map(|stat| stat.version),
             after: after.map(|stat| stat.version),
-            access: after.or(before).map_or(0, |stat| stat.access.list),
+            access,
             value,
-            acls: None,
+            acls,
         });
+    }
+
+    /// The ACLs that decide who learns of a change. `None` if everybody may.
+    fn effect_acls(&self, key: &Key, acl_id: u32, changes_parent: bool) -> Option<Arc<EffectAcls>> {
+        let parent = parent_key(key).filter(|_| changes_parent).and_then(|it| self.node_by_str(it));
+        let parent_acl_id = parent.map_or(OPEN_ACL_ID, |parent| parent.stat().access.list);
+        let is_public = |id| Permissions::of_anyone(id).intersects(Permissions::READ);
+        if is_public(acl_id) && is_public(parent_acl_id) {
+            return None;
+        }
+        let acl = |id| self.indexes.acls.get(id).clone();
+        Some(Arc::new(EffectAcls { node: acl(acl_id), parent: acl(parent_acl_id) }))
     }
 
     /// Records a change for the next checkpoint. Keeps the node's old version for a rollback, and
     /// for snapshots and checkpoints that are being read.
-    fn record_change(&mut self, key: &Key, before: Option<&Stat>, mut old: Option<Node>) {
+    fn record_change(&mut self, key: &Key, before: Option<NodeRevisions>, mut old: Option<Node>) {
         self.apply_cost_in_nodes += 1;
         if let (Some(before), Some(old)) = (before, &old) {
             for snapshot in self.frozen_snapshots.values_mut() {
@@ -179,8 +214,8 @@ impl Store {
     }
 
     /// Adds a changed key to the next checkpoint, unless the checkpoint already includes the key.
-    pub(super) fn mark_dirty(&mut self, key: &Key, before: Option<&Stat>) {
-        if before.is_none_or(|before| before.last_change() <= self.checkpoint_revision) {
+    fn mark_dirty(&mut self, key: &Key, before: Option<NodeRevisions>) {
+        if before.is_none_or(|before| before.last_change <= self.checkpoint_revision) {
             self.dirty_keys.push(key.clone());
         }
     }
@@ -196,6 +231,13 @@ impl Store {
             } else {
                 self.nodes.insert(key.clone(), node.clone());
             }
+        }
+    }
+
+    /// Ends the transaction, and adds its changes to the next checkpoint.
+    pub(super) fn commit(&mut self) {
+        for (key, old) in self.undo_log.take().unwrap_or_default().old_nodes {
+            self.mark_dirty(&key, old.as_ref().map(Node::revisions));
         }
     }
 
@@ -234,8 +276,12 @@ impl Store {
 
 /// True if a rollback needs the node's current version. Only the first change of a node in the
 /// transaction at the revision `revision` saves it, although a parent changes with each new child.
-fn needs_undo_copy(undo_log: Option<&UndoLog>, revision: Revision, before: Option<&Stat>) -> bool {
-    undo_log.is_some() && before.is_none_or(|before| before.last_change() < revision)
+fn needs_undo_copy(
+    undo_log: Option<&UndoLog>,
+    revision: Revision,
+    before: Option<NodeRevisions>,
+) -> bool {
+    undo_log.is_some() && before.is_none_or(|before| before.last_change < revision)
 }
 
 /// True if the node's current version must be kept for a snapshot or checkpoint.
@@ -243,7 +289,7 @@ fn needs_frozen_copy(
     snapshots: &BTreeMap<ConnId, FrozenSnapshot>,
     checkpoint: Option<&CheckpointCursor>,
     key: &Key,
-    before: &Stat,
+    before: NodeRevisions,
 ) -> bool {
     snapshots.values().any(|snapshot| snapshot.needs_old_version(key, before))
         || checkpoint.is_some_and(|checkpoint| checkpoint.needs_old_version(key, Some(before)))

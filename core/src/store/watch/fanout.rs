@@ -181,7 +181,11 @@ impl<T: Copy + Ord> WatchFanout<T> {
         for (ids, matched) in self.index.matching(effects) {
             // Copies the values, since a shared value would keep the whole command in memory.
             let matched = matched.iter().filter_map(|position| effects.get(*position));
-            let with_values: Arc<[Effect]> = matched.map(Effect::with_unshared_value).collect();
+            let public = matched.filter(|effect| effect.is_public());
+            let with_values: Arc<[Effect]> = public.map(Effect::with_unshared_value).collect();
+            if with_values.is_empty() {
+                continue;
+            }
             for id in ids {
                 let Some(topic) = self.topics.get_mut(id) else { continue };
                 let effects = if topic.watch.values {

@@ -231,7 +231,7 @@ impl History {
             let covered = entry
                 .effects
                 .into_iter()
-                .filter(|effect| watch.reach.covers(&subtree, &effect.key));
+                .filter(|effect| watch.reach.covers(&subtree, &effect.key) && effect.is_public());
             let effects: Vec<Effect> =
                 covered.map(|effect| effect.into_effect(watch.values)).collect();
             bytes += total_effect_bytes(&effects);

@@ -1,7 +1,7 @@
 //! Compact encoding of the recent changes, grouped by log entry. A replica keeps them in memory and
 //! in its checkpoints.
 
-use crate::api::{Effect, Key, SEPARATOR, check_key};
+use crate::api::{Effect, Key, Permissions, SEPARATOR, check_key};
 use crate::store::codec::primitives::{DecodeError, Reader, put_bytes, put_varint, read_value};
 use crate::types::{Payload, Revision};
 use alloc::vec::Vec;
@@ -283,6 +283,11 @@ impl<'a> EffectRef<'a> {
             other => return Err(DecodeError::Kind(other)),
         };
         Ok(Self { key: key.into(), old_version, new_version, acl_id, value })
+    }
+
+    /// See [`Effect::is_public`].
+    pub(super) const fn is_public(&self) -> bool {
+        Permissions::of_anyone(self.acl_id).intersects(Permissions::READ)
     }
 
     /// Converts the change to an [`Effect`], with its value only if `with_value` is true.

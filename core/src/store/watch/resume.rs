@@ -5,9 +5,9 @@
 //! value was last set, and at which a child was last added or deleted.
 
 use super::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
-use crate::api::{Watch, WatchReport, WatchScope, WatchStatus, parent_key};
-
+use crate::api::{Key, Watch, WatchReport, WatchScope, WatchStatus, parent_key};
 use crate::store::tree::Store;
+use crate::store::tree::access::{AuthorizedTree, Principal};
 use crate::types::Revision;
 use alloc::vec::Vec;
 
@@ -16,22 +16,26 @@ impl Store {
     /// `after`.
     pub(crate) fn changes_since(&self, watch: &Watch, after: Option<Revision>) -> WatchReport {
         let report = self.history.changes_after(watch, after);
+        let tree = AuthorizedTree::new(self, Principal::Anyone);
         match after {
             Some(after)
-                if report.status == WatchStatus::ChangesLost && self.is_unchanged(watch, after) =>
+                if report.status == WatchStatus::ChangesLost && tree.is_unchanged(watch, after) =>
             {
                 WatchReport { changes: Vec::new(), status: WatchStatus::Live }
             }
             _ => report,
         }
     }
+}
 
+impl AuthorizedTree<'_, &Store> {
     /// True if the watched keys have certainly not changed since the revision `after`. False if
-    /// they may have changed, or if there are too many keys to examine.
+    /// they may have changed, if one of them is unreadable, or if there are too many to examine.
     fn is_unchanged(&self, watch: &Watch, after: Revision) -> bool {
         mutant!(ResumeAfterUnknownChange => return true);
         let watched_key = watch.path.to_key();
-        let Some(node) = self.node(&watched_key) else {
+        let Ok(node) = self.read(&watched_key) else { return false };
+        let Some(node) = node else {
             return self.is_absent_since(&watched_key, after);
         };
         let stat = node.stat();
@@ -44,7 +48,9 @@ impl Store {
         if !is_top_unchanged {
             return false;
         }
-        for (examined, (key, node)) in (1..).zip(self.descendants(&watched_key, None, true)) {
+        let Ok(descendants) = self.read_subtree(&watched_key, None, true) else { return false };
+        for (examined, listed) in (1..).zip(descendants) {
+            let Ok((key, Some(node))) = listed else { return false };
             let is_covered =
                 watch.reach == WatchScope::Subtree || parent_key(key) == Some(&*watched_key);
             if examined >= MAX_CHANGES_SCANNED_PER_RESPONSE
@@ -62,7 +68,8 @@ impl Store {
     fn is_absent_since(&self, key: &str, after: Revision) -> bool {
         let mut ancestor = parent_key(key);
         while let Some(parent) = ancestor {
-            if let Some(node) = self.node_by_str(parent) {
+            if self.exists(parent) {
+                let Ok(Some(node)) = self.read(&Key::from(parent)) else { return false };
                 let stat = node.stat();
                 return stat.created <= after && stat.children_changed <= after;
             }

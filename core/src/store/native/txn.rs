@@ -1,16 +1,18 @@
 //! Execution of transactions: the steps change the tree directly, and are rolled back if one fails.
 
-use super::apply_limits::{
-    self, MAX_CHANGES_PER_TXN, MAX_KEYS_PER_DELETE, MAX_TXN_RESULT_BYTES, STEP_OVERHEAD_BYTES,
-};
-use super::node::Node;
-use super::{Store, UndoLog};
+use super::key_op::check_not_reserved;
 use crate::api::{
     CommandError, CreateMode, ExpectedState, Key, Owner, ParentPolicy, Path, StepResult,
     TxnFailure, TxnResult, parent_key,
 };
 use crate::store::codec::txn::{StepOp, TxnRef};
 use crate::store::session::record::IssuingSession;
+use crate::store::tree::Store;
+use crate::store::tree::access::AuthorizedTree;
+use crate::store::tree::apply_limits::{
+    self, MAX_CHANGES_PER_TXN, MAX_KEYS_PER_DELETE, MAX_TXN_RESULT_BYTES, STEP_OVERHEAD_BYTES,
+};
+use crate::store::tree::edit::NewNode;
 use crate::types::EntryMeta;
 use alloc::vec::Vec;
 
@@ -48,34 +50,52 @@ impl CreateMode {
     }
 }
 
-impl Store {
+impl AuthorizedTree<'_, &mut Store> {
     /// Executes a transaction completely or not at all.
-    pub(super) fn apply_txn(
+    pub(crate) fn apply_txn(
         &mut self,
         meta: EntryMeta,
         txn: &TxnRef<'_>,
         issuer: Option<IssuingSession>,
     ) -> TxnResult {
-        let checks_passed = txn
-            .checks()
-            .all(|(path, expected)| self.is_satisfied(&Key::from_path(path), &expected));
+        match self.are_checks_satisfied(txn) {
+            Ok(checks_passed) => self
+                .atomically(|tree| tree.apply_steps(meta, txn, checks_passed, issuer))
+                .unwrap_or_else(|failure| TxnResult { checks_passed, steps: Err(failure) }),
+            // Neither branch is executed, since the choice would reveal the result of the check.
+            Err(error) => {
+                TxnResult { checks_passed: false, steps: Err(TxnFailure { index: 0, error }) }
+            }
+        }
+    }
+
+    fn are_checks_satisfied(&mut self, txn: &TxnRef<'_>) -> Result<bool, CommandError> {
+        for (path, expected) in txn.checks() {
+            if !self.is_satisfied(&Key::from_path(path), &expected)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn apply_steps(
+        &mut self,
+        meta: EntryMeta,
+        txn: &TxnRef<'_>,
+        checks_passed: bool,
+        issuer: Option<IssuingSession>,
+    ) -> Result<TxnResult, TxnFailure> {
         let mut budget = TxnBudget {
             deletes_left: MAX_KEYS_PER_DELETE as usize,
             result_bytes_left: MAX_TXN_RESULT_BYTES,
             issuer,
         };
-        self.undo_log = Some(UndoLog::default());
         let mut results = Vec::new();
         for (index, (path, op)) in (0..).zip(txn.steps(checks_passed)) {
             let result = self.apply_step(meta, path, &op, &mut budget);
-            let changes = self.undo_log.as_ref().map_or(0, |undo| undo.change_count);
-            match result {
-                Ok(result) if changes <= MAX_CHANGES_PER_TXN => results.push(result),
-                result => {
-                    let error = result.err().unwrap_or(CommandError::TooLarge);
-                    self.roll_back();
-                    return TxnResult { checks_passed, steps: Err(TxnFailure { index, error }) };
-                }
+            results.push(result.map_err(|error| TxnFailure { index, error })?);
+            if self.change_count() > MAX_CHANGES_PER_TXN {
+                return Err(TxnFailure { index, error: CommandError::TooLarge });
             }
         }
         let index = results.len().saturating_sub(1) as u32;
@@ -85,32 +105,25 @@ impl Store {
         {
             // The session has no space for the whole result. The failure is attributed to the last
             // step.
-            self.roll_back();
-            return TxnResult {
-                checks_passed,
-                steps: Err(TxnFailure { index, error: CommandError::TooLarge }),
-            };
+            return Err(TxnFailure { index, error: CommandError::TooLarge });
         }
-        for (key, old) in self.undo_log.take().unwrap_or_default().old_nodes {
-            self.mark_dirty(&key, old.as_ref().map(Node::stat).as_ref());
-        }
-        result
+        Ok(result)
     }
 
-    fn is_satisfied(&mut self, key: &Key, expected: &ExpectedState) -> bool {
-        self.apply_cost_in_nodes += 1;
-        let Some(node) = self.node(key) else {
-            return *expected == ExpectedState::Absent;
+    fn is_satisfied(&mut self, key: &Key, expected: &ExpectedState) -> Result<bool, CommandError> {
+        self.charge(1);
+        let Some(node) = self.read(key)? else {
+            return Ok(*expected == ExpectedState::Absent);
         };
         let stat = node.stat();
-        match expected {
+        Ok(match expected {
             ExpectedState::Absent => false,
             ExpectedState::Present => true,
             ExpectedState::Version(version) => stat.version == *version,
             ExpectedState::Revision(revision) => stat.modified == *revision,
             ExpectedState::Value(value) => node.value() == value.as_slice(),
             ExpectedState::Children(children) => stat.children == *children,
-        }
+        })
     }
 
     fn apply_step(
@@ -124,43 +137,43 @@ impl Store {
         let stat = match op {
             StepOp::Check(expected) => {
                 budget.charge_result(0)?;
-                if !self.is_satisfied(&key, expected) {
+                if !self.is_satisfied(&key, expected)? {
                     return Err(CommandError::CheckFailed);
                 }
                 return Ok(StepResult::CheckPassed);
             }
             StepOp::Get => {
-                self.apply_cost_in_nodes += 1;
-                let key_value = self.get(&Path::from_validated(path));
+                self.charge(1);
+                let key_value = self.get(&Path::from_validated(path))?;
                 let value = key_value.as_ref().and_then(|key_value| key_value.value.as_ref());
                 budget.charge_result(path.len() + value.map_or(0, |value| value.len()))?;
                 return Ok(StepResult::Read(key_value));
             }
             StepOp::Add { value, parents, mode } => {
                 self.check_parent(*parents, || parent_key(&key))?;
-                self.admit_write(path, false, budget)?;
-                self.add_node(meta, &key, value, mode.to_owner(budget.issuer)?)?
+                admit_write(path, budget)?;
+                self.create(meta, &key, NewNode::native(value, mode.to_owner(budget.issuer)?))?
             }
             StepOp::AddSequential { prefix, value, parents, mode } => {
                 self.check_parent(*parents, || Some(&key))?;
-                self.admit_write(path, false, budget)?;
+                admit_write(path, budget)?;
                 let path = self.next_sequential_path(meta, &Path::from_validated(path), prefix)?;
                 budget.charge_result(path.as_str().len())?;
-                let stat =
-                    self.add_node(meta, &path.to_key(), value, mode.to_owner(budget.issuer)?)?;
+                let new = NewNode::native(value, mode.to_owner(budget.issuer)?);
+                let stat = self.create(meta, &path.to_key(), new)?;
                 return Ok(StepResult::CreatedSequential(path, stat));
             }
             StepOp::Set { value, parents } => {
                 self.check_parent(*parents, || parent_key(&key))?;
-                self.admit_write(path, false, budget)?;
-                self.put_node(meta, &key, value)?
+                admit_write(path, budget)?;
+                self.put(meta, &key, value)?
             }
             StepOp::Delete { recursive } => {
-                self.admit_write(path, true, budget)?;
-                let count_before = self.total_element_count();
-                let stat =
-                    self.delete_node(meta, &key, recursive.then_some(budget.deletes_left))?;
-                let deleted_descendants = count_before - self.total_element_count() - 1;
+                admit_write(path, budget)?;
+                let count_before = self.node_count();
+                let max_keys = recursive.then_some(budget.deletes_left);
+                let stat = self.delete(meta, &key, max_keys, |_| Ok(()))?;
+                let deleted_descendants = count_before - self.node_count() - 1;
                 budget.deletes_left = budget.deletes_left.saturating_sub(deleted_descendants);
                 stat
             }
@@ -175,22 +188,15 @@ impl Store {
         policy: ParentPolicy,
         parent: impl FnOnce() -> Option<&'k str>,
     ) -> Result<(), CommandError> {
-        if policy == ParentPolicy::Need
-            && parent().is_some_and(|key| self.node_by_str(key).is_none())
-        {
+        if policy == ParentPolicy::Need && parent().is_some_and(|key| !self.exists(key)) {
             return Err(CommandError::NoParent);
         }
         Ok(())
     }
+}
 
-    /// Reserves space for the result of a step that changes `path`, and checks that it may do so.
-    fn admit_write(
-        &self,
-        path: &str,
-        is_delete: bool,
-        budget: &mut TxnBudget,
-    ) -> Result<(), CommandError> {
-        budget.charge_result(0)?;
-        self.check_writable(path, is_delete)
-    }
+/// Reserves space for the result of a step that changes `path`, and refuses reserved paths.
+fn admit_write(path: &str, budget: &mut TxnBudget) -> Result<(), CommandError> {
+    budget.charge_result(0)?;
+    check_not_reserved(path)
 }

@@ -1,0 +1,297 @@
+//! Encoding of the commands of ZooKeeper's clients in the log.
+//!
+//! As with transactions, replicas execute a write from its encoded form, without copying it.
+
+use super::acl::{EncodedAcl, EncodedIds, put_acl, put_ids};
+use super::primitives::{
+    DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_flag, read_text, read_value,
+};
+use crate::api::{Path, Secret, ZkCommand, ZkError, ZkLifetime, ZkOp};
+use crate::store::session::record::{read_secret, read_session_id, read_timeout};
+use crate::types::{ClusterId, Payload, SessionId};
+use alloc::vec::Vec;
+
+pub(super) const COMMAND_OPEN: u8 = 1;
+const COMMAND_RESUME: u8 = 2;
+const COMMAND_WRITE: u8 = 3;
+
+const OP_CREATE: u8 = 1;
+const OP_DELETE: u8 = 2;
+const OP_SET_DATA: u8 = 3;
+const OP_SET_ACL: u8 = 4;
+const OP_CHECK: u8 = 5;
+const OP_FAIL: u8 = 6;
+
+const LIFETIME_PERSISTENT: u8 = 0;
+const LIFETIME_EPHEMERAL: u8 = 1;
+const LIFETIME_CONTAINER: u8 = 2;
+const LIFETIME_TTL: u8 = 3;
+
+/// A decoded [`ZkCommand`].
+pub(crate) enum ZkCommandRef<'a> {
+    Handshake(Handshake),
+    Write(ZkWriteRef<'a>),
+}
+
+/// A [`ZkCommand::Open`] or [`ZkCommand::Resume`].
+#[derive(Clone, Copy)]
+pub(crate) struct Handshake {
+    /// The session to resume. `None` opens a new one.
+    pub(crate) session: Option<SessionId>,
+    pub(crate) secret: Secret,
+    pub(crate) timeout_millis: u64,
+    pub(crate) cluster: ClusterId,
+}
+
+/// An encoded [`ZkCommand::Write`] that is known to be valid.
+pub(crate) struct ZkWriteRef<'a> {
+    pub(crate) ids: EncodedIds<'a>,
+    pub(crate) op_count: u32,
+    op_bytes: &'a [u8],
+}
+
+/// A [`ZkOp`] with references into its command. Paths are valid, and have no leading `/`.
+pub(crate) enum ZkOpRef<'a> {
+    Create(CreateRef<'a>),
+    Delete { parent: &'a str, name: &'a str, version: i32 },
+    SetData { path: &'a str, data: Option<&'a [u8]>, version: i32 },
+    SetAcl { path: &'a str, acl: EncodedAcl<'a>, version: i32 },
+    Check { path: &'a str, version: i32 },
+    Fail(ZkError),
+}
+
+/// The fields of a [`ZkOp::Create`].
+pub(crate) struct CreateRef<'a> {
+    pub(crate) parent: &'a str,
+    pub(crate) name: &'a str,
+    pub(crate) data: Option<&'a [u8]>,
+    pub(crate) acl: EncodedAcl<'a>,
+    pub(crate) lifetime: ZkLifetime,
+    pub(crate) is_sequential: bool,
+}
+
+impl ZkCommand {
+    pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
+        let (secret, timeout_millis, cluster) = match self {
+            Self::Open { secret, timeout_millis, cluster } => {
+                out.push(COMMAND_OPEN);
+                (secret, timeout_millis, cluster)
+            }
+            Self::Resume { session, secret, timeout_millis, cluster } => {
+                out.push(COMMAND_RESUME);
+                put_varint(out, session.get());
+                (secret, timeout_millis, cluster)
+            }
+            Self::Write { ids, ops } => {
+                out.push(COMMAND_WRITE);
+                put_ids(out, ids);
+                put_varint(out, ops.len() as u64);
+                ops.iter().for_each(|op| put_op(out, op));
+                return;
+            }
+        };
+        out.extend(secret.reveal());
+        put_varint(out, *timeout_millis);
+        put_varint(out, cluster.get());
+    }
+}
+
+impl<'a> ZkCommandRef<'a> {
+    /// Validates the command at the front of `reader`.
+    pub(super) fn read(
+        reader: &mut Reader<'a>,
+        read_path: PathDecoder,
+    ) -> Result<Self, DecodeError> {
+        let session = match reader.byte()? {
+            COMMAND_OPEN => None,
+            COMMAND_RESUME => Some(read_session_id(reader)?),
+            COMMAND_WRITE => return ZkWriteRef::read(reader, read_path).map(Self::Write),
+            kind => return Err(DecodeError::Kind(kind)),
+        };
+        Ok(Self::Handshake(Handshake {
+            session,
+            secret: read_secret(reader)?,
+            timeout_millis: read_timeout(reader)?,
+            cluster: ClusterId::new(reader.varint()?),
+        }))
+    }
+
+    pub(super) fn decode(&self) -> ZkCommand {
+        match *self {
+            Self::Handshake(Handshake { session, secret, timeout_millis, cluster }) => {
+                match session {
+                    None => ZkCommand::Open { secret, timeout_millis, cluster },
+                    Some(session) => ZkCommand::Resume { session, secret, timeout_millis, cluster },
+                }
+            }
+            Self::Write(ref write) => ZkCommand::Write {
+                ids: write.ids.decode(),
+                ops: write.ops().map(ZkOpRef::decode).collect(),
+            },
+        }
+    }
+}
+
+impl<'a> ZkWriteRef<'a> {
+    fn read(reader: &mut Reader<'a>, read_path: PathDecoder) -> Result<Self, DecodeError> {
+        let ids = EncodedIds::read(reader)?;
+        let op_count = reader.varint_u32()?;
+        let op_bytes = reader.0;
+        for _ in 0..op_count {
+            read_op(reader, read_path)?;
+        }
+        Ok(Self { ids, op_count, op_bytes })
+    }
+
+    pub(crate) fn ops(&self) -> impl Iterator<Item = ZkOpRef<'a>> + use<'a> {
+        let mut reader = Reader(self.op_bytes);
+        (0..self.op_count)
+            .map(move |_| read_op(&mut reader, read_text).expect("the operations were validated"))
+    }
+}
+
+impl ZkOpRef<'_> {
+    fn decode(self) -> ZkOp {
+        let to_path = Path::from_validated;
+        match self {
+            Self::Create(create) => ZkOp::Create {
+                parent: to_path(create.parent),
+                name: create.name.into(),
+                data: create.data.map(Payload::from),
+                acl: create.acl.decode(),
+                lifetime: create.lifetime,
+                is_sequential: create.is_sequential,
+            },
+            Self::Delete { parent, name, version } => {
+                ZkOp::Delete { parent: to_path(parent), name: name.into(), version }
+            }
+            Self::SetData { path, data, version } => {
+                ZkOp::SetData { path: to_path(path), data: data.map(Payload::from), version }
+            }
+            Self::SetAcl { path, acl, version } => {
+                ZkOp::SetAcl { path: to_path(path), acl: acl.decode(), version }
+            }
+            Self::Check { path, version } => ZkOp::Check { path: to_path(path), version },
+            Self::Fail(error) => ZkOp::Fail(error),
+        }
+    }
+}
+
+fn put_op(out: &mut Vec<u8>, op: &ZkOp) {
+    let mut begin = |kind, path: &Path| {
+        out.push(kind);
+        put_bytes(out, path.as_str().as_bytes());
+    };
+    match op {
+        ZkOp::Create { parent, name, data, acl, lifetime, is_sequential } => {
+            begin(OP_CREATE, parent);
+            put_bytes(out, name.as_bytes());
+            put_data(out, data.as_deref());
+            put_acl(out, acl);
+            put_lifetime(out, *lifetime);
+            out.push(u8::from(*is_sequential));
+        }
+        ZkOp::Delete { parent, name, version } => {
+            begin(OP_DELETE, parent);
+            put_bytes(out, name.as_bytes());
+            put_version(out, *version);
+        }
+        ZkOp::SetData { path, data, version } => {
+            begin(OP_SET_DATA, path);
+            put_data(out, data.as_deref());
+            put_version(out, *version);
+        }
+        ZkOp::SetAcl { path, acl, version } => {
+            begin(OP_SET_ACL, path);
+            put_acl(out, acl);
+            put_version(out, *version);
+        }
+        ZkOp::Check { path, version } => {
+            begin(OP_CHECK, path);
+            put_version(out, *version);
+        }
+        ZkOp::Fail(error) => {
+            out.push(OP_FAIL);
+            put_varint(out, error.code().unsigned_abs().into());
+        }
+    }
+}
+
+fn read_op<'a>(
+    reader: &mut Reader<'a>,
+    read_path: PathDecoder,
+) -> Result<ZkOpRef<'a>, DecodeError> {
+    Ok(match reader.byte()? {
+        OP_CREATE => ZkOpRef::Create(CreateRef {
+            parent: read_path(reader)?,
+            name: read_text(reader)?,
+            data: read_data(reader)?,
+            acl: EncodedAcl::read(reader)?,
+            lifetime: read_lifetime(reader)?,
+            is_sequential: read_flag(reader)?,
+        }),
+        OP_DELETE => ZkOpRef::Delete {
+            parent: read_path(reader)?,
+            name: read_text(reader)?,
+            version: read_version(reader)?,
+        },
+        OP_SET_DATA => ZkOpRef::SetData {
+            path: read_path(reader)?,
+            data: read_data(reader)?,
+            version: read_version(reader)?,
+        },
+        OP_SET_ACL => ZkOpRef::SetAcl {
+            path: read_path(reader)?,
+            acl: EncodedAcl::read(reader)?,
+            version: read_version(reader)?,
+        },
+        OP_CHECK => ZkOpRef::Check { path: read_path(reader)?, version: read_version(reader)? },
+        OP_FAIL => {
+            let code = i32::try_from(reader.varint()?).map_err(|_| DecodeError::Number)?;
+            ZkOpRef::Fail(ZkError::from_code(-code).ok_or(DecodeError::Number)?)
+        }
+        kind => return Err(DecodeError::Kind(kind)),
+    })
+}
+
+fn put_data(out: &mut Vec<u8>, data: Option<&[u8]>) {
+    out.push(u8::from(data.is_some()));
+    if let Some(data) = data {
+        put_bytes(out, data);
+    }
+}
+
+fn read_data<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, DecodeError> {
+    if read_flag(reader)? { read_value(reader).map(Some) } else { Ok(None) }
+}
+
+/// Adds 1, so that the most common version, -1, takes a single byte.
+fn put_version(out: &mut Vec<u8>, version: i32) {
+    put_varint(out, version.wrapping_add(1).cast_unsigned().into());
+}
+
+fn read_version(reader: &mut Reader<'_>) -> Result<i32, DecodeError> {
+    Ok(reader.varint_u32()?.cast_signed().wrapping_sub(1))
+}
+
+fn put_lifetime(out: &mut Vec<u8>, lifetime: ZkLifetime) {
+    match lifetime {
+        ZkLifetime::Persistent => out.push(LIFETIME_PERSISTENT),
+        ZkLifetime::Ephemeral => out.push(LIFETIME_EPHEMERAL),
+        ZkLifetime::Container => out.push(LIFETIME_CONTAINER),
+        ZkLifetime::TimeToLive(millis) => {
+            out.push(LIFETIME_TTL);
+            put_varint(out, millis);
+        }
+    }
+}
+
+fn read_lifetime(reader: &mut Reader<'_>) -> Result<ZkLifetime, DecodeError> {
+    Ok(match reader.byte()? {
+        LIFETIME_PERSISTENT => ZkLifetime::Persistent,
+        LIFETIME_EPHEMERAL => ZkLifetime::Ephemeral,
+        LIFETIME_CONTAINER => ZkLifetime::Container,
+        LIFETIME_TTL => ZkLifetime::TimeToLive(reader.varint()?),
+        kind => return Err(DecodeError::Kind(kind)),
+    })
+}

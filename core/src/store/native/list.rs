@@ -1,0 +1,85 @@
+//! Listings, page by page. The cost of a page depends on its own size, not on the number of keys
+//! below the listed keys.
+
+use crate::api::{CommandError, Key, KeyValue, Page, Path, Query};
+use crate::replica::application::Application;
+use crate::store::tree::Store;
+use crate::store::tree::access::{AuthorizedTree, Principal};
+use crate::store::tree::node::Node;
+use alloc::vec::Vec;
+
+/// Approximate size limit of a page in bytes. The first node is included even if it is larger.
+pub const MAX_PAGE_BYTES: usize = 1 << 20;
+
+/// Approximate size of a listed node in bytes, without its path and value.
+const NODE_OVERHEAD_BYTES: usize = 96;
+
+impl AuthorizedTree<'_, &Store> {
+    /// Fails at a key whose value or children the page would show, but the principal may not read.
+    /// Other unreadable keys are listed with an empty stat, since their parent shows their names.
+    pub(crate) fn list(
+        &self,
+        path: &Path,
+        recursive: bool,
+        after: Option<&Path>,
+        limit: u32,
+        with_values: bool,
+    ) -> Result<Page, CommandError> {
+        let parent = path.to_key();
+        let mut page = Page { nodes: Vec::new(), more: false };
+        let mut bytes_left = MAX_PAGE_BYTES;
+        for listed in self.read_subtree(&parent, after, recursive)? {
+            if page.nodes.len() >= limit as usize {
+                page.more = true;
+                break;
+            }
+            let (key, node) = listed?;
+            if with_values && node.is_none() {
+                return Err(CommandError::PermissionDenied);
+            }
+            let size = page_entry_bytes(key, node, with_values);
+            if bytes_left < size && !page.nodes.is_empty() {
+                page.more = true;
+                break;
+            }
+            bytes_left = bytes_left.saturating_sub(size);
+            page.nodes.push(KeyValue {
+                path: Path::from_key(key),
+                value: node.filter(|_| with_values).map(Node::payload),
+                stat: node.map(Node::stat).unwrap_or_default(),
+            });
+        }
+        Ok(page)
+    }
+}
+
+impl Store {
+    /// Approximate size in bytes of the response to a listing or a resumed watch. Stops counting at
+    /// [`MAX_PAGE_BYTES`]. The reply to a ZooKeeper client has no pages, so its estimate can be
+    /// larger.
+    #[doc(hidden)]
+    pub fn page_bytes(&self, query: &Query) -> usize {
+        if let Query::ZooKeeper(query) = query {
+            return self.zk_reply_bytes(query);
+        }
+        let Query::List { path, recursive, after, limit, with_values } = query else {
+            return self.query(query).memory_bytes(NODE_OVERHEAD_BYTES);
+        };
+        let parent = path.to_key();
+        let tree = AuthorizedTree::new(self, Principal::Anyone);
+        let Ok(keys) = tree.read_subtree(&parent, after.as_ref(), *recursive) else { return 0 };
+        let mut bytes = 0;
+        for (key, node) in keys.flatten().take(*limit as usize) {
+            bytes += page_entry_bytes(key, node, *with_values);
+            if bytes >= MAX_PAGE_BYTES {
+                break;
+            }
+        }
+        bytes
+    }
+}
+
+fn page_entry_bytes(key: &Key, node: Option<&Node>, with_values: bool) -> usize {
+    let value_bytes = node.filter(|_| with_values).map_or(0, |node| node.value().len());
+    NODE_OVERHEAD_BYTES + key.len() + value_bytes
+}

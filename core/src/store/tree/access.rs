@@ -1,0 +1,190 @@
+//! Access control. Commands and queries reach nodes only through an [`AuthorizedTree`], which checks
+//! the ACL of each node that they actually touch. This file has its reads, and `edit.rs` its writes.
+
+use super::Store;
+use super::acl_table::AclTable;
+use super::node::Node;
+use crate::api::{
+    Acl, CommandError, Key, KeyValue, Path, Permissions, Stat, ZkIds, is_below, parent_key,
+};
+use crate::store::codec::acl::EncodedIds;
+use alloc::collections::BTreeMap;
+use core::cell::RefCell;
+use core::ops::Deref;
+
+/// The identity whose permissions apply to a request.
+#[derive(Clone, Copy)]
+pub(crate) enum Principal<'a> {
+    /// `world:anyone`, the identity of all native clients.
+    Anyone,
+    /// A ZooKeeper connection that reads.
+    Reader(&'a ZkIds),
+    /// A ZooKeeper connection that writes, with the ids in its command.
+    Writer(EncodedIds<'a>),
+    /// The ensemble itself, or a tool that works on its files. ACLs do not apply.
+    System,
+}
+
+/// Checks the permissions of one request.
+pub(super) struct AccessChecker<'a> {
+    principal: Principal<'a>,
+    /// The principal's permissions in each list that was searched. A multi can refer to the same
+    /// large list thousands of times.
+    permissions_by_list: RefCell<BTreeMap<u32, Permissions>>,
+}
+
+impl AccessChecker<'_> {
+    /// Fails unless the principal has at least one of the permissions `wanted` on a node.
+    #[inline]
+    pub(super) fn check(
+        &self,
+        acls: &AclTable,
+        stat: &Stat,
+        wanted: Permissions,
+    ) -> Result<(), CommandError> {
+        let list = stat.access.list;
+        let is_permitted = Permissions::of_anyone(list).intersects(wanted)
+            || self.permissions_in(acls, list).intersects(wanted);
+        if is_permitted { Ok(()) } else { Err(CommandError::PermissionDenied) }
+    }
+
+    #[inline(never)]
+    fn permissions_in(&self, acls: &AclTable, list: u32) -> Permissions {
+        let mut known = self.permissions_by_list.borrow_mut();
+        match self.principal {
+            Principal::Anyone => Permissions::of_anyone(list),
+            Principal::System => Permissions::ALL,
+            Principal::Reader(ids) => {
+                *known.entry(list).or_insert_with(|| acls.get(list).permissions_of(ids.iter()))
+            }
+            Principal::Writer(ids) => {
+                *known.entry(list).or_insert_with(|| acls.get(list).permissions_of(ids.iter()))
+            }
+        }
+    }
+}
+
+/// The tree as one principal may see and change it. `S` is `&Store` or `&mut Store`.
+///
+/// As in ZooKeeper, everybody may learn whether a key exists.
+pub(crate) struct AuthorizedTree<'a, S> {
+    pub(super) store: S,
+    pub(super) checker: AccessChecker<'a>,
+}
+
+/// A key of a listing, with its node if the principal may read it.
+pub(crate) type ListedKey<'a> = (&'a Key, Option<&'a Node>);
+
+impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
+    pub(crate) const fn new(store: S, principal: Principal<'a>) -> Self {
+        let permissions_by_list = RefCell::new(BTreeMap::new());
+        Self { store, checker: AccessChecker { principal, permissions_by_list } }
+    }
+
+    pub(crate) fn exists(&self, key: &str) -> bool {
+        self.store.node_by_str(key).is_some()
+    }
+
+    /// A node, or `None` if it does not exist. Needs READ.
+    #[inline]
+    pub(crate) fn read(&self, key: &Key) -> Result<Option<&Node>, CommandError> {
+        let Some(node) = self.store.node(key) else { return Ok(None) };
+        self.check(node, Permissions::READ)?;
+        Ok(Some(node))
+    }
+
+    /// Like [`Self::read`], but returns a copy for a response.
+    pub(crate) fn get(&self, path: &Path) -> Result<Option<KeyValue>, CommandError> {
+        Ok(self.read(&path.to_key())?.map(|node| KeyValue {
+            path: path.clone(),
+            value: Some(node.payload()),
+            stat: node.stat(),
+        }))
+    }
+
+    /// The stat of a node on which the principal has one of the permissions `wanted`.
+    pub(crate) fn authorize(&self, key: &Key, wanted: Permissions) -> Result<Stat, CommandError> {
+        let node = self.store.node(key).ok_or(CommandError::NotFound)?;
+        self.check(node, wanted)?;
+        Ok(node.stat())
+    }
+
+    /// The ACL of a node, and the node. Needs READ or ADMIN. Without ADMIN, digests are masked.
+    pub(crate) fn read_acl(&self, key: &Key) -> Result<(Acl, &Node), CommandError> {
+        let node = self.store.node(key).ok_or(CommandError::NotFound)?;
+        self.check(node, Permissions::READ | Permissions::ADMIN)?;
+        let acl = self.store.indexes.acls.get(node.stat().access.list);
+        let is_admin = self.check(node, Permissions::ADMIN).is_ok();
+        Ok((if is_admin { acl.clone() } else { acl.with_masked_digests() }, node))
+    }
+
+    /// A node and the keys of its children. Needs READ on this node only.
+    pub(crate) fn read_children<'t>(
+        &'t self,
+        key: &'t Key,
+    ) -> Result<(&'t Node, impl Iterator<Item = &'t Key>), CommandError> {
+        let node = self.read(key)?.ok_or(CommandError::NotFound)?;
+        let children = self.store.descendants(key, None, false).map(|(child, _)| child);
+        Ok((node, children.take(node.stat().children as usize)))
+    }
+
+    /// Number of nodes below a node. Needs READ on this node only.
+    pub(crate) fn count_descendants(&self, key: &Key) -> Result<usize, CommandError> {
+        self.authorize(key, Permissions::READ)?;
+        if key.is_empty() {
+            return Ok(self.store.len() - 1);
+        }
+        Ok(self.store.descendants(key, None, true).count())
+    }
+
+    /// The keys below `parent` and after `after`, in order. Without `recursive`, only the children.
+    ///
+    /// Needs READ on `parent`, and on every other node whose children are listed. At the first node
+    /// that lacks it, the iterator returns an error, and ends.
+    pub(crate) fn read_subtree<'t>(
+        &'t self,
+        parent: &'t Key,
+        after: Option<&Path>,
+        recursive: bool,
+    ) -> Result<impl Iterator<Item = Result<ListedKey<'t>, CommandError>>, CommandError> {
+        self.authorize(parent, Permissions::READ)?;
+        if recursive && let Some(after) = after {
+            self.check_continuation(parent, &after.to_key())?;
+        }
+        let mut nodes = Some(self.store.descendants(parent, after, recursive));
+        Ok(core::iter::from_fn(move || {
+            let (key, node) = nodes.as_mut()?.next()?;
+            Some(match self.check(node, Permissions::READ) {
+                Ok(()) => Ok((key, Some(node))),
+                Err(_) if !recursive || node.stat().children == 0 => Ok((key, None)),
+                Err(error) => {
+                    nodes = None;
+                    Err(error)
+                }
+            })
+        }))
+    }
+
+    /// A listing that continues after the key `after` does not pass that key and its ancestors, but
+    /// it lists their children.
+    fn check_continuation(&self, parent: &str, after: &str) -> Result<(), CommandError> {
+        if self.store.indexes.acls.is_empty() {
+            return Ok(());
+        }
+        let ancestors = core::iter::successors(Some(after), |key| parent_key(key));
+        ancestors
+            .take_while(|key| is_below(key, parent))
+            .filter_map(|key| self.store.node_by_str(key))
+            .filter(|node| node.stat().children > 0)
+            .try_for_each(|node| self.check(node, Permissions::READ))
+    }
+
+    /// Fails unless the principal has at least one of the permissions `wanted` on a node.
+    #[inline]
+    pub(super) fn check(&self, node: &Node, wanted: Permissions) -> Result<(), CommandError> {
+        if node.has_open_acl() {
+            return Ok(());
+        }
+        self.checker.check(&self.store.indexes.acls, &node.stat(), wanted)
+    }
+}

@@ -1,0 +1,7 @@
+//! Execution of the requests of ZooKeeper's clients, on the same tree as those of native clients.
+
+pub(super) mod cost;
+mod read;
+mod stat;
+pub(super) mod system_nodes;
+mod write;
