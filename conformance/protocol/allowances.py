@@ -1,0 +1,81 @@
+"""Every difference from ZooKeeper 3.8.0 that the differential test accepts.
+
+The reference is Debian's build, which already sends an event only to clients with READ.
+
+None of them switches a comparison off: each replaces ZooKeeper's answer by another exact
+answer. The test also ignores what the protocol leaves open: the values of zxids (but not
+their order), session ids and times; and the order of children, of a connection's ids, and
+of the deletions at the end of a session.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple
+
+from wire import CREATES, LAYOUTS, Error, Op, Request, WatchType
+
+MAX_PATH_BYTES = 4096
+
+
+class Allowance(Enum):
+    # `model.py` applies these, because they depend on the state.
+    EXISTS_NEEDS_READ = "exists needs READ on an existing node, as since 3.8.4"
+    MISSED_EVENTS_NEED_READ = (
+        "the events of setWatches need READ, like all other events"
+    )
+    WATCHES_COEXIST = (
+        "a connection's kinds of watch on a path are independent, as in 3.9"
+    )
+    OWN_WATCHES_ONLY = "checkWatches ignores other connections, as in 3.9"
+    INVALID_WATCH_PATH = "a watch on a path that no key can have is ignored"
+    # `substitution` applies these.
+    PATH_LIMIT = f"creating a path above {MAX_PATH_BYTES} bytes is -8"
+    READ_ONLY_SUBTREE = "/zookeeper is read-only"
+    NO_RECONFIG = "reconfig is always disabled"
+    LONE_CHECK = "check outside a multi gets -6 before the connection closes, as in 3.9"
+    NEW_WATCH_TYPES = "checkWatches and removeWatches know types 4 and 5, as in 3.9"
+    # `pause_between` applies these.
+    PIPELINED_SET_ACL = (
+        "a new ACL applies to the writes that are pipelined behind its setACL"
+    )
+    ORDERED_REPLIES = "replies to auth, SASL and unknown opcodes keep their place"
+
+
+class Substitution(NamedTuple):
+    allowance: Allowance
+    # None if the model decides.
+    error: Error | None
+
+
+def substitution(request: Request) -> Substitution | None:
+    """The answer to a request that ZooKeeper must not get, since its state would diverge."""
+    path = request.path or ""
+    if request.missing_bytes:
+        return None
+    if request.op in CREATES and len(path) > MAX_PATH_BYTES:
+        return Substitution(Allowance.PATH_LIMIT, Error.BAD_ARGUMENTS)
+    if path.startswith("/zookeeper") and (
+        request.op in (Op.SET_DATA, Op.SET_ACL) or path.endswith("/new")
+    ):
+        return Substitution(Allowance.READ_ONLY_SUBTREE, Error.NO_AUTH)
+    if request.op == Op.RECONFIG:
+        return Substitution(Allowance.NO_RECONFIG, Error.RECONFIG_DISABLED)
+    if request.op == Op.CHECK:
+        return Substitution(Allowance.LONE_CHECK, Error.UNIMPLEMENTED)
+    is_new_type = request.mode in (WatchType.PERSISTENT, WatchType.RECURSIVE)
+    if request.op in (Op.CHECK_WATCHES, Op.REMOVE_WATCHES) and is_new_type:
+        return Substitution(Allowance.NEW_WATCH_TYPES, None)
+    return None
+
+
+def overtakes(request: Request) -> bool:
+    """True if ZooKeeper answers this request on arrival."""
+    return request.op in (Op.AUTH, Op.SASL) or request.op not in LAYOUTS
+
+
+def pause_between(previous: Request, request: Request) -> Allowance | None:
+    """The reason why ZooKeeper must answer `previous` before it gets `request`."""
+    if overtakes(request):
+        return Allowance.ORDERED_REPLIES
+    return Allowance.PIPELINED_SET_ACL if previous.op == Op.SET_ACL else None
