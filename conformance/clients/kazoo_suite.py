@@ -1,4 +1,4 @@
-"""Runs kazoo's own tests: `kazoo_suite ENDPOINTS [--quick]`.
+"""Runs kazoo's own tests: `kazoo_suite ENDPOINTS [--quick] [--reference]`.
 
 On ZooKeeper 3.8.0, all tests pass that `kazoo_plugin` does not skip. That is the
 baseline.
@@ -62,21 +62,21 @@ def start_pytest(
         )
 
 
-def classify(test: str, outcome: str, details: str) -> str:
+def classify(test: str, outcome: str, details: str, is_reference: bool) -> str:
     if outcome == "skipped":
         return "out of scope" if "out of scope" in details else "failed"
-    if EXPECTED_DIFFERENCE in test and os.environ["SERVER_KIND"] == "zabkeeper":
+    if EXPECTED_DIFFERENCE in test and not is_reference:
         return "expected differences" if outcome == "failed" else "failed"
     return outcome
 
 
-def read_outcomes() -> dict[str, str]:
+def read_outcomes(is_reference: bool) -> dict[str, str]:
     outcomes: dict[str, str] = {}
     for results in Path().glob("shard-*/results.jsonl"):
         for line in results.read_text().splitlines():
             test, outcome, details = json.loads(line)
             # A test that has passed has a second record if its teardown fails.
-            outcomes[test] = classify(test, outcome, details)
+            outcomes[test] = classify(test, outcome, details, is_reference)
             if outcomes[test] == "failed":
                 print(f"FAIL {test} ({outcome})\n{details[-2000:]}")
     return outcomes
@@ -98,7 +98,7 @@ def main(endpoints: str, *options: str) -> int:
         for shard, shard_endpoints in enumerate(shards)
     ]
     statuses = [process.wait() for process in processes]
-    outcomes = read_outcomes()
+    outcomes = read_outcomes("--reference" in options)
     if len(outcomes) != expected_count or not set(statuses) <= {0, 1}:
         for log in Path().glob("shard-*/pytest.log"):
             print(log.read_text()[-2000:])

@@ -17,9 +17,8 @@ from harness.control_server import serve_control
 from harness.ensemble import Ensemble, Zabkeeper, ZooKeeper
 from harness.errors import SetupError
 from harness.ports import reserve_ports
-from harness.suites import FOLDER, Suite
+from harness.suites import ENSEMBLE_SIZE, FOLDER, Suite
 
-ENSEMBLE_SIZE = 3
 CLEANUP_TIMEOUT_SECONDS = 30
 SERVER_LOG_LINES = 15
 
@@ -81,10 +80,13 @@ class Runner:
     def run_with_servers(self, suite: Suite, log: Path) -> tuple[Outcome, str | None]:
         """Also returns the reason for the outcome, unless the suite has printed it."""
         directory = log.parent
+        command = suite.command
+        size = ENSEMBLE_SIZE
+        if self.zabkeeper is None:
+            command += suite.reference_arguments
+            size = suite.reference_size
         with ExitStack() as stack:
-            subject = start_ensemble(
-                stack, directory / "subject", ENSEMBLE_SIZE, self.zabkeeper
-            )
+            subject = start_ensemble(stack, directory / "subject", size, self.zabkeeper)
             values = {"{endpoints}": subject.endpoints()}
             if "{reference}" in suite.command:
                 reference = start_ensemble(stack, directory / "reference", 1, None)
@@ -95,7 +97,7 @@ class Runner:
                 environment["SERVER_CTL"] = stack.enter_context(serve_control(subject))
             (directory / "work").mkdir()
             process = subprocess.Popen(
-                [values.get(argument, argument) for argument in suite.command],
+                [values.get(argument, argument) for argument in command],
                 cwd=directory / "work",
                 env=environment,
                 stdin=subprocess.DEVNULL,
@@ -117,7 +119,6 @@ class Runner:
         )
         environment.pop("SERVER_CTL", None)
         environment["PYTHONPATH"] = str(FOLDER)
-        environment["SERVER_KIND"] = "zabkeeper" if self.zabkeeper else "zookeeper"
         for package in suite.cached_packages:
             environment[package.variable] = str(package.directory(self.cache))
         return environment

@@ -8,6 +8,7 @@ from harness import packages
 from harness.packages import Package
 
 FOLDER = Path(__file__).resolve().parent.parent
+ENSEMBLE_SIZE = 3
 JRE = "default-jre-headless"
 JDK = "default-jdk-headless"
 CURATOR = (JDK, "libcurator-recipes-java")
@@ -29,16 +30,20 @@ class Suite:
     # Whether the command gets SERVER_CTL.
     stops_nodes: bool = False
     timeout_seconds: int = 1800
+    # Further arguments, and the number of nodes, if the ensemble is ZooKeeper.
+    reference_arguments: tuple[str, ...] = ()
+    reference_size: int = ENSEMBLE_SIZE
 
 
 def module(name: str, *arguments: str) -> tuple[str, ...]:
     return (sys.executable, "-m", name, "{endpoints}", *arguments)
 
 
-def differential(*arguments: str) -> tuple[str, ...]:
+def differential(name: str, *arguments: str) -> Suite:
     script = str(FOLDER / "protocol/differential.py")
     servers = ("--reference", "{reference}", "--subject", "{endpoints}")
-    return (sys.executable, script, *servers, *arguments)
+    command = (sys.executable, script, *servers, *arguments)
+    return Suite(name, command, reference_arguments=("--exact",), reference_size=1)
 
 
 def application(
@@ -50,26 +55,39 @@ def application(
     return [steady, replace(steady, name=f"{name}/failover", stops_nodes=True)]
 
 
-PITFALLS = (sys.executable, str(FOLDER / "protocol/pitfalls.py"), "{endpoints}")
+KAZOO = Suite(
+    "kazoo",
+    module("clients.kazoo_suite"),
+    (packages.KAZOO,),
+    stops_nodes=True,
+    reference_arguments=("--reference",),
+)
+WORDS = Suite("words", module("clients.words"))
+PITFALLS = Suite(
+    "pitfalls",
+    (sys.executable, str(FOLDER / "protocol/pitfalls.py"), "{endpoints}"),
+    stops_nodes=True,
+    reference_arguments=("--reference",),
+)
 
 PROTOCOL_SUITES = [
-    Suite("kazoo", module("clients.kazoo_suite"), (packages.KAZOO,), stops_nodes=True),
+    KAZOO,
     Suite("zkcli", module("clients.zkcli"), debian_packages=("zookeeper",)),
     Suite(
         "node",
         ("node", str(FOLDER / "clients/node_client.mjs"), "{endpoints}"),
         (packages.NODE_CLIENT,),
     ),
-    Suite("words", module("clients.words")),
+    WORDS,
     Suite(
         "c",
         ("sh", str(FOLDER / "clients/c_client.sh"), "{endpoints}"),
         debian_packages=("gcc", "libc6-dev", "libzookeeper-mt-dev"),
         stops_nodes=True,
     ),
-    Suite("pitfalls", PITFALLS, stops_nodes=True),
-    Suite("differential/seeds", differential("--seeds", "200")),
-    Suite("differential/self-test", differential("--self-test")),
+    PITFALLS,
+    differential("differential/seeds", "--seeds", "200"),
+    differential("differential/self-test", "--self-test"),
     Suite(
         "recipes/kazoo",
         module("recipes.faults", "kazoo"),
@@ -98,13 +116,16 @@ APPLICATION_SUITES = [
 QUICK_SUITES = [
     replace(suite, timeout_seconds=300)
     for suite in (
-        Suite(
-            "quick/kazoo", module("clients.kazoo_suite", "--quick"), (packages.KAZOO,)
+        replace(
+            KAZOO,
+            name="quick/kazoo",
+            command=(*KAZOO.command, "--quick"),
+            stops_nodes=False,
         ),
-        Suite("quick/words", module("clients.words")),
-        Suite("quick/pitfalls", PITFALLS, stops_nodes=True),
-        Suite("quick/differential", differential("--seeds", "20")),
-        Suite("quick/self-test", differential("--self-test")),
+        replace(WORDS, name="quick/words"),
+        replace(PITFALLS, name="quick/pitfalls"),
+        differential("quick/differential", "--seeds", "20"),
+        differential("quick/self-test", "--self-test"),
     )
 ]
 
