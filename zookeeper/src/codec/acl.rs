@@ -1,14 +1,15 @@
 //! Validation and normalisation of the ACLs in a request.
 
-use super::identity::{Identity, acl_entry_bytes};
+use super::identity::{Identity, MAX_IDS_BYTES, acl_entry_bytes};
 use crate::jute::{MalformedRecord, Reader};
-use crate::records::MIN_ACL_ENTRY_BYTES;
+use crate::records::{MAX_PACKET_BYTES, MIN_ACL_ENTRY_BYTES};
 use std::collections::BTreeSet;
 use zabkeeper_core::api::{Acl, AclEntry, AclScheme, Permissions, ZkError, ZkId};
 
-/// Maximum size of all entries that replace the `auth` entries of one request. Without it, each 16
-/// bytes of a packet could grow to 4 KiB.
-const MAX_EXPANSION_BYTES: usize = 1 << 20;
+/// Maximum size of a request together with the entries that replace its `auth` entries. Without a
+/// limit, each 16 bytes of a packet could grow to 4 KiB. The largest packet can still have one such
+/// entry, and the result still fits into an entry of the log.
+const MAX_EXPANDED_REQUEST_BYTES: usize = MAX_PACKET_BYTES + MAX_IDS_BYTES;
 
 /// An entry as the client has sent it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,12 +47,13 @@ impl<'a> RawEntry<'a> {
 /// Reads the ACLs of one request.
 pub(super) struct AclParser<'a> {
     identity: &'a Identity,
+    record_bytes: usize,
     expansion_bytes: usize,
 }
 
 impl<'a> AclParser<'a> {
-    pub(super) const fn new(identity: &'a Identity) -> Self {
-        Self { identity, expansion_bytes: 0 }
+    pub(super) const fn new(identity: &'a Identity, record_bytes: usize) -> Self {
+        Self { identity, record_bytes, expansion_bytes: 0 }
     }
 
     /// Size of the entries that have replaced `auth` entries so far.
@@ -104,7 +106,7 @@ impl<'a> AclParser<'a> {
         let count_before = entries.len();
         for id in self.identity.authenticated_ids() {
             let expansion_bytes = self.expansion_bytes + acl_entry_bytes(id);
-            if expansion_bytes > MAX_EXPANSION_BYTES {
+            if self.record_bytes + expansion_bytes > MAX_EXPANDED_REQUEST_BYTES {
                 return Err(ZkError::BadArguments);
             }
             self.expansion_bytes = expansion_bytes;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use zabkeeper_core::api::{AclScheme, ZkId, ZkIds};
 
 /// Limit of [`Identity::encoded_bytes`]. Every write carries the ids to the log.
-const MAX_IDS_BYTES: usize = 4 << 10;
+pub(super) const MAX_IDS_BYTES: usize = 4 << 10;
 
 /// The ids of a connection. Ids are only ever appended.
 pub(super) struct Identity {

@@ -97,7 +97,7 @@ fn parse_write(
     reader: &mut Reader<'_>,
     identity: &Identity,
 ) -> Result<ParsedRequest, MalformedRecord> {
-    let mut acls = AclParser::new(identity);
+    let mut acls = AclParser::new(identity, reader.rest().len());
     let (ops, format) = if opcode == Opcode::Multi {
         let (ops, result_types) = writes::parse_multi(reader, &mut acls)?;
         (ops, ReplyFormat::Multi(result_types))
