@@ -1,0 +1,10 @@
+//! Tests of the codec through its public API. They are compiled into one binary, because linking
+//! takes a long time.
+
+mod acls;
+mod connection;
+mod framing;
+mod multi;
+mod paths;
+mod properties;
+mod replies;
