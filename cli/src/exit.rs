@@ -63,7 +63,9 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let code = match &error {
-            ClientError::Rejected(_) | ClientError::Session(_) => REFUSED,
+            ClientError::Rejected(_) | ClientError::Session(_) | ClientError::PermissionDenied => {
+                REFUSED
+            }
             ClientError::Options(_)
             | ClientError::TooLarge { .. }
             | ClientError::Refused(RefuseReason::TooLarge) => USAGE_ERROR,

@@ -54,7 +54,7 @@ pub(super) fn report_write(
 /// contains the key.
 pub(super) fn key_failure(path: &Path, error: ClientError) -> Failure {
     match error {
-        ClientError::Rejected(_) => failure_with_key(path, error),
+        ClientError::Rejected(_) | ClientError::PermissionDenied => failure_with_key(path, error),
         _ => error.into(),
     }
 }

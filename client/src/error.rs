@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use std::{fmt, io};
-use zabkeeper_core::api::{RejectReason, SessionError};
+use zabkeeper_core::api::{CommandError, RejectReason, SessionError};
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::RefuseReason;
 
@@ -42,6 +42,17 @@ pub enum ClientError {
     /// The request was not executed, because it contains a revision or a session of an ensemble
     /// that has since been set up again.
     EnsembleReplaced,
+    /// The request was not executed, because a ZooKeeper client has protected a key with an ACL.
+    PermissionDenied,
+}
+
+impl From<CommandError> for ClientError {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::PermissionDenied => Self::PermissionDenied,
+            error => Self::Rejected(error.into()),
+        }
+    }
 }
 
 impl ClientError {
@@ -108,6 +119,11 @@ impl fmt::Display for ClientError {
                 "certainly not done: the endpoints belong to different ensembles ({nodes}); list \
                  only the nodes of one ensemble. If these nodes should form one, stop those with \
                  the wrong data, and add them again with empty data directories and Join"
+            ),
+            Self::PermissionDenied => write!(
+                f,
+                "permission denied: the ACL of a key does not permit this to world:anyone; use a \
+                 ZooKeeper client with the right credentials"
             ),
             Self::EnsembleReplaced => write!(
                 f,

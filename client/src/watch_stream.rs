@@ -192,7 +192,8 @@ impl WatchStream {
     }
 
     /// Waits up to `timeout` for the next event. Returns `None` if there is none in this time.
-    /// Fails if the endpoints belong to different ensembles.
+    /// Fails if the endpoints belong to different ensembles, or if the watch needs the current state
+    /// and an ACL forbids reading it.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
         self.exclude_caller_pause_from_clock();
         let result = self.wait_for_event(timeout);
@@ -257,9 +258,11 @@ impl WatchStream {
             let previous_poll_at =
                 std::mem::replace(&mut self.last_poll_at, self.clock.monotonic());
             let mut mixed_ensembles = None;
+            let mut has_received = false;
             for socket_event in socket_events.map_err(ClientError::from_poll_error)? {
                 if let SocketEvent::Event(Event::Received { .. }) = &socket_event {
                     self.last_message_at = previous_poll_at;
+                    has_received = true;
                 }
                 match socket_event {
                     SocketEvent::Event(event) => self.handle(event),
@@ -276,6 +279,9 @@ impl WatchStream {
             }
             if let Some(nodes) = mixed_ensembles {
                 return Err(ClientError::MixedEnsembles(nodes));
+            }
+            if has_received && self.failure() == Some(ClientError::PermissionDenied) {
+                return Err(ClientError::PermissionDenied);
             }
             self.handle(Event::Tick);
             if remaining == Some(Duration::ZERO) && self.pending_events.is_empty() {
@@ -294,6 +300,9 @@ impl WatchStream {
             None => None,
             Some(RequestResult::Refused(reason)) => Some(ClientError::Refused((*reason).into())),
             Some(RequestResult::Invalid(reason)) => Some(ClientError::Invalid(reason.clone())),
+            Some(RequestResult::Done { response: Response::PermissionDenied, .. }) => {
+                Some(ClientError::PermissionDenied)
+            }
             Some(RequestResult::Unknown | RequestResult::Done { .. }) => Some(ClientError::Unknown),
         }
     }

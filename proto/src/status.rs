@@ -18,7 +18,7 @@ use zabkeeper_core::zab::{FollowerStatus, HealthIssue, MisaddressedVotes, RoleSt
 pub fn encode_status(id: u64, status: &Status, release: &str, out: &mut Vec<u8>) {
     let status = wire::Status { release: release.to_owned(), ..status.into() };
     let result = Some(wire::client_reply::Result::Status(status));
-    frame::write(out, Kind::Reply, &wire::ClientReply { id, result });
+    frame::write(out, Kind::Reply, &wire::ClientReply { id, permission_denied_at: None, result });
 }
 
 /// The data directory and the release of the node that has sent this status. The release is empty

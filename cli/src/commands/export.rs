@@ -17,8 +17,9 @@ Examples:
   zabkeeper export > keys.json
   zabkeeper export app/config --endpoints 10.0.0.1:5003
 
-Ephemeral keys are left out, since their sessions cannot be moved. For the keys of a single moment,
-use `zabkeeper inspect BACKUP --values --output json`.")]
+Ephemeral keys are left out, since their sessions cannot be moved, and so are ZooKeeper's ACLs. The
+export fails at a key that world:anyone cannot read. For all keys of a single moment, use
+`zabkeeper inspect BACKUP --values --output json`.")]
 pub(crate) struct ExportArgs {
     /// Export only this key and the keys below it
     #[arg(default_value = "/")]
@@ -35,6 +36,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
     let mut client = args.connect.client()?;
     let mut out = BufWriter::new(io::stdout().lock());
     let mut ephemeral_count = 0_u64;
+    let mut acl_count = 0_u64;
     let mut print = |entry: &KeyValue| {
         let owner = match entry.stat.owner {
             Owner::Session(_) => {
@@ -45,6 +47,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
             Owner::Container { .. } => Some(json!({"container": true})),
             Owner::TimeToLive(millis) => Some(json!({"time_to_live_ms": millis})),
         };
+        acl_count += u64::from(entry.stat.access.list != 0);
         let mut fields = Map::from_iter([("key".to_owned(), entry.path.to_string().into())]);
         output::insert_value(&mut fields, entry.value.as_deref().unwrap_or_default());
         if let Some(owner) = owner {
@@ -64,6 +67,13 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
         output::print_stderr(format_args!(
             "zabkeeper: left out {}",
             output::pluralize(ephemeral_count, "ephemeral key")
+        ));
+    }
+    if acl_count > 0 {
+        output::print_stderr(format_args!(
+            "zabkeeper: left out the ACL of {}; an import lets everybody change them, but \
+             `zabkeeper backup` keeps ACLs",
+            output::pluralize(acl_count, "key")
         ));
     }
     Ok(())

@@ -7,6 +7,7 @@ use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::io::{self, Write};
+use std::num::ParseIntError;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use zabkeeper_core::api::{
     Command, Op, Owner, Path, Response, SessionCommand, SessionError, SessionInfo,
@@ -39,18 +40,27 @@ pub(crate) enum SessionSubcommand {
     },
     /// Show a session and its temporary keys
     Show {
-        /// The number of the session: the revision at which it was opened
+        /// The number of the session, or 0x and hexadecimal digits as in ZooKeeper's clients
+        #[arg(value_parser = parse_session_id)]
         id: u64,
         #[command(flatten)]
         connect: ConnectOptions,
     },
     /// End a session, and delete its temporary keys
     Kill {
-        /// The number of the session: the revision at which it was opened
+        /// The number of the session, or 0x and hexadecimal digits as in ZooKeeper's clients
+        #[arg(value_parser = parse_session_id)]
         id: u64,
         #[command(flatten)]
         connect: ConnectOptions,
     },
+}
+
+fn parse_session_id(text: &str) -> Result<u64, ParseIntError> {
+    match text.strip_prefix("0x") {
+        Some(digits) => u64::from_str_radix(digits, 16),
+        None => text.parse(),
+    }
 }
 
 pub(crate) fn run(args: &SessionArgs) -> Result<(), Failure> {
@@ -145,6 +155,13 @@ fn ephemeral_keys(client: &mut Client, session: SessionId) -> Result<Vec<Path>, 
     let listing = Listing { recursive: true, ..Listing::below(Path::root()) };
     let mut keys = Vec::new();
     for entry in client.list_iter(listing, ReadLevel::Linearizable) {
+        if entry == Err(ClientError::PermissionDenied) {
+            output::print_stderr(format_args!(
+                "zabkeeper: keys may be missing, because ACLs hide a part of the tree; the \
+                 four-letter word `dump` shows all ephemeral nodes"
+            ));
+            break;
+        }
         let entry = entry?;
         if entry.stat.owner == Owner::Session(session) {
             keys.push(entry.path);

@@ -26,6 +26,8 @@ pub enum Error {
     /// The request was sent, but not answered. It may have been executed, or may still be executed
     /// later.
     Unknown,
+    /// A ZooKeeper client has protected the key with an ACL.
+    PermissionDenied,
 }
 
 impl fmt::Display for Error {
@@ -37,6 +39,7 @@ impl fmt::Display for Error {
             Self::Changed => f.write_str("the key has changed"),
             Self::Invalid(reason) | Self::Unavailable(reason) => f.write_str(reason),
             Self::Unknown => ClientError::Unknown.fmt(f),
+            Self::PermissionDenied => ClientError::PermissionDenied.fmt(f),
         }
     }
 }
@@ -50,6 +53,7 @@ impl From<CommandError> for Error {
             CommandError::NotFound => Self::NotFound,
             CommandError::HasChildren => Self::HasChildren,
             CommandError::CheckFailed => Self::Changed,
+            CommandError::PermissionDenied => Self::PermissionDenied,
             other => Self::Invalid(other.to_string()),
         }
     }
@@ -66,6 +70,7 @@ impl From<ClientError> for Error {
         match error {
             ClientError::Rejected(reason) => reason.into(),
             ClientError::Unknown => Self::Unknown,
+            ClientError::PermissionDenied => Self::PermissionDenied,
             ClientError::EnsembleReplaced => Self::Changed,
             ClientError::Session(_) | ClientError::Unreachable(_) | ClientError::Timeout(..) => {
                 Self::Unavailable(error.to_string())

@@ -318,6 +318,7 @@ fn is_permanent(error: &ClientError) -> bool {
     matches!(
         error,
         ClientError::Rejected(_)
+            | ClientError::PermissionDenied
             | ClientError::Options(_)
             | ClientError::TooLarge { .. }
             | ClientError::Invalid(_)

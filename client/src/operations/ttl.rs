@@ -69,7 +69,7 @@ impl<'a> TtlWrite<'a> {
                 }
                 Ok(Some(StepResult::Read(latest))) => current = latest,
                 Ok(_) => return Err(ClientError::Unknown),
-                Err(failure) => return Err(ClientError::Rejected(failure.error.into())),
+                Err(failure) => return Err(failure.error.into()),
             }
         }
     }

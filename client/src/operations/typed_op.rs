@@ -46,6 +46,9 @@ impl TypedOp<Read<KeyValue>> {
             Completion { revision, response: Response::KeyValue(answer) } => {
                 Ok(Read { revision, answer })
             }
+            Completion { response: Response::PermissionDenied, .. } => {
+                Err(ClientError::PermissionDenied)
+            }
             _ => Err(wrong_response_type_error()),
         };
         Self { op: Op::Read { query, level }, decode }
@@ -59,6 +62,9 @@ impl TypedOp<Read<Page>> {
         let decode = |completion| match completion {
             Completion { revision, response: Response::List(answer) } => {
                 Ok(Read { revision, answer })
+            }
+            Completion { response: Response::PermissionDenied, .. } => {
+                Err(ClientError::PermissionDenied)
             }
             _ => Err(wrong_response_type_error()),
         };
@@ -92,7 +98,7 @@ impl TypedOp<Written> {
         let decode = |completion| match completion {
             Completion { revision, response: Response::Written(result) } => match result {
                 Ok(stat) => Ok(Written { revision, stat }),
-                Err(error) => Err(ClientError::Rejected(error.into())),
+                Err(error) => Err(error.into()),
             },
             Completion { response: Response::Session(Err(reason)), .. } => {
                 Err(ClientError::Session(reason))
@@ -201,7 +207,7 @@ fn decode_last_step(completion: Completion) -> Result<(Revision, StepResult), Cl
 pub(super) fn last_step_result(txn_result: TxnResult) -> Result<StepResult, ClientError> {
     match txn_result.steps {
         Ok(mut steps) => steps.pop().ok_or(ClientError::Unknown),
-        Err(failure) => Err(ClientError::Rejected(failure.error.into())),
+        Err(failure) => Err(failure.error.into()),
     }
 }
 

@@ -332,10 +332,17 @@ impl Watcher {
         out: &mut Vec<Action<Op, Response>>,
         events: &mut Vec<WatchEvent>,
     ) {
-        let RequestResult::Done { revision, response } = result else {
-            self.last_refusal = Some(result);
-            out.push(Action::Close(conn));
-            return self.switch_endpoint();
+        let (revision, response) = match result {
+            RequestResult::Done { revision, response }
+                if !matches!(response, Response::PermissionDenied) =>
+            {
+                (revision, response)
+            }
+            refusal => {
+                self.last_refusal = Some(refusal);
+                out.push(Action::Close(conn));
+                return self.switch_endpoint();
+            }
         };
         self.last_refusal = None;
         if matches!(response, Response::KeyValue(_) | Response::List(_))

@@ -22,7 +22,8 @@ pub(crate) fn command_error_to_wire(error: CommandError) -> i32 {
         CommandError::EphemeralParent => Wire::Ephemeral,
         CommandError::NoSession => Wire::NoSession,
         CommandError::PathTooLong => Wire::TooLong,
-        CommandError::PermissionDenied | CommandError::Other => Wire::Other,
+        CommandError::PermissionDenied => Wire::PermissionDenied,
+        CommandError::Other => Wire::Other,
         _ => unknown_variant(),
     })
 }
@@ -43,6 +44,7 @@ pub(crate) fn command_error_from_wire(value: i32) -> Result<CommandError, Decode
         Ok(Wire::Ephemeral) => Ok(CommandError::EphemeralParent),
         Ok(Wire::NoSession) => Ok(CommandError::NoSession),
         Ok(Wire::TooLong) => Ok(CommandError::PathTooLong),
+        Ok(Wire::PermissionDenied) => Ok(CommandError::PermissionDenied),
         Ok(Wire::Other) | Err(_) => Ok(CommandError::Other),
         Ok(Wire::Unspecified) => Err(DecodeError::Missing("command error")),
     }

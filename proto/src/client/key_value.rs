@@ -3,7 +3,7 @@
 use crate::convert::{decode_required, payload_from_wire, payload_to_wire};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{KeyValue, Owner, Path, Stat};
+use zabkeeper_core::api::{AclRef, KeyValue, Owner, Path, Stat};
 use zabkeeper_core::types::{Revision, SessionId, WallTime};
 
 impl From<Stat> for wire::Stat {
@@ -18,6 +18,7 @@ impl From<Stat> for wire::Stat {
             children_changed: stat.children_changed.get(),
             children: stat.children,
             owner: owner_to_wire(stat.owner),
+            acl: stat.access.list,
         }
     }
 }
@@ -36,6 +37,7 @@ impl TryFrom<wire::Stat> for Stat {
             children_changed: Revision::new(wire.children_changed),
             children: wire.children,
             owner: owner_from_wire(wire.owner)?,
+            access: AclRef { list: wire.acl, version: 0 },
             // Replies contain only those fields of a stat that clients need.
             ..Self::default()
         })

@@ -9,7 +9,7 @@ use crate::convert::{
 };
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{KeyValue, Page, RequestResult, Response, WriteResult};
+use zabkeeper_core::api::{CommandError, KeyValue, Page, RequestResult, Response, WriteResult};
 use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::Status;
 
@@ -31,8 +31,11 @@ impl From<&ClientReply> for wire::ClientReply {
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::ClientReply {
     use wire::client_reply::Result as Wire;
+    let is_denied =
+        matches!(result, RequestResult::Done { response: Response::PermissionDenied, .. });
     wire::ClientReply {
         id,
+        permission_denied_at: is_denied.then(|| result.seen_revision().get()),
         result: Some(match result {
             RequestResult::Done { revision, response } => match response {
                 Response::Written(result) => Wire::Written(wire::Written {
@@ -62,7 +65,10 @@ pub(super) fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::
                         more: *more,
                     })
                 }
-                Response::PermissionDenied => Wire::Invalid("an ACL forbids this read".into()),
+                Response::PermissionDenied => {
+                    Wire::Invalid(CommandError::PermissionDenied.to_string())
+                }
+                Response::ZooKeeper(_) => Wire::Invalid("a reply of the ZooKeeper port".into()),
                 _ => unknown_variant(),
             },
             RequestResult::Refused(reason) => Wire::Refused(refuse_reason_to_wire(*reason)),
@@ -112,7 +118,13 @@ impl TryFrom<wire::ClientReply> for ClientReply {
             },
             Wire::Refused(reason) => RequestResult::Refused(refuse_reason_from_wire(reason)?),
             Wire::Unknown(wire::Empty {}) => RequestResult::Unknown,
-            Wire::Invalid(reason) => RequestResult::Invalid(reason),
+            Wire::Invalid(reason) => match wire.permission_denied_at {
+                Some(revision) => RequestResult::Done {
+                    revision: Revision::new(revision),
+                    response: Response::PermissionDenied,
+                },
+                None => RequestResult::Invalid(reason),
+            },
         };
         Ok(Self { id: wire.id, result })
     }

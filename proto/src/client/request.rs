@@ -26,18 +26,21 @@ impl From<&ClientRequest> for wire::ClientRequest {
             id: request.id,
             timeout_ms: request.timeout_ms,
             members_id: 0,
-            op: Some(match &request.op {
-                Op::Write(command) => Wire::Write(command.into()),
-                Op::Read { query, level } => Wire::Read(wire::Read {
+            // A request that this protocol cannot express stays empty, so the node replies that it
+            // is invalid.
+            op: match &request.op {
+                Op::Write(command) => Some(Wire::Write(command.into())),
+                Op::Read { query, level } => Some(Wire::Read(wire::Read {
                     level: Some((*level).into()),
-                    query: Some(query.into()),
-                }),
-                Op::Status => Wire::Status(wire::Empty {}),
+                    query: query_to_wire(query),
+                })),
+                Op::Status => Some(Wire::Status(wire::Empty {})),
                 Op::Operator(request) => {
-                    Wire::Admin(wire::AdminRequest { request: Some((&**request).into()) })
+                    Some(Wire::Admin(wire::AdminRequest { request: Some((&**request).into()) }))
                 }
+                Op::ZooKeeper(_) => None,
                 _ => unknown_variant(),
-            }),
+            },
         }
     }
 }
@@ -91,6 +94,7 @@ impl From<&Command> for wire::Write {
                     let command = Self::from(&**command).command;
                     return Self { command, number: Some((*seq).into()) };
                 }
+                Command::ZooKeeper(_) | Command::Expiry(_) => return Self::default(),
                 _ => unknown_variant(),
             }),
             number: None,
@@ -157,29 +161,28 @@ impl TryFrom<wire::read::Level> for ReadLevel {
     }
 }
 
-impl From<&Query> for wire::read::Query {
-    #[deny(clippy::wildcard_enum_match_arm)]
-    fn from(query: &Query) -> Self {
-        match query {
-            Query::Get { path } => Self::Get(wire::Get { path: path.as_str().to_owned() }),
-            Query::List { path, recursive, after, limit, with_values: values } => {
-                Self::List(wire::List {
-                    path: path.as_str().to_owned(),
-                    recursive: *recursive,
-                    after: after.as_ref().map(|path| path.as_str().to_owned()),
-                    limit: *limit,
-                    values: *values,
-                })
-            }
-            Query::Watch { watch, after } => Self::Watch(watches::watch_to_wire(watch, *after)),
-            Query::Session(attachment) => Self::Session((*attachment).into()),
-            Query::Sessions { after, limit } => Self::Sessions(wire::Sessions {
-                after: after.map_or(0, SessionId::get),
+#[deny(clippy::wildcard_enum_match_arm)]
+fn query_to_wire(query: &Query) -> Option<wire::read::Query> {
+    use wire::read::Query as Wire;
+    Some(match query {
+        Query::Get { path } => Wire::Get(wire::Get { path: path.as_str().to_owned() }),
+        Query::List { path, recursive, after, limit, with_values: values } => {
+            Wire::List(wire::List {
+                path: path.as_str().to_owned(),
+                recursive: *recursive,
+                after: after.as_ref().map(|path| path.as_str().to_owned()),
                 limit: *limit,
-            }),
-            _ => unknown_variant(),
+                values: *values,
+            })
         }
-    }
+        Query::Watch { watch, after } => Wire::Watch(watches::watch_to_wire(watch, *after)),
+        Query::Session(attachment) => Wire::Session((*attachment).into()),
+        Query::Sessions { after, limit } => {
+            Wire::Sessions(wire::Sessions { after: after.map_or(0, SessionId::get), limit: *limit })
+        }
+        Query::ZooKeeper(_) => return None,
+        _ => unknown_variant(),
+    })
 }
 
 impl TryFrom<wire::read::Query> for Query {

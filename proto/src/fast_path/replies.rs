@@ -70,6 +70,7 @@ fn encode_stat(stat: &Stat) -> SmallBuf {
     out.put_uint64(7, stat.children_changed.get());
     out.put_uint64(8, stat.children);
     encode_owner(stat.owner, &mut out);
+    out.put_uint64(10, stat.access.list.into());
     out
 }
 
@@ -91,7 +92,7 @@ mod tests {
     use crate::frame::{self, Kind};
     use crate::{strategies, wire};
     use proptest::prelude::*;
-    use zabkeeper_core::api::{KeyValue, Owner, Path, RequestResult, Response, Stat};
+    use zabkeeper_core::api::{AclRef, KeyValue, Owner, Path, RequestResult, Response, Stat};
     use zabkeeper_core::types::{Revision, WallTime};
 
     fn check_against_prost(reply: &ClientReply) {
@@ -115,6 +116,7 @@ mod tests {
             children_changed: max_revision,
             children: u64::MAX,
             owner: Owner::TimeToLive(u64::MAX),
+            access: AclRef { list: u32::MAX, version: 0 },
             ..Stat::default()
         };
         let id = u64::MAX;

@@ -268,6 +268,7 @@ fn command_error() -> BoxedStrategy<CommandError> {
         Just(CommandError::EphemeralParent),
         Just(CommandError::NoSession),
         Just(CommandError::PathTooLong),
+        Just(CommandError::PermissionDenied),
         Just(CommandError::Other),
     ]
     .boxed()
@@ -285,6 +286,7 @@ pub fn response() -> BoxedStrategy<Response> {
     prop_oneof![
         option::of(key_value).prop_map(Response::KeyValue),
         option::of(page).prop_map(Response::List),
+        Just(Response::PermissionDenied),
     ]
     .boxed()
 }

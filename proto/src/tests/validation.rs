@@ -34,7 +34,7 @@ fn reply_decode_error(result: wire::client_reply::Result) -> DecodeError {
 fn decode_reply(
     result: wire::client_reply::Result,
 ) -> Result<RequestResult<Response>, DecodeError> {
-    let reply = wire::ClientReply { id: 7, result: Some(result) };
+    let reply = wire::ClientReply { id: 7, permission_denied_at: None, result: Some(result) };
     let bytes = encode_to_vec(|out| frame::write(out, Kind::Reply, &reply));
     client::decode_reply(&parse_frame(&bytes, Kind::Reply)).map(|reply| reply.result)
 }

@@ -1300,6 +1300,10 @@ pub struct List {
 pub struct ClientReply {
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    /// Set if the ACL of a key forbids this read: the last revision that the read saw. The result is
+    /// then `invalid`, so that older clients report its text and do not repeat the read.
+    #[prost(uint64, optional, tag = "2")]
+    pub permission_denied_at: ::core::option::Option<u64>,
     /// A later release may add results only for new kinds of requests.
     #[prost(
         oneof = "client_reply::Result",
@@ -1526,6 +1530,10 @@ pub struct Stat {
     /// Set if the key will be deleted automatically.
     #[prost(message, optional, tag = "9")]
     pub owner: ::core::option::Option<Owner>,
+    /// Identifies the key's ACL, which only ZooKeeper's clients can set. 0 permits everything to
+    /// everybody.
+    #[prost(uint32, tag = "10")]
+    pub acl: u32,
 }
 /// Readers treat an unknown owner as a time to live of 0. Clients of 0.1.0 close the connection
 /// instead.
@@ -1923,6 +1931,8 @@ pub enum CommandError {
     TooLong = 13,
     /// Any other reason. Readers treat unknown values as this one.
     Other = 14,
+    /// The ACL of a key or of its parent does not permit the command to world:anyone.
+    PermissionDenied = 15,
 }
 impl CommandError {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1946,6 +1956,7 @@ impl CommandError {
             Self::NoSession => "COMMAND_ERROR_NO_SESSION",
             Self::TooLong => "COMMAND_ERROR_TOO_LONG",
             Self::Other => "COMMAND_ERROR_OTHER",
+            Self::PermissionDenied => "COMMAND_ERROR_PERMISSION_DENIED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1966,6 +1977,7 @@ impl CommandError {
             "COMMAND_ERROR_NO_SESSION" => Some(Self::NoSession),
             "COMMAND_ERROR_TOO_LONG" => Some(Self::TooLong),
             "COMMAND_ERROR_OTHER" => Some(Self::Other),
+            "COMMAND_ERROR_PERMISSION_DENIED" => Some(Self::PermissionDenied),
             _ => None,
         }
     }

@@ -1,17 +1,45 @@
 //! Lists the keys of a loaded state.
 
-use zabkeeper_core::api::{KeyValue, Path, Query, Response};
+use std::collections::BTreeMap;
+use zabkeeper_core::api::{Acl, KeyValue, Path, Query, Response};
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
+use zabkeeper_core::types::Digest;
 
-/// All keys in ascending order, with their values. Includes the root only if it has a value.
-pub(super) fn list_all_keys(tree: &Store) -> Vec<KeyValue> {
+/// The keys of a stopped node or of a backup.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StoredKeys {
+    /// The digest of the state.
+    pub digest: Digest,
+    /// All keys in ascending order, with their values.
+    pub keys: Vec<KeyValue>,
+    /// The ACLs other than the open one, by their id in [`Stat::access`](zabkeeper_core::api::Stat).
+    pub acls: BTreeMap<u32, Acl>,
+}
+
+impl StoredKeys {
+    pub(super) fn of(tree: &Store) -> Self {
+        let keys = list_all_keys(tree);
+        let mut acls = BTreeMap::new();
+        for key in keys.iter().filter(|key| key.stat.access.list != 0) {
+            acls.entry(key.stat.access.list)
+                .or_insert_with(|| tree.acl(&key.path).unwrap_or_default());
+        }
+        Self { digest: tree.digest(), keys, acls }
+    }
+}
+
+/// All keys in ascending order, with their values. Includes the root only if it has a value or
+/// an ACL.
+fn list_all_keys(tree: &Store) -> Vec<KeyValue> {
     let mut entries = Vec::new();
     let mut after = None;
     // A listing contains only the keys below the root, so read the root separately.
     let has_value = |root: &KeyValue| root.value.as_ref().is_some_and(|value| !value.is_empty());
     if let Response::KeyValue(Some(root)) =
         tree.query_ignoring_acls(&Query::Get { path: Path::root() })
-        && has_value(&root)
+        && (has_value(&root) || root.stat.access.list != 0)
     {
         entries.push(root);
     }

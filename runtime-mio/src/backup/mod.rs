@@ -27,10 +27,11 @@ pub use create::RestoredEnsemble;
 pub use error::{BackupError, RestoreFailure};
 pub use format::FILE_MAGIC;
 pub use header::BackupHeader;
+pub use keys::StoredKeys;
 pub use reader::BackupReader;
 pub use recover::{EnsembleRecovery, RecoveryError};
 pub use restore::{read_keys, restore};
-pub use stopped_node::{StoppedNode, StoppedNodeError, StoredKeys};
+pub use stopped_node::{StoppedNode, StoppedNodeError};
 pub use writer::BackupWriter;
 
 #[doc(hidden)]

@@ -2,11 +2,10 @@
 
 use super::create::{InitialState, RestoredEnsemble, check_dir_unused, create_data_dir};
 use super::error::{BackupError, RestoreFailure};
-use super::keys::list_all_keys;
+use super::keys::StoredKeys;
 use super::reader::BackupReader;
 use crate::config::ServerConfig;
 use std::io::Read;
-use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, Revision, WallTime};
@@ -25,8 +24,8 @@ pub(super) fn load_tree<R: Read>(reader: &mut BackupReader<R>) -> Result<Store, 
 }
 
 /// Reads and verifies a whole backup. Returns all keys in ascending order, with their values.
-pub fn read_keys<R: Read>(reader: &mut BackupReader<R>) -> Result<Vec<KeyValue>, RestoreFailure> {
-    Ok(list_all_keys(&load_tree(reader)?))
+pub fn read_keys<R: Read>(reader: &mut BackupReader<R>) -> Result<StoredKeys, RestoreFailure> {
+    Ok(StoredKeys::of(&load_tree(reader)?))
 }
 
 /// Creates a node's data directory from a backup. The node is the only member of a new ensemble,

@@ -1,12 +1,11 @@
 //! The data directory of a stopped node, read without changing it.
 
-use super::keys::list_all_keys;
+use super::keys::StoredKeys;
 use crate::server::{StartError, load_state};
 use crate::storage::{OfflineDir, OpenError, has_node_data};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, NodeId, Revision, Txid, Version};
@@ -16,16 +15,6 @@ use zabkeeper_core::zab::{EntryBody, Membership, Position};
 pub struct StoppedNode {
     dir: PathBuf,
     offline: OfflineDir,
-}
-
-/// The keys of a stopped node.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct StoredKeys {
-    /// The digest of the state.
-    pub digest: Digest,
-    /// All keys in ascending order, with their values.
-    pub keys: Vec<KeyValue>,
 }
 
 /// The reason why a directory cannot be read.
@@ -129,8 +118,7 @@ impl StoppedNode {
 
     /// Reads all keys with their values as of the last log entry.
     pub fn read_keys(&self) -> Result<StoredKeys, StoppedNodeError> {
-        let tree = self.load_tree()?;
-        Ok(StoredKeys { digest: tree.digest(), keys: list_all_keys(&tree) })
+        Ok(StoredKeys::of(&self.load_tree()?))
     }
 
     /// The state as of the last log entry.

@@ -15,8 +15,15 @@ pub(crate) mod backup {
     pub use crate::backup::{
         BackupHeader as Head, BackupReader as Reader, BackupWriter as Writer,
         EnsembleRecovery as Recovery, FILE_MAGIC as MAGIC, RestoredEnsemble as Restored,
-        read_keys as keys,
     };
+    use crate::backup::{BackupReader, RestoreFailure, read_keys};
+    use std::io::Read;
+    use zabkeeper_core::api::KeyValue;
+
+    #[doc(hidden)]
+    pub fn keys<R: Read>(reader: &mut BackupReader<R>) -> Result<Vec<KeyValue>, RestoreFailure> {
+        Ok(read_keys(reader)?.keys)
+    }
 }
 
 pub(crate) mod cluster_status {

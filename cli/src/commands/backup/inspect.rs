@@ -7,8 +7,10 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::KeyValue;
-use zabkeeper_runtime_mio::backup::{BackupHeader, StoppedNode, StoppedNodeError, read_keys};
+use zabkeeper_core::api::{Acl, AclEntry, Permissions};
+use zabkeeper_runtime_mio::backup::{
+    BackupHeader, StoppedNode, StoppedNodeError, StoredKeys, read_keys,
+};
 use zabkeeper_runtime_mio::storage::OpenError;
 
 #[derive(Args, Debug)]
@@ -23,7 +25,7 @@ pub(crate) struct InspectArgs {
     /// A backup, or the data directory of a stopped node
     #[arg(value_name = "FILE|DIR")]
     file: PathBuf,
-    /// Also print all keys and values
+    /// Also print all keys and values, and the ACLs that ZooKeeper's clients have set
     #[arg(long)]
     values: bool,
     /// The output format
@@ -32,7 +34,7 @@ pub(crate) struct InspectArgs {
 }
 
 pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
-    let (header, entries) =
+    let (header, StoredKeys { keys: entries, acls, .. }) =
         if args.file.is_dir() { read_data_dir(&args.file)? } else { read_backup(&args.file)? };
     let keys = entries.iter().filter(|entry| !entry.path.is_root()).count();
     let mut out = BufWriter::new(io::stdout().lock());
@@ -60,27 +62,55 @@ pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
         return Ok(out.flush()?);
     }
     for entry in &entries {
+        let acl = acls.get(&entry.stat.access.list).map(describe_acl);
         match args.output {
-            OutputFormat::Json => writeln!(out, "{}", Value::Object(output::key_json(entry)))?,
+            OutputFormat::Json => {
+                let mut fields = output::key_json(entry);
+                if let Some(acl) = acl {
+                    fields.insert("acl".to_owned(), acl.into());
+                }
+                writeln!(out, "{}", Value::Object(fields))?;
+            }
             OutputFormat::Text => {
                 let value = printable(entry.value.as_deref().unwrap_or_default());
-                writeln!(out, "{}\t{value}", printable(entry.path.to_string().as_bytes()))?;
+                write!(out, "{}\t{value}", printable(entry.path.to_string().as_bytes()))?;
+                if let Some(acl) = acl {
+                    write!(out, "\t{}", printable(acl.join(",").as_bytes()))?;
+                }
+                writeln!(out)?;
             }
         }
     }
     Ok(out.flush()?)
 }
 
-fn read_backup(file: &Path) -> Result<(BackupHeader, Vec<KeyValue>), Failure> {
+/// The entries in the notation of zkCli's `setAcl`, without the hashes of passwords.
+fn describe_acl(acl: &Acl) -> Vec<String> {
+    let letters = [
+        (Permissions::CREATE, 'c'),
+        (Permissions::DELETE, 'd'),
+        (Permissions::READ, 'r'),
+        (Permissions::WRITE, 'w'),
+        (Permissions::ADMIN, 'a'),
+    ];
+    let describe_entry = |AclEntry { permissions, id }: &AclEntry| {
+        let granted = letters.iter().filter(|(permission, _)| permissions.intersects(*permission));
+        let granted: String = granted.map(|(_, letter)| letter).collect();
+        format!("{}:{}:{granted}", id.scheme.name(), id.id)
+    };
+    acl.with_masked_digests().entries().unwrap_or_default().iter().map(describe_entry).collect()
+}
+
+fn read_backup(file: &Path) -> Result<(BackupHeader, StoredKeys), Failure> {
     let mut reader = open_backup(file).map_err(|error| unreadable_file_error(file, error))?;
     let entries = read_keys(&mut reader).map_err(|error| unreadable_file_error(file, error))?;
     Ok((reader.header().clone(), entries))
 }
 
-fn read_data_dir(dir: &Path) -> Result<(BackupHeader, Vec<KeyValue>), Failure> {
+fn read_data_dir(dir: &Path) -> Result<(BackupHeader, StoredKeys), Failure> {
     let node = StoppedNode::open(dir).map_err(stopped_node_failure)?;
     let stored = node.read_keys().map_err(stopped_node_failure)?;
-    Ok((BackupHeader::for_stopped_node(&node, stored.digest), stored.keys))
+    Ok((BackupHeader::for_stopped_node(&node, stored.digest), stored))
 }
 
 /// The message and the exit code for a data directory that cannot be read.
