@@ -1,5 +1,6 @@
 //! Checks that scripts for the command line and the admin port of earlier releases still work.
 
+use crate::archive;
 use crate::cli_support::{run_with_input, to_run_output};
 use crate::data::fixtures;
 use crate::nodes::{Addresses, BUILT, Ensemble, released, spare_host};
@@ -11,6 +12,11 @@ use std::sync::{Mutex, PoisonError};
 
 const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
 
+/// This script expects feature level 3, but a new ensemble forms at the newest level. So it gets an
+/// ensemble that release 0.2.0 has formed.
+const LEVEL_3_SCRIPT: &str = "0.2.0/members.sh";
+const LEVEL_3_DATA: &str = "0.2.0/3a04788/one-n1.data";
+
 /// Held while a script runs, because all scripts use the same addresses.
 static ADDRESSES: Mutex<()> = Mutex::new(());
 
@@ -18,6 +24,10 @@ static ADDRESSES: Mutex<()> = Mutex::new(());
 fn run(interpreter: &str, script: &Path, program: &Path) {
     let _addresses = ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
     let mut ensemble = Ensemble::new(program, Addresses::of_one(3));
+    if script.ends_with(LEVEL_3_SCRIPT) {
+        let packed = fs::read(fixtures().join(LEVEL_3_DATA)).expect("an archive");
+        archive::unpack(&packed, &ensemble.data(0));
+    }
     ensemble.start_all();
     ensemble.settled();
     let dir = tempfile::tempdir().expect("a temporary directory");
