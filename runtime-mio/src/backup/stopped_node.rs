@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Digest, Epoch, NodeId, Revision, Txid, Version};
+use zabkeeper_core::types::{Epoch, NodeId, Revision, Txid, Version};
 use zabkeeper_core::zab::{EntryBody, Membership, Position};
 
 /// The data directory of a stopped node. The node cannot start while this value exists.
