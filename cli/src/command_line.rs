@@ -27,6 +27,7 @@ use crate::commands::status::StatusArgs;
 use crate::commands::txn::TxnArgs;
 use crate::commands::upgrade::UpgradeArgs;
 use crate::commands::watch::WatchArgs;
+use crate::commands::zookeeper::ZooKeeperArgs;
 use clap::{Parser, Subcommand};
 use zabkeeper_runtime_mio::build_info::LONG_VERSION;
 use zabkeeper_runtime_mio::exit_code;
@@ -115,6 +116,9 @@ pub(crate) enum Command {
     Export(ExportArgs),
     /// Set keys from a file with one JSON object per line
     Import(ImportArgs),
+    /// Convert the configuration of a ZooKeeper server
+    #[command(name = "zookeeper")]
+    ZooKeeper(ZooKeeperArgs),
     /// Print a script that completes commands and options in your shell
     Completions(CompletionsArgs),
     /// Write man pages for all commands

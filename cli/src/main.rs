@@ -22,7 +22,7 @@ use command_line::{Cli, Command};
 use commands::repl::ProgramSyntax;
 use commands::{
     backup, bench, dev, export, generate, import, kv, leader, lock, member, repl, server, session,
-    status, txn, upgrade, watch,
+    status, txn, upgrade, watch, zookeeper,
 };
 use exit::{Failure, USAGE_ERROR};
 use signals::StopSignals;
@@ -70,6 +70,7 @@ fn main() -> ExitCode {
         Command::Inspect(args) => backup::inspect::run(&args),
         Command::Export(args) => export::run(&args),
         Command::Import(args) => import::run(&args),
+        Command::ZooKeeper(args) => zookeeper::run(&args),
         Command::Completions(args) => generate::print_completions(&args, Cli::command()),
         Command::ManPages(args) => generate::write_man_pages(&args, Cli::command()),
     };

@@ -12,6 +12,7 @@ pub mod jute;
 mod opcode;
 mod records;
 pub mod words;
+pub mod zoo_cfg;
 
 pub use codec::{Codec, CodecConfig, ConnStats, Decoded, FOUR_LETTER_WORDS, ProtocolError};
 pub use digest::digest_id;

@@ -18,3 +18,4 @@ pub(crate) mod status;
 pub(crate) mod txn;
 pub(crate) mod upgrade;
 pub(crate) mod watch;
+pub(crate) mod zookeeper;

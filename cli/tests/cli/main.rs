@@ -21,3 +21,4 @@ mod script;
 mod server;
 mod usage;
 mod watch;
+mod zookeeper_config;

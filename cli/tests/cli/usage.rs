@@ -20,6 +20,7 @@ fn help_of_every_command_has_examples() {
         ("delete", "zabkeeper delete app --recursive"),
         ("list", "zabkeeper list app --recursive --values"),
         ("status", "zabkeeper status --output json"),
+        ("zookeeper", "zabkeeper zookeeper config"),
     ] {
         assert!(main_help.stdout.contains(&format!("  {command} ")), "{}", main_help.stdout);
         let help = run(&[command, "--help"]);

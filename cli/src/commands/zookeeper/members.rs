@@ -1,0 +1,153 @@
+//! Turns ZooKeeper's servers into nodes. The result must be the same on every machine, because each
+//! converts its own copy of `zoo.cfg`.
+
+use std::net::Ipv4Addr;
+use zabkeeper_core::zab::MAX_MEMBERS;
+use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host, Location, Server, ZooConfig};
+
+const STANDALONE_ELECTION_PORT: u16 = 5001;
+const STANDALONE_MESSAGE_PORT: u16 = 5002;
+const FIRST_REQUEST_PORT: u16 = 5003;
+/// Distance between the request ports of nodes that share a machine.
+const REQUEST_PORT_STEP: u16 = 10;
+
+/// A server, with what it needs in addition as a node.
+#[derive(Clone)]
+pub(super) struct Member {
+    pub(super) server: Server,
+    pub(super) node_id: u64,
+    request_port: u16,
+}
+
+impl Member {
+    pub(super) fn election_addr(&self) -> String {
+        format!("{}:{}", self.server.host, self.server.election_port)
+    }
+
+    pub(super) fn message_addr(&self) -> String {
+        format!("{}:{}", self.server.host, self.server.quorum_port)
+    }
+
+    pub(super) fn request_addr(&self) -> String {
+        format!("{}:{}", self.server.host, self.request_port)
+    }
+}
+
+pub(super) struct Members {
+    pub(super) own: Member,
+    /// The other voters. Observers join later, as learners.
+    pub(super) peers: Vec<Member>,
+    /// True if the node must listen on all addresses for the other nodes.
+    pub(super) listens_on_all_ips: bool,
+}
+
+impl Members {
+    /// `own_host` replaces the host of the server `own_id`.
+    pub(super) fn new(
+        config: &ZooConfig,
+        own_id: u32,
+        own_host: Option<&Host>,
+        file: &Location,
+        remarks: &mut Vec<Diagnostic>,
+    ) -> Result<Self, Diagnostic> {
+        let mut servers = config.servers.clone();
+        if servers.is_empty() {
+            remarks.push(file.diagnostic("no line begins with server.N, so the node runs alone"));
+            servers.push(standalone_server(own_id, file));
+        }
+        if servers.len() > MAX_MEMBERS {
+            let text = format!("an ensemble has at most {MAX_MEMBERS} nodes; remove some servers");
+            return Err(file.diagnostic(text));
+        }
+        let Some(own_index) = servers.iter().position(|server| server.id == own_id) else {
+            let text = format!("there is no line server.{own_id}; choose a server with --id");
+            return Err(file.diagnostic(text));
+        };
+        let listens_on_all_ips = config.listens_on_all_ips || servers[own_index].host.is_wildcard();
+        if let Some(host) = own_host {
+            servers[own_index].host = host.clone();
+        }
+        check_hosts_are_reachable(&servers, own_id)?;
+        check_addresses_differ(&servers)?;
+
+        let id_offset = u64::from(servers[0].id == 0);
+        if id_offset > 0 {
+            let text = "node ids begin at 1, so each Id is 1 higher than the server's";
+            remarks.push(servers[0].location.diagnostic(text));
+        }
+        let mut peers = assign_ids_and_ports(&servers, id_offset, config.client_port);
+        let own = peers.remove(own_index);
+        for observer in peers.extract_if(.., |peer| peer.server.is_observer) {
+            let text = "this observer is left out; it joins the running ensemble as a learner";
+            remarks.push(observer.server.location.diagnostic(text));
+        }
+        Ok(Self { own, peers, listens_on_all_ips })
+    }
+}
+
+/// The native port has no authentication, so it stays private unless the user names a host.
+fn standalone_server(id: u32, file: &Location) -> Server {
+    Server {
+        id,
+        host: Host::Ip(Ipv4Addr::LOCALHOST.into()),
+        quorum_port: STANDALONE_MESSAGE_PORT,
+        election_port: STANDALONE_ELECTION_PORT,
+        is_observer: false,
+        client_host: None,
+        client_port: None,
+        location: file.clone(),
+    }
+}
+
+/// In containers, a server's own line often has `0.0.0.0`. All nodes must list the same addresses.
+fn check_hosts_are_reachable(servers: &[Server], own_id: u32) -> Result<(), Diagnostic> {
+    let Some(server) = servers.iter().find(|server| server.host.is_wildcard()) else {
+        return Ok(());
+    };
+    let remedy = if server.id == own_id { "give it with --host" } else { "write it here" };
+    Err(server.location.diagnostic(format!(
+        "server.{} needs the host at which the other servers reach it, not {}; {remedy}",
+        server.id, server.host
+    )))
+}
+
+fn check_addresses_differ(servers: &[Server]) -> Result<(), Diagnostic> {
+    for (index, server) in servers.iter().enumerate() {
+        let has_same_address = |other: &&Server| {
+            other.host == server.host
+                && (other.quorum_port == server.quorum_port
+                    || other.election_port == server.election_port)
+        };
+        if let Some(other) = servers[..index].iter().find(has_same_address) {
+            let text = format!("server.{} has the same host and port; change one", other.id);
+            return Err(server.location.diagnostic(text));
+        }
+    }
+    Ok(())
+}
+
+/// Gives each server the first request port that is free on its machine.
+fn assign_ids_and_ports(
+    servers: &[Server],
+    id_offset: u64,
+    client_port: Option<u16>,
+) -> Vec<Member> {
+    let mut members: Vec<Member> = Vec::new();
+    for server in servers {
+        let is_local = |other: &Server| other.host.is_same_machine(&server.host);
+        let mut used_ports = Vec::from_iter(client_port);
+        for neighbour in servers.iter().filter(|other| is_local(other)) {
+            used_ports.push(neighbour.quorum_port);
+            used_ports.extend(neighbour.client_port);
+        }
+        let earlier_neighbours = members.iter().filter(|member| is_local(&member.server));
+        used_ports.extend(earlier_neighbours.map(|member| member.request_port));
+        let mut request_port = FIRST_REQUEST_PORT;
+        while used_ports.contains(&request_port) {
+            request_port += REQUEST_PORT_STEP;
+        }
+        let node_id = u64::from(server.id) + id_offset;
+        members.push(Member { server: server.clone(), node_id, request_port });
+    }
+    members
+}

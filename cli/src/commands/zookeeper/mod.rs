@@ -1,0 +1,31 @@
+//! `zookeeper`: helps to move from ZooKeeper to Zabkeeper.
+
+mod config;
+mod members;
+mod node_config;
+
+use crate::exit::Failure;
+use clap::{Args, Subcommand};
+use config::ConfigArgs;
+
+/// The arguments of `zookeeper`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper zookeeper config /etc/zookeeper/conf/zoo.cfg > zabkeeper.json")]
+pub(crate) struct ZooKeeperArgs {
+    #[command(subcommand)]
+    command: ZooKeeperSubcommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ZooKeeperSubcommand {
+    /// Print the configuration of a node that replaces a ZooKeeper server
+    Config(ConfigArgs),
+}
+
+pub(crate) fn run(args: &ZooKeeperArgs) -> Result<(), Failure> {
+    match &args.command {
+        ZooKeeperSubcommand::Config(args) => config::run(args),
+    }
+}

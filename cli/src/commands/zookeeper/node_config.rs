@@ -1,0 +1,194 @@
+//! The configuration file of a node that replaces a ZooKeeper server.
+
+use super::members::{Member, Members};
+use serde::Serialize;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host, Location, Property, Server, ZooConfig};
+
+const DEFAULT_CLIENT_PORT: u16 = 2181;
+
+/// The highest value of `Limits.ClientsPerAddress`.
+const MAX_CLIENTS_PER_ADDRESS: u64 = 1 << 20;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct NodeConfig {
+    host: NodeFields,
+    #[serde(flatten)]
+    others: OtherNodes,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_dir: Option<PathBuf>,
+    zoo_keeper_addr: String,
+    zoo_keeper: ZooKeeperFields,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limits: Option<LimitFields>,
+}
+
+#[derive(Serialize)]
+enum OtherNodes {
+    Peer(Vec<NodeFields>),
+    Join(Vec<String>),
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeFields {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<u64>,
+    election_addr: String,
+    message_addr: String,
+    request_addr: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    listen_ip: Option<IpAddr>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ZooKeeperFields {
+    min_session_ms: u64,
+    max_session_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    words: Option<Vec<String>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct LimitFields {
+    clients_per_address: u64,
+}
+
+impl NodeConfig {
+    pub(super) fn new(
+        config: &ZooConfig,
+        members: &Members,
+        must_join: bool,
+        file: &Location,
+        remarks: &mut Vec<Diagnostic>,
+    ) -> Result<Self, Diagnostic> {
+        let own = &members.own;
+        let is_joining = must_join || own.server.is_observer;
+        let mut host = NodeFields::of(own);
+        if members.listens_on_all_ips {
+            host.listen_ip = Some(wildcard_ip(&own.server));
+        }
+        let others = if is_joining {
+            // The ensemble assigns the id.
+            host.id = None;
+            OtherNodes::Join(join_addresses(members, file, remarks)?)
+        } else {
+            OtherNodes::Peer(members.peers.iter().map(NodeFields::of).collect())
+        };
+        if !members.peers.is_empty() {
+            let port = own.server.election_port;
+            let text = format!("the election port {port} now uses UDP; allow that in firewalls");
+            remarks.push(own.server.location.diagnostic(text));
+        }
+        remarks.push(file.diagnostic(format!(
+            "RequestAddr {} is a new port that needs no password; protect it like the quorum port",
+            host.request_addr
+        )));
+        Ok(Self {
+            host,
+            others,
+            data_dir: data_dir(&config.data_dir, remarks)?,
+            zoo_keeper_addr: client_address(config, &own.server, file, remarks)?,
+            zoo_keeper: ZooKeeperFields {
+                min_session_ms: *config.session_millis.start(),
+                max_session_ms: *config.session_millis.end(),
+                words: config.words.clone(),
+            },
+            limits: config.max_clients_per_address.map(|count| LimitFields {
+                clients_per_address: count.min(MAX_CLIENTS_PER_ADDRESS),
+            }),
+        })
+    }
+}
+
+impl NodeFields {
+    fn of(member: &Member) -> Self {
+        Self {
+            id: Some(member.node_id),
+            election_addr: member.election_addr(),
+            message_addr: member.message_addr(),
+            request_addr: member.request_addr(),
+            listen_ip: None,
+        }
+    }
+}
+
+fn join_addresses(
+    members: &Members,
+    file: &Location,
+    remarks: &mut Vec<Diagnostic>,
+) -> Result<Vec<String>, Diagnostic> {
+    let own = &members.own;
+    if members.peers.is_empty() {
+        return Err(file.diagnostic("there is no other voter to join; add its line server.N"));
+    }
+    let text = if own.server.is_observer {
+        "this server is an observer; start its node with `zabkeeper server --learner`".to_owned()
+    } else {
+        format!("once this node runs, add it with `zabkeeper member add {}`", own.request_addr())
+    };
+    remarks.push(own.server.location.diagnostic(text));
+    Ok(members.peers.iter().map(Member::request_addr).collect())
+}
+
+/// The address for all interfaces, in the family of the server's host.
+const fn wildcard_ip(server: &Server) -> IpAddr {
+    match server.host {
+        Host::Ip(IpAddr::V6(_)) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+        _ => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+    }
+}
+
+fn client_address(
+    config: &ZooConfig,
+    own: &Server,
+    file: &Location,
+    remarks: &mut Vec<Diagnostic>,
+) -> Result<String, Diagnostic> {
+    if let (Some(own_port), Some(port)) = (own.client_port, config.client_port)
+        && own_port != port
+    {
+        let text = format!("the client port is {own_port}, but clientPort is {port}; remove one");
+        return Err(own.location.diagnostic(text));
+    }
+    let Some(port) = own.client_port.or(config.client_port) else {
+        let address = format!("{}:{DEFAULT_CLIENT_PORT}", Ipv4Addr::LOCALHOST);
+        remarks.push(file.diagnostic(format!("there is no client port, so {address} is used")));
+        return Ok(address);
+    };
+    // If one of the two hosts is a wildcard, the other one applies.
+    let hosts = own.client_host.iter().chain(&config.client_host);
+    let host = hosts.min_by_key(|host| host.is_wildcard()).cloned();
+    Ok(format!("{}:{port}", host.unwrap_or(Host::Ip(wildcard_ip(own)))))
+}
+
+/// A directory inside ZooKeeper's, so that the node uses the same disk but none of the files.
+fn data_dir(
+    property: &Property,
+    remarks: &mut Vec<Diagnostic>,
+) -> Result<Option<PathBuf>, Diagnostic> {
+    let Property { value, location, .. } = property;
+    let has_drive_letter =
+        matches!(value.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic());
+    if has_drive_letter || value.contains('\\') {
+        let text = "dataDir is a path of Windows, and is left out; add a DataDir";
+        remarks.push(location.diagnostic(text));
+        return Ok(None);
+    }
+    let dir = std::path::absolute(Path::new(value).join("zabkeeper"))
+        .map_err(|error| location.diagnostic(format!("{error}; make dataDir absolute")))?;
+    if Path::new(value).is_relative() {
+        let text = "dataDir is relative, so DataDir begins at the current directory; check it";
+        remarks.push(location.diagnostic(text));
+    }
+    if value.contains(['#', '"', '\'', '$']) {
+        let text = "as in ZooKeeper, comments, quotes and variables in dataDir are part of the \
+                    path; check DataDir";
+        remarks.push(location.diagnostic(text));
+    }
+    Ok(Some(dir))
+}

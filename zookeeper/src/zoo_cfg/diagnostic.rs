@@ -1,0 +1,51 @@
+//! Errors and remarks that refer to a place in a file.
+
+use std::fmt;
+use std::sync::Arc;
+
+/// A file, or a line in it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Location {
+    file: Arc<str>,
+    line: Option<usize>,
+}
+
+impl Location {
+    /// The whole file with this name.
+    pub fn file(name: &str) -> Self {
+        Self { file: name.into(), line: None }
+    }
+
+    pub(super) fn at_line(&self, line: usize) -> Self {
+        Self { file: Arc::clone(&self.file), line: Some(line) }
+    }
+
+    /// Creates an error or remark about this place.
+    pub fn diagnostic(&self, text: impl Into<String>) -> Diagnostic {
+        Diagnostic { location: self.clone(), text: text.into() }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            Some(line) => write!(f, "{}:{line}", self.file),
+            None => f.write_str(&self.file),
+        }
+    }
+}
+
+/// An error or a remark. It is displayed as `file:line: text`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Diagnostic {
+    location: Location,
+    text: String,
+}
+
+impl fmt::Display for Diagnostic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.location, self.text)
+    }
+}
+
+impl std::error::Error for Diagnostic {}

@@ -1,0 +1,13 @@
+//! ZooKeeper's configuration: `zoo.cfg`, its dynamic file, and `myid`. The caller reads the files.
+
+mod diagnostic;
+mod encoding;
+mod properties;
+mod server;
+mod settings;
+mod unsupported;
+
+pub use diagnostic::{Diagnostic, Location};
+pub use properties::{Properties, Property};
+pub use server::{Host, Server};
+pub use settings::{DYNAMIC_FILE_KEY, ZooConfig, parse_myid};

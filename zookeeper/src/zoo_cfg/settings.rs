@@ -1,0 +1,276 @@
+//! The settings of `zoo.cfg` that have an equivalent in Zabkeeper.
+
+use super::diagnostic::{Diagnostic, Location};
+use super::encoding::decode_text;
+use super::properties::{Properties, Property};
+use super::server::{Host, SERVER_KEY_PREFIX, Server};
+use super::unsupported::unsupported_key_error;
+use crate::codec::FOUR_LETTER_WORDS;
+use std::ops::RangeInclusive;
+use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
+
+/// The key that names the file with the `server.N` lines.
+pub const DYNAMIC_FILE_KEY: &str = "dynamicConfigFile";
+
+/// ZooKeeper's default, although its sample file has 2,000.
+const DEFAULT_TICK_MILLIS: i64 = 3_000;
+const MIN_SESSION_TICKS: i64 = 2;
+const MAX_SESSION_TICKS: i64 = 20;
+const MAX_JAVA_INT: i64 = i32::MAX as i64;
+
+/// The configuration of a ZooKeeper server.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ZooConfig {
+    /// `dataDir`.
+    pub data_dir: Property,
+    /// `clientPortAddress`.
+    pub client_host: Option<Host>,
+    /// `clientPort`.
+    pub client_port: Option<u16>,
+    /// The range of session timeouts, within the range that Zabkeeper allows.
+    pub session_millis: RangeInclusive<u64>,
+    /// The allowed four-letter words, or `*`. `None` if the file does not list them.
+    pub words: Option<Vec<String>>,
+    /// `maxClientCnxns`, unless it is absent or unlimited.
+    pub max_clients_per_address: Option<u64>,
+    /// `quorumListenOnAllIPs`.
+    pub listens_on_all_ips: bool,
+    /// The members, sorted by id. Empty for a standalone server.
+    pub servers: Vec<Server>,
+    /// What the user should know, including the keys that were ignored.
+    pub remarks: Vec<Diagnostic>,
+}
+
+impl ZooConfig {
+    /// Interprets `zoo.cfg`, and the file that its [`DYNAMIC_FILE_KEY`] names. Reports all
+    /// unsupported keys at once.
+    pub fn new(main: Properties, dynamic: Option<Properties>) -> Result<Self, Vec<Diagnostic>> {
+        let all = main.iter().chain(dynamic.iter().flat_map(Properties::iter));
+        let errors: Vec<_> = all.filter_map(unsupported_key_error).collect();
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+        Self::from_supported_keys(main, dynamic).map_err(|error| vec![error])
+    }
+
+    fn from_supported_keys(
+        mut main: Properties,
+        dynamic: Option<Properties>,
+    ) -> Result<Self, Diagnostic> {
+        let mut remarks = main.take_remarks();
+        let data_dir = main.take("dataDir").ok_or_else(|| missing_data_dir_error(&main))?;
+        let servers = match dynamic {
+            Some(dynamic) => dynamic_servers(dynamic, &mut remarks)?,
+            None => take_servers(&mut main, &mut remarks)?,
+        };
+        main.take(DYNAMIC_FILE_KEY);
+        let client_host = main
+            .take("clientPortAddress")
+            .map(|property| property.value.parse().map_err(|error| property.invalid(error)));
+        let client_port = take_number(&mut main, "clientPort", 0..=u16::MAX.into())?;
+        let max_clients = take_number(&mut main, "maxClientCnxns", 0..=MAX_JAVA_INT)?;
+        let mut config = Self {
+            data_dir,
+            client_host: client_host.transpose()?,
+            client_port: client_port.and_then(|it| u16::try_from(it).ok()).filter(|it| *it > 0),
+            session_millis: take_session_millis(&mut main, &mut remarks)?,
+            words: main.take("4lw.commands.whitelist").map(|it| parse_words(&it, &mut remarks)),
+            max_clients_per_address: max_clients.map(i64::cast_unsigned).filter(|it| *it > 0),
+            listens_on_all_ips: main
+                .take("quorumListenOnAllIPs")
+                .is_some_and(|property| property.value.eq_ignore_ascii_case("true")),
+            servers,
+            remarks,
+        };
+        config.remarks.extend(ignored_keys_remark(&main));
+        Ok(config)
+    }
+}
+
+/// Parses the file `myid`.
+pub fn parse_myid(file_name: &str, bytes: &[u8]) -> Result<u32, Diagnostic> {
+    let text = decode_text(bytes);
+    text.lines().next().and_then(|line| line.trim().parse().ok()).ok_or_else(|| {
+        let text = "the first line must be the number of this server; correct it, or use --id";
+        Location::file(file_name).at_line(1).diagnostic(text)
+    })
+}
+
+fn missing_data_dir_error(main: &Properties) -> Diagnostic {
+    match main.iter().find(|property| property.key.eq_ignore_ascii_case("dataDir")) {
+        Some(Property { key, location, .. }) => {
+            location.diagnostic(format!("keys are case-sensitive; write {key} as dataDir"))
+        }
+        None => {
+            main.file().diagnostic("dataDir is missing; name the zoo.cfg that ZooKeeper runs with")
+        }
+    }
+}
+
+fn take_number(
+    properties: &mut Properties,
+    key: &str,
+    range: RangeInclusive<i64>,
+) -> Result<Option<i64>, Diagnostic> {
+    properties.take(key).map(|property| property.number(range)).transpose()
+}
+
+fn dynamic_servers(
+    mut dynamic: Properties,
+    remarks: &mut Vec<Diagnostic>,
+) -> Result<Vec<Server>, Diagnostic> {
+    remarks.extend(dynamic.take_remarks());
+    let servers = take_servers(&mut dynamic, remarks)?;
+    if servers.is_empty() {
+        let text = format!("no line begins with server.N; correct {DYNAMIC_FILE_KEY}");
+        return Err(dynamic.file().diagnostic(text));
+    }
+    dynamic.take("version");
+    remarks.extend(ignored_keys_remark(&dynamic));
+    Ok(servers)
+}
+
+fn take_servers(
+    properties: &mut Properties,
+    remarks: &mut Vec<Diagnostic>,
+) -> Result<Vec<Server>, Diagnostic> {
+    let lines = properties.take_with_prefix(SERVER_KEY_PREFIX);
+    let mut servers: Vec<Server> =
+        lines.iter().map(|line| Server::parse(line, remarks)).collect::<Result<_, _>>()?;
+    servers.sort_by_key(|server| server.id);
+    if let Some([first, second]) = servers.windows(2).find(|pair| pair[0].id == pair[1].id) {
+        let text = format!("{} has the id {} too; remove one line", first.location, first.id);
+        return Err(second.location.diagnostic(text));
+    }
+    Ok(servers)
+}
+
+fn take_session_millis(
+    main: &mut Properties,
+    remarks: &mut Vec<Diagnostic>,
+) -> Result<RangeInclusive<u64>, Diagnostic> {
+    let tick = take_number(main, "tickTime", 1..=MAX_JAVA_INT)?.unwrap_or(DEFAULT_TICK_MILLIS);
+    let mut take_millis = |key: &str, default_ticks: i64| {
+        // -1 selects the default.
+        let millis = take_number(main, key, -1..=MAX_JAVA_INT)?.filter(|millis| *millis >= 0);
+        Ok(millis.unwrap_or(default_ticks * tick).cast_unsigned())
+    };
+    let min = take_millis("minSessionTimeout", MIN_SESSION_TICKS)?;
+    let max = take_millis("maxSessionTimeout", MAX_SESSION_TICKS)?;
+    if min > max {
+        return Err(main.file().diagnostic(format!(
+            "the shortest session timeout ({min} ms) is above the longest ({max} ms); set both \
+             minSessionTimeout and maxSessionTimeout"
+        )));
+    }
+    let [low, high] = [min, max].map(|millis| millis.clamp(MIN_SESSION_MILLIS, MAX_SESSION_MILLIS));
+    if (low, high) != (min, max) {
+        remarks.push(main.file().diagnostic(format!(
+            "session timeouts are {low} to {high} ms instead of {min} to {max} ms, because they \
+             must be between a second and a day"
+        )));
+    }
+    Ok(low..=high)
+}
+
+fn parse_words(property: &Property, remarks: &mut Vec<Diagnostic>) -> Vec<String> {
+    let names = property.value.split(',').map(str::trim).filter(|name| !name.is_empty());
+    if names.clone().any(|name| name == "*") {
+        return vec!["*".to_owned()];
+    }
+    let unknown: Vec<_> = names.clone().filter(|name| !FOUR_LETTER_WORDS.contains(name)).collect();
+    if !unknown.is_empty() {
+        let text = format!("ignored, since ZooKeeper has no such word: {}", unknown.join(", "));
+        remarks.push(property.location.diagnostic(text));
+    }
+    // ZooKeeper always allows srvr, because its start script needs it.
+    let is_allowed = |word: &&str| *word == "srvr" || names.clone().any(|name| name == *word);
+    FOUR_LETTER_WORDS.into_iter().filter(is_allowed).map(str::to_owned).collect()
+}
+
+fn ignored_keys_remark(properties: &Properties) -> Option<Diagnostic> {
+    let keys: Vec<_> = properties.iter().map(|property| property.key.as_str()).collect();
+    if keys.is_empty() {
+        return None;
+    }
+    Some(properties.file().diagnostic(format!("ignored keys: {}", keys.join(", "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(diagnostics: &[Diagnostic]) -> Vec<String> {
+        diagnostics.iter().map(ToString::to_string).collect()
+    }
+
+    fn parse(main: &str, dynamic: Option<&str>) -> Result<ZooConfig, Vec<String>> {
+        let main = Properties::parse("f", format!("{main}\ndataDir=/d").as_bytes()).unwrap();
+        let dynamic = dynamic.map(|text| Properties::parse("dynamic", text.as_bytes()).unwrap());
+        ZooConfig::new(main, dynamic).map_err(|errors| texts(&errors))
+    }
+
+    #[test]
+    fn session_timeouts_follow_the_tick() {
+        for (text, expected, remark_count) in [
+            ("", 6_000..=60_000, 0),
+            ("tickTime=2000\nminSessionTimeout=-1", 4_000..=40_000, 0),
+            ("minSessionTimeout=5000\nmaxSessionTimeout=90000", 5_000..=90_000, 0),
+            ("tickTime=100\nmaxSessionTimeout=2147483647", 1_000..=86_400_000, 1),
+        ] {
+            let config = parse(text, None).unwrap();
+            assert_eq!((config.session_millis, config.remarks.len()), (expected, remark_count));
+        }
+        assert!(
+            parse("maxSessionTimeout=5000", None).unwrap_err()[0].contains("(6000 ms) is above")
+        );
+    }
+
+    #[test]
+    fn whitelist_always_has_srvr() {
+        let words = |list| parse(&format!("4lw.commands.whitelist={list}"), None).unwrap().words;
+        assert_eq!(words("ruok , mntr,ruok,reqs,").unwrap(), ["mntr", "ruok", "srvr"]);
+        assert_eq!(words("stat, *").unwrap(), ["*"]);
+    }
+
+    #[test]
+    fn dynamic_file_replaces_the_servers_of_the_main_file() {
+        let dynamic = "server.10=b:1:2\nserver.9=c:1:2\nversion=100000000";
+        let config = parse("server.1=a:1:2\ndynamicConfigFile=x", Some(dynamic)).unwrap();
+        assert_eq!(config.servers.iter().map(|server| server.id).collect::<Vec<_>>(), [9, 10]);
+        assert_eq!(texts(&config.remarks), ["f: ignored keys: server.1"]);
+        assert!(parse("", Some("version=1")).unwrap_err()[0].starts_with("dynamic: no line"));
+    }
+
+    #[test]
+    fn all_unsupported_keys_are_errors_without_their_values() {
+        let main = "authProvider.1=secret\nsslQuorum=False\nssl.keyStore.password=secret\n\
+                    zookeeper.DigestAuthenticationProvider.superDigest=secret";
+        let errors = parse(main, Some("weight.1=2")).unwrap_err();
+        let places: Vec<_> = errors.iter().map(|it| it.split_once(": ").unwrap().0).collect();
+        assert_eq!(places, ["f:1", "f:3", "f:4", "dynamic:1"]);
+        assert!(!errors.concat().contains("secret"));
+    }
+
+    #[test]
+    fn invalid_value_is_reported_with_its_line() {
+        for (text, expected) in [
+            ("\nclientPort=2181 # x", "f:2: clientPort is '2181 # x', but it must be a number"),
+            ("tickTime=0", "f:1: tickTime is '0'"),
+            ("clientPortAddress=a:2181", "f:1: clientPortAddress is 'a:2181'"),
+            ("server.01=a:1:2\nserver.1=b:1:2", "f:2: f:1 has the id 1 too"),
+        ] {
+            let errors = parse(text, None).unwrap_err();
+            assert!(errors[0].starts_with(expected), "{errors:?}");
+        }
+    }
+
+    #[test]
+    fn myid_is_the_number_on_the_first_line() {
+        for bytes in [b"3".as_slice(), b" 3 \r\n\r\n", b"\xef\xbb\xbf3\n", b"\xff\xfe3\0\r\0\n\0"] {
+            assert_eq!(parse_myid("myid", bytes), Ok(3));
+        }
+        assert!(parse_myid("myid", b"replace this text").is_err());
+    }
+}
