@@ -17,6 +17,10 @@ OUT_OF_SCOPE = {
     "TestSASLGSSAPIAuthentication": "needs Kerberos",
     "TestBuildEnvironment": "checks kazoo's own build",
     "test_connection_dropped": "races a reply against the client's own disconnect",
+    # These test only the client, and would reach whatever runs at their addresses.
+    "test_slow_connect": "connects to port 2181",
+    "test_connection_timeout": "connects to port 9",
+    "test_invalid_hostname": "connects to the host nosuchhost",
 }
 TESTS_THAT_STOP_SERVERS = (
     "test_update_host_list",

@@ -66,7 +66,9 @@ def classify(test: str, outcome: str, details: str, is_reference: bool) -> str:
     if outcome == "skipped":
         return "out of scope" if "out of scope" in details else "failed"
     if EXPECTED_DIFFERENCE in test and not is_reference:
-        return "expected differences" if outcome == "failed" else "failed"
+        return (
+            "expected differences" if "ReconfigDisabledError" in details else "failed"
+        )
     return outcome
 
 
