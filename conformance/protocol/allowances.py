@@ -13,9 +13,17 @@ from __future__ import annotations
 from enum import Enum
 from typing import NamedTuple
 
-from wire import CREATES, LAYOUTS, Error, Op, Request, WatchType
+from wire import CREATES, LAYOUTS, Error, Flags, Op, Request, WatchType
 
 MAX_PATH_BYTES = 4096
+# createSession and deleteContainer.
+INTERNAL_OPCODES = (-10, 20)
+OPCODES_WITH_OTHER_NULL_ERRORS = (
+    Op.SET_DATA,
+    Op.SET_ACL,
+    Op.ADD_WATCH,
+    Op.REMOVE_WATCHES,
+)
 
 
 class Allowance(Enum):
@@ -29,7 +37,18 @@ class Allowance(Enum):
     )
     OWN_WATCHES_ONLY = "checkWatches ignores other connections, as in 3.9"
     INVALID_WATCH_PATH = "a watch on a path that no key can have is ignored"
+    EXACT_ECHO = (
+        "a path is echoed as it was sent, without Java's changes to its encoding"
+    )
     # `substitution` applies these.
+    NULL_PATH = "a null path is always -5"
+    TTL_WITHOUT_FLAGS = (
+        "createTTL without TTL flags is always -8; it can crash ZooKeeper"
+    )
+    RELATIVE_WATCH_PATH = (
+        "checkWatches of a relative path is -121, and not sometimes -5"
+    )
+    INTERNAL_OPCODE = "the opcodes that ZooKeeper uses internally are unknown"
     PATH_LIMIT = f"creating a path above {MAX_PATH_BYTES} bytes is -8"
     READ_ONLY_SUBTREE = "/zookeeper is read-only"
     NO_RECONFIG = "reconfig is always disabled"
@@ -53,6 +72,19 @@ def substitution(request: Request) -> Substitution | None:
     path = request.path or ""
     if request.missing_bytes:
         return None
+    if request.op in INTERNAL_OPCODES:
+        return Substitution(Allowance.INTERNAL_OPCODE, Error.UNIMPLEMENTED)
+    if request.path is None and request.op in OPCODES_WITH_OTHER_NULL_ERRORS:
+        return Substitution(Allowance.NULL_PATH, Error.MARSHALLING)
+    has_ttl_flags = request.flags in (Flags.TTL, Flags.TTL_SEQUENTIAL)
+    if request.op == Op.CREATE_TTL and not has_ttl_flags and request.ttl < 0:
+        return Substitution(Allowance.TTL_WITHOUT_FLAGS, Error.BAD_ARGUMENTS)
+    if (
+        request.op == Op.CHECK_WATCHES
+        and request.mode in list(WatchType)
+        and path[:1] != "/"
+    ):
+        return Substitution(Allowance.RELATIVE_WATCH_PATH, Error.NO_WATCHER)
     if request.op in CREATES and len(path) > MAX_PATH_BYTES:
         return Substitution(Allowance.PATH_LIMIT, Error.BAD_ARGUMENTS)
     if path.startswith("/zookeeper") and (

@@ -34,9 +34,11 @@ class Skipped(Exception):
 
 class Phase(Enum):
     CONCURRENT = 1
-    # The test counts things on a whole server, or loads it heavily.
+    # The test counts things on a whole server.
     ALONE = 2
     STOPS_SERVERS = 3
+    # Last, because a long log makes restarts slow.
+    HEAVY = 4
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 
-from allowances import MAX_PATH_BYTES, overtakes, substitution
+from allowances import INTERNAL_OPCODES, MAX_PATH_BYTES, overtakes, substitution
 from model import Kind, Model, parent_of
 from wire import (
     ALL,
@@ -95,7 +95,7 @@ class Generator:
         return self.random.choice(
             [
                 Request(Op.AUTH, scheme=self.random.choice(["unknown", "world", ""])),
-                Request(self.random.choice([10, 23, 99, 108, -2])),
+                Request(self.random.choice([10, 23, 108, -2, *INTERNAL_OPCODES])),
                 Request(Op.CHECK, self.base),
             ]
         )
@@ -244,7 +244,7 @@ class Generator:
                 Request(Op.RECONFIG),
                 Request(
                     Op.SYNC,
-                    self._known_path() + self.random.choice(["", "/missing", "//"]),
+                    self._path(),
                 ),
                 Request(Op.GET_EPHEMERALS, prefix),
                 Request(Op.GET_EPHEMERALS, self._known_path()),
@@ -268,6 +268,9 @@ class Generator:
                 Request(self.random.choice(writes), built_in),
                 Request(self.random.choice(writes), ""),
                 Request(self.random.choice(reads + writes), None),
+                Request(
+                    self.random.choice([Op.ADD_WATCH, Op.REMOVE_WATCHES]), None, mode=1
+                ),
                 Request(self.random.choice([Op.CREATE, Op.DELETE]), "/"),
                 Request(Op.CREATE, built_in + "/new"),
                 Request(Op.CREATE, self.base + "/" + "x" * MAX_PATH_BYTES),

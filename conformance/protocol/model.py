@@ -164,6 +164,8 @@ class Model:
         path = request.path or ""
         if request.op in (Op.CHECK_WATCHES, Op.REMOVE_WATCHES):
             return replace(reply, error=self._find_watches(session, request))
+        if request.op == Op.SYNC:
+            return replace(reply, path=self._echo(path))
         if request.op == Op.EXISTS:
             is_hidden = path in self.nodes and not client.may_read(self.nodes[path].acl)
             if is_hidden and self._allows(Allowance.EXISTS_NEEDS_READ):
@@ -252,6 +254,10 @@ class Model:
         if not (is_hidden and self._allows(Allowance.MISSED_EVENTS_NEED_READ)):
             self.packets[session].append(event)
 
+    def _echo(self, path: str) -> str:
+        echoed = as_java_echoes(path)
+        return path if echoed != path and self._allows(Allowance.EXACT_ECHO) else echoed
+
     def _ignores(self, path: str) -> bool:
         return not is_key(path) and self._allows(Allowance.INVALID_WATCH_PATH)
 
@@ -269,7 +275,7 @@ class Model:
             return
         node = self.nodes.get(path)
         if not node and kind in (Kind.DATA, Kind.CHILD):
-            self._send_missed(session, Event(Change.DELETED, as_java_echoes(path)))
+            self._send_missed(session, Event(Change.DELETED, self._echo(path)))
         elif node and kind == Kind.EXIST:
             self._send_missed(session, Event(Change.CREATED, path))
         elif node and kind == Kind.DATA and node.mzxid > since:

@@ -75,7 +75,7 @@ class Server:
             )
         connection.send(*batch)
         packets += connection.drain()
-        if requests[-1].op == Op.CHECK and self.is_zookeeper:
+        if self.is_zookeeper and is_last(requests[-1]) and substitution(requests[-1]):
             return packets + connection.hang_up()
         return packets + (connection.read_to_end() if is_last(requests[-1]) else [])
 

@@ -56,6 +56,11 @@ def invalid_acl_is_refused(fixture: Fixture) -> None:
             client.error(Op.CREATE, fixture.path("node"), acl=acl), Error.INVALID_ACL
         )
         expect(client.error(Op.SET_ACL, fixture.base, acl=acl), Error.INVALID_ACL)
+    # ZooKeeper accepts IPv6 only in later releases.
+    error = client.error(
+        Op.SET_ACL, fixture.base, acl=(AclEntry(ALL, "ip", "::1/128"),)
+    )
+    expect(error, Error.INVALID_ACL if fixture.is_reference else Error.OK)
 
 
 @pitfall(40)
@@ -106,6 +111,10 @@ def odd_credentials_and_acls_do_no_harm(fixture: Fixture) -> None:
         b"a:" + bytes(10_000),
     ):
         client.ok(Op.AUTH, data=credentials)
+    # ZooKeeper closes the connection after either of these.
+    if not fixture.is_reference:
+        client.ok(Op.AUTH, data=None)
+        expect(client.error(Op.AUTH, data=b"a:b", missing_bytes=1), Error.MARSHALLING)
     acl = (anyone(-1), *(AclEntry(it, "ip", f"10.0.{it}.0/24") for it in range(200)))
     client.ok(Op.SET_ACL, fixture.base, acl=acl)
     expect(client.ok(Op.GET_ACL, fixture.base).acl, acl)

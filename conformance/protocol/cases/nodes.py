@@ -98,8 +98,9 @@ def sequential_path_may_end_in_a_slash(fixture: Fixture) -> None:
     )
     top_level = client.create("/", flags=Flags.EPHEMERAL_SEQUENTIAL)
     assert len(top_level) == 11 and top_level[1:].isdigit(), top_level
-    names = client.ok(Op.GET_CHILDREN, "").names
-    assert {top_level[1:], "zookeeper"} <= set(names), names
+    root = client.ok(Op.GET_CHILDREN2, "")
+    assert {top_level[1:], "zookeeper"} <= set(root.names), root
+    expect(root.stat and root.stat.num_children, len(root.names))
 
 
 @pitfall(52)

@@ -80,18 +80,20 @@ def timeout_is_clamped_and_decides_the_expiry(fixture: Fixture) -> None:
     shortest, longest = (int(settings[f"{it}SessionTimeout"]) for it in ("min", "max"))
     observer = fixture.client(0, Session(timeout_millis=2**31 - 1))
     expect(observer.session.timeout_millis, longest)
-    owner = fixture.client(0)
+    # The timeout of the latest handshake applies.
+    extended = fixture.client(1, Session(timeout_millis=1)).session
+    survivor = fixture.client(2, replace(extended, timeout_millis=longest))
+    owner = fixture.client(0, Session(timeout_millis=1))
+    expect(owner.session.timeout_millis, shortest)
+    started = time.monotonic()
     path = owner.create(fixture.path("lock"), flags=Flags.EPHEMERAL)
     observer.fresh(Op.EXISTS, path, watch=True)
-    # The timeout of the latest handshake applies.
-    started = time.monotonic()
-    resumed = fixture.client(0, replace(owner.session, timeout_millis=1))
-    expect(resumed.session.timeout_millis, shortest)
     wait_until(lambda: observer.error(Op.EXISTS, path), "the session expires")
     elapsed_millis = (time.monotonic() - started) * 1000
     assert shortest <= elapsed_millis < shortest + 15_000, elapsed_millis
     expect(observer.take_events(), [Event(Change.DELETED, path)])
     expect(fixture.client(0, owner.session).session, REFUSAL)
+    survivor.ok(Op.SET_DATA, fixture.base)
 
 
 @pitfall(8)
@@ -126,7 +128,7 @@ def ephemeral_nodes_vanish_together(fixture: Fixture) -> None:
         reader.ok(Op.DELETE, parent)
 
 
-@pitfall(10, Phase.ALONE)
+@pitfall(10, Phase.HEAVY)
 def session_with_100000_ephemeral_nodes_can_close(fixture: Fixture) -> None:
     # ZooKeeper lists the nodes in one transaction, which must fit into a packet.
     count = 10_000 if fixture.is_reference else 100_000

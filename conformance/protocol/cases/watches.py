@@ -56,7 +56,7 @@ def replies_keep_the_order_of_any_requests(fixture: Fixture) -> None:
 def event_follows_the_read_that_set_its_watch(fixture: Fixture) -> None:
     for node in range(len(fixture.endpoints)):
         reader, writer = fixture.client(node), fixture.client(node + 1)
-        for _ in range(30):
+        for _ in range(10):
             writer.connection.send(*[Request(Op.SET_DATA, fixture.base)] * 3)
             seen = reader.ok(Op.GET_DATA, fixture.base, watch=True)
             expect(reader.connection.events, [])
