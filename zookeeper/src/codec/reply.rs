@@ -73,7 +73,10 @@ impl PendingReply {
             (_, ZkResponse::TooLarge) => ZkError::Marshalling.code(),
             (ReplyFormat::AuthFailed, _) => ZkError::AuthFailed.code(),
             (ReplyFormat::Unimplemented, _) => ZkError::Unimplemented.code(),
-            // A multi reports its failure in the results of its operations.
+            (_, ZkResponse::Written(Err(ZkOpFailure { error: ZkError::Marshalling, .. }))) => {
+                ZkError::Marshalling.code()
+            }
+            // A multi reports other failures in the results of its operations.
             (ReplyFormat::Multi(_), _) => 0,
             (_, ZkResponse::Written(Err(failure))) => failure.error.code(),
             _ => 0,

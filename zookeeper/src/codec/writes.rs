@@ -64,7 +64,8 @@ fn parse_create_in_multi(
 ) -> Result<(ZkOp, Opcode), MalformedRecord> {
     let create = CreateRecord::read(opcode, reader, acls)?;
     if create.flags.is_some_and(CreateFlags::has_ttl) && opcode != Opcode::CreateTtl {
-        return Err(MalformedRecord);
+        // This fails the whole request, but only if no earlier operation fails.
+        return Ok((ZkOp::Fail(ZkError::Marshalling), Opcode::Create));
     }
     let lifetime = create.lifetime();
     let result_type = match lifetime {

@@ -83,13 +83,28 @@ fn operation_of_another_type_fails_the_whole_request() {
         Request::Multi(vec![check("/a"), get_data("/a")]),
         Request::Multi(vec![check("invalid"), set_acl]),
         Request::Multi(vec![Request::Multi(vec![])]),
-        Request::Multi(vec![create_op(Opcode::Create, 5)]),
         Request::MultiRead(vec![get_data("/a"), check("/a")]),
         Request::MultiRead(vec![get_children2]),
     ] {
         assert_eq!(connection.send(&request), failure(ZkError::Marshalling), "{request:?}");
         let reply = connection.reply(Opcode::Multi, ZkResponse::Error(ZkError::Marshalling));
         assert_eq!(reply.1, Response::Error(-5));
+    }
+}
+
+#[test]
+fn ttl_flags_without_a_ttl_fail_the_whole_request_unless_an_earlier_operation_fails() {
+    let request = Request::Multi(vec![check("/a"), create_op(Opcode::Create, 5)]);
+    let expected_ops =
+        vec![ZkOp::Check { path: path("a"), version: 3 }, ZkOp::Fail(ZkError::Marshalling)];
+    let mut connection = Connection::established();
+    for (index, error, expected) in [
+        (0, ZkError::NoNode, Response::Multi([-101, -2].map(Response::Error).into())),
+        (1, ZkError::Marshalling, Response::Error(-5)),
+    ] {
+        assert_eq!(connection.send(&request), ZkRequest::Write(expected_ops.clone()));
+        let written = ZkResponse::Written(Err(ZkOpFailure { index, error }));
+        assert_eq!(connection.reply(Opcode::Multi, written).1, expected);
     }
 }
 
