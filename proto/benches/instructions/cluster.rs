@@ -1,6 +1,6 @@
 //! Three nodes with a simulated clock, whose network and disks have no delay.
 
-use crate::node::Node;
+use crate::node::{ClientPort, Node};
 use std::mem;
 use std::sync::Arc;
 use zabkeeper_core::types::{ConnId, Instant, NodeId, Now, WallTime};
@@ -39,14 +39,20 @@ impl Cluster {
     }
 
     /// Opens `count` connections, spread evenly over the nodes.
-    pub(crate) fn connect(&mut self, count: usize) -> Vec<ClientConn> {
+    pub(crate) fn connect(&mut self, count: usize, port: ClientPort) -> Vec<ClientConn> {
         let now = self.now();
         let node_indexes = (0..NODE_COUNT).cycle().take(count);
         let connect = |node_index: usize| ClientConn {
             node_index,
-            id: self.nodes[node_index].accept_client(now),
+            id: self.nodes[node_index].accept_client(now, port),
         };
         node_indexes.map(connect).collect()
+    }
+
+    pub(crate) fn disconnect(&mut self, client: ClientConn) {
+        let now = self.now();
+        self.nodes[client.node_index].disconnect_client(now, client.id);
+        self.run_until_idle();
     }
 
     /// Sends encoded requests in rounds. In each round, every client sends one request and waits
@@ -61,9 +67,14 @@ impl Cluster {
         }
     }
 
-    /// Decodes the replies that a client has received since the last call.
+    /// Returns the bytes that a client has received since the last call.
+    pub(crate) fn take_bytes(&mut self, client: ClientConn) -> Vec<u8> {
+        self.nodes[client.node_index].take_replies(client.id)
+    }
+
+    /// Like [`Self::take_bytes`], but decodes the replies of the native port.
     pub(crate) fn take_replies(&mut self, client: ClientConn) -> Vec<ClientReply> {
-        let bytes = self.nodes[client.node_index].take_replies(client.id);
+        let bytes = self.take_bytes(client);
         let mut unread = bytes.as_slice();
         let mut replies = Vec::new();
         while !unread.is_empty() {

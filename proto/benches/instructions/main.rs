@@ -5,6 +5,7 @@ mod cluster;
 mod node;
 mod report;
 mod workload;
+mod zookeeper;
 
 use report::{Comparison, Counts, MAX_RISE_PERCENT};
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::{self, Command, ExitCode, Stdio};
 use std::{env, fs, thread};
-use workload::{CLIENT_COUNT, Workload};
+use workload::CLIENT_COUNT;
 
 const HELP: &str = "\
 Counts the instructions that three in-memory nodes execute per request. Needs valgrind.
@@ -182,11 +183,11 @@ fn count_instructions() -> Result<BTreeMap<String, u64>> {
         Err(error) => return Err(format!("cannot run valgrind: {error}").into()),
     }
     let mut counts = BTreeMap::new();
-    for (number, workload) in (1..).zip(Workload::ALL) {
+    for (number, name) in (1..).zip(workload::names()) {
         let path = profile_dir.join(format!("callgrind.out.{number}"));
         let total = read_total(&path)
             .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        counts.insert(workload.name().to_owned(), total / COUNTED_REQUESTS as u64);
+        counts.insert(name.to_owned(), total / COUNTED_REQUESTS as u64);
     }
     Ok(counts)
 }
@@ -205,10 +206,10 @@ fn print_cpu_times(key_count: u64) -> Result<()> {
         execute();
         intervals.push(start.zip(thread_cpu_nanos()));
     });
-    for (workload, interval) in Workload::ALL.into_iter().zip(intervals) {
+    for (name, interval) in workload::names().zip(intervals) {
         let (start, end) = interval.ok_or("--time needs /proc/thread-self/schedstat")?;
         let micros = (end - start) as f64 / 1_000.0 / TIMED_REQUESTS as f64;
-        println!("{:<20}{micros:>8.2} µs", workload.name());
+        println!("{name:<20}{micros:>8.2} µs");
     }
     Ok(())
 }

@@ -5,11 +5,11 @@ use std::hint::black_box;
 use std::mem;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Query};
+use zabkeeper_core::api::{Command, Query, Secret};
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs, Replica};
 use zabkeeper_core::service::{
     ClientFault, InboundRequest, Limits, NextRequest, NodeBacklog, Reply, Service,
-    SocketReadResult, SocketWriteResult, Transport,
+    SocketReadResult, SocketWriteResult, Transport, ZkNodeState,
 };
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
@@ -20,6 +20,7 @@ use zabkeeper_core::zab::{
 };
 use zabkeeper_proto::frame::{self, Kind};
 use zabkeeper_proto::{ReplyEncoder, client, peer, record};
+use zabkeeper_zookeeper::{Codec, Decoded};
 
 /// What a node sends to another node.
 pub(crate) enum Packet {
@@ -29,6 +30,12 @@ pub(crate) enum Packet {
         from: NodeId,
         bytes: Vec<u8>,
     },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientPort {
+    Native,
+    ZooKeeper,
 }
 
 pub(crate) struct Node {
@@ -56,6 +63,20 @@ struct ClientSocket {
     send_buffer: Vec<u8>,
     /// Replies that have arrived at the client.
     replies: Vec<u8>,
+    is_closed_by_client: bool,
+    /// `None` on the native port.
+    zookeeper_codec: Option<Codec>,
+}
+
+impl ClientSocket {
+    fn mark_decoded(&mut self, bytes: usize) {
+        self.decoded_bytes += bytes;
+        if self.decoded_bytes == self.requests.len() {
+            self.requests.clear();
+            self.read_bytes = 0;
+            self.decoded_bytes = 0;
+        }
+    }
 }
 
 /// Two nodes have only one connection, so the id of the other node can identify it.
@@ -112,11 +133,26 @@ impl Node {
             || self.service.has_work(NodeBacklog::default())
     }
 
-    pub(crate) fn accept_client(&mut self, now: Now) -> ConnId {
+    pub(crate) fn accept_client(&mut self, now: Now, port: ClientPort) -> ConnId {
         let (conn, has_slot) = self.service.on_opened(now.at, Ipv4Addr::LOCALHOST.into());
         assert!(has_slot, "too many clients");
-        self.sockets.resize_with(slot_index(conn) + 1, ClientSocket::default);
+        let mut socket = ClientSocket::default();
+        if port == ClientPort::ZooKeeper {
+            self.service.mark_zookeeper(conn);
+            let password = Secret::new([1; Secret::BYTES]);
+            let codec = Codec::new(Arc::default(), Ipv4Addr::LOCALHOST.into(), password);
+            socket.zookeeper_codec = Some(codec);
+        }
+        match self.sockets.get_mut(slot_index(conn)) {
+            Some(closed_socket) => *closed_socket = socket,
+            None => self.sockets.push(socket),
+        }
         conn
+    }
+
+    pub(crate) fn disconnect_client(&mut self, now: Now, conn: ConnId) {
+        self.sockets[slot_index(conn)].is_closed_by_client = true;
+        self.service.on_readable(now.at, conn);
     }
 
     pub(crate) fn receive_request(&mut self, now: Now, conn: ConnId, request: &[u8]) {
@@ -241,6 +277,9 @@ struct MemoryTransport<'a> {
 impl Transport for MemoryTransport<'_> {
     fn read(&mut self, conn: ConnId, max_bytes: usize, _: usize) -> Option<SocketReadResult> {
         let socket = &mut self.sockets[slot_index(conn)];
+        if socket.is_closed_by_client {
+            return None;
+        }
         let available = socket.requests.len() - socket.read_bytes;
         let bytes = available.min(max_bytes);
         socket.read_bytes += bytes;
@@ -250,25 +289,32 @@ impl Transport for MemoryTransport<'_> {
     fn next_request(&mut self, conn: ConnId) -> NextRequest {
         let socket = &mut self.sockets[slot_index(conn)];
         let unread = &socket.requests[socket.decoded_bytes..socket.read_bytes];
+        if let Some(codec) = &mut socket.zookeeper_codec {
+            return match codec.decode(unread).expect("a valid packet") {
+                Decoded::Partial { min_bytes } => NextRequest::Partial(min_bytes),
+                Decoded::Request { request, consumed_bytes, .. } => {
+                    socket.mark_decoded(consumed_bytes);
+                    NextRequest::Request(request)
+                }
+            };
+        }
         let parsed = frame::parse(unread, Kind::Request, frame::MAX_REQUEST_BODY);
         let Some(frame) = parsed.expect("a valid frame") else {
             return NextRequest::Partial(if unread.is_empty() { 0 } else { unread.len() + 1 });
         };
         let request = client::decode_request(&frame).expect("a valid request");
         let bytes = frame.encoded_len();
-        socket.decoded_bytes += bytes;
-        if socket.decoded_bytes == socket.requests.len() {
-            socket.requests.clear();
-            socket.read_bytes = 0;
-            socket.decoded_bytes = 0;
-        }
+        socket.mark_decoded(bytes);
         let timeout = Micros::millis(request.timeout_ms.into());
         NextRequest::Request(InboundRequest { id: request.id, timeout, bytes, op: Ok(request.op) })
     }
 
     fn reply(&mut self, conn: ConnId, reply: Reply<'_>) -> usize {
-        let send_buffer = &mut self.sockets[slot_index(conn)].send_buffer;
-        self.reply_encoder.encode_result(reply.id, reply.result, send_buffer);
+        let ClientSocket { send_buffer, zookeeper_codec, .. } = &mut self.sockets[slot_index(conn)];
+        match zookeeper_codec {
+            Some(codec) => codec.encode(reply, send_buffer),
+            None => self.reply_encoder.encode_result(reply.id, reply.result, send_buffer),
+        }
         send_buffer.len()
     }
 
@@ -285,7 +331,8 @@ impl Transport for MemoryTransport<'_> {
     }
 
     fn close(&mut self, conn: ConnId, fault: Option<ClientFault>) {
-        panic!("the service closed the client connection {conn}: {fault:?}");
+        let is_expected = self.sockets[slot_index(conn)].is_closed_by_client;
+        assert!(is_expected, "the service closed the client connection {conn}: {fault:?}");
     }
 
     fn status(&mut self) -> Status {
@@ -294,6 +341,10 @@ impl Transport for MemoryTransport<'_> {
 
     fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
         self.replica.app().implicit_key_count(command, limit)
+    }
+
+    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
+        ZkNodeState::of(self.replica)
     }
 
     fn is_out_of_time(&mut self) -> bool {

@@ -1,12 +1,15 @@
 //! The requests that are measured, and the checks of their replies.
 
 use crate::cluster::{ClientConn, Cluster, NODE_COUNT};
+use crate::node::ClientPort;
+use crate::zookeeper::ZooKeeperClients;
 use zabkeeper_core::api::{
     Check, Command, ExpectedState, Op, ParentPolicy, Path, Query, RequestResult, Response, Step,
     Txn, Watch, WatchScope, WatchStatus,
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Rng};
 use zabkeeper_proto::client::{self, ClientRequest};
+use zabkeeper_zookeeper::client::{Request, Response as ZkResponse};
 
 pub(crate) const CLIENT_COUNT: usize = 48;
 const PARENT_KEY: &str = "bench";
@@ -14,7 +17,7 @@ const VALUE: &[u8] = &[7; 256];
 const KEYS_PER_SETUP_TXN: usize = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Workload {
+enum Workload {
     Write,
     LinearizableRead,
     /// Checks one key, and sets it and another key.
@@ -24,11 +27,11 @@ pub(crate) enum Workload {
 }
 
 impl Workload {
-    /// In the order of execution. The watches are never removed, so their workload comes last.
-    pub(crate) const ALL: [Self; 4] =
+    /// In the order of execution.
+    const ALL: [Self; 4] =
         [Self::Write, Self::LinearizableRead, Self::Transaction, Self::WatchedWrite];
 
-    pub(crate) const fn name(self) -> &'static str {
+    const fn name(self) -> &'static str {
         match self {
             Self::Write => "write",
             Self::LinearizableRead => "linearizable read",
@@ -66,6 +69,46 @@ impl Workload {
     }
 }
 
+/// A workload on the ZooKeeper port. These run last, so that their sessions do not affect the others.
+#[derive(Clone, Copy)]
+enum ZooKeeperWorkload {
+    SetData,
+    GetData,
+}
+
+impl ZooKeeperWorkload {
+    const ALL: [Self; 2] = [Self::SetData, Self::GetData];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::SetData => "ZooKeeper write",
+            Self::GetData => "ZooKeeper read",
+        }
+    }
+
+    fn random_request(self, rng: &mut Rng, key_count: u64) -> Request {
+        let path = format!("/{}", key_path(rng.below(key_count)).as_str());
+        match self {
+            Self::SetData => Request::SetData { path, data: Some(VALUE.to_vec()), version: -1 },
+            Self::GetData => Request::GetData { path, watch: false },
+        }
+    }
+
+    fn is_success(self, response: &ZkResponse) -> bool {
+        match (self, response) {
+            (Self::SetData, ZkResponse::Stat(_)) => true,
+            (Self::GetData, ZkResponse::Data(data, _)) => data.as_deref() == Some(VALUE),
+            _ => false,
+        }
+    }
+}
+
+/// The names of the workloads, in the order of execution.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    let native_names = Workload::ALL.map(Workload::name);
+    native_names.into_iter().chain(ZooKeeperWorkload::ALL.map(ZooKeeperWorkload::name))
+}
+
 /// Creates `key_count` keys, then runs `request_count` requests of each workload on random keys.
 /// Calls `measure` once per workload, with a function that does only the work of the nodes.
 ///
@@ -76,7 +119,7 @@ pub(crate) fn run_all(
     mut measure: impl FnMut(&mut dyn FnMut()),
 ) {
     let mut cluster = Cluster::start();
-    let clients = cluster.connect(CLIENT_COUNT);
+    let clients = cluster.connect(CLIENT_COUNT, ClientPort::Native);
     create_keys(&mut cluster, clients[0], key_count);
     let mut rng = Rng::new(1);
     for workload in Workload::ALL {
@@ -87,7 +130,19 @@ pub(crate) fn run_all(
         check_replies(&mut cluster, &clients, workload, request_count);
         for watcher in watchers {
             assert_eq!(count_changes(&mut cluster, watcher), request_count, "changes reported");
+            cluster.disconnect(watcher);
         }
+    }
+    let mut clients = ZooKeeperClients::open_sessions(&mut cluster, CLIENT_COUNT);
+    for workload in ZooKeeperWorkload::ALL {
+        let requests: Vec<_> =
+            (0..request_count).map(|_| workload.random_request(&mut rng, key_count)).collect();
+        let packets = clients.encode(&requests);
+        measure(&mut || cluster.execute(&clients.conns, &packets));
+        let responses = clients.take_responses(&mut cluster, requests[0].opcode());
+        let failure = responses.iter().find(|response| !workload.is_success(response));
+        assert_eq!(failure, None, "a {} failed", workload.name());
+        assert_eq!(responses.len(), request_count, "replies to a {}", workload.name());
     }
 }
 
@@ -119,7 +174,7 @@ fn create_keys(cluster: &mut Cluster, client: ClientConn, key_count: u64) {
 
 /// Sets a watch for all keys on each node.
 fn set_watches(cluster: &mut Cluster) -> Vec<ClientConn> {
-    let watchers = cluster.connect(NODE_COUNT);
+    let watchers = cluster.connect(NODE_COUNT, ClientPort::Native);
     let path = Path::parse(PARENT_KEY).expect("a valid path");
     let watch = Watch { path, reach: WatchScope::Subtree, values: true };
     let op =
