@@ -140,13 +140,17 @@ class Zabkeeper(Ensemble):
     def command(self, node):
         address = [[f"{self.host}:{port}" for port in ports] for ports in self.ports]
         peers = [
-            {"ElectionAddr": election, "MessageAddr": message} for _, message, election in address
+            {"ElectionAddr": election, "MessageAddr": message} for _, message, election, *_ in address
         ]
         host = {"RequestAddr": address[node][0], **peers[node]}
         config = {"DataDir": os.path.join(self.directory(node), "data"), "Host": host, "Peer": peers}
         file = os.path.join(self.directory(node), "config.json")
-        write(file, json.dumps(config))
+        write(file, json.dumps(config | self.settings(node)))
         return [self.program, "server", f"--config={file}"]
+
+    def settings(self, node):
+        """Further fields of a node's configuration."""
+        return {}
 
     def status(self, node):
         """The status of a node, which includes its id."""
@@ -190,19 +194,12 @@ class ZooKeeper(Ensemble):
 
     name = package = "zookeeper"
     ports_each = 3
+    java_options = ["-Xmx1000m"]
     jars = [f"/usr/share/java/{jar}.jar" for jar in ("zookeeper", "slf4j-simple")]
 
     @classmethod
     def missing(cls):
         return not shutil.which("java") or not all(map(os.path.exists, cls.jars))
-
-    @classmethod
-    def does(cls, load):
-        return load != "read"
-
-    @classmethod
-    def protocol(cls, _load):
-        return "zookeeper"
 
     @classmethod
     def version(cls):
@@ -228,7 +225,7 @@ class ZooKeeper(Ensemble):
         write(os.path.join(directory, "myid"), f"{node + 1}\n")
         return [
             "java",
-            "-Xmx1000m",
+            *self.java_options,
             "-Djava.net.preferIPv4Stack=true",
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
             "-cp",
@@ -258,14 +255,6 @@ class Etcd(Ensemble):
     @classmethod
     def missing(cls):
         return not shutil.which("etcd")
-
-    @classmethod
-    def does(cls, _load):
-        return True
-
-    @classmethod
-    def protocol(cls, load):
-        return "etcd-local" if load == "local-read" else "etcd"
 
     @classmethod
     def version(cls):

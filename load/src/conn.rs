@@ -2,7 +2,9 @@
 
 use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
 use mio::net::TcpStream;
+use rustix::net::sockopt::set_socket_linger;
 use std::io::{self, ErrorKind, Read, Write};
+use std::time::Duration;
 
 /// An unanswered request. Times are in microseconds since the start of the generator.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +55,8 @@ pub(crate) struct Conn<D> {
     incoming: Vec<u8>,
     /// True if the connection is in the engine's list of connections with data to write.
     pub(crate) needs_flush: bool,
+    /// Number of watch events that the engine has not counted yet.
+    pub(crate) new_event_count: u32,
 }
 
 impl<D: Driver> Conn<D> {
@@ -72,6 +76,7 @@ impl<D: Driver> Conn<D> {
             written_len: 0,
             incoming: Vec::new(),
             needs_flush: false,
+            new_event_count: 0,
         }
     }
 
@@ -97,6 +102,20 @@ impl<D: Driver> Conn<D> {
                 on_lost(request);
             }
         }
+    }
+
+    /// Closes a connection whose session has ended. A reset frees the port at once: after an orderly
+    /// close, thousands of connections per second would use up the machine's ports.
+    pub(crate) fn reset(&mut self) {
+        if let Some(stream) = &self.stream {
+            // If this fails, the connection is closed in the orderly way.
+            let _ = set_socket_linger(stream, Some(Duration::ZERO));
+        }
+        self.close(|_| {});
+    }
+
+    pub(crate) fn has_session(&self) -> bool {
+        self.state == ConnState::Open && self.driver.has_session()
     }
 
     /// Handles an event of a connecting socket. Returns true if the socket is connected, and false
@@ -136,7 +155,10 @@ impl<D: Driver> Conn<D> {
     }
 
     /// Encodes a request, if there is a free slot for it.
-    pub(crate) fn queue_request(&mut self, request: InFlightRequest) {
+    pub(crate) fn queue_request(&mut self, mut request: InFlightRequest) {
+        if request.op == Op::CloseSession {
+            request.scheduled_at_micros = self.opened_at_micros;
+        }
         if let Some(slot) = self.free_slots.pop()
             && let Some(entry) = self.in_flight.get_mut(usize::try_from(slot).unwrap_or(usize::MAX))
         {
@@ -158,13 +180,16 @@ impl<D: Driver> Conn<D> {
         }
     }
 
-    /// Asks the server to discard the state that it keeps for this client. The request is lost if
-    /// the socket does not accept it immediately.
-    pub(crate) fn send_goodbye(&mut self) {
-        if self.state == ConnState::Open {
-            self.driver.encode_goodbye(&mut self.outgoing);
-            // Ignore errors: if the connection is lost, the server discards the state after a
-            // timeout.
+    /// Asks the server to end the session, if there is one.
+    pub(crate) fn request_session_end(&mut self, now: u64) {
+        if self.has_session() {
+            self.queue_request(InFlightRequest {
+                op: Op::CloseSession,
+                key_index: 0,
+                scheduled_at_micros: now,
+                sent_at_micros: now,
+            });
+            // Ignore errors: if the connection is lost, the session expires.
             let _ = self.flush();
         }
     }
@@ -230,9 +255,10 @@ impl<D: Driver> Conn<D> {
         bytes: &[u8],
         on_reply: &mut impl FnMut(InFlightRequest, RequestOutcome),
     ) -> Result<usize, ConnError> {
-        let Self { driver, outgoing, in_flight, free_slots, state, .. } = self;
+        let Self { driver, outgoing, in_flight, free_slots, state, new_event_count, .. } = self;
         driver.receive(bytes, outgoing, &mut |message| match message {
             ServerMessage::Ready => *state = ConnState::Open,
+            ServerMessage::WatchEvent => *new_event_count += 1,
             ServerMessage::Reply(slot, outcome) => {
                 let entry = in_flight.get_mut(usize::try_from(slot).unwrap_or(usize::MAX));
                 if let Some(request) = entry.and_then(Option::take) {

@@ -3,12 +3,38 @@
 /// The operation of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Creates a key. If the key already exists, its value may be kept or overwritten.
+    /// Creates a key, or sets its value if it exists.
     Create,
+    /// Creates a group of keys and their parent in one transaction, unless they exist. The number
+    /// in the request is that of the group.
+    CreateGroup,
     /// Sets the value of an existing key.
     Write,
     /// Reads the value of a key.
     Read,
+    /// Lists the children of a key's parent.
+    List,
+    /// Sets ten keys in one transaction.
+    Multi,
+    /// Creates an additional key, which must not exist.
+    Insert,
+    /// Deletes a key that [`Op::Insert`] has created.
+    Delete,
+    /// Sets the key that all connections watch. The request is complete when each of them has
+    /// received the event. Only one such request is in progress at a time.
+    WatchedWrite,
+    /// Keeps the connection's session alive.
+    Ping,
+    /// Ends the session and its connection. A running load then connects again. The latency includes
+    /// the time to connect and to open the session.
+    CloseSession,
+}
+
+impl Op {
+    /// True if the request changes nothing.
+    pub fn is_read(self) -> bool {
+        matches!(self, Self::Read | Self::List | Self::Ping)
+    }
 }
 
 /// The result of a request.
@@ -37,6 +63,8 @@ pub enum ServerMessage {
     Ready,
     /// The request in this slot was answered.
     Reply(u32, RequestOutcome),
+    /// The watched key has changed.
+    WatchEvent,
 }
 
 /// The reason why a connection can no longer be used.
@@ -47,6 +75,9 @@ pub enum ConnError {
     /// The server has sent data that does not match the driver's protocol. The text describes the
     /// problem. The load then ends with an error.
     ProtocolViolation(String),
+    /// The server has rejected a request that prepares the connection for the load. The text
+    /// describes the problem. The load then ends with an error.
+    SetupRejected(String),
 }
 
 /// The client's side of the protocol on one connection, without the socket. Its methods append
@@ -77,8 +108,10 @@ pub trait Driver: Clone {
         true
     }
 
-    /// Asks the server to discard the state that it keeps for this client, such as a session.
-    fn encode_goodbye(&mut self, _out: &mut Vec<u8>) {}
+    /// True if the connection has a session, which [`Op::CloseSession`] ends.
+    fn has_session(&self) -> bool {
+        false
+    }
 }
 
 /// Creates a value of `len` bytes for the keys of a load. The value is incompressible, and the same

@@ -1,12 +1,11 @@
-//! The load generator: one thread that polls all connections. The engine itself allocates no memory
-//! to send a request.
+//! The load generator: one thread that polls all connections.
 
 use crate::conn::{Conn, ConnState, InFlightRequest};
-use crate::driver::{ConnError, Driver, Op, RequestOutcome, XorShiftRng};
+use crate::driver::{ConnError, Driver, Op, RequestOutcome};
 use crate::error::Error;
 use crate::schedule::{PrecisionTimer, Schedule};
 use crate::stats::RequestStats;
-use crate::workload::{RequestMix, Workload};
+use crate::workload::{EventProgress, OpMix, Phase, Workload};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use std::collections::VecDeque;
@@ -22,7 +21,7 @@ use std::time::{Duration, Instant};
 const RETRY_DELAY_MICROS: u64 = 5_000;
 /// Maximum interval at which the engine checks for missing answers and for a requested stop, in
 /// microseconds. The interval is shorter if the time limit for answers is short.
-const MAX_CHECK_INTERVAL_MICROS: u64 = 100_000;
+pub(crate) const MAX_CHECK_INTERVAL_MICROS: u64 = 100_000;
 /// Maximum number of bytes per read.
 const READ_CHUNK_BYTES: usize = 256 << 10;
 /// The token of the timer. The token of a connection is its index.
@@ -38,8 +37,7 @@ pub struct LoadPlan {
     /// Maximum number of unanswered requests on each connection.
     pub max_in_flight: u32,
     pub key_count: u32,
-    /// The share of writes, from 0 to 1. The rest are reads.
-    pub write_share: f64,
+    pub mix: OpMix,
     /// Time after which an unanswered request is treated as lost. Its connection is then closed,
     /// and the next endpoint is tried.
     pub request_timeout: Duration,
@@ -53,12 +51,11 @@ pub struct Engine<D: Driver> {
     poll: Poll,
     events: Events,
     timer: PrecisionTimer,
-    plan: LoadPlan,
+    pub(crate) plan: LoadPlan,
     /// The driver that each new connection clones.
     driver: D,
-    conns: Vec<Conn<D>>,
-    request_mix: RequestMix,
-    workload: Workload,
+    pub(crate) conns: Vec<Conn<D>>,
+    pub(crate) workload: Workload,
     schedule: Schedule,
     /// One entry for each free slot: the index of its connection. An entry may be outdated: skip it
     /// if the connection is closed or has no free slot.
@@ -72,16 +69,24 @@ pub struct Engine<D: Driver> {
     dirty_conns: Vec<usize>,
     scratch: Box<[u8]>,
     started_at: Instant,
-    request_timeout_micros: u64,
+    pub(crate) request_timeout_micros: u64,
     pub(crate) stats: RequestStats,
+    broken_conn_count: u64,
     /// True while latencies are measured. Errors are always counted.
     pub(crate) is_measuring: bool,
     /// If this is set, the engine waits for the first acknowledgement of a write that was sent
     /// after this time.
-    failure_at_micros: Option<u64>,
+    pub(crate) failure_at_micros: Option<u64>,
     /// Arrival time of the first acknowledgement of a write that was sent after
     /// `failure_at_micros`.
-    recovered_at_micros: Option<u64>,
+    pub(crate) recovered_at_micros: Option<u64>,
+}
+
+/// What the engine must know after it has read from a connection.
+struct ReadSummary {
+    result: Result<(), ConnError>,
+    has_refusal: bool,
+    has_session_ended: bool,
 }
 
 impl<D: Driver> Engine<D> {
@@ -89,21 +94,13 @@ impl<D: Driver> Engine<D> {
     pub fn new(plan: LoadPlan, driver: D) -> Result<Self, Error> {
         let poll = Poll::new().map_err(Error::Poll)?;
         let timer = PrecisionTimer::new(poll.registry(), TIMER_TOKEN).map_err(Error::Poll)?;
-        let endpoint_count = plan.endpoints.len().max(1);
-        let count = usize::try_from(plan.connections).unwrap_or(usize::MAX);
-        let conn = |index| Conn::new(index % endpoint_count, plan.max_in_flight, driver.clone());
         let mut engine = Self {
             poll,
             events: Events::with_capacity(1024),
             timer,
-            conns: (0..count).map(conn).collect(),
+            conns: Vec::new(),
             driver,
-            request_mix: RequestMix {
-                key_count: plan.key_count,
-                write_share: plan.write_share,
-                rng: XorShiftRng::new(),
-            },
-            workload: Workload::Idle,
+            workload: Workload::new(plan.key_count, plan.mix.clone()),
             schedule: Schedule::ClosedLoop,
             free_slots: VecDeque::new(),
             paused_slots: VecDeque::new(),
@@ -114,14 +111,32 @@ impl<D: Driver> Engine<D> {
             request_timeout_micros: to_micros(plan.request_timeout),
             plan,
             stats: RequestStats::default(),
+            broken_conn_count: 0,
             is_measuring: false,
             failure_at_micros: None,
             recovered_at_micros: None,
         };
-        for index in 0..count {
-            engine.dial(index);
-        }
+        engine.add_conns(engine.plan.connections);
         Ok(engine)
+    }
+
+    /// Starts to open further connections.
+    pub(crate) fn add_conns(&mut self, count: u32) {
+        for _ in 0..count {
+            let index = self.conns.len();
+            let endpoint_index = index % self.plan.endpoints.len().max(1);
+            self.conns.push(Conn::new(
+                endpoint_index,
+                self.plan.max_in_flight,
+                self.driver.clone(),
+            ));
+            self.dial(index);
+        }
+    }
+
+    /// Number of connections that could not be opened, that a server closed, or that timed out.
+    pub fn broken_conn_count(&self) -> u64 {
+        self.broken_conn_count
     }
 
     /// Microseconds since the start of the generator.
@@ -130,7 +145,7 @@ impl<D: Driver> Engine<D> {
     }
 
     pub(crate) fn connection_count(&self) -> u32 {
-        self.plan.connections
+        u32::try_from(self.conns.len()).unwrap_or(u32::MAX)
     }
 
     /// True if a stop was requested.
@@ -141,7 +156,7 @@ impl<D: Driver> Engine<D> {
     /// Starts to send random requests. With a rate, sends this number of requests per second,
     /// regardless of the answers. Without a rate, sends the next request after each answer.
     pub fn start(&mut self, rate: Option<u32>) {
-        self.workload = Workload::Random;
+        self.workload.phase = Phase::Random;
         self.schedule =
             rate.map_or(Schedule::ClosedLoop, |rate| Schedule::open_loop(self.now_micros(), rate));
     }
@@ -151,71 +166,13 @@ impl<D: Driver> Engine<D> {
         self.schedule.overdue_request_count(now)
     }
 
-    /// Writes every key once.
-    pub fn create_keys(&mut self) -> Result<(), Error> {
-        self.workload = Workload::create_keys();
-        self.schedule = Schedule::ClosedLoop;
-        let mut last_created = 0;
-        let mut last_progress_at = self.now_micros();
-        while self.workload.created_count() != Some(self.request_mix.key_count) {
-            self.run_until(self.now_micros() + MAX_CHECK_INTERVAL_MICROS)?;
-            let now = self.now_micros();
-            let created = self.workload.created_count().unwrap_or(0);
-            if created > last_created {
-                last_created = created;
-                last_progress_at = now;
-            } else if self.is_stopped() {
-                return Err(Error::Stopped);
-            } else if now - last_progress_at > self.request_timeout_micros {
-                let duration = Duration::from_micros(now - last_progress_at);
-                return Err(Error::NoProgress(duration, self.stats.errors));
-            }
-        }
-        // Errors do not matter here, because failed requests were repeated until they succeeded.
-        self.stats.reset();
-        self.workload = Workload::Idle;
-        Ok(())
-    }
-
-    /// Stops sending requests, and waits for the answers to all that were sent.
-    pub(crate) fn drain(&mut self) -> Result<(), Error> {
-        self.workload = Workload::Idle;
-        let awaits_reply =
-            |conn: &Conn<D>| conn.state == ConnState::Open && conn.waiting_since_micros().is_some();
-        while self.conns.iter().any(awaits_reply) && !self.is_stopped() {
-            self.run_until(self.now_micros() + 1_000)?;
-        }
-        Ok(())
-    }
-
     /// Runs the load for this time.
     pub fn run_for(&mut self, duration: Duration) -> Result<(), Error> {
         self.run_until(self.now_micros() + to_micros(duration))
     }
 
-    /// Calls `inject_failure` to cause a failure, and measures how long writes are interrupted. The
-    /// interruption ends with the first acknowledgement of a write that was sent after the failure.
-    /// Returns `None` if no such acknowledgement arrives within `timeout`, or if a stop is
-    /// requested.
-    pub fn measure_write_outage<E: From<Error>>(
-        &mut self,
-        timeout: Duration,
-        inject_failure: impl FnOnce() -> Result<(), E>,
-    ) -> Result<Option<Duration>, E> {
-        self.recovered_at_micros = None;
-        let failure_at = self.now_micros();
-        inject_failure()?;
-        self.failure_at_micros = Some(failure_at);
-        let run_result = self.run_until(failure_at + to_micros(timeout));
-        self.failure_at_micros = None;
-        run_result?;
-        Ok(self
-            .recovered_at_micros
-            .map(|recovered_at| Duration::from_micros(recovered_at - failure_at)))
-    }
-
-    /// Sends and receives until the given time. Returns earlier if `create_keys` has written all
-    /// keys, if the acknowledgement that `measure_write_outage` waits for arrives, or if a stop is
+    /// Sends and receives until the given time. Returns earlier if a batch of requests is
+    /// complete, if the acknowledgement that `measure_write_outage` waits for arrives, or if a stop is
     /// requested.
     pub(crate) fn run_until(&mut self, deadline: u64) -> Result<(), Error> {
         let mut next_check_at = 0;
@@ -230,8 +187,8 @@ impl<D: Driver> Engine<D> {
             self.flush()?;
             let has_recovered =
                 self.failure_at_micros.is_some() && self.recovered_at_micros.is_some();
-            let has_all_keys = self.workload.created_count() == Some(self.request_mix.key_count);
-            if now >= deadline || has_recovered || has_all_keys || self.is_stopped() {
+            let is_batch_done = self.workload.remaining_in_batch() == Some(0);
+            if now >= deadline || has_recovered || is_batch_done || self.is_stopped() {
                 return Ok(());
             }
             self.wait_for_events(now, deadline.min(next_check_at)).map_err(Error::Poll)?;
@@ -255,7 +212,7 @@ impl<D: Driver> Engine<D> {
         {
             wake_at = wake_at.min(*due_at);
         }
-        if matches!(self.workload, Workload::Random)
+        if matches!(self.workload.phase, Phase::Random)
             && !self.free_slots.is_empty()
             && let Some(scheduled_at) = self.schedule.next_due_micros()
         {
@@ -277,6 +234,7 @@ impl<D: Driver> Engine<D> {
         while let Some((_, index)) = self.paused_slots.pop_front_if(|(at, _)| *at <= now) {
             self.free_slots.push_back(index);
         }
+        let conn_count = self.connection_count();
         while let Some(&index) = self.free_slots.front() {
             let Some(conn) = self.conns.get_mut(index).filter(|conn| conn.has_free_slot()) else {
                 self.free_slots.pop_front();
@@ -287,14 +245,14 @@ impl<D: Driver> Engine<D> {
                 self.free_slots.pop_front();
                 continue;
             }
-            let scheduled_at = match self.workload {
-                Workload::Random => self.schedule.take_due(now),
-                Workload::CreateKeys { .. } | Workload::Idle => Some(now),
+            let scheduled_at = match self.workload.phase {
+                Phase::Random => self.schedule.take_due(now),
+                Phase::Batch { .. } | Phase::Idle => Some(now),
             };
             let Some(scheduled_at) = scheduled_at else {
                 return;
             };
-            let Some((op, key)) = self.workload.next_request(&mut self.request_mix) else {
+            let Some((op, key)) = self.workload.next_request(now, conn_count) else {
                 return;
             };
             self.free_slots.pop_front();
@@ -344,39 +302,25 @@ impl<D: Driver> Engine<D> {
                 Err(_) => return self.on_conn_error(index, ConnError::Closed),
             }
         }
-        let flush_result = conn.flush();
-        let now = to_micros(self.started_at.elapsed());
-        let mut was_refused = false;
-        let read_result = conn.read(&mut self.scratch, |request, outcome| {
-            was_refused |= outcome == RequestOutcome::Refused;
-            match outcome {
-                RequestOutcome::Refused | RequestOutcome::Unknown => {
-                    self.paused_slots.push_back((now + RETRY_DELAY_MICROS, index))
-                }
-                _ => self.free_slots.push_back(index),
+        let flush_result = conn.flush().map_err(|_| ConnError::Closed);
+        let received = self.receive(index);
+        let Some(conn) = self.conns.get_mut(index) else {
+            return Ok(());
+        };
+        if received.has_session_ended {
+            conn.reset();
+            if matches!(self.workload.phase, Phase::Random) {
+                self.dial(index);
             }
-            if outcome == RequestOutcome::Success {
-                if self.is_measuring {
-                    self.stats.record_success(
-                        request.op,
-                        now.saturating_sub(request.scheduled_at_micros),
-                    );
-                }
-                if request.op != Op::Read
-                    && self
-                        .failure_at_micros
-                        .is_some_and(|failure_at| request.sent_at_micros > failure_at)
-                {
-                    self.recovered_at_micros.get_or_insert(now);
-                }
-            }
-            self.stats.errors.record(outcome);
-            self.workload.record_outcome(request.key_index, outcome);
-        });
-        if let Err(error) = flush_result.map_err(|_| ConnError::Closed).and(read_result) {
+            return Ok(());
+        }
+        if let Err(error) = flush_result.and(received.result) {
             return self.on_conn_error(index, error);
         }
-        if was_refused && conn.waiting_since_micros().is_none() && self.plan.endpoints.len() > 1 {
+        if received.has_refusal
+            && conn.waiting_since_micros().is_none()
+            && self.plan.endpoints.len() > 1
+        {
             self.switch_endpoint(index);
             return Ok(());
         }
@@ -393,11 +337,56 @@ impl<D: Driver> Engine<D> {
         Ok(())
     }
 
+    /// Reads from a connection, and records the results of its replies and watch events.
+    fn receive(&mut self, index: usize) -> ReadSummary {
+        let now = self.now_micros();
+        let mut summary =
+            ReadSummary { result: Ok(()), has_refusal: false, has_session_ended: false };
+        let Some(conn) = self.conns.get_mut(index) else {
+            return summary;
+        };
+        summary.result = conn.read(&mut self.scratch, |request, outcome| {
+            summary.has_refusal |= outcome == RequestOutcome::Refused;
+            summary.has_session_ended |= request.op == Op::CloseSession;
+            match outcome {
+                RequestOutcome::Refused | RequestOutcome::Unknown => {
+                    self.paused_slots.push_back((now + RETRY_DELAY_MICROS, index))
+                }
+                _ => self.free_slots.push_back(index),
+            }
+            if outcome == RequestOutcome::Success {
+                if self.is_measuring && request.op != Op::WatchedWrite {
+                    let latency = now.saturating_sub(request.scheduled_at_micros);
+                    self.stats.record_success(request.op, latency);
+                }
+                if !request.op.is_read()
+                    && self.failure_at_micros.is_some_and(|at| request.sent_at_micros > at)
+                {
+                    self.recovered_at_micros.get_or_insert(now);
+                }
+            }
+            self.stats.errors.record(outcome);
+            self.workload.record_outcome(request.op, request.key_index, outcome);
+        });
+        for _ in 0..std::mem::take(&mut conn.new_event_count) {
+            match self.workload.record_event() {
+                EventProgress::Complete { sent_at_micros } if self.is_measuring => {
+                    self.stats.record_success(Op::WatchedWrite, now.saturating_sub(sent_at_micros));
+                }
+                EventProgress::Complete { .. } | EventProgress::Incomplete => {}
+                EventProgress::Unexpected => self.stats.errors.record(RequestOutcome::Invalid),
+            }
+        }
+        summary
+    }
+
     /// Handles a broken connection: counts its unanswered requests as lost, closes it, and connects
     /// to the next endpoint. Returns an error if the server has sent an invalid answer.
     fn on_conn_error(&mut self, index: usize, error: ConnError) -> Result<(), Error> {
-        if let ConnError::ProtocolViolation(error) = error {
-            return Err(Error::ProtocolViolation(error));
+        match error {
+            ConnError::ProtocolViolation(reason) => return Err(Error::ProtocolViolation(reason)),
+            ConnError::SetupRejected(reason) => return Err(Error::SetupRejected(reason)),
+            ConnError::Closed => self.broken_conn_count += 1,
         }
         let Some(conn) = self.conns.get_mut(index) else {
             return Ok(());
@@ -405,7 +394,7 @@ impl<D: Driver> Engine<D> {
         let was_open = conn.state == ConnState::Open;
         conn.close(|request| {
             self.stats.errors.record(RequestOutcome::Lost);
-            self.workload.record_outcome(request.key_index, RequestOutcome::Lost);
+            self.workload.record_outcome(request.op, request.key_index, RequestOutcome::Lost);
         });
         conn.endpoint_index = (conn.endpoint_index + 1) % self.plan.endpoints.len().max(1);
         if was_open {
@@ -465,7 +454,10 @@ impl<D: Driver> Engine<D> {
 
 impl<D: Driver> Drop for Engine<D> {
     fn drop(&mut self) {
-        self.conns.iter_mut().for_each(Conn::send_goodbye);
+        let now = self.now_micros();
+        for conn in &mut self.conns {
+            conn.request_session_end(now);
+        }
     }
 }
 

@@ -11,7 +11,11 @@ pub enum Error {
     Poll(io::Error),
     /// An answer does not match the driver's protocol. The text describes the problem.
     ProtocolViolation(String),
-    /// A stop was requested before all keys were written.
+    /// A server has rejected a request that prepares the load. The text describes the problem.
+    SetupRejected(String),
+    /// Connections did not open, or sessions did not close, within this time.
+    ConnTimeout(Duration),
+    /// A stop was requested before the keys and connections were ready.
     Stopped,
     /// No key could be written within this time, because of these errors.
     NoProgress(Duration, ErrorCounts),
@@ -24,7 +28,11 @@ impl fmt::Display for Error {
             Self::ProtocolViolation(reason) => {
                 write!(f, "an answer of a node makes no sense: {reason}")
             }
-            Self::Stopped => f.write_str("stopped before all keys were written"),
+            Self::SetupRejected(reason) => f.write_str(reason),
+            Self::ConnTimeout(duration) => {
+                write!(f, "a session could not be opened or closed within {duration:?}")
+            }
+            Self::Stopped => f.write_str("stopped before the measurement began"),
             Self::NoProgress(duration, errors) => {
                 write!(f, "no key could be written for {duration:?} ({})", errors.summary())
             }

@@ -6,14 +6,17 @@
 //!
 //! [`Engine::create_keys`] writes the keys. [`Engine::measure`] runs a load on these keys and
 //! returns a [`Measurement`]. [`Engine::measure_write_outage`] measures how long a failure
-//! interrupts writes. `zabkeeper bench` uses this crate for Zabkeeper, and `peers/` uses it for the
-//! other systems.
+//! interrupts writes. The crate has drivers for Zabkeeper's native protocol and for ZooKeeper's
+//! protocol, which both `zabkeeper bench` and `peers/` use.
 
 mod conn;
 mod driver;
 mod engine;
 mod error;
+mod keys;
 mod measure;
+mod preparation;
+mod protocols;
 mod schedule;
 mod stats;
 mod usage;
@@ -22,6 +25,9 @@ mod workload;
 pub use driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage, generate_value};
 pub use engine::{Engine, LoadPlan};
 pub use error::Error;
+pub use keys::{KEYS_PER_GROUP, KeySpace, ROOT_PATH};
 pub use measure::{Measurement, MeasurementTiming, NodeProcess, NodeUsage};
+pub use protocols::{ConnSetup, DriverConfig, NativeDriver, ReadMode, ZooKeeperDriver};
 pub use stats::{ErrorCounts, PERCENTILES, RequestStats};
 pub use usage::{own_cpu_time, process_cpu_time};
+pub use workload::OpMix;

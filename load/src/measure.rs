@@ -103,6 +103,27 @@ impl<D: Driver> Engine<D> {
         })
     }
 
+    /// Calls `inject_failure` to cause a failure, and measures how long writes are interrupted. The
+    /// interruption ends with the first acknowledgement of a write that was sent after the failure.
+    /// Returns `None` if no such acknowledgement arrives within `timeout`, or if a stop is
+    /// requested.
+    pub fn measure_write_outage<E: From<Error>>(
+        &mut self,
+        timeout: Duration,
+        inject_failure: impl FnOnce() -> Result<(), E>,
+    ) -> Result<Option<Duration>, E> {
+        self.recovered_at_micros = None;
+        let failure_at = self.now_micros();
+        inject_failure()?;
+        self.failure_at_micros = Some(failure_at);
+        let run_result = self.run_until(failure_at + to_micros(timeout));
+        self.failure_at_micros = None;
+        run_result?;
+        Ok(self
+            .recovered_at_micros
+            .map(|recovered_at| Duration::from_micros(recovered_at - failure_at)))
+    }
+
     /// Runs the measured part of the load, and reports the progress every second.
     fn run_measured_phase(
         &mut self,

@@ -50,9 +50,10 @@ impl Default for RequestStats {
 impl RequestStats {
     /// Records a successful request and its latency in microseconds.
     pub fn record_success(&mut self, op: Op, latency_micros: u64) {
-        match op {
-            Op::Create | Op::Write => self.write_latencies.saturating_record(latency_micros),
-            Op::Read => self.read_latencies.saturating_record(latency_micros),
+        if op.is_read() {
+            self.read_latencies.saturating_record(latency_micros);
+        } else {
+            self.write_latencies.saturating_record(latency_micros);
         }
     }
 

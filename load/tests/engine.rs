@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use zabkeeper_load::{
-    ConnError, Driver, Engine, ErrorCounts, LoadPlan, MeasurementTiming, Op, RequestOutcome,
+    ConnError, Driver, Engine, ErrorCounts, LoadPlan, MeasurementTiming, Op, OpMix, RequestOutcome,
     ServerMessage,
 };
 
@@ -80,7 +80,7 @@ fn engine(endpoints: Vec<SocketAddr>, outstanding: u32) -> Engine<BytePairDriver
         connections: 1,
         max_in_flight: outstanding,
         key_count: 100,
-        write_share: 1.0,
+        mix: OpMix::only(Op::Write),
         request_timeout: Duration::from_secs(10),
         stop_flag: std::sync::Arc::default(),
     };

@@ -1,9 +1,8 @@
 //! Client for etcd's KV service: gRPC calls over HTTP/2 without TLS. It must use little CPU time,
 //! because the measured servers run on the same machine.
 
-use crate::encoding::{key_name, read_i32};
 use std::collections::HashMap;
-use zabkeeper_load::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
+use zabkeeper_load::{ConnError, Driver, KEYS_PER_GROUP, Op, RequestOutcome, ServerMessage};
 
 // Types and flags of HTTP/2 frames (RFC 9113).
 const DATA: u8 = 0;
@@ -148,16 +147,17 @@ impl Driver for EtcdDriver {
         let path: &[u8] = match op {
             Op::Read => b"/etcdserverpb.KV/Range",
             Op::Create | Op::Write => b"/etcdserverpb.KV/Put",
+            _ => unreachable!("no load for etcd contains {op:?}"),
         };
         put_frame(out, HEADERS, END_HEADERS, stream, &encode_headers(path, stream == 1));
         let message = &mut self.message;
         message.clear();
         message.extend_from_slice(&[0; GRPC_HEADER_BYTES]);
         put_field(message, 1, key_name(key_index).as_bytes());
-        match op {
-            Op::Create | Op::Write => put_field(message, 2, &self.value),
-            Op::Read if self.serializable => message.extend_from_slice(&[7 << 3, 1]),
-            Op::Read => {}
+        if op != Op::Read {
+            put_field(message, 2, &self.value);
+        } else if self.serializable {
+            message.extend_from_slice(&[7 << 3, 1]);
         }
         let len = (message.len() - GRPC_HEADER_BYTES) as u32;
         message[1..GRPC_HEADER_BYTES].copy_from_slice(&len.to_be_bytes());
@@ -209,6 +209,16 @@ impl FrameHeader {
             stream_id: u32::from_be_bytes([s0, s1, s2, s3]) & STREAM_ID_MASK,
         })
     }
+}
+
+/// A name as long as the paths in the other systems.
+fn key_name(number: u32) -> String {
+    format!("/bench/{:05}/{number:08}", number / KEYS_PER_GROUP)
+}
+
+/// Reads the big-endian number at `offset`, if `bytes` is long enough.
+fn read_i32(bytes: &[u8], offset: usize) -> Option<i32> {
+    Some(i32::from_be_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
 fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, body: &[u8]) {

@@ -14,7 +14,7 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_load::{
-    ConnError, Driver, Engine, LoadPlan, Measurement, Op, RequestOutcome, RequestStats,
+    ConnError, Driver, Engine, LoadPlan, Measurement, Op, OpMix, RequestOutcome, RequestStats,
     ServerMessage, own_cpu_time,
 };
 
@@ -112,11 +112,11 @@ pub(crate) fn measure_echo(servers: usize, connections: u32, args: &LoadArgs) ->
         connections,
         max_in_flight: 1,
         key_count: 1,
-        write_share: 1.0,
+        mix: OpMix::only(Op::Write),
         request_timeout: Duration::from_secs(10),
         stop_flag: Arc::default(),
     };
-    args.measure(&mut Engine::new(plan, EchoDriver)?)
+    args.measure(&mut Engine::new(plan, EchoDriver)?, None)
 }
 
 /// Client side of an echo connection. Each message begins with its slot in the load generator.

@@ -12,9 +12,6 @@ pub(crate) type AnyResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 /// Options for the load.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LoadArgs {
-    /// Share of writes, from 0 to 1; all other requests are reads
-    #[arg(long, value_name = "SHARE", default_value_t = 1.0)]
-    pub(crate) write_share: f64,
     /// Duration of the measurement
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
     seconds: f64,
@@ -27,14 +24,20 @@ pub(crate) struct LoadArgs {
 }
 
 impl LoadArgs {
-    pub(crate) fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> AnyResult<Value> {
+    pub(crate) fn measure<D: Driver>(
+        &self,
+        engine: &mut Engine<D>,
+        requests_per_second: Option<u32>,
+    ) -> AnyResult<Value> {
         let timing = MeasurementTiming {
-            requests_per_second: None,
+            requests_per_second,
             warmup: Duration::try_from_secs_f64(self.warmup)?,
             duration: Duration::try_from_secs_f64(self.seconds)?,
         };
         let nodes = self.pids.iter().map(|&pid| NodeProcess { name: pid.to_string(), pid });
         let measurement = engine.measure(&timing, &nodes.collect::<Vec<_>>(), &|_| ())?;
-        Ok(measurement.to_json().into())
+        let mut fields = measurement.to_json();
+        fields.insert("broken_connections".to_owned(), engine.broken_conn_count().into());
+        Ok(fields.into())
     }
 }

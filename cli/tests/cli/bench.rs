@@ -1,7 +1,7 @@
 //! Runs `zabkeeper bench` with real nodes, and checks its output.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, is_alive, run_with_input, to_run_output, wait_until,
+    DevEnsemble, TestProcess, free_port, is_alive, run, run_with_input, to_run_output, wait_until,
     zabkeeper_command,
 };
 use serde_json::Value;
@@ -132,6 +132,43 @@ fn local_ensemble_is_measured_and_stopped() {
     // ended.
     let dev = DevEnsemble::start(&["--data-dir", dir.path().to_str().expect("UTF-8")]);
     assert_eq!(dev.run(&["get", "bench/49", "--output", "json"]).exit_code, 0);
+}
+
+#[test]
+fn zookeeper_ports_of_a_local_ensemble_are_measured() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let data_dir = dir.path().to_str().expect("UTF-8");
+    let local = ["--zookeeper", "--local", "3", "--data-dir", data_dir];
+    let short_run = ["--keys", "50", "--warmup", "50ms", "--duration", "500ms"];
+    // The second run finds the keys of the first one, whose values have another size.
+    for load in [
+        ["--load", "mixed", "--value-size", "7", "--target", "spread"],
+        ["--load", "local-read", "--value-size", "9", "--target", "leader"],
+    ] {
+        let (code, json) = run_bench(&[&local[..], &short_run, &load].concat());
+        assert_eq!(code, 0, "{json}");
+        assert!(check_measurement(&json) > 0, "{json}");
+        assert_eq!(json["protocol"], "zookeeper");
+        assert_eq!(json["nodes"].as_array().expect("nodes").len(), 3);
+    }
+    let dev = DevEnsemble::start(&["--data-dir", data_dir]);
+    assert_eq!(dev.run(&["get", "bench/49", "--output", "json"]).exit_code, 0);
+}
+
+#[test]
+fn wrong_zookeeper_hosts_are_explained() {
+    let closed_port = format!("127.0.0.1:{}", free_port());
+    let cases: [(&[&str], i32, &str); 4] = [
+        (&["--zookeeper"], 2, "or --local 3"),
+        (&["--zookeeper", &closed_port, "--local", "1"], 2, "omit the hosts"),
+        (&["--zookeeper", &closed_port, "--endpoints", &closed_port], 2, "--endpoints"),
+        (&["--zookeeper", &closed_port], 3, "needs ZooKeeperAddr"),
+    ];
+    for (args, exit_code, remedy) in cases {
+        let output = run(&[&["bench"], args].concat());
+        assert_eq!(output.exit_code, exit_code, "{output:#?}");
+        assert!(output.stderr.contains(remedy), "{output:#?}");
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Command line of `zabkeeper bench`.
 
+use super::zookeeper::{ZooKeeperHosts, parse_hosts};
 use crate::duration;
 use crate::local_ensemble::setting::{Setting, parse_setting};
 use crate::options::ConnectOptions;
@@ -16,6 +17,8 @@ Examples:
   zabkeeper bench --local 3                          # writes to three temporary nodes
   zabkeeper bench --local 3 --load read --connections 64
   zabkeeper bench --connections 16 --outstanding 64  # against the nodes at --endpoints
+  zabkeeper bench --zookeeper zk1,zk2,zk3            # any servers of ZooKeeper's protocol
+  zabkeeper bench --zookeeper --local 3              # the ZooKeeper ports of temporary nodes
   zabkeeper bench --rate 5000                        # open loop: 5,000 requests per second
   zabkeeper bench --local 3 --connections 1,4,16,64,256 --plot curve.svg
   zabkeeper bench --local 3 --rate 1000,5000,10000,20000 --plot curve.svg
@@ -95,6 +98,17 @@ pub(crate) struct LoadArgs {
     /// connections, is given, lower values are measured, too
     #[arg(long, value_name = "FILE.svg")]
     pub(crate) plot: Option<PathBuf>,
+    /// Use ZooKeeper's protocol, with these servers or with those of --local. The default port is
+    /// 2181. A linearizable read is then a sync followed by a getData
+    #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_hosts,
+          conflicts_with_all = ["endpoints", "config"])]
+    pub(crate) zookeeper: Option<Option<ZooKeeperHosts>>,
+}
+
+impl LoadArgs {
+    pub(super) fn uses_zookeeper(&self) -> bool {
+        self.zookeeper.is_some()
+    }
 }
 
 /// An ensemble that the command starts for itself.

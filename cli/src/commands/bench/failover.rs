@@ -1,10 +1,8 @@
 //! `zabkeeper bench failover`: measures how long writes wait after a failure of the leader.
 
-use super::args::{FailoverArgs, FailureMode, LoadKind};
-use super::driver::ZabkeeperDriver;
+use super::args::{FailoverArgs, FailureMode};
 use super::failover_report::{self, FailoverRound};
 use super::local::LocalEnsemble;
-use super::request_encoder::CachingEncoder;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
 use crate::output::{OutputFormat, print_stderr};
 use rand::RngExt;
@@ -14,9 +12,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
-use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::{RoleStatus, Status};
-use zabkeeper_load::{Engine, LoadPlan};
+use zabkeeper_load::{
+    ConnSetup, DriverConfig, Engine, KeySpace, LoadPlan, NativeDriver, Op, OpMix, ReadMode,
+};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 
 /// The number of keys, and the size of their values in bytes.
@@ -68,8 +67,7 @@ fn create_engine(
     args: &FailoverArgs,
     ensemble: &LocalEnsemble,
     stop: &Arc<AtomicBool>,
-) -> Result<Engine<ZabkeeperDriver>, Failure> {
-    let timeout_ms = u32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+) -> Result<Engine<NativeDriver>, Failure> {
     let mut endpoints: Vec<SocketAddr> = Vec::new();
     for endpoint in ensemble.endpoints() {
         endpoints.push(endpoint.parse().map_err(|error| Failure::new(OTHER_FAILURE, error))?);
@@ -79,20 +77,25 @@ fn create_engine(
         connections: args.connections,
         max_in_flight: 1,
         key_count: KEY_COUNT,
-        write_share: 1.0,
+        mix: OpMix::only(Op::Write),
         // A working node may use the whole timeout of a request before it replies. Wait slightly
         // longer, so that the reply can still arrive.
         request_timeout: REQUEST_TIMEOUT + Duration::from_millis(50),
         stop_flag: Arc::clone(stop),
     };
-    let encoder =
-        CachingEncoder::new(LoadKind::Write, KEY_COUNT, VALUE_BYTES, Revision::ZERO, timeout_ms);
-    Ok(Engine::new(plan, ZabkeeperDriver::new(encoder))?)
+    let config = DriverConfig {
+        keys: KeySpace::Flat { key_count: KEY_COUNT },
+        value_bytes: VALUE_BYTES,
+        read_mode: ReadMode::Linearizable,
+        setup: ConnSetup::Plain,
+        request_timeout: REQUEST_TIMEOUT,
+    };
+    Ok(Engine::new(plan, NativeDriver::new(config))?)
 }
 
 struct FailoverBench<'a> {
     args: &'a FailoverArgs,
-    engine: Engine<ZabkeeperDriver>,
+    engine: Engine<NativeDriver>,
     ensemble: LocalEnsemble,
 }
 
@@ -181,7 +184,7 @@ impl FailoverBench<'_> {
 /// Calls `fail_leader`, and measures how long writes wait afterwards. `None` if none succeeds.
 fn measure_write_gap(
     args: &FailoverArgs,
-    engine: &mut Engine<ZabkeeperDriver>,
+    engine: &mut Engine<NativeDriver>,
     fail_leader: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<Option<Duration>, Failure> {
     let Some(mut longest_gap) = engine.measure_write_outage(args.timeout, fail_leader)? else {

@@ -52,6 +52,11 @@ impl LocalEnsemble {
         running.map(|spec| spec.endpoint.clone()).collect()
     }
 
+    /// The addresses of the ZooKeeper ports of the running nodes.
+    pub(super) fn zookeeper_hosts(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.spec.zookeeper_addr.clone()).collect()
+    }
+
     /// Kills `count` nodes, which stay down for the rest of the measurement.
     pub(super) fn kill_nodes(&mut self, count: usize) {
         for mut node in self.nodes.drain(self.nodes.len().saturating_sub(count)..) {

@@ -1,16 +1,15 @@
 //! `zabkeeper bench`: measures throughput and latency.
 
 pub(crate) mod args;
-mod driver;
 mod failover;
 mod failover_report;
 mod local;
 mod plot;
 mod report;
-mod request_encoder;
 mod target;
+mod zookeeper;
 
-use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN};
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN};
 use crate::options::ConnectOptions;
 use crate::output::{OutputFormat, pluralize, print_stderr};
 use crate::signals::StopSignals;
@@ -22,9 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use target::{BenchTarget, LoadLevel};
-use zabkeeper_core::api::Path;
-use zabkeeper_core::types::{ReadLevel, Revision};
-use zabkeeper_load::{Error, ErrorCounts, Measurement};
+use zabkeeper_load::{ErrorCounts, Measurement};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 
 /// The rates to measure for a plot if the user gives only one rate, in percent of that rate.
@@ -35,6 +32,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     if let Some(BenchCommand::Failover(args)) = &args.command {
         return failover::run(args, &stop);
     }
+    check_zookeeper_hosts(args)?;
     // Create the file of the plot before the measurement, so that an error is reported early.
     write_plot(&args.load, &[])?;
     let local = match args.ensemble.local {
@@ -45,22 +43,17 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
         }
         None => None,
     };
-    let endpoints = match &local {
-        Some(local) => local.endpoints(),
-        None => args.connect.endpoints()?,
-    };
     let load = &args.load;
     let target = BenchTarget {
-        addrs: target_addrs(load, &args.connect, endpoints.clone())?,
+        addrs: target_addrs(args, local.as_ref())?,
         local_ensemble: local.as_ref(),
         request_timeout: args.connect.timeout,
         stop_flag: Arc::clone(&stop),
     };
     target.create_keys(load)?;
-    let min_revision = current_revision(&args.connect, endpoints)?;
     let mut measurements = Vec::new();
     for level in load_levels(load) {
-        let measurement = target.measure(load, level, min_revision)?;
+        let measurement = target.measure(load, level)?;
         if args.connect.output == OutputFormat::Json {
             writeln!(io::stdout().lock(), "{}", report::measurement_json(load, &measurement))?;
         }
@@ -76,11 +69,32 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     check_for_errors(&measurements)
 }
 
-/// Returns a revision at which all writes so far are visible.
-fn current_revision(connect: &ConnectOptions, endpoints: Vec<String>) -> Result<Revision, Failure> {
-    let mut options = ClientOptions::new(endpoints);
-    options.timeout = connect.timeout;
-    Ok(Client::connect(options)?.get(&Path::root(), ReadLevel::Linearizable)?.revision)
+/// Refuses `--zookeeper` unless exactly one option says where the servers are.
+fn check_zookeeper_hosts(args: &BenchArgs) -> Result<(), Failure> {
+    match (&args.load.zookeeper, args.ensemble.local) {
+        (Some(None), None) => Err(Failure::usage(
+            "--zookeeper needs servers, as in --zookeeper 127.0.0.1:2181, or --local 3",
+        )),
+        (Some(Some(_)), Some(_)) => Err(Failure::usage(
+            "--local starts its own servers; omit it, or omit the hosts after --zookeeper",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The addresses of the measured ports.
+fn target_addrs(
+    args: &BenchArgs,
+    local: Option<&LocalEnsemble>,
+) -> Result<Vec<SocketAddr>, Failure> {
+    let BenchArgs { load, connect, .. } = args;
+    let zookeeper_hosts = match (&load.zookeeper, local) {
+        (Some(Some(hosts)), _) => hosts.0.clone(),
+        (Some(None), Some(local)) => local.zookeeper_hosts(),
+        (None, Some(local)) => return native_addrs(load, connect, local.endpoints()),
+        (_, None) => return native_addrs(load, connect, connect.endpoints()?),
+    };
+    zookeeper::target_addrs(&zookeeper_hosts, load.target == TargetNodes::Leader, connect.timeout)
 }
 
 /// Returns a flag that is set when the user asks to stop.
@@ -129,8 +143,7 @@ fn write_plot(load: &LoadArgs, measurements: &[Measurement]) -> Result<(), Failu
     })
 }
 
-/// The addresses of the measured nodes.
-fn target_addrs(
+fn native_addrs(
     load: &LoadArgs,
     connect: &ConnectOptions,
     endpoints: Vec<String>,
@@ -203,18 +216,6 @@ fn exit_code(errors: &ErrorCounts) -> u8 {
         OUTCOME_UNKNOWN
     } else {
         NOT_EXECUTED
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        match error {
-            Error::Poll(_) | Error::Stopped => Self::new(OTHER_FAILURE, error),
-            Error::ProtocolViolation(_) => Self::new(INCOMPATIBLE, error),
-            Error::NoProgress(..) => {
-                Self::new(NOT_EXECUTED, format_args!("{error}; see `zabkeeper status`"))
-            }
-        }
     }
 }
 

@@ -11,6 +11,7 @@ pub(super) fn measurement_json(load: &LoadArgs, measurement: &Measurement) -> Va
     let mut fields = measurement.to_json();
     let mut insert = |name: &str, value: Value| fields.insert(name.to_owned(), value);
     insert("load", value_name(load.load).into());
+    insert("protocol", if load.uses_zookeeper() { "zookeeper" } else { "native" }.into());
     insert("target", value_name(load.target).into());
     insert("outstanding", load.outstanding.into());
     insert("keys", load.keys.into());
@@ -40,6 +41,13 @@ pub(super) fn print_measurements(
         },
         load.outstanding,
     )?;
+    if load.uses_zookeeper() {
+        let note = match load.load {
+            LoadKind::Read | LoadKind::Mixed => " Each read is a sync followed by a getData.",
+            LoadKind::Write | LoadKind::LocalRead => "",
+        };
+        writeln!(out, "Protocol: ZooKeeper.{note}")?;
+    }
     writeln!(out, "Latencies in milliseconds.\n")?;
     let mut rows = vec![table_header(measurements)];
     for measurement in measurements {

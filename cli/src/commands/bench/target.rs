@@ -1,17 +1,17 @@
 //! Connects the load generator to the measured ensemble.
 
 use super::args::{LoadArgs, LoadKind};
-use super::driver::ZabkeeperDriver;
 use super::local::LocalEnsemble;
-use super::request_encoder::CachingEncoder;
-use crate::exit::Failure;
+use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OTHER_FAILURE};
 use crate::output::{pluralize, print_stderr};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use zabkeeper_core::types::Revision;
-use zabkeeper_load::{Engine, LoadPlan, Measurement, MeasurementTiming, NodeProcess};
+use zabkeeper_load::{
+    ConnSetup, Driver, DriverConfig, Engine, Error, KeySpace, LoadPlan, Measurement,
+    MeasurementTiming, NativeDriver, NodeProcess, Op, OpMix, ReadMode, ZooKeeperDriver,
+};
 
 /// Number of connections that create the keys before a measurement.
 const PRELOAD_CONNECTIONS: u32 = 8;
@@ -47,18 +47,44 @@ impl BenchTarget<'_> {
             pluralize(load.keys, "key"),
             pluralize(load.value_size, "byte")
         ));
-        let writes =
-            LoadArgs { load: LoadKind::Write, outstanding: PRELOAD_PIPELINE_DEPTH, ..load.clone() };
-        Ok(self.create_engine(&writes, PRELOAD_CONNECTIONS, Revision::ZERO)?.create_keys()?)
+        let config = self.driver_config(load, ConnSetup::CreateRoot);
+        let plan = LoadPlan {
+            connections: PRELOAD_CONNECTIONS,
+            max_in_flight: PRELOAD_PIPELINE_DEPTH,
+            ..self.plan(load)
+        };
+        if load.uses_zookeeper() {
+            let mut engine = Engine::new(plan, ZooKeeperDriver::new(config))?;
+            let created = engine.create_keys().and_then(|()| engine.close_sessions());
+            created.map_err(zookeeper_failure)
+        } else {
+            Ok(Engine::new(plan, NativeDriver::new(config))?.create_keys()?)
+        }
     }
 
-    /// Runs a measurement. All keys must exist at the revision `min_revision`.
+    /// Runs a measurement. All keys must exist.
     pub(super) fn measure(
         &self,
         load: &LoadArgs,
         level: LoadLevel,
-        min_revision: Revision,
     ) -> Result<Measurement, Failure> {
+        let config = self.driver_config(load, ConnSetup::Plain);
+        if load.uses_zookeeper() {
+            let mut engine = Engine::new(self.plan(load), ZooKeeperDriver::new(config))?;
+            engine.open_connections(level.connections).map_err(zookeeper_failure)?;
+            self.run_load(engine, load, level).map_err(zookeeper_failure)
+        } else {
+            let plan = LoadPlan { connections: level.connections, ..self.plan(load) };
+            Ok(self.run_load(Engine::new(plan, NativeDriver::new(config))?, load, level)?)
+        }
+    }
+
+    fn run_load(
+        &self,
+        mut engine: Engine<impl Driver>,
+        load: &LoadArgs,
+        level: LoadLevel,
+    ) -> Result<Measurement, Error> {
         let local_nodes = self.local_ensemble.iter().flat_map(|local| &local.nodes);
         let nodes: Vec<_> = local_nodes
             .map(|node| NodeProcess { name: node.spec.name.clone(), pid: node.pid })
@@ -68,41 +94,74 @@ impl BenchTarget<'_> {
             warmup: load.warmup,
             duration: load.duration,
         };
-        Ok(self.create_engine(load, level.connections, min_revision)?.measure(
-            &timing,
-            &nodes,
-            &print_stderr,
-        )?)
+        engine.measure(&timing, &nodes, &print_stderr)
     }
 
-    fn create_engine(
-        &self,
-        load: &LoadArgs,
-        connections: u32,
-        min_revision: Revision,
-    ) -> Result<Engine<ZabkeeperDriver>, Failure> {
-        let timeout_ms = u32::try_from(self.request_timeout.as_millis()).unwrap_or(u32::MAX);
-        let encoder =
-            CachingEncoder::new(load.load, load.keys, load.value_size, min_revision, timeout_ms);
-        let plan = LoadPlan {
+    fn driver_config(&self, load: &LoadArgs, setup: ConnSetup) -> DriverConfig {
+        DriverConfig {
+            keys: KeySpace::Flat { key_count: load.keys },
+            value_bytes: load.value_size,
+            read_mode: match load.load {
+                LoadKind::LocalRead => ReadMode::Local,
+                LoadKind::Write | LoadKind::Read | LoadKind::Mixed => ReadMode::Linearizable,
+            },
+            setup,
+            request_timeout: self.request_timeout,
+        }
+    }
+
+    /// A plan without connections.
+    fn plan(&self, load: &LoadArgs) -> LoadPlan {
+        LoadPlan {
             endpoints: self.addrs.clone(),
-            connections,
+            connections: 0,
             max_in_flight: load.outstanding,
             key_count: load.keys,
-            write_share: write_share(load),
+            mix: match load.load {
+                LoadKind::Write => OpMix::only(Op::Write),
+                LoadKind::Read | LoadKind::LocalRead => OpMix::only(Op::Read),
+                LoadKind::Mixed => OpMix::only(Op::Read).with(Op::Write, load.write_share),
+            },
             // A working node may use the whole timeout of a request before it replies. Wait a
             // second longer, so that the reply can still arrive.
             request_timeout: self.request_timeout + Duration::from_secs(1),
             stop_flag: Arc::clone(&self.stop_flag),
-        };
-        Ok(Engine::new(plan, ZabkeeperDriver::new(encoder))?)
+        }
     }
 }
 
-fn write_share(load: &LoadArgs) -> f64 {
-    match load.load {
-        LoadKind::Write => 1.0,
-        LoadKind::Read | LoadKind::LocalRead => 0.0,
-        LoadKind::Mixed => load.write_share,
+fn zookeeper_failure(error: Error) -> Failure {
+    let (exit_code, remedy) = match error {
+        Error::Poll(_) | Error::Stopped => return error.into(),
+        Error::ProtocolViolation(_) => (INCOMPATIBLE, "--zookeeper needs ZooKeeper's client port"),
+        Error::SetupRejected(_) => (OTHER_FAILURE, "create it with the ACL world:anyone:cdrwa"),
+        Error::NoProgress(_, errors) if errors.rejected > 0 => {
+            (OTHER_FAILURE, "check the ACLs of /bench and its children, and --value-size")
+        }
+        Error::NoProgress(..) => (
+            NOT_EXECUTED,
+            "check that --zookeeper names ZooKeeper's client ports, that the servers have a \
+             leader, and that they accept packets with values of this size",
+        ),
+        Error::ConnTimeout(_) => (
+            NOT_EXECUTED,
+            "use fewer --connections, or raise the servers' limit for one address (ZooKeeper: \
+             maxClientCnxns, 60 by default)",
+        ),
+    };
+    Failure::new(exit_code, format_args!("{error}; {remedy}"))
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Poll(_) | Error::Stopped | Error::SetupRejected(_) => {
+                Self::new(OTHER_FAILURE, error)
+            }
+            Error::ProtocolViolation(_) => Self::new(INCOMPATIBLE, error),
+            Error::NoProgress(..) | Error::ConnTimeout(_) => {
+                Self::new(NOT_EXECUTED, format_args!("{error}; see `zabkeeper status`"))
+            }
+        }
     }
 }

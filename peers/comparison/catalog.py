@@ -1,0 +1,72 @@
+"""The systems and loads of the comparison."""
+
+from dataclasses import dataclass
+
+NATIVE = "zabkeeper"
+ZOOKEEPER_PORT = "zabkeeper-zk"
+ZOOKEEPER = "zookeeper"
+ETCD = "etcd"
+
+# Maps each system to its heading in the tables.
+SYSTEMS = {
+    ZOOKEEPER_PORT: "ZooKeeper port",
+    NATIVE: "native port",
+    ZOOKEEPER: "ZooKeeper",
+    ETCD: "etcd",
+}
+PROTOCOLS = {
+    ZOOKEEPER_PORT: "zookeeper",
+    NATIVE: "native",
+    ZOOKEEPER: "zookeeper",
+    ETCD: "etcd",
+}
+
+
+@dataclass(frozen=True)
+class Load:
+    # The generator's option --kind.
+    kind: str
+    connections: int
+    description: str
+    outstanding: int = 1
+
+    def is_available(self, system: str) -> bool:
+        if system == ETCD:
+            return self.kind in ("write", "read", "local-read", "mixed")
+        return self.kind != "read" or system == NATIVE
+
+
+IDLE_LOAD = "idle-10000"
+PIPELINED_LOAD = "write-16x64"
+
+# In the order of execution. Idle sessions come first, because a node would store them in
+# memory that other loads have freed. Reads come before writes, which leave work behind.
+LOADS = {
+    IDLE_LOAD: Load("idle", 10_000, "10,000 idle sessions"),
+    "local-read-64": Load("local-read", 64, "getData"),
+    "read-64": Load("read", 64, "linearizable read"),
+    "children-64": Load("children", 64, "getChildren, 100 children"),
+    "write-1": Load("write", 1, "setData, 1 connection"),
+    "write-16": Load("write", 16, "setData, 16 connections"),
+    "write-64": Load("write", 64, "setData"),
+    "write-256": Load("write", 256, "setData, 256 connections"),
+    PIPELINED_LOAD: Load("write", 16, "setData, 16 connections × 64 requests", 64),
+    "multi-64": Load("multi", 64, "multi of 10 setData"),
+    "mixed-64": Load("mixed", 64, "90 % get, 10 % set"),
+    "crud-64": Load("crud", 64, "10 % create, 40 % set, 40 % get, 10 % delete"),
+    "create-64": Load("create", 64, "create"),
+    "watch-1000": Load("watch", 1_000, "one change to 1,000 watchers"),
+    "sessions-64": Load("sessions", 64, "open and close a session"),
+}
+
+LOOPBACK_LIMIT = "the same, spread over three servers"
+# Maps the description of each limit of the machine to the generator's arguments.
+LIMITS = {
+    "256 bytes written and synced (fdatasync), one after the other": ["disk"],
+    "the same in three files at once, until one and another are synced": [
+        "disk",
+        "--files=3",
+    ],
+    "300 bytes over loopback and back, 64 connections": ["echo"],
+    LOOPBACK_LIMIT: ["echo", "--servers=3"],
+}

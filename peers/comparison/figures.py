@@ -1,0 +1,47 @@
+"""Looks up and derives the figures that the tables show."""
+
+import statistics
+
+from .catalog import IDLE_LOAD, LOADS, SYSTEMS
+from .results import Record, Results, select
+
+
+def load_rows(results: Results, keys: int) -> dict[str, dict[str, Record]]:
+    """The medians with this number of keys, by load and system."""
+    medians = select(results.medians(), keys=keys)
+    rows = {
+        name: {median["system"]: median for median in select(medians, load=name)}
+        for name in LOADS
+    }
+    return {name: row for name, row in rows.items() if row}
+
+
+def systems_of(records: list[Record]) -> list[str]:
+    """The systems that occur in the records, in the order of the columns."""
+    return [system for system in SYSTEMS if select(records, system=system)]
+
+
+def bytes_per_key(results: Results, system: str, keys: int, kind: str) -> float | None:
+    """The growth of a node's `resident` memory or live `heap`, per key."""
+    for record in select(results.memory, system=system, keys=keys):
+        if kind in record["filled"]:
+            return (record["filled"][kind] - record["empty"][kind]) / keys
+    return None
+
+
+def bytes_per_session(record: Record, kind: str) -> float | None:
+    """The growth of all three nodes, because each stores every session."""
+    if kind not in record["after"]:
+        return None
+    growth = 3 * (record["after"][kind] - record["before"][kind])
+    return growth / LOADS[IDLE_LOAD].connections
+
+
+def pauses_millis(results: Results, system: str, keys: int) -> list[float]:
+    records = select(results.failovers, system=system, keys=keys)
+    return [record["next_write"] / 1e3 for record in records]
+
+
+def median_pause_millis(results: Results, system: str, keys: int) -> float | None:
+    pauses = pauses_millis(results, system, keys)
+    return statistics.median(pauses) if pauses else None

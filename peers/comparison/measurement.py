@@ -1,0 +1,196 @@
+"""Measures one running ensemble with one number of keys."""
+
+import time
+from dataclasses import dataclass
+
+from ensemble import Ensemble, Trouble, tell
+
+from . import servers
+from .catalog import IDLE_LOAD, LOADS, PIPELINED_LOAD, PROTOCOLS, ZOOKEEPER, Load
+from .generator import Generator, Timing, percentiles
+from .results import Record, Recorder
+
+MAX_FAILOVERS = 5
+# After this time, a system gets only the minimum, because ZooKeeper restarts slowly.
+FAILOVER_BUDGET_SECONDS = 20
+MIN_FAILOVERS = 3
+# A round of the warm-up runs each kind of load, and then pipelined writes, because they
+# execute the code that all writes share most often.
+WARMUP_PER_KIND = Timing(0, 1)
+PIPELINED_WARMUP = Timing(0, 3)
+# ZooKeeper keeps its last 500 transactions in memory. These writes replace the large
+# transactions that have created the keys.
+SMALL_WRITES = LOADS["write-16"]
+MIN_SMALL_WRITES = 500
+
+
+@dataclass(frozen=True)
+class Plan:
+    generator_program: str
+    loads: list[str]
+    runs: int
+    timing: Timing
+    value_bytes: int
+    java_warmup_rounds: int
+    # The longest wait for idle nodes before a load.
+    max_quiet_seconds: float
+    kills_leaders: bool
+
+
+@dataclass
+class EnsembleMeasurement:
+    plan: Plan
+    recorder: Recorder
+    ensemble: Ensemble
+    # The ports of the ensemble that are measured.
+    systems: list[str]
+    keys: int
+
+    def run(self) -> None:
+        self.fill()
+        if ZOOKEEPER in self.systems:
+            self.warm_up_java()
+        if IDLE_LOAD in self.plan.loads:
+            self.measure_idle_sessions()
+        for _ in range(self.plan.runs):
+            for name in self.plan.loads:
+                if name != IDLE_LOAD:
+                    self.measure_load(name)
+        if self.plan.kills_leaders:
+            for system in self.systems:
+                with self.recorder.step(self.label(system, "leader killed")):
+                    self.measure_failovers(system)
+
+    def fill(self) -> None:
+        system = self.systems[0]
+        memory: Record = {"system": self.ensemble.name, "keys": self.keys}
+        with self.recorder.step(self.label(system, "memory without keys")):
+            memory["empty"] = servers.memory_per_node(self.ensemble)
+        started_at = time.monotonic()
+        self.generator(system).fill()
+        tell(f"{self.label(system, 'filled')} in {time.monotonic() - started_at:.1f} s")
+        with self.recorder.step(self.label(system, "memory")):
+            self.write_small_transactions(system)
+            servers.wait_until_quiet(self.ensemble, 3 * self.plan.max_quiet_seconds)
+            memory["filled"] = servers.memory_per_node(self.ensemble)
+            if "empty" in memory:
+                self.recorder.results.memory.append(memory)
+
+    def write_small_transactions(self, system: str) -> None:
+        write_count = 0
+        while write_count < MIN_SMALL_WRITES:
+            output = self.run_load(system, SMALL_WRITES, Timing(0, 0.5))
+            if any(output["errors"].values()):
+                raise Trouble(f"writes failed: {output['errors']}")
+            write_count += max(output["ops"], SMALL_WRITES.connections)
+
+    def warm_up_java(self) -> None:
+        selected = [LOADS[name] for name in self.plan.loads if name != IDLE_LOAD]
+        one_per_kind = {load.kind: load for load in selected}
+        for number in range(1, self.plan.java_warmup_rounds + 1):
+            label = self.label(ZOOKEEPER, f"warm-up {number}")
+            tell(label)
+            with self.recorder.step(label):
+                for load in one_per_kind.values():
+                    if load.is_available(ZOOKEEPER):
+                        self.run_load(ZOOKEEPER, load, WARMUP_PER_KIND)
+                self.run_load(ZOOKEEPER, LOADS[PIPELINED_LOAD], PIPELINED_WARMUP)
+
+    def measure_load(self, name: str) -> None:
+        for system in filter(LOADS[name].is_available, self.systems):
+            label = self.label(system, name)
+            with self.recorder.step(label):
+                self.prepare()
+                cpu_before = servers.cpu_seconds(self.ensemble)
+                compiler_before = servers.compiler_cpu_seconds(self.ensemble)
+                output = self.run_load(system, LOADS[name], self.plan.timing)
+                run = self.summarize(system, name, output)
+                if system == ZOOKEEPER:
+                    cpu = servers.cpu_seconds(self.ensemble) - cpu_before
+                    compiler = (
+                        servers.compiler_cpu_seconds(self.ensemble) - compiler_before
+                    )
+                    run["compiler_cpu_share"] = max(compiler, 0) / cpu
+                self.recorder.results.runs.append(run)
+                tell(f"{label}: {run['per_second']:,.0f}/s, p50 {run['p50']:,} µs")
+
+    def measure_idle_sessions(self) -> None:
+        load = LOADS[IDLE_LOAD]
+        # CPU time is counted in steps of 10 ms, and idle nodes need little of it.
+        timing = Timing(self.plan.timing.warmup_seconds, 1.5 * self.plan.timing.seconds)
+        before = None
+        for system in filter(load.is_available, self.systems):
+            label = self.label(system, IDLE_LOAD)
+            with self.recorder.step(label):
+                self.prepare()
+                # The second port reuses the memory of the first, so both share a baseline.
+                before = before or servers.memory_per_node(self.ensemble)
+                pids = self.ensemble.pids()
+                with self.generator(system).idle_sessions(load, timing, pids) as output:
+                    record = self.summarize(system, IDLE_LOAD, output)
+                    record["before"] = before
+                    record["after"] = servers.memory_per_node(self.ensemble)
+                cpu_micros = sum(node["cpu_micros"] for node in output["nodes"])
+                record["cpu_share"] = cpu_micros / output["micros"]
+                self.recorder.results.idle.append(record)
+                tell(f"{label}: {100 * record['cpu_share']:.1f} % of a core")
+
+    def measure_failovers(self, system: str) -> None:
+        self.prepare()
+        deadline = time.monotonic() + FAILOVER_BUDGET_SECONDS
+        for number in range(MAX_FAILOVERS):
+            if number >= MIN_FAILOVERS and time.monotonic() > deadline:
+                break
+            leader = self.ensemble.wait_for_all()
+            servers.wait_until_quiet(self.ensemble, self.plan.max_quiet_seconds)
+            # Kill the leaders at different times between two heartbeats.
+            calm_seconds = 0.5 + 0.137 * number
+            pid = self.ensemble.pids()[leader]
+            pause = self.generator(system).kill_leader(pid, calm_seconds)
+            record = {"system": system, "keys": self.keys, "next_write": pause}
+            self.recorder.results.failovers.append(record)
+            tell(f"{self.label(system, 'leader killed')}: {pause / 1e3:,.0f} ms")
+            self.ensemble.restart(leader)
+
+    def prepare(self) -> None:
+        for log in servers.restart_ended_nodes(self.ensemble):
+            label = self.label(self.systems[0], "a node ended")
+            self.recorder.add_failure(f"{label}:\n{log}")
+        servers.wait_until_quiet(self.ensemble, self.plan.max_quiet_seconds)
+
+    def run_load(self, system: str, load: Load, timing: Timing) -> Record:
+        return self.generator(system).measure(load, timing, self.ensemble.pids())
+
+    def summarize(self, system: str, name: str, output: Record) -> Record:
+        """The figures of a run. Failed requests are also recorded as a failure."""
+        errors = {kind: count for kind, count in output["errors"].items() if count}
+        if output["broken_connections"]:
+            errors["broken connections"] = output["broken_connections"]
+        counts = ", ".join(f"{count} {kind}" for kind, count in errors.items())
+        if output["ops"] == 0:
+            raise Trouble(f"no request succeeded in time ({counts or 'no errors'})")
+        if errors:
+            self.recorder.add_failure(f"{self.label(system, name)}: {counts}")
+        return {
+            "system": system,
+            "keys": self.keys,
+            "load": name,
+            "per_second": output["per_second"],
+            **percentiles(output),
+            "nodes_cpu_per_op": output["nodes_cpu_per_op"],
+            "generator_cpu_per_op": output["generator_cpu_per_op"],
+            "errors": sum(errors.values()),
+            "rss": sum(node["rss"] for node in output["nodes"]),
+        }
+
+    def generator(self, system: str) -> Generator:
+        return Generator(
+            program=self.plan.generator_program,
+            protocol=PROTOCOLS[system],
+            nodes=servers.client_addresses(self.ensemble, system),
+            keys=self.keys,
+            value_bytes=self.plan.value_bytes,
+        )
+
+    def label(self, system: str, step: str) -> str:
+        return f"{system}, {self.keys:,} keys, {step}"

@@ -1,0 +1,151 @@
+"""Formats the results as Markdown for docs/performance.md."""
+
+import statistics
+import textwrap
+from collections.abc import Callable, Iterator
+
+import report
+from report import millis, table
+
+from . import figures, targets
+from .catalog import LOADS, NATIVE, SYSTEMS, ZOOKEEPER
+from .results import Record, Results, select
+
+LINE_WIDTH = 120
+# Both ports belong to the same nodes.
+ENSEMBLES = {**SYSTEMS, NATIVE: "Zabkeeper"}
+
+
+def render(results: Results) -> str:
+    blocks = [introduction(results)]
+    for keys in results.key_counts():
+        blocks.append(f"### {keys:,} keys")
+        for caption, content in size_tables(results, keys):
+            if content:
+                blocks += [textwrap.fill(caption, LINE_WIDTH), content]
+    if results.limits:
+        blocks += ["### Limits of the machine", report.limits(results.limits)]
+    if results.failures:
+        lines = (f"- {failure.splitlines()[0]}" for failure in results.failures)
+        blocks += ["### Failures", "\n".join(lines)]
+    return "\n\n".join(block.rstrip() for block in blocks)
+
+
+def introduction(results: Results) -> str:
+    machine = results.machine
+    run_count = max((median["runs"] for median in results.medians()), default=1)
+    runs = "one run" if run_count == 1 else f"the median of {run_count} runs"
+    text = (
+        f"Commit {machine['commit']}, {machine['date']}. "
+        f"Processor: {machine['processor']}, {machine['cpus']} cores. "
+        f"Memory: {machine['memory_bytes'] / 2**30:.0f} GiB. "
+        f"Disk: {machine['disk']}, with {machine['filesystem']}. {machine['kernel']}. "
+        f"Versions: {', '.join(results.versions.values()) or 'none'}. "
+        f"Each figure is {runs} of {results.seconds:g} s. "
+        f"Values have {results.value_bytes} bytes. Unless a row says otherwise, "
+        "64 connections have one unanswered request each, and reads are local."
+    )
+    return textwrap.fill(text, LINE_WIDTH, break_on_hyphens=False)
+
+
+def size_tables(results: Results, keys: int) -> Iterator[tuple[str, str | None]]:
+    yield "Requests per second:", load_table(results, keys, throughput_cell)
+    caption = "CPU time per request in µs, of all three nodes (and of the generator)"
+    caption += f"{compiler_note(results, keys)}:"
+    yield caption, load_table(results, keys, cpu_cell)
+    yield "Latency in ms, p50 and p99:", load_table(results, keys, latency_cell)
+    yield "Memory of one node:", memory_table(results, keys)
+    yield "10,000 idle sessions, three nodes together:", idle_table(results, keys)
+    yield (
+        "Time from killing the leader to the next acknowledged write, in ms:",
+        failover_table(results, keys),
+    )
+    yield "Targets for each load:", targets.load_table(results, keys)
+    yield "Other targets:", targets.other_table(results, keys)
+
+
+def compiler_note(results: Results, keys: int) -> str:
+    """Shows whether the warm-up was long enough."""
+    runs = select(results.runs, system=ZOOKEEPER, keys=keys)
+    shares = [100 * run["compiler_cpu_share"] for run in runs]
+    if not shares:
+        return ""
+    return (
+        f". Java's compiler used {statistics.median(shares):.0f} % of ZooKeeper's CPU "
+        f"time in the median load, and at most {max(shares):.0f} %"
+    )
+
+
+def throughput_cell(median: Record) -> str:
+    errors = f" ({median['errors']:,} errors)" if median["errors"] else ""
+    return f"{median['per_second']:,.0f}{errors}"
+
+
+def cpu_cell(median: Record) -> str:
+    return f"{median['nodes_cpu_per_op']:,.1f} ({median['generator_cpu_per_op']:,.1f})"
+
+
+def latency_cell(median: Record) -> str:
+    return f"{millis(median['p50'])}, {millis(median['p99'])}"
+
+
+def load_table(
+    results: Results, keys: int, cell: Callable[[Record], str]
+) -> str | None:
+    systems = figures.systems_of(select(results.runs, keys=keys))
+    rows = []
+    for name, row in figures.load_rows(results, keys).items():
+        cells = [cell(row[system]) if system in row else "" for system in systems]
+        rows.append([LOADS[name].description, *cells])
+    head = ["load", *(SYSTEMS[system] for system in systems)]
+    return table(head, rows, 1) if rows else None
+
+
+def memory_table(results: Results, keys: int) -> str | None:
+    rows = []
+    for record in select(results.memory, keys=keys):
+        system = record["system"]
+        runs = select(results.runs, keys=keys)
+        totals = [run["rss"] for run in runs if run["system"].startswith(system)]
+        rows.append(
+            [
+                ENSEMBLES[system],
+                number(record["empty"]["resident"] / 1e6),
+                number(record["filled"]["resident"] / 1e6),
+                number(max(totals) / 3e6 if totals else None),
+                number(figures.bytes_per_key(results, system, keys, "resident")),
+                number(figures.bytes_per_key(results, system, keys, "heap")),
+            ]
+        )
+    head = ["system", "empty, MB", "with the keys, MB", "highest after a load, MB"]
+    head += ["resident bytes per key", "live heap bytes per key"]
+    return table(head, rows, 1) if rows else None
+
+
+def idle_table(results: Results, keys: int) -> str | None:
+    rows = [
+        [
+            SYSTEMS[record["system"]],
+            f"{100 * record['cpu_share']:.1f}",
+            number(figures.bytes_per_session(record, "resident")),
+            number(figures.bytes_per_session(record, "heap")),
+        ]
+        for record in select(results.idle, keys=keys)
+    ]
+    head = ["system", "% of one core"]
+    head += ["resident bytes per session", "live heap bytes per session"]
+    return table(head, rows, 1) if rows else None
+
+
+def failover_table(results: Results, keys: int) -> str | None:
+    rows = []
+    for system in figures.systems_of(select(results.failovers, keys=keys)):
+        pauses = figures.pauses_millis(results, system, keys)
+        values = [len(pauses), min(pauses), statistics.median(pauses), max(pauses)]
+        rows.append([SYSTEMS[system], *map(number, values)])
+    head = ["system", "leaders killed", "minimum", "median", "maximum"]
+    return table(head, rows, 1) if rows else None
+
+
+def number(value: float | None) -> str:
+    return "" if value is None else f"{value:,.0f}"
