@@ -4,6 +4,10 @@
 
 #[path = "server/support.rs"]
 mod support;
+#[path = "server/zookeeper_client.rs"]
+mod zookeeper_client;
+#[path = "server/zookeeper_floods.rs"]
+mod zookeeper_floods;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
+use zabkeeper_runtime_mio::metrics::Counter;
 
 fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -70,6 +71,17 @@ fn metric_names_in(text: &str) -> BTreeSet<String> {
     names.map(strip_suffix).collect()
 }
 
+fn close_reason_table() -> String {
+    let mut table = "| `reason` of `zabkeeper_zookeeper_closes_total` | meaning |\n".to_owned();
+    table += "| --- | --- |\n";
+    for info in Counter::ALL.iter().map(|counter| counter.info()) {
+        if let Some(reason) = info.name.strip_prefix("zookeeper_close.") {
+            table += &format!("| `{reason}` | {} |\n", info.help);
+        }
+    }
+    table
+}
+
 #[test]
 fn metrics_are_documented_and_alerts_and_charts_use_them() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
@@ -88,7 +100,10 @@ fn metrics_are_documented_and_alerts_and_charts_use_them() {
     let file = repository_root().join("docs/metrics.md");
     let current = fs::read_to_string(&file).unwrap();
     let (intro, _) = current.split_once("| metric |").unwrap();
-    let expected = format!("{intro}| metric | meaning |\n| --- | --- |\n{rows}\n{list}\n");
+    let expected = format!(
+        "{intro}| metric | meaning |\n| --- | --- |\n{rows}\n{list}\n\n{}",
+        close_reason_table()
+    );
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&file, &expected).unwrap();
     } else {

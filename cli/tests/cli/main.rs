@@ -21,4 +21,7 @@ mod script;
 mod server;
 mod usage;
 mod watch;
+#[path = "../../../runtime-mio/tests/server/zookeeper_client.rs"]
+mod zookeeper_client;
 mod zookeeper_config;
+mod zookeeper_port;

@@ -12,6 +12,9 @@ mod record;
 mod report;
 mod scripts;
 mod upgrades;
+#[path = "../../../runtime-mio/tests/server/zookeeper_client.rs"]
+mod zookeeper_client;
+mod zookeeper_port;
 
 #[allow(
     warnings,

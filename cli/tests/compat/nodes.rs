@@ -106,6 +106,7 @@ pub(crate) struct Ensemble {
     /// The nodes that must serve clients. The others have not joined yet, or were removed.
     members: BTreeSet<usize>,
     has_admin_ports: bool,
+    has_zookeeper_ports: bool,
     dir: TempDir,
     nodes: Vec<Option<TestProcess>>,
 }
@@ -125,6 +126,7 @@ impl Ensemble {
             bootstraps: vec![Bootstrap::Peers(count); count],
             members: (0..count).collect(),
             has_admin_ports: false,
+            has_zookeeper_ports: false,
             dir,
             nodes: (0..count).map(|_| None).collect(),
         }
@@ -146,6 +148,15 @@ impl Ensemble {
     /// Opens the admin port of nodes that are started later. Release 0.1.0 has no admin port.
     pub(crate) fn enable_admin_ports(&mut self) {
         self.has_admin_ports = true;
+    }
+
+    /// Opens the ZooKeeper port of nodes that are started later, which 0.2.0 does not have.
+    pub(crate) fn enable_zookeeper_ports(&mut self) {
+        self.has_zookeeper_ports = true;
+    }
+
+    pub(crate) fn zookeeper_addr(&self, node: usize) -> String {
+        self.addresses.at(node, 4)
     }
 
     /// Changes the program for nodes and commands that are started later.
@@ -209,6 +220,9 @@ impl Ensemble {
         }
         if self.has_admin_ports {
             config["AdminAddr"] = self.addresses.at(node, 3).into();
+        }
+        if self.has_zookeeper_ports {
+            config["ZooKeeperAddr"] = self.zookeeper_addr(node).into();
         }
         let file = self.file(node, "json");
         fs::write(&file, config.to_string()).expect("the configuration is written");

@@ -6,3 +6,5 @@ mod ensemble;
 mod example;
 mod options;
 mod support;
+mod zookeeper;
+mod zookeeper_client;

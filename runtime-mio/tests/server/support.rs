@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult, Response};
-use zabkeeper_core::types::{NodeId, ReadLevel, Revision};
+use zabkeeper_core::types::{NodeId, ReadLevel, Revision, Txid};
 use zabkeeper_core::zab::{Member, Membership, RoleStatus};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame;
-use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, ZooKeeperConfig};
 use zabkeeper_runtime_mio::server::{Server, Sockets};
 
 /// Time limit for every step of a test. It is long enough for a slow machine.
@@ -37,6 +37,31 @@ pub(crate) struct TestEnsemble {
 impl TestEnsemble {
     /// Starts `count` nodes. `configure` can change the configuration of each node.
     pub(crate) fn start(count: u32, configure: impl Fn(&mut ServerConfig)) -> Self {
+        Self::start_with_options(count, |mut config| {
+            configure(&mut config);
+            config.into()
+        })
+    }
+
+    /// Starts `count` nodes with ZooKeeper ports, and waits until all of them serve.
+    pub(crate) fn start_with_zookeeper(
+        count: u32,
+        configure: impl Fn(&mut ServerConfig, &mut ZooKeeperConfig),
+    ) -> Self {
+        let ensemble = Self::start_with_options(count, |mut config| {
+            let mut zookeeper = ZooKeeperConfig::new("127.0.0.1:0");
+            configure(&mut config, &mut zookeeper);
+            ServerOptions::from(config).with_zookeeper(zookeeper)
+        });
+        for server in &ensemble.servers {
+            // A new ensemble gets its feature level with its first log entry.
+            let has_formed = || server.handle().status().unwrap().applied > Txid::ZERO;
+            eventually("the node serves", || is_serving(server) && has_formed());
+        }
+        ensemble
+    }
+
+    fn start_with_options(count: u32, to_options: impl Fn(ServerConfig) -> ServerOptions) -> Self {
         // `RUST_LOG=debug` shows the logs of the nodes.
         let _ = env_logger::builder().is_test(true).try_init();
         let dir = tempfile::tempdir().unwrap();
@@ -45,9 +70,8 @@ impl TestEnsemble {
         let membership = membership_of(&addrs);
         let mut servers = Vec::new();
         for (id, sockets) in (1..).zip(sockets) {
-            let mut config = node_config(&dir, id, &membership, &sockets);
-            configure(&mut config);
-            servers.push(Server::start_with_sockets(config, sockets).unwrap());
+            let options = to_options(node_config(&dir, id, &membership, &sockets));
+            servers.push(Server::start_bound(options, sockets).unwrap());
         }
         Self { servers, addrs, membership, dir }
     }
@@ -68,6 +92,16 @@ impl TestEnsemble {
     /// Returns the value of the counter `name` of the node with this index.
     pub(crate) fn counter_value(&self, index: usize, name: &str) -> u64 {
         counter_value(&self.servers[index], name)
+    }
+
+    pub(crate) fn zookeeper_addr(&self, index: usize) -> SocketAddr {
+        self.servers[index].handle().zookeeper_addr().unwrap()
+    }
+
+    /// True if a recent log line of the node with this index contains `text`.
+    pub(crate) fn has_logged(&self, index: usize, text: &str) -> bool {
+        let log = self.servers[index].handle().observe(STEP_TIMEOUT).unwrap().log;
+        log.iter().any(|line| line.text.contains(text))
     }
 
     /// Stops all nodes cleanly.

@@ -1,10 +1,11 @@
 //! The replies that list connections, sessions or paths.
 
-use super::MAX_REPLY_BYTES;
 use super::source::{Client, ClientSession, Summary, WordSource};
 use crate::{ConnStats, Opcode};
 use std::fmt::{self, Write};
 
+/// Lists are cut off, so that no reply is much larger than this.
+pub(super) const MAX_REPLY_BYTES: usize = 1 << 20;
 /// Each list of `dump` gets an equal share of the reply.
 const MAX_DUMP_LIST_BYTES: usize = MAX_REPLY_BYTES / 3;
 const TRUNCATION_NOTICE: &str = "(the rest of this list is omitted)";

@@ -17,9 +17,6 @@ pub use whitelist::{UnknownWord, Whitelist};
 use std::fmt::{self, Write};
 use whitelist::Word;
 
-/// Lists of connections, sessions and paths are cut off, so that no reply is much larger than this.
-pub const MAX_REPLY_BYTES: usize = 1 << 20;
-
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// The reply to a four-letter word.

@@ -1,3 +1,4 @@
+use super::lists::MAX_REPLY_BYTES;
 use super::*;
 use crate::{ConnStats, Opcode};
 use std::iter;

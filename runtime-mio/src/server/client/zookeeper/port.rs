@@ -79,7 +79,9 @@ impl ZooKeeperPort {
             return;
         }
         // A node that has only just begun to serve may not have applied the level yet.
-        let is_serving = cx.replica.node().is_serving() && !cx.replica.is_applying();
+        let node = cx.replica.node();
+        let has_formed = node.ensemble().committed().cluster().is_some();
+        let is_serving = has_formed && node.is_serving();
         let should_warn = is_serving && self.was_serving_at_last_check;
         self.was_serving_at_last_check = is_serving;
         let pause = if should_warn { LEVEL_REMINDER_INTERVAL } else { LEVEL_CHECK_INTERVAL };
