@@ -24,9 +24,20 @@ fn entry_meta(revision: u64) -> EntryMeta {
     EntryMeta { revision: Revision::new(revision), time: WallTime::from_millis(1) }
 }
 
+/// A path of about 70 bytes, in a directory of 200 keys.
+fn long_path(key: u64) -> Path {
+    let table = format!("clickhouse/tables/shard-{:02}/events_{}", key / 60_000, key / 600 % 100);
+    let part = format!("replicas/replica-{}/parts/202401_{}_0", key / 200 % 3, key % 200);
+    Path::parse(&format!("{table}/{part}")).expect("a path")
+}
+
 fn encode_set_command(key: u64) -> Payload {
+    encode_set_command_for(path(key))
+}
+
+fn encode_set_command_for(path: Path) -> Payload {
     let value: &[u8] = &[7; 100];
-    Command::Set { path: path(key), value: value.into() }.encode()
+    Command::Set { path, value: value.into() }.encode()
 }
 
 /// Creates a tree with the given number of keys. Also returns the revision of the last write.
@@ -100,4 +111,35 @@ fn checkpoint_ten_thousand_changes(bencher: Bencher<'_, '_>, keys: u64) {
         }
         black_box(checkpoint_changes(&mut tree))
     });
+}
+
+/// Sets 10,000 keys that are drawn from the whole tree, so that the cache holds few of them in a
+/// large one. The time includes their checkpoint.
+fn set_random_keys(bencher: Bencher<'_, '_>, keys: u64, path: fn(u64) -> Path) {
+    let mut tree = Store::empty();
+    let mut revision = 0;
+    let mut apply = |commands: &mut dyn Iterator<Item = Payload>| {
+        for command in commands {
+            revision += 1;
+            let response = tree.apply_command(entry_meta(revision), &command);
+            assert!(matches!(response, Response::Written(Ok(_))));
+        }
+        drop(black_box(checkpoint_changes(&mut tree)));
+    };
+    apply(&mut (0..keys).map(|key| encode_set_command_for(path(key))));
+    let mut state = 1;
+    let mut random_command = || encode_set_command_for(path(next_random_key(&mut state, keys)));
+    bencher
+        .with_inputs(|| (0..10_000).map(|_| random_command()).collect::<Vec<_>>())
+        .bench_local_refs(|commands| apply(&mut commands.iter().cloned()));
+}
+
+#[divan::bench(args = TREE_SIZES)]
+fn set_random_short_keys(bencher: Bencher<'_, '_>, keys: u64) {
+    set_random_keys(bencher, keys, path);
+}
+
+#[divan::bench(args = TREE_SIZES)]
+fn set_random_long_keys(bencher: Bencher<'_, '_>, keys: u64) {
+    set_random_keys(bencher, keys, long_path);
 }

@@ -7,6 +7,7 @@ pub(super) mod cost;
 pub(super) mod edit;
 pub(super) mod indexes;
 pub(super) mod node;
+mod node_map;
 mod read;
 mod sequential;
 pub(super) mod view;
@@ -23,12 +24,13 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use indexes::DerivedIndexes;
 use node::{Node, element_bytes};
+use node_map::NodeMap;
 
 /// The metadata tree. The root always exists.
 #[derive(Clone, Debug)]
 pub struct Store {
     /// All elements. `read.rs` and `write.rs` are the way to them for code outside this folder.
-    nodes: BTreeMap<Key, Node>,
+    nodes: NodeMap<Node>,
     /// Sum of the digests of all elements.
     pub(super) digest: Digest,
     /// Feature level of the ensemble.
@@ -142,7 +144,7 @@ impl Default for Store {
         let root = Node::new("", b"", Stat::default());
         Self {
             memory_bytes: element_bytes(&Key::from(""), &root),
-            nodes: BTreeMap::from([(Key::from(""), root)]),
+            nodes: NodeMap::from(Vec::from([(Key::from(""), root)])),
             digest: Digest::ZERO,
             feature_level: Version::FIRST,
             apply_cost_in_nodes: 0,

@@ -1,14 +1,14 @@
 //! Read access to the whole state, for work that a replica does on its own behalf.
 
 use super::node::Node;
+use super::node_map::NodeMap;
 use crate::api::Key;
-use alloc::collections::BTreeMap;
 use core::ops::Bound;
 
 /// All elements: the nodes of the tree, sessions, stored results and ACLs. Snapshots, checkpoints,
 /// expiry and estimates of costs use this view. Requests of clients must use `access.rs` instead.
 #[derive(Clone, Copy)]
-pub(crate) struct ElementView<'a>(pub(super) &'a BTreeMap<Key, Node>);
+pub(crate) struct ElementView<'a>(pub(super) &'a NodeMap<Node>);
 
 impl<'a> ElementView<'a> {
     pub(crate) fn get(self, key: &Key) -> Option<&'a Node> {

@@ -223,8 +223,7 @@ impl Store {
     /// Replaces the map with loaded elements, which must be sorted and already accounted for. The
     /// initial root remains unless they contain a root.
     pub(crate) fn install_elements(&mut self, elements: Vec<(Key, Node)>) {
-        // Inserting the elements one by one would leave the B-tree half empty.
-        let initial = mem::replace(&mut self.nodes, BTreeMap::from_iter(elements));
+        let initial = mem::replace(&mut self.nodes, elements.into());
         for (key, node) in initial.iter() {
             if self.nodes.contains_key(key) {
                 self.memory_bytes -= element_bytes(key, node);
