@@ -7,7 +7,7 @@
 //! The list may contain millions of keys, so it is never sorted as a whole. Keys are sorted in runs
 //! of limited length when they are added, and the runs are merged while the keys are read.
 
-use super::format::element_name;
+use super::change_encoder::ChangeEncoder;
 use crate::api::Key;
 use crate::store::tree::node::{Node, NodeRevisions};
 use crate::store::tree::view::ElementView;
@@ -16,10 +16,13 @@ use crate::zab::ItemChange;
 use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use core::mem;
+use core::{iter, mem};
 
 /// Number of keys in a sorted run.
 const KEYS_PER_SORTED_RUN: usize = 16 << 10;
+
+/// Number of keys whose nodes are fetched together.
+const KEYS_PER_BATCH: usize = 64;
 
 /// Keys of changed tree nodes.
 #[derive(Clone, Debug, Default)]
@@ -113,26 +116,36 @@ impl CheckpointCursor {
         elements: ElementView<'_>,
         max: usize,
     ) -> (Vec<ItemChange>, bool) {
-        let last_revision = self.revision;
-        let mut changes = Vec::new();
-        let mut scratch = Vec::new();
-        while changes.len() < max.max(1)
-            && let Some(key) = self.next_key()
-        {
-            let old_version = self.old_versions.remove(&key);
-            // If a tree node has changed since the checkpoint began, but no old version was kept,
-            // the node did not exist when the checkpoint began. The checkpoint then records its
-            // deletion.
-            let unchanged_node =
-                || elements.get(&key).filter(|it| it.revisions().last_change <= last_revision);
-            let value = old_version
-                .as_ref()
-                .or_else(unchanged_node)
-                .map(|node| node.encode_with_scratch(&mut scratch));
-            changes.push(ItemChange { key: element_name(&key), value });
-            self.last_read_key = Some(key);
+        let mut encoder = ChangeEncoder::default();
+        let mut remaining = max.max(1);
+        while remaining > 0 && !self.run_heads.is_empty() {
+            let batch_len = remaining.min(KEYS_PER_BATCH);
+            let mut keys: Vec<Key> = iter::from_fn(|| self.next_key()).take(batch_len).collect();
+            remaining -= keys.len();
+            for (key, unchanged_node) in keys.iter().zip(self.unchanged_nodes(elements, &keys)) {
+                // If a tree node has changed since the checkpoint began, but no old version was
+                // kept, the node did not exist when the checkpoint began. The checkpoint then
+                // records its deletion.
+                let old_version = self.old_versions.remove(key);
+                encoder.push(key, old_version.as_ref().or(unchanged_node));
+            }
+            self.last_read_key = keys.pop();
         }
-        (changes, self.run_heads.is_empty())
+        (encoder.finish(), self.run_heads.is_empty())
+    }
+
+    /// For each key, its node, unless that has changed since the checkpoint began.
+    fn unchanged_nodes<'a>(
+        &self,
+        elements: ElementView<'a>,
+        keys: &[Key],
+    ) -> Vec<Option<&'a Node>> {
+        let mut nodes: Vec<_> = keys.iter().map(|key| elements.get(key)).collect();
+        // In a large tree, each node is a cache miss. In a short loop of their own, these overlap.
+        for node in &mut nodes {
+            *node = node.filter(|it| it.revisions().last_change <= self.revision);
+        }
+        nodes
     }
 
     /// Takes the next key, and skips its duplicates.

@@ -7,7 +7,7 @@
 use crate::api::{Key, check_key};
 use crate::store::codec::primitives::DecodeError;
 use crate::store::tree::node::Node;
-use crate::types::{Payload, SessionId};
+use crate::types::SessionId;
 use crate::zab::SnapshotItem;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -58,14 +58,13 @@ pub(crate) fn is_internal_key(key: &Key) -> bool {
     key.as_bytes().first() == Some(&(INTERNAL_KEY_PREFIX as u8))
 }
 
-pub(super) fn element_name(key: &Key) -> Payload {
-    match key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8]) {
-        Some(name) => name.into(),
-        None => {
-            let name = [ElementKind::Node as u8].into_iter().chain(key.as_bytes().iter().copied());
-            name.collect::<Arc<[u8]>>().into()
-        }
-    }
+/// The bytes of the name under which the element with this key is stored.
+pub(super) fn element_name(key: &Key) -> impl Iterator<Item = u8> {
+    let (kind, rest) = match key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8]) {
+        Some(name) => (None, name),
+        None => (Some(ElementKind::Node as u8), key.as_bytes()),
+    };
+    kind.into_iter().chain(rest.iter().copied())
 }
 
 /// Number of bytes that encode an integer in a key. Each byte holds seven bits of the integer, and
@@ -149,7 +148,7 @@ pub(crate) fn parse_session_key(key: &Key) -> Option<SessionKey> {
 
 /// Converts a node to an element of a snapshot.
 pub(crate) fn to_item(key: &Key, node: &Node) -> SnapshotItem {
-    SnapshotItem { key: element_name(key), value: node.encode() }
+    SnapshotItem { key: element_name(key).collect::<Arc<[u8]>>().into(), value: node.encode() }
 }
 
 /// Decodes an element from the network or the disk.

@@ -331,23 +331,24 @@ impl Node {
 
     /// Encodes the node: format, flags, stat, value.
     pub(crate) fn encode(&self) -> Payload {
-        self.encode_with_scratch(&mut Vec::with_capacity(self.value().len() + 48))
+        let mut bytes = Vec::with_capacity(self.value().len() + 48);
+        self.encode_into(&mut bytes);
+        bytes.into()
     }
 
-    /// Like [`Node::encode`], but overwrites `scratch` instead of allocating a temporary buffer.
-    pub(crate) fn encode_with_scratch(&self, scratch: &mut Vec<u8>) -> Payload {
-        scratch.clear();
-        scratch.push(FORMAT_VERSION);
-        put_stat(scratch, &self.stat());
+    /// Like [`Node::encode`], but appends to `out`.
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+        out.push(FORMAT_VERSION);
+        let flags_index = out.len();
+        put_stat(out, &self.stat());
         let private = self.private_stat();
-        if let Some(flags) = scratch.get_mut(1) {
+        if let Some(flags) = out.get_mut(flags_index) {
             *flags |= private.flags();
         }
         if private.acl_changed != Revision::ZERO {
-            put_varint(scratch, private.acl_changed.get());
+            put_varint(out, private.acl_changed.get());
         }
-        scratch.extend_from_slice(self.value());
-        scratch.as_slice().into()
+        out.extend_from_slice(self.value());
     }
 
     pub(crate) fn decode(key: &str, bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -512,6 +513,15 @@ mod tests {
             alloc::format!("{} {}", node.digest(), stat_digest(b"a\0b", &stat)),
             "9245d2c83e5e7d3c 6027bffb36e30175"
         );
+    }
+
+    #[test]
+    fn encode_into_leaves_earlier_bytes_unchanged() {
+        let mut node = Node::new("a", b"x", Stat::for_new_node(entry_meta(1, 7)));
+        node.set_acl_changed(b"a", Revision::new(2));
+        let mut out = vec![0; 3];
+        node.encode_into(&mut out);
+        assert_eq!(out, [&[0; 3], node.encode().as_slice()].concat());
     }
 
     #[test]
