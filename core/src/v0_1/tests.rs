@@ -10,10 +10,10 @@ use crate::api::{
 };
 use crate::replica::application::Application;
 use crate::replica::{Replica, Request};
-use crate::store::Store;
+use crate::store::{DecodeError, Store};
 use crate::types::{
-    ConnId, EntryMeta, Incarnation, Instant, Micros, NodeId, Now, Operation, Payload, ReadLevel,
-    RefuseReason, Revision, SessionId, Version, WallTime,
+    ClusterId, ConnId, EntryMeta, Incarnation, Instant, Micros, NodeId, Now, Operation, Payload,
+    ReadLevel, RefuseReason, Revision, SessionId, Version, WallTime,
 };
 use crate::zab::{Config, Identity, KeepaliveGrace, Member, Membership, RecoveredState};
 use alloc::boxed::Box;
@@ -137,6 +137,30 @@ fn every_request_converts_there_and_back() {
     }
     let operator_request = api::Op::Operator(Box::new(OperatorRequest::Identify));
     assert_eq!(Op::try_from(operator_request.clone()), Err(operator_request));
+}
+
+#[test]
+fn commands_of_feature_level_4_do_not_panic() {
+    use api::{ZOOKEEPER_FEATURE_LEVEL, ZkCommand, ZkIds};
+    let secret = Secret::new([1; 16]);
+    let open = ZkCommand::Open { secret, timeout_millis: 1_000, cluster: ClusterId::new(1) };
+    let write = api::Command::ZooKeeper(ZkCommand::Write { ids: ZkIds::default(), ops: vec![] });
+    let attachment = Attachment { since: Revision::new(1), ..ATTACHMENT };
+    let seq = api::SessionSeq { attachment, sequence: 1, first_unacked: 1 };
+    let commands = [api::Command::ZooKeeper(open), api::Command::Sequenced(seq, Box::new(write))];
+    let mut tree = Tree::default();
+    tree.enter_level(ZOOKEEPER_FEATURE_LEVEL);
+    let mut answers = Vec::new();
+    for (revision, command) in (1..).zip(commands) {
+        let bytes = command.encode();
+        assert_eq!(Command::decode(&bytes), Err(DecodeError::Kind(11)));
+        assert_eq!(Op::try_from(api::Op::Write(command.clone())), Err(api::Op::Write(command)));
+        let meta = EntryMeta { revision: Revision::new(revision), time: WallTime::default() };
+        answers.push(tree.change(meta, &bytes));
+    }
+    assert_eq!((tree.sessions(), answers[1].rejected()), (1, Some(RejectReason::Other)));
+    let expiry = api::Command::Expiry(api::Txn::default()).encode();
+    assert_eq!(Command::decode(&expiry), Ok(Command::Transact(Txn::default())));
 }
 
 /// A round trip alone would not notice two names that are swapped in both directions.

@@ -271,6 +271,29 @@ mod tests {
     }
 
     #[test]
+    fn permissions_of_all_matching_entries_add_up() {
+        let entries = [
+            (1, id(AclScheme::Digest, "b:hash")),
+            (2, id(AclScheme::Sasl, "b:hash")),
+            (4, id(AclScheme::Digest, "a:hash")),
+            (8, id(AclScheme::Digest, "b:hash")),
+            (16, id(AclScheme::Ip, "10.1.0.0/16")),
+            (32, id(AclScheme::Ip, "10.2.0.0/16")),
+            (64, id(AclScheme::Ip, "10.9.9.9/8")),
+            (128, id(AclScheme::Ip, "10.1.7.7/16")),
+            (256, id(AclScheme::Ip, "::/0")),
+            (512, ZkId::anyone()),
+        ];
+        let entries = entries.map(|(bits, id)| AclEntry { permissions: Permissions(bits), id });
+        let acl = Acl::new(entries.into());
+        let bits_of = |scheme, id| acl.permissions_of([(scheme, id)].into_iter()).0;
+        assert_eq!(bits_of(AclScheme::Digest, "b:hash"), 1 | 8 | 512);
+        assert_eq!(bits_of(AclScheme::Digest, "c:hash"), 512);
+        assert_eq!(bits_of(AclScheme::Ip, "10.1.2.3"), 16 | 64 | 128 | 512);
+        assert_eq!(bits_of(AclScheme::Ip, "::1"), 256 | 512);
+    }
+
+    #[test]
     fn super_passes_a_list_that_permits_nothing() {
         let acl = Acl::new(vec![AclEntry { permissions: Permissions(0), id: ZkId::anyone() }]);
         assert!(!acl.permits(&ZkIds::default(), Permissions::ALL));

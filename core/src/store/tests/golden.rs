@@ -1,20 +1,22 @@
 //! Checks that the formats of commands in logs, and of elements in state stores and snapshots, have
 //! not changed.
 //!
-//! `golden-VERSION.txt` contains the bytes that the release VERSION wrote. Such a file must never
-//! be changed, since running ensembles and stored data depend on the formats.
+//! `golden-VERSION.txt` contains the bytes that the release VERSION wrote, and
+//! `golden-level-N.txt` those that feature level N adds. Such a file must never be changed, since
+//! running ensembles and stored data depend on the formats.
 //!
 //! A release with new commands needs another list of commands in this module, and a file of its
 //! own. `UPDATE=1 cargo test -p zabkeeper-core golden` writes the file if it does not exist.
 
 use super::path;
+use super::zookeeper::commands_of_level_4;
 use crate::api::{
     Attachment, Check, Command, CreateMode, ExpectedState, ParentPolicy, Secret, SessionCommand,
-    SessionSeq, Step, Txn,
+    SessionSeq, Step, Txn, ZOOKEEPER_FEATURE_LEVEL,
 };
 use crate::replica::application::Application;
 use crate::store::Store;
-use crate::types::{Digest, EntryMeta, Payload, Revision, SessionId, WallTime};
+use crate::types::{Digest, EntryMeta, Payload, Revision, SessionId, Version, WallTime};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -132,9 +134,10 @@ fn from_hex(hex: &str) -> Vec<u8> {
 }
 
 /// Encodes the commands, and the elements and digest of the state that results from them.
-fn encode_golden(commands: &[Command]) -> String {
+fn encode_golden(level: Version, commands: &[Command]) -> String {
     let mut text = String::new();
     let mut tree = Store::empty();
+    tree.set_feature_level(level);
     for (revision, command) in (1..).zip(commands) {
         let encoded = command.encode();
         text += &format!("command {}\n", to_hex(&encoded));
@@ -161,9 +164,9 @@ fn encode_golden(commands: &[Command]) -> String {
 
 /// Checks that encoding the commands gives the content of the file, and that decoding the file
 /// gives the commands.
-fn check_golden_file(name: &str, commands: &[Command]) {
+fn check_golden_file(name: &str, level: Version, commands: &[Command]) {
     let file = format!("{}/src/store/tests/{name}", env!("CARGO_MANIFEST_DIR"));
-    let actual = encode_golden(commands);
+    let actual = encode_golden(level, commands);
     if std::env::var_os("UPDATE").is_some() && !fs::exists(&file).unwrap() {
         fs::write(&file, &actual).unwrap();
     }
@@ -192,5 +195,10 @@ fn check_golden_file(name: &str, commands: &[Command]) {
 
 #[test]
 fn formats_match_golden_file_of_0_1_0() {
-    check_golden_file("golden-0.1.0.txt", &commands_of_0_1_0());
+    check_golden_file("golden-0.1.0.txt", Version::FIRST, &commands_of_0_1_0());
+}
+
+#[test]
+fn formats_match_golden_file_of_feature_level_4() {
+    check_golden_file("golden-level-4.txt", ZOOKEEPER_FEATURE_LEVEL, &commands_of_level_4());
 }

@@ -15,6 +15,7 @@ mod sessions;
 mod snapshot;
 mod txns;
 mod watches;
+mod zookeeper;
 
 use super::Store;
 use super::tree::access::{AuthorizedTree, Principal};

@@ -1,0 +1,14 @@
+//! Tests of the requests of ZooKeeper's clients, and of ACLs on both ports.
+
+mod access;
+mod errors;
+mod fixture;
+mod formats;
+mod lifetimes;
+mod model;
+mod reads;
+mod reference;
+mod stats;
+mod strategies;
+
+pub(super) use formats::commands_of_level_4;
