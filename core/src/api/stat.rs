@@ -12,7 +12,8 @@ pub enum Owner {
     /// The key is ephemeral: it is deleted when this session ends. It cannot have children.
     Session(SessionId),
     /// The key is a container: it is deleted once its last child is deleted. If it never has a
-    /// child, it is deleted after five minutes.
+    /// child, it is deleted after five minutes. The container of a ZooKeeper client is deleted a
+    /// minute after its last child, and is kept if it never has one.
     Container {
         /// True once the key has had a child.
         used: bool,

@@ -94,7 +94,7 @@ impl Store {
         self.answer(query, Principal::System)
     }
 
-    /// The ACL of a key, whoever may read it. `None` if the key does not exist.
+    /// The ACL of a key, without a check of permissions. `None` if the key does not exist.
     #[doc(hidden)]
     pub fn acl(&self, path: &Path) -> Option<Acl> {
         let tree = AuthorizedTree::new(self, Principal::System);

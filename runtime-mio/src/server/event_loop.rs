@@ -50,6 +50,9 @@ use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Instant, Micros};
 use zabkeeper_core::zab::{Action, Event, HaltReason};
 
+/// Capacity that the buffer of changes keeps between steps. A single command can make 100,000.
+const MAX_IDLE_EFFECT_CAPACITY: usize = 16 << 10;
+
 /// Interval at which connections are checked for missed deadlines.
 const CONNECTION_SWEEP_INTERVAL: Micros = Micros::millis(100);
 /// Maximum number of attempts to send the last replies to clients. Each attempt takes a few
@@ -399,6 +402,7 @@ impl EventLoop {
             }
         }
         effects.clear();
+        effects.shrink_to(MAX_IDLE_EFFECT_CAPACITY);
     }
 
     fn execute_action(&mut self, action: Action) {

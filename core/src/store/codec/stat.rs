@@ -6,7 +6,7 @@ use crate::types::SessionId;
 use alloc::vec::Vec;
 
 /// Flags of an encoded stat. Most flags show that optional numbers follow. These numbers are in the
-/// order of the flags. An encoded node uses two more bits of the same byte: see `tree/node.rs`.
+/// order of the flags. An encoded node uses two more bits of the same byte: see `tree/metadata.rs`.
 mod flag {
     /// The node has or had children. Followed by `children_version`, `children_changed` and
     /// `children`.

@@ -9,7 +9,8 @@
 
 use super::change_encoder::ChangeEncoder;
 use crate::api::Key;
-use crate::store::tree::node::{Node, NodeRevisions};
+use crate::store::tree::metadata::NodeRevisions;
+use crate::store::tree::node::Node;
 use crate::store::tree::view::ElementView;
 use crate::types::Revision;
 use crate::zab::ItemChange;

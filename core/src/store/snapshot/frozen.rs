@@ -5,7 +5,8 @@
 
 use super::format::to_item;
 use crate::api::Key;
-use crate::store::tree::node::{Node, NodeRevisions};
+use crate::store::tree::metadata::NodeRevisions;
+use crate::store::tree::node::Node;
 use crate::store::tree::view::ElementView;
 use crate::types::Revision;
 use crate::zab::SnapshotItem;

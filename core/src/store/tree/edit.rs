@@ -4,7 +4,8 @@
 use super::access::AuthorizedTree;
 use super::acl_table::OPEN_ACL_ID;
 use super::apply_limits::{MAX_CREATED_PARENTS, MAX_KEYS_PER_DELETE};
-use super::node::{Node, PrivateStat};
+use super::metadata::PrivateStat;
+use super::node::Node;
 use super::{Store, UndoLog};
 use crate::api::{
     AclRef, CommandError, Key, Owner, Path, Permissions, Stat, WriteResult, parent_key,

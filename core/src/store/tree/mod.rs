@@ -6,6 +6,7 @@ pub(super) mod apply_limits;
 pub(super) mod cost;
 pub(super) mod edit;
 pub(super) mod indexes;
+pub(super) mod metadata;
 pub(super) mod node;
 mod node_map;
 mod read;

@@ -2,7 +2,8 @@
 //! the elements: the digest, the indexes, the effects, the undo log, and the frozen states.
 
 use super::acl_table::{AclTable, OPEN_ACL_ID};
-use super::node::{Node, NodeRevisions, PrivateStat, element_bytes};
+use super::metadata::{NodeRevisions, PrivateStat};
+use super::node::{Node, element_bytes};
 use super::{Store, UndoLog};
 use crate::api::{
     CommandError, Effect, EffectAcls, Key, Owner, Permissions, Stat, WriteResult, parent_key,
