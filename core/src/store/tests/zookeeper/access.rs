@@ -99,6 +99,30 @@ fn refused_step_undoes_the_transaction() {
 }
 
 #[test]
+fn operations_on_a_subtree_check_its_inner_nodes() {
+    let mut fixture = ZkFixture::with([
+        create("/top"),
+        create_protected("/top/inner", private_acl()),
+        create("/top/inner/a"),
+        create("/top/inner/b"),
+    ]);
+    let keys = fixture.base.keys();
+    let top = || path("top");
+    for command in
+        [Command::Delete { path: top(), recursive: true }, Command::Clear { path: top() }]
+    {
+        let error = fixture.base.apply(&command).command_error();
+        assert_eq!(error, Some(CommandError::PermissionDenied), "{command:?}");
+    }
+    assert_eq!(fixture.base.keys(), keys);
+    for after in [None, Some(path("top/inner")), Some(path("top/inner/a"))] {
+        let list =
+            Query::List { path: top(), recursive: true, after, limit: 9, with_values: false };
+        assert_eq!(fixture.base.tree.query(&list), Response::PermissionDenied, "{list:?}");
+    }
+}
+
+#[test]
 fn native_watches_omit_unreadable_keys() {
     let mut fixture = ZkFixture::new();
     let watch = Watch { path: Path::root(), reach: WatchScope::Subtree, values: true };
