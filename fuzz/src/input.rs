@@ -45,3 +45,17 @@ impl FuzzInput<'_> {
         (0..length).map(|_| self.next_byte()).collect()
     }
 }
+
+/// Splits an input into parts. Before each part, a byte gives its length.
+pub(crate) fn split_length_prefixed(input: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut input = FuzzInput(input);
+    std::iter::from_fn(move || {
+        if input.is_empty() {
+            return None;
+        }
+        let length = usize::from(input.next_byte()).min(input.0.len());
+        let (part, rest) = input.0.split_at(length);
+        input.0 = rest;
+        Some(part)
+    })
+}

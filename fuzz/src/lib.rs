@@ -9,3 +9,4 @@ mod events;
 mod input;
 pub mod mutation;
 pub mod targets;
+mod zookeeper_node;

@@ -3,11 +3,13 @@
 mod decoders;
 mod state;
 mod wire;
+mod zookeeper;
 
 pub use crate::events::{node_events, reached_transitions};
 pub use decoders::{configuration, journal_files, journal_records};
 pub use state::{snapshots, tree_commands};
 pub use wire::{client_frames, datagrams, peer_frames};
+pub use zookeeper::{zookeeper_config, zookeeper_packets};
 
 /// A fuzz target. It takes any bytes, and panics if it finds an error.
 pub type FuzzTarget = fn(&[u8]);
@@ -23,6 +25,8 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("snapshots", snapshots),
     ("tree_commands", tree_commands),
     ("node_events", node_events),
+    ("zookeeper_packets", zookeeper_packets),
+    ("zookeeper_config", zookeeper_config),
 ];
 
 /// Finds the fuzz target with this name.

@@ -1,16 +1,24 @@
 //! Fuzz targets for the content of the tree: commands from the log, and elements of snapshots and
 //! checkpoints.
 
-use crate::input::FuzzInput;
-use zabkeeper_core::api::Command;
+use crate::input::split_length_prefixed;
+use zabkeeper_core::api::{Command, ZOOKEEPER_FEATURE_LEVEL};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, EntryMeta, Revision, WallTime};
 
 /// Fuzz target for a log of commands. A byte before each command contains its length. Loading a
 /// snapshot of the final tree must give an equal tree.
+///
+/// The log is applied at the first feature level, and at the one that adds ZooKeeper's commands.
 pub fn tree_commands(input: &[u8]) {
+    apply_log(Store::empty(), input);
     let mut tree = Store::empty();
+    tree.set_feature_level(ZOOKEEPER_FEATURE_LEVEL);
+    apply_log(tree, input);
+}
+
+fn apply_log(mut tree: Store, input: &[u8]) {
     let known_commands = split_length_prefixed(input).filter(|command| Store::supports(command));
     for (command, number) in known_commands.zip(1..) {
         if let Ok(decoded) = Command::decode(command) {
@@ -62,18 +70,4 @@ fn reload_from_snapshot(tree: &mut Store) -> Option<Store> {
     }
     reloaded.finish_load(MAX_REVISION).ok()?;
     Some(reloaded)
-}
-
-/// Splits an input into parts. Before each part, a byte gives its length.
-fn split_length_prefixed(input: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut input = FuzzInput(input);
-    std::iter::from_fn(move || {
-        if input.is_empty() {
-            return None;
-        }
-        let length = usize::from(input.next_byte()).min(input.0.len());
-        let (part, rest) = input.0.split_at(length);
-        input.0 = rest;
-        Some(part)
-    })
 }

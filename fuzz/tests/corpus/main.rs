@@ -1,17 +1,21 @@
 //! Runs every target with its committed corpus. Also checks that the corpus contains the current
 //! output of the real encoders. `UPDATE=1` writes this output to the corpus.
 
+mod zookeeper_seeds;
+
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult};
+use zabkeeper_core::api::{
+    Command, Op, Path, Query, RequestResult, Response, ZOOKEEPER_FEATURE_LEVEL, ZkResponse,
+};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
-    BootToken, ClusterId, ConnId, Digest, Epoch, Incarnation, Micros, NodeId, ReadLevel, Revision,
-    Rng, Round, Txid, Version, WallTime,
+    BootToken, ClusterId, ConnId, Digest, EntryMeta, Epoch, Incarnation, Micros, NodeId, ReadLevel,
+    Revision, Rng, Round, Txid, Version, WallTime,
 };
 use zabkeeper_core::zab::{
     BootTokens, Candidate, Entry, EntryBody, EpochAck, EpochPromise, ForwardedWrite, Identity,
@@ -24,6 +28,7 @@ use zabkeeper_fuzz::targets::TARGETS;
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::{Datagram, encode_datagram, peer, record};
 use zabkeeper_runtime_mio::storage::{self, BootstrapConfig, JournalOptions, Options};
+use zookeeper_seeds::length_prefixed;
 
 #[test]
 fn every_target_passes_its_corpus() {
@@ -80,6 +85,21 @@ fn event_fuzzing_reaches_every_role_and_completes_sync() {
 }
 
 #[test]
+fn logs_of_zookeeper_commands_reach_the_tree() {
+    for log in zookeeper_seeds::command_logs() {
+        let mut tree = Store::empty();
+        tree.set_feature_level(ZOOKEEPER_FEATURE_LEVEL);
+        let mut responses = log.iter().zip(1..).map(|(command, number)| {
+            let meta =
+                EntryMeta { revision: Revision::new(number), time: WallTime::from_millis(1) };
+            tree.apply(meta, &command.encode())
+        });
+        let first_write = responses.nth(1).unwrap();
+        assert!(matches!(first_write, Response::ZooKeeper(ZkResponse::Written(Ok(_)))), "{log:?}");
+    }
+}
+
+#[test]
 fn the_corpus_is_small() {
     let all = TARGETS.iter().flat_map(|(name, _)| load_inputs(name));
     let size: usize = all.map(|(_, bytes)| bytes.len()).sum();
@@ -99,6 +119,8 @@ fn seed_corpus() -> BTreeMap<&'static str, SeedFiles> {
         ("snapshots", snapshot_seeds()),
         ("tree_commands", tree_command_seeds()),
         ("node_events", node_event_seeds()),
+        ("zookeeper_packets", numbered_seed_files("stream", zookeeper_seeds::packet_inputs())),
+        ("zookeeper_config", numbered_seed_files("file", zookeeper_seeds::config_inputs())),
     ])
 }
 
@@ -386,10 +408,6 @@ fn configuration_seeds() -> SeedFiles {
     numbered_seed_files("file", texts.into_iter().map(String::into_bytes).collect())
 }
 
-fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
-    [&[u8::try_from(bytes.len()).unwrap()][..], bytes].concat()
-}
-
 fn snapshot_seeds() -> SeedFiles {
     let mut tree = tree();
     tree.open_snapshot(ConnId::new(1));
@@ -408,7 +426,11 @@ fn tree_command_seeds() -> SeedFiles {
         commands().iter().map(|command| length_prefixed(&command.encode())).collect();
     let mut inputs = all.clone();
     inputs.push(all.concat());
-    numbered_seed_files("commands", inputs)
+    let logs = zookeeper_seeds::command_logs()
+        .into_iter()
+        .map(|log| log.iter().flat_map(|command| length_prefixed(&command.encode())).collect());
+    [numbered_seed_files("commands", inputs), numbered_seed_files("zookeeper", logs.collect())]
+        .concat()
 }
 
 /// Creates random inputs for the target `node_event_seeds`, which derives its events from the
