@@ -39,7 +39,9 @@ begin "$(basename "$broker_jar" .jar)"
 broker 1
 broker 2
 expect "both brokers register" "1 2" zk ls "$root/brokers/ids"
-expect "clients are told of both" "1 2" client brokers
+# A client hangs if it first connects to a broker that has no metadata yet.
+expect "broker 1 knows both" "1 2" client brokers "127.0.0.1:$((port + 1))"
+expect "broker 2 knows both" "1 2" client brokers "127.0.0.1:$((port + 2))"
 check "a topic is made" "" client create
 check "it gets a fourth partition" "" client grow
 expect "all partitions have two replicas in sync" "1+2 1+2 1+2 1+2" client in_sync

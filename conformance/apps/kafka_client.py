@@ -43,8 +43,9 @@ def result(futures: dict[Any, Future[Any]]) -> Any:
     return next(iter(futures.values())).result(60)
 
 
-def brokers() -> None:
-    print(*sorted(admin.list_topics(timeout=5).brokers))
+def brokers(address: str) -> None:
+    client = AdminClient({**settings, "bootstrap.servers": address})
+    print(*sorted(client.list_topics(timeout=5).brokers))
 
 
 def in_sync() -> None:

@@ -12,8 +12,8 @@ from collections import Counter
 from pathlib import Path
 
 TEST_COUNT = 493
-QUICK_TEST_COUNT = 214
-# The tests that need a server, without their copies for gevent and eventlet.
+QUICK_TEST_COUNT = 232
+# The tests of the client and its recipes, without the copies for gevent and eventlet.
 QUICK_MODULES = (
     "barrier",
     "cache",
