@@ -33,6 +33,8 @@ pub(crate) enum RngStream {
     Service,
     /// Release that a process runs.
     SoftwareRelease,
+    /// Options and requests of ZooKeeper clients.
+    ZooKeeper,
 }
 
 /// Returns the random generator for one purpose.

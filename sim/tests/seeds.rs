@@ -28,6 +28,9 @@ fn no_seed_breaks_an_invariant() {
         "SyncPlanned Trunc",
         "client: calls a node",
         "client: timed out",
+        "zookeeper: event",
+        "zookeeper: session resumed",
+        "zookeeper: recovered",
     ] {
         assert!(
             summary.event_counts.contains_key(name),
@@ -99,6 +102,8 @@ fn mutants_are_detected_within_a_few_seeds() {
         "ForgetSeen",
         "ForgetExpired",
         "CallSentTimedOut",
+        "ReadAfterLaterWrite",
+        "EventAfterReply",
     ] {
         let result = find_killing_seed(name, 1, 200, JOBS);
         assert!(result.detection.is_some(), "{name} survives {} seeds", result.seeds_tried);

@@ -40,6 +40,13 @@ impl<A: Application> Replica<A> {
         }
     }
 
+    /// The part of [`Self::deferred_reads`] that `Limits::pending_requests` bounds. Ordered reads
+    /// are bounded by the service.
+    #[doc(hidden)]
+    pub fn deferred_unordered_reads(&self) -> usize {
+        self.deferred_reads.len()
+    }
+
     /// True if the next call is an ordered read for which this step has no budget left. Nothing may
     /// overtake it.
     pub(super) fn is_blocked_by_ordered_read(&self) -> bool {

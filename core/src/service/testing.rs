@@ -25,6 +25,12 @@ impl Service {
         self.conns.get(conn_id).is_some_and(|conn| conn.input.state() != ReadState::AwaitingData)
     }
 
+    /// True if a ZooKeeper connection is no longer read, and closes once its replies are sent.
+    pub fn is_closing(&self, conn_id: ConnId) -> bool {
+        let zookeeper = self.conns.get(conn_id).and_then(|conn| conn.zookeeper.as_deref());
+        zookeeper.is_some_and(|conn| conn.is_closing)
+    }
+
     /// True if a client's write request waits for the disk, or for other transactions.
     pub const fn waits_for_disk(&self) -> bool {
         !self.disk_waiters.is_empty()

@@ -23,7 +23,7 @@ pub fn check_request_limits(host: &Host, status: &Status) -> CheckResult {
         limits.pending_requests
     );
     let deferred_reads =
-        host.process.as_ref().map_or(0, |process| process.replica.deferred_reads());
+        host.process.as_ref().map_or(0, |process| process.replica.deferred_unordered_reads());
     ensure!(
         deferred_reads <= limits.pending_requests,
         "bounded queues (L6)",

@@ -7,13 +7,14 @@
 use super::lifetimes::TtlChecker;
 use super::members;
 use super::sessions::{AppliedEntry, SessionChecker};
+use super::zookeeper::model::ZkModel;
 use crate::model::host::Host;
 use crate::model::size;
 use crate::violation::{CheckResult, ensure, fail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Effect, KeyValue, Path, Query, Response};
+use zabkeeper_core::api::{Command, Effect, KeyValue, Path, Query, Response, ZkCommand, ZkOp};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, NodeId, Payload, Revision, Txid};
@@ -41,6 +42,7 @@ pub struct GlobalLog {
     pub sessions: SessionChecker,
     /// Lifetimes of keys that can expire.
     pub ttls: TtlChecker,
+    pub(crate) zookeeper: ZkModel,
     key_history: BTreeMap<Path, Vec<(Revision, Response)>>,
 }
 
@@ -64,6 +66,7 @@ impl GlobalLog {
             effects: BTreeMap::new(),
             sessions: SessionChecker::default(),
             ttls: TtlChecker::default(),
+            zookeeper: ZkModel::default(),
             key_history: BTreeMap::from([(root, vec![(Revision::ZERO, empty)])]),
         }
     }
@@ -162,8 +165,9 @@ impl GlobalLog {
     pub fn is_correct_response(&self, query: &Query, at: Revision, response: &Response) -> bool {
         match (query, response) {
             (Query::Get { path }, Response::KeyValue(found)) => {
-                self.key_at(path, at) == found.as_ref()
+                self.key_at(path, at) == found.as_ref() && !self.zookeeper.is_hidden(path, at)
             }
+            (Query::Get { path }, Response::PermissionDenied) => self.zookeeper.is_hidden(path, at),
             (Query::List { path, .. }, Response::List(None)) => self.key_at(path, at).is_none(),
             (
                 Query::List { path, recursive, after, limit, with_values },
@@ -355,6 +359,11 @@ impl GlobalLog {
         let tree = &self.reference_tree;
         let applied = AppliedEntry { entry, response: &response, effects: &effects, tree };
         self.sessions.apply(&command, &applied)?;
+        self.zookeeper.apply(&command, &applied)?;
+        // A new ACL is not an effect, but changes what native reads return.
+        for path in paths_with_new_acl(&command) {
+            self.record_key(entry.revision, path);
+        }
         // If the session refuses a command, the client may send it again. Only the entry that
         // executes the command is recorded.
         if !matches!(response, Response::Session(Err(_))) {
@@ -393,6 +402,18 @@ impl GlobalLog {
     }
 }
 
+fn paths_with_new_acl(command: &Command) -> Vec<Path> {
+    let path = |op: &ZkOp| match op {
+        ZkOp::SetAcl { path, .. } => Some(path.clone()),
+        _ => None,
+    };
+    match command {
+        Command::Sequenced(_, command) => paths_with_new_acl(command),
+        Command::ZooKeeper(ZkCommand::Write { ops, .. }) => ops.iter().filter_map(path).collect(),
+        _ => Vec::new(),
+    }
+}
+
 /// Removes the session's sequence number from a command, if it has one.
 pub(crate) fn without_session_seq(command: Command) -> Command {
     match command {
@@ -405,19 +426,24 @@ pub(crate) fn without_session_seq(command: Command) -> Command {
 /// every entry at every node would slow down the simulation.
 fn is_session_command(encoded: &[u8]) -> bool {
     const SESSION_COMMAND_TAG: u8 = 8;
-    encoded.get(1) == Some(&SESSION_COMMAND_TAG)
+    // ZooKeeper's writes are sequenced, and therefore begin with another tag.
+    const ZOOKEEPER_COMMAND_TAG: u8 = 11;
+    matches!(encoded.get(1), Some(&(SESSION_COMMAND_TAG | ZOOKEEPER_COMMAND_TAG)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use zabkeeper_core::api::{Secret, SessionCommand};
+    use zabkeeper_core::types::ClusterId;
 
     #[test]
     fn session_commands_are_recognised_by_their_tag() {
         let secret = Secret::new([0; Secret::BYTES]);
         let open = SessionCommand::Open { secret, timeout: 1_000, stores_results: true };
         assert!(is_session_command(&Command::Session(open).encode()));
+        let open = ZkCommand::Open { secret, timeout_millis: 1_000, cluster: ClusterId::new(1) };
+        assert!(is_session_command(&Command::ZooKeeper(open).encode()));
         assert!(!is_session_command(&Command::Clear { path: Path::root() }.encode()));
     }
 }

@@ -19,6 +19,7 @@ pub mod real_history;
 pub mod sessions;
 pub mod transfers;
 pub mod watches;
+pub(crate) mod zookeeper;
 
 use crate::model::host::{Host, host_index};
 use crate::violation::{CheckResult, ensure, fail};

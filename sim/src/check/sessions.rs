@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use zabkeeper_core::api::{
     Attachment, Command, Effect, KeyValue, Owner, Path, Query, Response, Secret, SessionCommand,
-    SessionError, SessionSeq, Stat, StepResult, TxnResult,
+    SessionError, SessionSeq, Stat, StepResult, TxnResult, ZkCommand, ZkResponse,
 };
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
@@ -69,6 +69,15 @@ impl SessionChecker {
         }
     }
 
+    /// Records that a client no longer relies on its session, because it closes it.
+    pub(crate) fn release_lease(&mut self, session: SessionId) {
+        self.lease_end_times.remove(&session);
+    }
+
+    pub(crate) fn is_open(&self, session: SessionId) -> bool {
+        self.open_sessions.contains_key(&session)
+    }
+
     /// The open sessions, each with its longest timeout in milliseconds.
     pub fn timeouts(&self) -> impl Iterator<Item = (SessionId, u64)> {
         self.open_sessions.iter().map(|(id, open)| (*id, open.timeout_millis))
@@ -85,6 +94,9 @@ impl SessionChecker {
             Command::Session(command) => self.check_session_command(*command, applied),
             Command::Sequenced(seq, command) => {
                 self.check_sequenced_command(*seq, command, applied)
+            }
+            Command::ZooKeeper(command) => {
+                self.check_session_command(to_session_command(command), applied)
             }
             Command::DeleteExpired { .. } => Ok(()),
             command => self.check_atomicity(command, applied),
@@ -247,6 +259,7 @@ impl SessionChecker {
                 outcome.is_err() && !matches!(command, Command::Clear { .. })
             }
             Response::Txn(txn_result) => txn_result.steps.is_err(),
+            Response::ZooKeeper(ZkResponse::Written(result)) => result.is_err(),
             _ => return unexpected_response("a command of the tree has an outcome", applied),
         };
         ensure!(
@@ -286,6 +299,20 @@ impl SessionChecker {
         );
         names.insert(digits);
         Ok(())
+    }
+}
+
+/// The native command with the same rules as a ZooKeeper client's handshake.
+fn to_session_command(command: &ZkCommand) -> SessionCommand {
+    match *command {
+        ZkCommand::Open { secret, timeout_millis: timeout, .. } => {
+            SessionCommand::Open { secret, timeout, stores_results: false }
+        }
+        ZkCommand::Resume { session, secret, timeout_millis: timeout, .. } => {
+            let max_attached_at = Revision::new(u64::MAX);
+            SessionCommand::Attach { session, secret, timeout, max_attached_at }
+        }
+        _ => unknown_variant(),
     }
 }
 

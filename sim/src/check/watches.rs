@@ -6,8 +6,9 @@ use super::global_log::GlobalLog;
 use crate::violation::{CheckResult, Violation, ensure};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::sync::Arc;
 use zabkeeper_core::api::{
-    Path, RequestResult, Response, RevisionChanges, Watch, WatchScope, WatchStatus,
+    Effect, Path, RequestResult, Response, RevisionChanges, Watch, WatchScope, WatchStatus,
 };
 use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::types::{Payload, Revision};
@@ -89,7 +90,7 @@ impl WatchChecker {
         let RevisionChanges { revision, effects } = changes;
         self.advance_to(Revision::new(revision.get() - 1), log)?;
         let expected =
-            log.effects().get(revision).map(|expected| self.watch.filter_effects(expected));
+            log.effects().get(revision).map(|all| self.reportable_effects(*revision, all, log));
         ensure!(
             expected.as_ref() == Some(effects) && self.reported_upto < Some(*revision),
             "WatchComplete (35)",
@@ -111,6 +112,16 @@ impl WatchChecker {
         Ok(())
     }
 
+    /// Those effects of the entry `at` that the watch covers and that no ACL hides.
+    fn reportable_effects(
+        &self,
+        at: Revision,
+        effects: &Arc<[Effect]>,
+        log: &GlobalLog,
+    ) -> Arc<[Effect]> {
+        self.watch.filter_effects(&log.zookeeper.public_effects(at, effects))
+    }
+
     /// Checks that the watch has missed no change up to this entry.
     fn advance_to(&mut self, revision: Revision, log: &GlobalLog) -> CheckResult {
         if let Some(missed) = self.first_missed(revision, log) {
@@ -126,7 +137,7 @@ impl WatchChecker {
         let after = self.reported_upto.filter(|after| *after < upto)?;
         let later = log.effects().range(Revision::new(after.get() + 1)..=upto);
         let mut unreported =
-            later.filter(|(_, effects)| !self.watch.filter_effects(effects).is_empty());
+            later.filter(|(at, effects)| !self.reportable_effects(**at, effects, log).is_empty());
         unreported.next().map(|(revision, _)| *revision)
     }
 
@@ -161,6 +172,11 @@ impl WatchChecker {
         is_behind.then(|| format!("a watch {:?} has not heard of {missed:?}", self.watch))
     }
 
+    /// True if the watch must read the current state, but an ACL forbids that.
+    pub(crate) fn is_blocked_by_acl(&self, log: &GlobalLog) -> bool {
+        self.is_resyncing && log.zookeeper.has_hidden_key(&self.watch.path)
+    }
+
     /// Checks that the state that results from the watch's events equals the committed state.
     pub fn check_final_state(&self, log: &GlobalLog) -> CheckResult {
         if !self.has_full_state || self.describe_unreported_changes(log).is_some() {
@@ -174,7 +190,9 @@ impl WatchChecker {
             WatchScope::Subtree => key.starts_with(path),
         };
         // The root exists from the start, so no watch reports its creation.
-        let is_watched = |key: &Path| !key.is_root() && in_scope(key);
+        // Nor does a watch report that an ACL begins or ceases to hide a key.
+        let is_reported = |key: &Path| !key.is_root() && !log.zookeeper.was_ever_hidden(key);
+        let is_watched = |key: &Path| is_reported(key) && in_scope(key);
         let committed = log.keys_at(last).filter(|found| is_watched(&found.path));
         let committed: BTreeMap<_, _> = committed
             .map(|key| {
@@ -185,7 +203,7 @@ impl WatchChecker {
             })
             .collect();
         let mut reported = self.keys.clone();
-        reported.remove(&Path::root());
+        reported.retain(|key, _| is_reported(key));
         ensure!(
             reported == committed,
             "WatchComplete (35)",

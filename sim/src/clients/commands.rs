@@ -1,16 +1,20 @@
 //! Commands and queries of simulated clients. Each value contains the id of the request that wrote
 //! it, so all written values differ.
 
-use crate::plan::op::{EXPIRING_KEY, FIRST_TXN_KEY, OpKind, PlannedOp};
+use crate::plan::op::{EXPIRING_KEY, FIRST_TXN_KEY, OpKind, PROTECTED_KEYS, PlannedOp};
 use crate::variants::unknown_variant;
 use zabkeeper_core::api::{
     Check, Command, CreateMode, ExpectedState, ParentPolicy, Path, Query, Response, Step, Txn,
 };
 use zabkeeper_core::types::Payload;
 
+/// Parent of the keys on which ZooKeeper clients set ACLs.
+pub(crate) const PROTECTED_PARENT: &str = "z";
+
 /// Path of the key with this number.
 pub fn key_path(key: u32) -> Path {
-    Path::parse(&format!("k/{key}")).expect("two plain segments")
+    let parent = if PROTECTED_KEYS.contains(&key) { PROTECTED_PARENT } else { "k" };
+    Path::parse(&format!("{parent}/{key}")).expect("two plain segments")
 }
 
 /// Value that the request `id` writes: the id, padded to `size` bytes.

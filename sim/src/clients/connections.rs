@@ -2,13 +2,15 @@
 //! production service decides which connections are served or closed.
 
 use super::hostile::HostileClient;
+use super::zookeeper::socket::ZkSocket;
 use crate::check::fairness::LargeDeletions;
+use crate::model::net::pipe::Packet;
 use crate::model::size;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use zabkeeper_core::service::{Limits, Service};
 use zabkeeper_core::types::{ConnId, NodeId, RequestId, Revision};
-use zabkeeper_proto::client::{ClientReply, ClientRequest};
+use zabkeeper_proto::client::ClientRequest;
 
 /// Client connections of a process.
 #[derive(Debug)]
@@ -38,6 +40,8 @@ pub struct ClientConnections {
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
     pub(crate) client: ClientKind,
+    /// The input of a ZooKeeper connection, which does not use the three fields for requests below.
+    pub(crate) zookeeper: Option<ZkSocket>,
     /// Requests that the process has not read, oldest first.
     pub(crate) inbox: VecDeque<ClientRequest>,
     /// Number of bytes of the first request in `inbox` that the process has read.
@@ -49,7 +53,7 @@ pub(crate) struct ClientConnection {
     /// Newest revision that a reply has shown to the client.
     pub(crate) shown_revision: Revision,
     /// Answers that the client has not read, oldest first, with their sizes in bytes.
-    pub(crate) outbox: VecDeque<(ClientReply, usize)>,
+    pub(crate) outbox: VecDeque<(Packet, usize)>,
     /// Read rate of the client in bytes per second. `None` means that the client reads everything
     /// immediately, and 0 that it reads nothing.
     pub(crate) read_bytes_per_second: Option<u64>,
@@ -88,9 +92,9 @@ impl ClientConnections {
 
     /// Id of the simulated call to which a request belongs, or `None` if it belongs to none.
     pub(crate) fn call_of(&self, conn: Option<ConnId>, id: u64) -> Option<usize> {
-        let hostile =
-            conn.and_then(|conn| self.by_id.get(&conn)).is_some_and(ClientConnection::is_hostile);
-        (!hostile && id < INTERNAL_ID_OFFSET).then_some(id as usize)
+        let connection = conn.and_then(|conn| self.by_id.get(&conn));
+        let has_no_calls = connection.is_some_and(|it| it.is_hostile() || it.zookeeper.is_some());
+        (!has_no_calls && id < INTERNAL_ID_OFFSET).then_some(id as usize)
     }
 
     /// Unanswered calls that were made without a client connection: those in `pending_requests`,
@@ -114,9 +118,17 @@ impl ClientConnection {
         matches!(&self.client, ClientKind::Hostile(hostile) if hostile.never_finishes_request())
     }
 
+    /// True if the service has taken every request that has arrived.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.inbox.is_empty()
+            && self.decoded_requests.is_empty()
+            && self.zookeeper.as_ref().is_none_or(ZkSocket::is_drained)
+    }
+
     /// Number of bytes that the process buffers for this connection.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.partial_bytes
+            + self.zookeeper.as_ref().map_or(0, |socket| socket.buffer.len())
             + self
                 .decoded_requests
                 .iter()

@@ -3,7 +3,7 @@
 
 use super::commands;
 use crate::plan::Plan;
-use crate::plan::fault::{Fault, HostileKind, PlannedFault};
+use crate::plan::fault::{Fault, HostileKind, PlannedFault, ZkHostileKind};
 use std::fmt::Debug;
 use std::iter;
 use zabkeeper_core::api::{
@@ -42,14 +42,14 @@ pub struct HostileClient {
 }
 
 impl HostileClient {
-    /// Requests that the client sends as soon as it has connected. Their answers are not checked.
+    /// Native requests that the client sends as soon as it has connected. Their answers are not checked.
     pub fn initial_requests(&self) -> Vec<ClientRequest> {
         let watched = Path::parse("watched").expect("a plain segment");
         let value = vec![b'g'; 400].into();
         let level = ReadLevel::Local(Revision::ZERO);
         let parent = Path::parse("k").expect("a plain segment");
         let op = match self.kind {
-            HostileKind::Silent => return Vec::new(),
+            HostileKind::Silent | HostileKind::ZooKeeper(_) => return Vec::new(),
             HostileKind::Unfinished => {
                 let path = Path::parse("guest").expect("a plain segment");
                 Op::Write(Command::Set { path, value })
@@ -115,7 +115,9 @@ impl HostileClient {
     /// Read rate in bytes per second; 0 if the client reads no answers.
     pub fn read_bytes_per_second(&self) -> Option<u64> {
         match self.kind {
-            HostileKind::NeverReading => Some(0),
+            HostileKind::NeverReading | HostileKind::ZooKeeper(ZkHostileKind::NeverReading) => {
+                Some(0)
+            }
             HostileKind::SlowReading => Some(2_000),
             HostileKind::Silent
             | HostileKind::Unfinished
@@ -128,7 +130,8 @@ impl HostileClient {
             | HostileKind::Transacting
             | HostileKind::Uploading
             | HostileKind::Deleting
-            | HostileKind::WritingDeep => Some(10_000_000),
+            | HostileKind::WritingDeep
+            | HostileKind::ZooKeeper(_) => Some(10_000_000),
         }
     }
 }

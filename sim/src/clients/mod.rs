@@ -6,3 +6,4 @@ pub mod history;
 pub mod hostile;
 pub mod processes;
 pub(crate) mod transport;
+pub(crate) mod zookeeper;

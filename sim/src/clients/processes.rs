@@ -177,7 +177,8 @@ pub(crate) const PROBE_CLIENT_ID: u32 = 1_000;
 impl ClientProcesses {
     /// Describes the changes that a watching client has not received yet, if any.
     pub(crate) fn unreported_changes(&self, log: &GlobalLog) -> Option<String> {
-        self.watch_checkers().find_map(|checker| checker.describe_unreported_changes(log))
+        let mut checkers = self.watch_checkers().filter(|checker| !checker.is_blocked_by_acl(log));
+        checkers.find_map(|checker| checker.describe_unreported_changes(log))
     }
 
     /// Checks that the reported changes lead each watching client to the committed state. Clients

@@ -1,16 +1,22 @@
 //! The transport that the production service uses in place of sockets.
 
 use super::connections::{ClientConnection, ClientKind};
+use super::zookeeper::socket::NextPacket;
+use crate::model::net::pipe::Packet;
 use crate::model::size;
 use crate::violation::{CheckResult, ensure, fail};
 use std::collections::BTreeMap;
-use zabkeeper_core::api::{Command, Op, Query, RequestResult, Response};
+use std::slice;
+use zabkeeper_core::api::{
+    Command, Op, Query, RequestResult, Response, ZkRead, ZkRequest, ZkWatchCounts, ZkWatchKind,
+};
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::{
-    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult,
+    Transport, ZkNodeState,
 };
 use zabkeeper_core::store::{Store, request_cost};
-use zabkeeper_core::types::{ConnId, Micros, NodeId, Rng, RngExt};
+use zabkeeper_core::types::{ConnId, Micros, NodeId, Payload, Rng, RngExt};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::ClientReply;
 
@@ -55,16 +61,23 @@ pub(crate) struct SimTransport<'a> {
 /// Change to a client connection that the simulation must handle after the service has run.
 pub(crate) enum ConnChange {
     /// A reply was sent on a connection of the simulated network.
-    Reply(ConnId, ClientReply),
+    Reply(ConnId, Packet),
     /// A reply waits for a slow client. The simulation must schedule the client's next read.
     SlowReader(ConnId),
     /// The service has closed a connection.
-    Closed(ClientConnection, Option<ClientFault>),
+    Closed(Box<ClientConnection>, Option<ClientFault>),
 }
 
 impl Transport for SimTransport<'_> {
     fn read(&mut self, conn: ConnId, max: usize, expected: usize) -> Option<SocketReadResult> {
         let connection = self.connections.get_mut(&conn)?;
+        if let Some(socket) = &mut connection.zookeeper {
+            let missing = expected.saturating_sub(socket.buffer.len()).max(1);
+            let bytes = socket.read(if expected > 0 { missing } else { max });
+            let has_more = !socket.unread.is_empty();
+            let is_eof = connection.input_closed && !has_more;
+            return Some(SocketReadResult { bytes, has_more, is_eof });
+        }
         let max = if expected > 0 {
             expected.saturating_sub(connection.partial_bytes).max(1)
         } else {
@@ -91,15 +104,27 @@ impl Transport for SimTransport<'_> {
 
     fn next_request(&mut self, conn: ConnId) -> NextRequest {
         let Some(connection) = self.connections.get_mut(&conn) else { return NextRequest::Invalid };
+        if let Some(socket) = &mut connection.zookeeper {
+            return match socket.next_packet() {
+                Ok(NextPacket::Request(request, bytes)) => {
+                    *self.max_watch_depth =
+                        recursive_watch_depth(&request).max(*self.max_watch_depth);
+                    self.count_work(bytes, zookeeper_element_count(&request));
+                    NextRequest::Request(request)
+                }
+                Ok(NextPacket::Partial(bytes)) => NextRequest::Partial(bytes),
+                Err(error) => {
+                    assert!(connection.is_hostile(), "the codec refuses a valid packet: {error}");
+                    NextRequest::Invalid
+                }
+            };
+        }
         let Some(next) = connection.decoded_requests.pop_front() else {
             let partial = connection.inbox.front().filter(|_| connection.partial_bytes > 0);
             return NextRequest::Partial(partial.map_or(0, |next| size::client_op_bytes(&next.op)));
         };
         let length = size::client_op_bytes(&next.op);
         let elements = size::txn_element_count(&next.op);
-        let work = length.max(TXN_ELEMENT_COST_BYTES * elements);
-        self.total_work_bytes += work;
-        self.largest_work_bytes = self.largest_work_bytes.max(work);
         if let Op::Read { query: Query::Watch { watch, .. }, .. } = &next.op {
             *self.max_watch_depth = watch.path.segments().count().max(*self.max_watch_depth);
         }
@@ -111,6 +136,7 @@ impl Transport for SimTransport<'_> {
             }
             _ => Ok(next.op),
         };
+        self.count_work(length, elements);
         NextRequest::Request(InboundRequest { id: next.id, timeout, bytes, op })
     }
 
@@ -148,7 +174,14 @@ impl Transport for SimTransport<'_> {
             }
             _ => {}
         }
-        connection.outbox.push_back((ClientReply { id, result: result.clone() }, bytes));
+        let (packet, bytes) = match connection.zookeeper.as_mut().map(|it| it.encode(reply)) {
+            Some(encoded) => {
+                let bytes = encoded.len();
+                (Packet::Bytes(encoded), bytes)
+            }
+            None => (Packet::Reply(Box::new(ClientReply { id, result: result.clone() })), bytes),
+        };
+        connection.outbox.push_back((packet, bytes));
         connection.outbox_bytes += bytes;
         if was_empty && connection.read_bytes_per_second.is_some() {
             self.changes.push(ConnChange::SlowReader(conn));
@@ -180,7 +213,7 @@ impl Transport for SimTransport<'_> {
 
     fn close(&mut self, conn: ConnId, fault: Option<ClientFault>) {
         if let Some(connection) = self.connections.remove(&conn) {
-            self.changes.push(ConnChange::Closed(connection, fault));
+            self.changes.push(ConnChange::Closed(Box::new(connection), fault));
         }
     }
 
@@ -196,13 +229,52 @@ impl Transport for SimTransport<'_> {
         self.replica.app().implicit_key_count(command, enough)
     }
 
+    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
+        ZkNodeState::of(self.replica)
+    }
+
+    fn four_letter_word(&mut self, _conn: ConnId, word: [u8; 4], _: ZkWatchCounts) -> Payload {
+        word.as_slice().into()
+    }
+
     fn is_out_of_time(&mut self) -> bool {
         self.events_since_time_check = 0;
         self.rng.as_mut().is_some_and(|rng| rng.chance(100_000))
     }
 }
 
+/// Number of path segments of the deepest recursive watch that a ZooKeeper request sets.
+fn recursive_watch_depth(request: &InboundRequest) -> usize {
+    let watches = match &request.op {
+        Ok(Op::ZooKeeper(ZkRequest::AddWatch(watch))) => slice::from_ref(watch),
+        Ok(Op::ZooKeeper(ZkRequest::Read { read: ZkRead::SetWatches { watches, .. }, .. })) => {
+            watches
+        }
+        _ => &[],
+    };
+    let recursive = watches.iter().filter(|watch| watch.kind == ZkWatchKind::Recursive);
+    recursive.map(|watch| watch.path.segments().count()).max().unwrap_or_default()
+}
+
+/// Number of operations or watches in a ZooKeeper request.
+fn zookeeper_element_count(request: &InboundRequest) -> usize {
+    match &request.op {
+        Ok(Op::ZooKeeper(ZkRequest::Write(ops))) => ops.len(),
+        Ok(Op::ZooKeeper(ZkRequest::Read { read: ZkRead::SetWatches { watches, .. }, .. })) => {
+            watches.len()
+        }
+        _ => 0,
+    }
+}
+
 impl SimTransport<'_> {
+    /// Records that the service has taken a request with this size and number of elements.
+    fn count_work(&mut self, bytes: usize, elements: usize) {
+        let work = bytes.max(TXN_ELEMENT_COST_BYTES * elements);
+        self.total_work_bytes += work;
+        self.largest_work_bytes = self.largest_work_bytes.max(work);
+    }
+
     /// Checks what the service has done through this transport. `batch` is its limit for the work
     /// of one loop iteration.
     pub(crate) fn check_limits(&self, node: NodeId, batch: usize) -> CheckResult {

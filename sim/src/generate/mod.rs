@@ -7,6 +7,7 @@ mod options;
 mod profiles;
 mod scenarios;
 pub mod swarm;
+mod zookeeper;
 
 use crate::plan::Plan;
 use crate::plan::fault::PlannedFault;
@@ -25,6 +26,7 @@ use scenarios::{
 };
 use swarm::SwarmConfig;
 use zabkeeper_core::types::{Rng, RngExt};
+use zookeeper::maybe_add_zookeeper_clients;
 
 /// Protocol steps that can trigger a fault, as names of the `Note`s that report them.
 const FAULT_TRIGGERS: [&str; 13] = [
@@ -56,6 +58,7 @@ impl Plan {
         let ops = generate_ops(&stream_rng(seed, RngStream::Workload), swarm);
         let mut plan = Self { seed, mutant: None, options: swarm.options.clone(), faults, ops };
         maybe_use_majority_scenario(&mut rng.split(MAJORITY_RNG_STREAM), swarm, &mut plan);
+        maybe_add_zookeeper_clients(&mut stream_rng(seed, RngStream::ZooKeeper), &mut plan);
         plan.faults.sort_by_key(|planned| planned.at);
         if swarm.options.clients.is_none() && swarm.options.wide.is_none() {
             plan.ops.extend(ops_around_suspensions(&plan.faults, swarm.options.nodes));

@@ -3,6 +3,7 @@
 use super::disk::queue::DiskFile;
 use crate::plan::fault::{FakeHandshake, Fault, FloodKind, VoteForgery};
 use std::fmt::Debug;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use zabkeeper_core::api::{RequestResult, Response};
 use zabkeeper_core::types::{ConnId, NodeId, Txid};
@@ -94,6 +95,10 @@ pub enum WorldEvent {
     ClientConnect { client: u32, conn: ConnId, refused: bool },
     /// A client's connection attempt has failed.
     ClientConnectFailed { client: u32, conn: ConnId },
+    /// A timer of a ZooKeeper client fires.
+    ZooKeeperTick { client: u32, at: u64 },
+    /// A ZooKeeper client's connection attempt from `address` arrives at a node.
+    ZooKeeperConnect { client: u32, address: Ipv4Addr, node: NodeId, is_refused: bool },
     /// A client's request reaches its deadline. The request must have ended by then.
     CallDeadline { call: usize },
     /// The faults end and the quiet period begins.

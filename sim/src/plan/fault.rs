@@ -217,6 +217,8 @@ pub enum Fault {
     /// An operator requests a membership change from the leader. `choice` selects the affected
     /// nodes.
     ChangeMembers { change: MemberChange, choice: u32 },
+    /// An operator asks the leader for the feature level of the ZooKeeper port.
+    RaiseFeatureLevel,
 }
 
 impl Fault {
@@ -253,6 +255,7 @@ impl Fault {
             Self::ReplayVotes { .. } => "echoes of old votes",
             Self::WallClockJump { .. } => "wall clock step",
             Self::ChangeMembers { .. } => "change of the members",
+            Self::RaiseFeatureLevel => "raise of the feature level",
         }
     }
 }
@@ -419,4 +422,25 @@ pub enum HostileKind {
     Uploading,
     /// Creates a subtree, and sends transactions that delete it and are then rolled back.
     Deleting,
+    /// Uses ZooKeeper's protocol.
+    ZooKeeper(ZkHostileKind),
+}
+
+/// Behaviour of a misbehaving ZooKeeper client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ZkHostileKind {
+    /// Sends no handshake.
+    Silent,
+    /// Stops sending at a random byte.
+    Unfinished,
+    /// Watches all keys and sends requests, but never reads events or replies.
+    NeverReading,
+    /// Sends packets in which some bytes are random.
+    Garbage,
+    /// Sets hundreds of watches.
+    Watching,
+    /// Sends multis with a hundred operations.
+    Transacting,
+    /// Sends a four-letter word.
+    FourLetterWord,
 }

@@ -6,6 +6,7 @@ pub mod fault;
 pub mod op;
 pub mod options;
 pub mod service;
+pub mod zookeeper;
 
 use fault::{Fault, PlannedFault};
 use op::PlannedOp;

@@ -61,5 +61,8 @@ impl OpKind {
 /// ones, because it checks each key separately, but a transaction can use several keys.
 pub const FIRST_TXN_KEY: u32 = 1_000;
 
+/// Keys on which ZooKeeper clients set ACLs. They have a parent of their own.
+pub(crate) const PROTECTED_KEYS: [u32; 2] = [1_200, 1_201];
+
 /// Each transaction on this key creates a new key below it, which expires after three seconds.
 pub(crate) const EXPIRING_KEY: u32 = 1_170;

@@ -2,6 +2,7 @@
 
 use super::bandwidth::{Bandwidth, transfer_micros};
 use super::service::{self, ServiceOptions};
+use super::zookeeper::ZooKeeperOptions;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use zabkeeper_core::client;
@@ -38,6 +39,9 @@ pub struct SimOptions {
     /// duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wide: Option<Bandwidth>,
+    /// Options of the clients that use ZooKeeper's protocol; `None` if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zookeeper: Option<ZooKeeperOptions>,
 }
 
 /// Options of the production client, see [`client::Config`].
@@ -237,12 +241,18 @@ impl SimOptions {
             clients: None,
             service: None,
             wide: None,
+            zookeeper: None,
         }
     }
 
     /// Returns the limits that apply to clients at a node.
     pub fn service_limits(&self) -> zabkeeper_core::service::Limits {
-        service::limits_or_default(self.service.as_ref())
+        let mut limits = service::limits_or_default(self.service.as_ref());
+        limits.leader_wait = Micros::new(self.timeouts.hold);
+        if let Some(zookeeper) = &self.zookeeper {
+            limits.zookeeper_watch_bytes = zookeeper.watch_bytes;
+        }
+        limits
     }
 
     /// Configuration of the core for a node.

@@ -176,7 +176,7 @@ impl Shrinker {
 
 /// Changes with which the search simplifies the options of a plan. Each change disables one kind of
 /// random fault or one feature.
-const OPTION_SIMPLIFIERS: [fn(&mut Plan); 13] = [
+const OPTION_SIMPLIFIERS: [fn(&mut Plan); 14] = [
     |plan| plan.options.net.slow = 0,
     |plan| plan.options.net.lose = 0,
     |plan| plan.options.net.twice = 0,
@@ -190,4 +190,5 @@ const OPTION_SIMPLIFIERS: [fn(&mut Plan); 13] = [
     |plan| plan.options.tick_late = 0,
     |plan| plan.options.codec = false,
     |plan| plan.options.clients = None,
+    |plan| plan.options.zookeeper = None,
 ];

@@ -160,6 +160,10 @@ impl World {
             WorldEvent::ClientConnectFailed { client, conn } => {
                 self.on_client_connect_failed(client, conn)
             }
+            WorldEvent::ZooKeeperTick { client, at } => self.on_zookeeper_tick(client, at),
+            WorldEvent::ZooKeeperConnect { client, address, node, is_refused } => {
+                self.on_zookeeper_connect(client, address, node, is_refused)
+            }
             WorldEvent::CallDeadline { call } => {
                 client::check_ended_by_deadline(&self.history.calls[call])
             }

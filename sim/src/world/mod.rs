@@ -22,6 +22,7 @@ use crate::model::quiet_period::QuietPeriod;
 use crate::plan::Plan;
 use crate::plan::options::SimOptions;
 use crate::report::trace::{Trace, TraceEventKind};
+use clients::zookeeper::ZkProcess;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -50,6 +51,7 @@ pub struct World {
     pub peaks: BTreeMap<&'static str, u64>,
     /// Virtual time in microseconds.
     pub now: u64,
+    pub(crate) zookeeper_clients: BTreeMap<u32, ZkProcess>,
     pub(crate) queue_limits: QueueLimits,
     /// Size in bytes of the largest value that clients write.
     pub(crate) max_value_bytes: u64,

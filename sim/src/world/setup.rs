@@ -43,6 +43,7 @@ impl World {
             trace: Trace::new(record_trace),
             event_counts: BTreeMap::new(),
             peaks: BTreeMap::new(),
+            zookeeper_clients: BTreeMap::new(),
             queue_limits: QueueLimits::new(&options_with_spares, max_value_bytes),
             max_value_bytes,
             action_rates: ActionRates::new(has_forged_messages(&plan)),
@@ -96,5 +97,6 @@ impl World {
         }
         self.queue.push(self.plan.options.duration, WorldEvent::StartQuietPeriod);
         self.start_watchers();
+        self.start_zookeeper_clients();
     }
 }

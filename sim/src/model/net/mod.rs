@@ -138,6 +138,11 @@ impl Network {
         self.client_sites.insert(machine_of(client), node);
     }
 
+    /// Removes a client from its site, so that no cut affects it.
+    pub(crate) fn unplace_client(&mut self, client: u32) {
+        self.client_sites.remove(&machine_of(client));
+    }
+
     /// Node whose links a machine uses: the machine's own node or, for a client, the node at its
     /// site.
     fn site_of(&self, machine: NodeId) -> Option<NodeId> {

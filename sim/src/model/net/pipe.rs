@@ -18,6 +18,8 @@ pub enum Packet {
     Request(Box<ClientRequest>),
     /// Reply to a client.
     Reply(Box<ClientReply>),
+    /// A part of the byte stream of a ZooKeeper connection.
+    Bytes(Vec<u8>),
     /// The connection is closed or broken. This is the last packet that an end receives.
     Fin,
 }
@@ -87,7 +89,7 @@ pub(crate) fn flow_control_bytes(packet: &Packet) -> u64 {
 pub fn packet_bytes(packet: &Packet) -> u64 {
     match packet {
         Packet::Message(_, message) => message_bytes(message),
-        Packet::Open | Packet::Request(_) | Packet::Reply(_) | Packet::Fin => 0,
+        Packet::Open | Packet::Request(_) | Packet::Reply(_) | Packet::Bytes(_) | Packet::Fin => 0,
     }
 }
 
@@ -96,7 +98,11 @@ pub(super) fn record_lost(lost: &mut Option<Vec<u64>>, packets: impl IntoIterato
     if let Some(lost) = lost {
         lost.extend(packets.into_iter().filter_map(|packet| match packet {
             Packet::Message(seq, _) => Some(seq),
-            Packet::Open | Packet::Request(_) | Packet::Reply(_) | Packet::Fin => None,
+            Packet::Open
+            | Packet::Request(_)
+            | Packet::Reply(_)
+            | Packet::Bytes(_)
+            | Packet::Fin => None,
         }));
     }
 }

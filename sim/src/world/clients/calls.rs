@@ -6,7 +6,7 @@ use crate::model::event::WorldEvent;
 use crate::report::trace::TraceEventKind;
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
-use zabkeeper_core::api::{Refusal, RequestResult, Response};
+use zabkeeper_core::api::{CommandError, Refusal, RequestResult, Response};
 use zabkeeper_core::types::{NodeId, RequestId, RngExt};
 
 impl World {
@@ -99,6 +99,11 @@ impl World {
         }
         client::check_real_time_order(&self.history.calls[call], &result)?;
         self.count_event(match &result {
+            RequestResult::Done {
+                response:
+                    Response::PermissionDenied | Response::Written(Err(CommandError::PermissionDenied)),
+                ..
+            } => "client: permission denied",
             RequestResult::Done { response: Response::Written(_), .. } => "client: written",
             RequestResult::Done { response: Response::Txn(txn_result), .. }
                 if txn_result.steps.is_err() =>

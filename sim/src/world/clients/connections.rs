@@ -3,6 +3,8 @@
 use crate::check::fairness;
 use crate::clients::connections::{ClientConnection, ClientConnections, ClientKind};
 use crate::clients::hostile::HostileClient;
+use crate::clients::zookeeper::hostile::initial_bytes;
+use crate::clients::zookeeper::socket::ZkSocket;
 use crate::model::disk::queue::DiskFile;
 use crate::model::event::WorldEvent;
 use crate::model::host::host_index;
@@ -33,6 +35,25 @@ impl World {
         let _ = self.admit_connection(node, ClientKind::Regular(net_conn), addr);
     }
 
+    /// Opens a ZooKeeper client's connection to a node.
+    pub(crate) fn accept_zookeeper_client(&mut self, node: NodeId, net_conn: ConnId, addr: IpAddr) {
+        if let Some(conn) = self.admit_connection(node, ClientKind::Regular(net_conn), addr) {
+            self.attach_zookeeper_codec(node, conn, addr, Vec::new());
+            self.schedule_iteration(node);
+        }
+    }
+
+    /// Makes a new connection a ZooKeeper connection, on which the bytes `input` have arrived.
+    fn attach_zookeeper_codec(&mut self, node: NodeId, conn: ConnId, addr: IpAddr, input: Vec<u8>) {
+        let mut socket = ZkSocket::new(addr, &mut self.host_mut(node).rng);
+        socket.unread = input;
+        let Some(connections) = self.connections_mut(node) else { return };
+        connections.service.mark_zookeeper(conn);
+        if let Some(connection) = connections.by_id.get_mut(&conn) {
+            connection.zookeeper = Some(socket);
+        }
+    }
+
     /// Opens the connection of a misbehaving client from this address.
     pub(crate) fn accept_hostile_client(
         &mut self,
@@ -41,9 +62,14 @@ impl World {
         addr: IpAddr,
     ) {
         let requests = hostile.initial_requests();
+        let HostileClient { kind, request_count } = hostile;
         let Some(conn) = self.admit_connection(node, ClientKind::Hostile(hostile), addr) else {
             return;
         };
+        if let HostileKind::ZooKeeper(kind) = kind {
+            let input = initial_bytes(kind, request_count, &mut self.host_mut(node).rng);
+            self.attach_zookeeper_codec(node, conn, addr, input);
+        }
         let now = self.now;
         let host = self.host_mut(node);
         let clock = host.clock(now).at;
@@ -84,6 +110,7 @@ impl World {
         }
         let connection = ClientConnection {
             client,
+            zookeeper: None,
             inbox: VecDeque::new(),
             partial_bytes: 0,
             decoded_requests: VecDeque::new(),
@@ -119,6 +146,11 @@ impl World {
                 let call = request.id as usize;
                 connection.inbox.push_back(*request);
                 self.trace.record_diagram(|diagram| diagram.on_request_arrived(now, call));
+            }
+            Packet::Bytes(bytes) => {
+                if let Some(socket) = &mut connection.zookeeper {
+                    socket.unread.extend(bytes);
+                }
             }
             // At random, the process learns immediately that the connection is broken, or sees only
             // that the client has stopped sending.
@@ -219,12 +251,7 @@ impl World {
             let unread_sizes: Vec<usize> =
                 connection.outbox.iter().map(|(_, bytes)| *bytes).collect();
             ensure!(
-                matches!(
-                    fault,
-                    ClientFault::Idle
-                        | ClientFault::MemoryPressure
-                        | ClientFault::TooManyStatusOnly
-                ),
+                may_affect_regular_client(fault, connection.zookeeper.is_some()),
                 "no client is dropped without cause",
                 "{node} drops a client as {fault:?}, which does all it should: it takes {:?} bytes a second, and \
                  answers of {unread_sizes:?} bytes wait",
@@ -268,11 +295,11 @@ impl World {
         connections.service.check_invariants();
         fairness::check_small_requests_get_memory(&connections.service)?;
         for (conn, connection) in &connections.by_id {
-            let is_read = connection.inbox.is_empty() && connection.decoded_requests.is_empty();
             ensure!(
-                is_read
+                connection.is_drained()
                     || connection.never_finishes_request()
-                    || connections.service.is_waiting(*conn),
+                    || connections.service.is_waiting(*conn)
+                    || connections.service.is_closing(*conn),
                 "nobody is forgotten",
                 "{node} has not read all of {conn}, and will not"
             );
@@ -334,6 +361,22 @@ impl World {
 
     pub(crate) fn connections_mut(&mut self, node: NodeId) -> Option<&mut ClientConnections> {
         self.hosts[host_index(node)].process.as_mut().map(|process| &mut process.connections)
+    }
+}
+
+/// True if a node may close the connection of a well-behaved client for this reason.
+fn may_affect_regular_client(fault: ClientFault, is_zookeeper: bool) -> bool {
+    match fault {
+        ClientFault::Idle | ClientFault::MemoryPressure | ClientFault::TooManyStatusOnly => true,
+        ClientFault::SlowReader => false,
+        // The network can delay a part of a ZooKeeper client's request.
+        ClientFault::IncompleteRequest
+        | ClientFault::ZxidAhead
+        | ClientFault::Unavailable
+        | ClientFault::Refused(_)
+        | ClientFault::UnknownResult
+        | ClientFault::SessionLost
+        | ClientFault::WatchMemory => is_zookeeper,
     }
 }
 

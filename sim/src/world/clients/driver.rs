@@ -348,7 +348,7 @@ impl World {
                 process.conns.remove(&conn);
                 if open { Event::Closed(conn) } else { Event::ConnectFailed(conn) }
             }
-            Packet::Request(_) | Packet::Message(..) => return Ok(()),
+            Packet::Request(_) | Packet::Message(..) | Packet::Bytes(_) => return Ok(()),
         };
         self.drive_client(client, event)
     }

@@ -5,3 +5,4 @@ mod connections;
 mod driver;
 mod serving;
 mod watchers;
+pub(super) mod zookeeper;

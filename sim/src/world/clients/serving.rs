@@ -18,7 +18,6 @@ use zabkeeper_core::service::{InboundRequest, NodeBacklog, Service};
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, EntryMeta, Instant, Micros, NodeId, Revision};
 use zabkeeper_core::zab::Event;
-use zabkeeper_proto::client::ClientReply;
 
 impl World {
     /// Calls `action` with the service of a process and its connections, then carries out and
@@ -75,6 +74,8 @@ impl World {
         at: Revision,
         effects: &[Effect],
     ) -> CheckResult {
+        // ZooKeeper's recursive watches have an index of their own.
+        let indexes = 1 + usize::from(self.has_zookeeper_watches(node));
         let Some(connections) = self.connections_mut(node) else { return Ok(()) };
         let searches =
             mutants::count_watch_searches(|| connections.service.on_applied(at, effects));
@@ -83,7 +84,7 @@ impl World {
         let changes = effects.len();
         let levels = connections.max_watch_depth;
         ensure!(
-            searches <= changes * (levels + 2),
+            searches <= indexes * changes * (levels + 2),
             "the work of a turn is limited",
             "{node} searched its watches {searches} times for {changes} changes, although no watch \
              is more than {levels} levels deep"
@@ -94,9 +95,14 @@ impl World {
         Ok(())
     }
 
-    fn send_reply(&mut self, net_conn: ConnId, reply: ClientReply) {
-        let reply = if self.plan.options.codec { codec::round_trip_reply(reply) } else { reply };
-        self.net.send_packet(net_conn, Packet::Reply(Box::new(reply)), self.now, &mut self.queue);
+    fn send_reply(&mut self, net_conn: ConnId, packet: Packet) {
+        let packet = match packet {
+            Packet::Reply(reply) if self.plan.options.codec => {
+                Packet::Reply(Box::new(codec::round_trip_reply(*reply)))
+            }
+            packet => packet,
+        };
+        self.net.send_packet(net_conn, packet, self.now, &mut self.queue);
     }
 
     /// Runs a loop iteration of a node's client service: reads requests, passes them to the replica
@@ -137,6 +143,7 @@ impl World {
             self.reply_to_local_calls(node);
             self.sweep_slow_clients_if_due(node)?;
             self.check_service(node)?;
+            self.check_zookeeper_watches_freed(node)?;
             self.schedule_iteration(node);
         }
         Ok(())

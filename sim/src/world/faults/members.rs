@@ -7,6 +7,7 @@ use crate::plan::fault::MemberChange;
 use crate::violation::CheckResult;
 use crate::world::World;
 use std::sync::Arc;
+use zabkeeper_core::api::ZOOKEEPER_FEATURE_LEVEL;
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, RngExt};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeRequest, ChangeStep, Event, Identity, JoinInfo, LogBase,
@@ -57,6 +58,22 @@ impl World {
             return Ok(());
         }
         self.count_event(&format!("member change: {change:?}"));
+        self.deliver(leader, Event::Administer(request))
+    }
+
+    /// Requests the feature level of the ZooKeeper port, if the leader would accept it.
+    pub(crate) fn raise_feature_level(&mut self, leader: NodeId) -> CheckResult {
+        let Some(process) = &self.host(leader).process else { return Ok(()) };
+        let node = process.replica.node();
+        let request = AdminRequest::RaiseLevel(ZOOKEEPER_FEATURE_LEVEL);
+        // An absent node might run an older release.
+        if node.ensemble().latest().level() >= ZOOKEEPER_FEATURE_LEVEL
+            || !node.status().absent_members().is_empty()
+            || node.check_admin(&request).is_err()
+        {
+            return Ok(());
+        }
+        self.count_event("zookeeper: feature level raised");
         self.deliver(leader, Event::Administer(request))
     }
 

@@ -174,6 +174,7 @@ impl World {
             Fault::ChangeMembers { change, choice } => {
                 self.change_members(leader, change, choice)?;
             }
+            Fault::RaiseFeatureLevel => self.raise_feature_level(leader)?,
         }
         Ok(())
     }

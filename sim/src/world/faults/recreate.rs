@@ -44,6 +44,7 @@ impl World {
                 WorldEvent::StartProcess { node, boot },
             );
         }
+        self.break_zookeeper_connections()?;
         self.break_client_connections()
     }
 }

@@ -66,6 +66,9 @@ impl World {
             return Ok(());
         };
         if let Some(client) = client_of(end.node) {
+            if self.zookeeper_clients.contains_key(&client) {
+                return self.on_packet_to_zookeeper_client(client, &end, packet);
+            }
             return self.on_packet_to_client(client, &end, packet);
         }
         if !self.is_running(end.node, end.boot) {
@@ -87,7 +90,7 @@ impl World {
                 self.trace_arrival(end.node, seq);
                 Event::Received { conn, msg }
             }
-            Packet::Request(_) | Packet::Reply(_) => return Ok(()),
+            Packet::Request(_) | Packet::Reply(_) | Packet::Bytes(_) => return Ok(()),
             Packet::Fin => Event::Closed(conn),
         };
         self.deliver(end.node, event)

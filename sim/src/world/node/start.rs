@@ -6,6 +6,7 @@ use crate::model::host::{Process, host_index};
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
+use zabkeeper_core::api::ZOOKEEPER_FEATURE_LEVEL;
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::types::{BootToken, NodeId, Version, VersionRange};
 use zabkeeper_core::zab::{HaltReason, MIN_RECONFIG_LEVEL};
@@ -70,7 +71,10 @@ impl World {
         // older release might never be able to accept that entry.
         let formed = self.hosts.iter().any(|host| host.formation_is_durable);
         let release_boot = if formed { boot + 1 } else { 1 };
-        let release = if formed && self.has_spare_machines() {
+        let zookeeper = self.plan.options.zookeeper.as_ref();
+        let release = if zookeeper.is_some_and(|options| self.now >= options.upgrade_at) {
+            VersionRange::upto(ZOOKEEPER_FEATURE_LEVEL)
+        } else if formed && self.has_spare_machines() {
             // The members can change only if all nodes support this feature level.
             VersionRange::upto(MIN_RECONFIG_LEVEL)
         } else {

@@ -128,8 +128,10 @@ impl World {
                     let mut effects = out.effects[range].to_vec();
                     // For a few log entries, repeat the changes until there are too many for a
                     // watch to report. Clients must then read the current state to learn what has
-                    // changed.
-                    if self.plan.options.service.is_some() && self.host_mut(node).rng.chance(2_000)
+                    // changed. ZooKeeper's watches have no such limit, and would report the copies.
+                    if self.plan.options.service.is_some()
+                        && self.host_mut(node).rng.chance(2_000)
+                        && !self.has_zookeeper_watches(node)
                     {
                         effects = effects.into_iter().cycle().take(10_001).collect();
                     }

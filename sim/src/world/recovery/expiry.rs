@@ -4,12 +4,13 @@
 use crate::violation::{Violation, ensure};
 use crate::world::World;
 use zabkeeper_core::api::{KeyValue, Owner};
+use zabkeeper_core::types::NodeId;
 
 /// The run does not wait for longer timeouts, because simulating them takes too long.
 const MAX_AWAITED_TIMEOUT_MILLIS: u64 = 3_000;
 
 impl World {
-    /// True if the run must continue until a session or key has expired. `deadline` is the time by
+    /// True if the run must continue until a session, its connection or a key has expired. `deadline` is the time by
     /// which one with a timeout of zero must be gone.
     pub(crate) fn awaits_expiry(&self, deadline: u64) -> Result<bool, Violation> {
         let log = &self.checks.log;
@@ -23,6 +24,7 @@ impl World {
             return Ok(true);
         }
         let keys = log.keys_at(log.last_committed().revision);
+        let keys = keys.filter(|key| !log.zookeeper.is_container(&key.path));
         let expiring = keys.filter_map(|key| Some((key, lifetime_millis(key)?)));
         if let Some((key, millis)) = expiring.min_by_key(|(_, millis)| *millis)
             && millis <= MAX_AWAITED_TIMEOUT_MILLIS
@@ -30,7 +32,23 @@ impl World {
             ensure!(is_in_time(millis), "expired keys disappear", "{key:?} still exists");
             return Ok(true);
         }
+        if let Some((node, millis)) = self.zookeeper_conn_timeouts().min_by_key(|(_, it)| *it)
+            && millis <= MAX_AWAITED_TIMEOUT_MILLIS
+        {
+            ensure!(is_in_time(millis), "dead sessions end", "{node} keeps a connection open");
+            return Ok(true);
+        }
         Ok(false)
+    }
+
+    /// The node and the session timeout of each ZooKeeper connection of a healthy node.
+    fn zookeeper_conn_timeouts(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        let healthy = self.quiet_period.iter().flat_map(|quiet| &quiet.healthy_nodes);
+        let processes = healthy.filter_map(|node| self.host(*node).process.as_ref());
+        processes.flat_map(|process| {
+            let sockets = process.connections.by_id.values().flat_map(|conn| &conn.zookeeper);
+            sockets.filter_map(|it| Some((process.status.node, it.session_timeout_millis()?)))
+        })
     }
 }
 

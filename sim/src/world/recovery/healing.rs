@@ -212,6 +212,7 @@ impl World {
             membership_version: Txid::ZERO,
             probes: BTreeMap::new(),
         });
+        self.end_zookeeper_faults()?;
         for node in &nodes {
             self.close_hostile_clients(*node);
             if self

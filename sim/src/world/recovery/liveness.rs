@@ -62,7 +62,8 @@ impl World {
         if let Some(recovery) = quiet.last_recovery {
             return self.check_leader_is_stable(recovery);
         }
-        match blocker.or_else(|| self.unrecovered_clients_reason()) {
+        let blocker = blocker.or_else(|| self.unrecovered_clients_reason());
+        match blocker.or_else(|| self.unrecovered_zookeeper_client()) {
             Some(blocker) => self.check_recovery_deadline(&blocker),
             None => {
                 self.record_recovery();

@@ -1,0 +1,249 @@
+//! Checks what a ZooKeeper client receives on one connection.
+//!
+//! - ZooKeeperReply (80): a reply shows exactly the state at its zxid, which lies between the
+//!   connection's earlier and later writes. The zxids of a client never go back.
+//! - ZooKeeperWatch (81): between two replies come exactly the events of the entries between their
+//!   zxids, except for the nodes that the connection may not read.
+
+use super::model::ZkModel;
+use super::tree::{LATEST, TreeView};
+use super::watches::WatchSet;
+use crate::check::global_log::GlobalLog;
+use crate::variants::unknown_variant;
+use crate::violation::{CheckResult, ensure, fail};
+use std::collections::VecDeque;
+use zabkeeper_core::api::{
+    Permissions, ZkError, ZkEvent, ZkIds, ZkOpResult, ZkRead, ZkRequest, ZkResponse, ZkStat,
+};
+use zabkeeper_core::types::{Revision, SessionId};
+
+const REPLY_INVARIANT: &str = "ZooKeeperReply (80)";
+const WATCH_INVARIANT: &str = "ZooKeeperWatch (81)";
+
+/// A request that waits for its reply.
+#[derive(Debug)]
+pub(crate) struct PendingRequest {
+    pub(crate) xid: i32,
+    pub(crate) request: ZkRequest,
+    pub(crate) sent_at: u64,
+    /// The connection's ids when the request was sent.
+    ids: ZkIds,
+    earlier_write_count: usize,
+    /// Last committed change when the request was sent.
+    committed_when_sent: Revision,
+}
+
+/// What a client remembers across its connections.
+#[derive(Debug, Default)]
+pub(crate) struct ClientMemory {
+    pub(crate) last_zxid: Revision,
+    /// The watches that the client has set, and for which it has received no event. They include
+    /// those whose event the client was not allowed to see.
+    pub(crate) watches: WatchSet,
+}
+
+#[derive(Debug)]
+pub(crate) struct ConnectionChecker {
+    ids: ZkIds,
+    pub(crate) pending: VecDeque<PendingRequest>,
+    write_count: usize,
+    /// The watches that the node must have at the zxid of the last reply.
+    watches: WatchSet,
+    /// Events that have arrived since the last reply.
+    events: Vec<ZkEvent>,
+}
+
+impl ConnectionChecker {
+    pub(crate) fn new(ids: ZkIds) -> Self {
+        Self {
+            ids,
+            pending: VecDeque::new(),
+            write_count: 0,
+            watches: WatchSet::default(),
+            events: Vec::new(),
+        }
+    }
+
+    /// True if the next reply belongs to setWatches.
+    pub(crate) fn is_restoring_watches(&self) -> bool {
+        self.pending.front().is_some_and(|pending| {
+            matches!(pending.request, ZkRequest::Read { read: ZkRead::SetWatches { .. }, .. })
+        })
+    }
+
+    pub(crate) fn on_sent(&mut self, xid: i32, request: ZkRequest, now: u64, model: &mut ZkModel) {
+        let earlier_write_count = self.write_count;
+        match &request {
+            ZkRequest::SetIds(ids) => self.ids = ids.clone(),
+            ZkRequest::Write(ops) => {
+                model.record_sent_write(&self.ids, ops);
+                self.write_count += 1;
+            }
+            _ => {}
+        }
+        self.pending.push_back(PendingRequest {
+            xid,
+            request,
+            sent_at: now,
+            ids: self.ids.clone(),
+            earlier_write_count,
+            committed_when_sent: model.tree.last_change_revision(),
+        });
+    }
+
+    pub(crate) fn on_event(&mut self, event: ZkEvent, memory: &mut ClientMemory) {
+        memory.watches.fire(&event);
+        self.events.push(event);
+    }
+
+    /// Checks a reply, and the events before it. The caller has removed its request from `pending`.
+    pub(crate) fn check_reply(
+        &mut self,
+        pending: &PendingRequest,
+        (zxid, response): (Revision, &ZkResponse),
+        session: SessionId,
+        memory: &mut ClientMemory,
+        log: &GlobalLog,
+    ) -> CheckResult {
+        let request = &pending.request;
+        if matches!(request, ZkRequest::SetIds(_)) {
+            ensure!(*response == ZkResponse::Empty, REPLY_INVARIANT, "auth gets {response:?}");
+            return Ok(());
+        }
+        check_zxid(pending, zxid, memory.last_zxid, log)?;
+        let model = &log.zookeeper;
+        let mut expected_events = self.fire_watches(memory.last_zxid, zxid, model);
+        let view = TreeView { history: &model.tree, at: zxid, session, ids: &pending.ids };
+        let expected = self.execute(pending, &view, model);
+        ensure!(
+            *response == expected,
+            REPLY_INVARIANT,
+            "{request:?} of {session} gets {response:?} at {zxid}, not {expected:?}"
+        );
+        if let ZkRequest::Read { read: ZkRead::SetWatches { since, watches }, .. } = request {
+            expected_events.extend(self.watches.restore(watches, *since, &view));
+        }
+        let events = std::mem::take(&mut self.events);
+        ensure!(
+            events == expected_events,
+            WATCH_INVARIANT,
+            "after {} and before the reply to {request:?} at {zxid}, {session} gets {events:?}, \
+             not {expected_events:?}",
+            memory.last_zxid
+        );
+        for watches in [&mut self.watches, &mut memory.watches] {
+            update_watches(watches, request, response);
+        }
+        memory.last_zxid = zxid;
+        Ok(())
+    }
+
+    /// Checks the events after the last reply, when the connection ends.
+    pub(crate) fn check_last_events(mut self, last_zxid: Revision, log: &GlobalLog) -> CheckResult {
+        // The events that setWatches causes depend on the zxid of its reply.
+        if self.events.is_empty() || self.is_restoring_watches() {
+            return Ok(());
+        }
+        let expected = self.fire_watches(last_zxid, LATEST, &log.zookeeper);
+        ensure!(
+            expected.starts_with(&self.events),
+            WATCH_INVARIANT,
+            "after {last_zxid}, a connection gets {:?}, not the first of {expected:?}",
+            self.events
+        );
+        Ok(())
+    }
+
+    /// The events that the entries after `after` and up to `upto` cause for this connection.
+    fn fire_watches(&mut self, after: Revision, upto: Revision, model: &ZkModel) -> Vec<ZkEvent> {
+        if self.watches.is_empty() {
+            return Vec::new();
+        }
+        let mut events = Vec::new();
+        for (_, change) in model.tree.changes_between(after, upto) {
+            if self.watches.fire(&change.event) && change.acl.permits(&self.ids, Permissions::READ)
+            {
+                events.push(change.event.clone());
+            }
+        }
+        events
+    }
+
+    /// The correct response to a request.
+    fn execute(
+        &self,
+        pending: &PendingRequest,
+        view: &TreeView<'_>,
+        model: &ZkModel,
+    ) -> ZkResponse {
+        match &pending.request {
+            ZkRequest::Write(ops) => {
+                let executed = &model.executed_writes(&pending.ids)[pending.earlier_write_count];
+                let mut result = executed.result.clone();
+                for op_result in result.iter_mut().flatten() {
+                    // In a multi, the result of most creations has no Stat.
+                    if let (2.., ZkOpResult::Created(_, stat)) = (ops.len(), op_result) {
+                        *stat = ZkStat::default();
+                    }
+                }
+                ZkResponse::Written(result)
+            }
+            ZkRequest::Read { read, .. } => view.read(read),
+            ZkRequest::CheckWatches(path, filter) | ZkRequest::RemoveWatches(path, filter) => {
+                if self.watches.clone().remove(path, *filter) {
+                    ZkResponse::Empty
+                } else {
+                    ZkResponse::Error(ZkError::NoWatcher)
+                }
+            }
+            ZkRequest::Sync | ZkRequest::AddWatch(_) | ZkRequest::CloseSession => ZkResponse::Empty,
+            _ => unknown_variant(),
+        }
+    }
+}
+
+fn update_watches(watches: &mut WatchSet, request: &ZkRequest, response: &ZkResponse) {
+    match request {
+        ZkRequest::Read { read, watch: true } => watches.add_for_read(read, response),
+        ZkRequest::AddWatch(watch) => watches.add(watch),
+        ZkRequest::RemoveWatches(path, filter) => {
+            watches.remove(path, *filter);
+        }
+        _ => {}
+    }
+}
+
+/// Checks the place of a reply in the committed history.
+fn check_zxid(
+    pending: &PendingRequest,
+    zxid: Revision,
+    last_zxid: Revision,
+    log: &GlobalLog,
+) -> CheckResult {
+    let request = &pending.request;
+    ensure!(
+        (last_zxid..=log.last_committed().revision).contains(&zxid),
+        REPLY_INVARIANT,
+        "{request:?} is answered at {zxid}, which is before {last_zxid} or not committed"
+    );
+    let next_write = log.zookeeper.executed_writes(&pending.ids).get(pending.earlier_write_count);
+    let next_write_at = next_write.map(|write| write.revision);
+    match request {
+        ZkRequest::Write(_) if next_write_at != Some(zxid) => fail!(
+            REPLY_INVARIANT,
+            "{request:?} is answered at {zxid}, but is committed at {next_write_at:?}"
+        ),
+        ZkRequest::Write(_) => {}
+        ZkRequest::Sync if zxid < pending.committed_when_sent => fail!(
+            REPLY_INVARIANT,
+            "sync is answered at {zxid}, but {} was committed before it was sent",
+            pending.committed_when_sent
+        ),
+        _ => ensure!(
+            next_write_at.is_none_or(|at| zxid < at),
+            REPLY_INVARIANT,
+            "{request:?} is answered at {zxid}, and sees the later write at {next_write_at:?}"
+        ),
+    }
+    Ok(())
+}
