@@ -30,7 +30,7 @@ class Allowance(Enum):
     # `model.py` applies these, because they depend on the state.
     EXISTS_NEEDS_READ = "exists needs READ on an existing node, as since 3.8.4"
     MISSED_EVENTS_NEED_READ = (
-        "the events of setWatches need READ, like all other events"
+        "without READ, setWatches sets a watch and reports no missed change"
     )
     WATCHES_COEXIST = (
         "a connection's kinds of watch on a path are independent, as in 3.9"

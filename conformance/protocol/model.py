@@ -99,6 +99,18 @@ class Node:
     version: int = 0
 
 
+def missed_change(node: Node | None, kind: Kind, since: int) -> Change | None:
+    if not node:
+        return Change.DELETED if kind in (Kind.DATA, Kind.CHILD) else None
+    if kind == Kind.EXIST:
+        return Change.CREATED
+    if kind == Kind.DATA and node.mzxid > since:
+        return Change.DATA_CHANGED
+    if kind == Kind.CHILD and node.pzxid > since:
+        return Change.CHILDREN_CHANGED
+    return None
+
+
 @dataclass
 class Client:
     """The state that ends with a connection."""
@@ -196,6 +208,10 @@ class Model:
             for op, result in zip(request.ops, reply.results):
                 if result.op != Op.ERROR:
                     self._write(session, op, result.path, reply.zxid)
+        elif request.op == Op.CREATE_CONTAINER:
+            # Outside a multi, the opcode counts and not the flags.
+            container = replace(request, flags=Flags.CONTAINER)
+            self._write(session, container, reply.path, reply.zxid)
         else:
             self._write(session, request, reply.path, reply.zxid)
         return reply
@@ -248,12 +264,6 @@ class Model:
             if matches and client.may_read(self.nodes[event.path].acl):
                 self.packets[session].append(event)
 
-    def _send_missed(self, session: int, event: Event) -> None:
-        node = self.nodes.get(event.path)
-        is_hidden = node and not self.clients[session].may_read(node.acl)
-        if not (is_hidden and self._allows(Allowance.MISSED_EVENTS_NEED_READ)):
-            self.packets[session].append(event)
-
     def _echo(self, path: str) -> str:
         echoed = as_java_echoes(path)
         return path if echoed != path and self._allows(Allowance.EXACT_ECHO) else echoed
@@ -273,17 +283,16 @@ class Model:
     def _restore_watch(self, session: int, path: str, kind: Kind, since: int) -> None:
         if self._ignores(path):
             return
+        client = self.clients[session]
         node = self.nodes.get(path)
-        if not node and kind in (Kind.DATA, Kind.CHILD):
-            self._send_missed(session, Event(Change.DELETED, self._echo(path)))
-        elif node and kind == Kind.EXIST:
-            self._send_missed(session, Event(Change.CREATED, path))
-        elif node and kind == Kind.DATA and node.mzxid > since:
-            self._send_missed(session, Event(Change.DATA_CHANGED, path))
-        elif node and kind == Kind.CHILD and node.pzxid > since:
-            self._send_missed(session, Event(Change.CHILDREN_CHANGED, path))
+        change = missed_change(node, kind, since)
+        is_hidden = change and node and not client.may_read(node.acl)
+        if change and not (
+            is_hidden and self._allows(Allowance.MISSED_EVENTS_NEED_READ)
+        ):
+            self.packets[session].append(Event(change, self._echo(path)))
         else:
-            self._add_watch(self.clients[session], path, kind)
+            self._add_watch(client, path, kind)
 
     def _find_watches(self, session: int, request: Request) -> Error:
         """Executes checkWatches or removeWatches."""

@@ -61,12 +61,18 @@ class Server:
             replace(it, since=since) if it.op in SET_WATCHES else it for it in requests
         ]
 
+    def _must_pause(self, previous: Request, request: Request) -> bool:
+        if self.is_zookeeper:
+            return pause_between(previous, request) is not None
+        # On both servers, a new id may or may not count for the events of earlier requests.
+        return request.op == Op.AUTH and request.scheme == "digest"
+
     def exchange(self, session: int, requests: list[Request]) -> list[Packet]:
         connection = self.connections[session]
         packets = []
         batch: list[Request] = []
         for request in self.with_own_zxid(session, requests):
-            if self.is_zookeeper and batch and pause_between(batch[-1], request):
+            if batch and self._must_pause(batch[-1], request):
                 connection.send(*batch)
                 batch = []
                 packets += connection.drain()

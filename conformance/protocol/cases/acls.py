@@ -98,6 +98,13 @@ def digest_acl_needs_no_authentication_as_its_user(fixture: Fixture) -> None:
     for credentials, error in ((b"ann:wrong", Error.NO_AUTH), (ANN, Error.OK)):
         client.ok(Op.AUTH, data=credentials)
         expect(client.error(Op.GET_DATA, path), error)
+    # An id counts only for later requests. ZooKeeper would reorder these replies.
+    if not fixture.is_reference:
+        requests = [Request(op, path) for op in (Op.SET_DATA, Op.GET_DATA)]
+        replies = fixture.client().pipeline(
+            [*requests, Request(Op.AUTH, data=ANN), *requests]
+        )
+        expect([it.error for it in replies], [Error.NO_AUTH] * 2 + [Error.OK] * 3)
 
 
 @pitfall(43)

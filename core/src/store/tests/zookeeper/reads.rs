@@ -12,7 +12,7 @@ use crate::api::{
 };
 use crate::replica::application::Application;
 use crate::store::Store;
-use crate::store::tests::path;
+use crate::store::tests::{path, set};
 use crate::types::Revision;
 use alloc::vec::Vec;
 use alloc::{format, vec};
@@ -39,6 +39,23 @@ fn system_nodes_appear_only_to_zookeeper_clients() {
     let missing = fixture.read(ZkRead::GetData(path("/zookeeper/missing")));
     assert_eq!(missing, ZkResponse::Error(ZkError::NoNode));
     assert!(fixture.base.keys().is_empty());
+}
+
+#[test]
+fn native_keys_with_forbidden_characters_stay_distinct() {
+    let names = ["\u{7f}", "\u{e000}", "\u{fffd}", "\u{1f600}", "\u{1f601}"];
+    let mut fixture = ZkFixture::with([create("/a")]);
+    for name in names {
+        fixture.base.apply(&set(&format!("/a/{name}"), name));
+    }
+    assert_eq!(fixture.names(ZkRead::GetChildren(path("/a"))), names);
+    for name in names {
+        let text = format!("/a/{name}");
+        let expected = ZkResponse::Data(data(name), fixture.stat(&text));
+        assert_eq!(fixture.read(ZkRead::GetData(path(&text))), expected);
+        fixture.write(delete(&text, -1)).unwrap();
+        assert_eq!(fixture.write(create(&text)), Err(ZkError::BadArguments));
+    }
 }
 
 #[test]
