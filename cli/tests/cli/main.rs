@@ -21,7 +21,6 @@ mod script;
 mod server;
 mod usage;
 mod watch;
+mod zookeeper;
 #[path = "../../../runtime-mio/tests/server/zookeeper_client.rs"]
 mod zookeeper_client;
-mod zookeeper_config;
-mod zookeeper_port;

@@ -183,7 +183,8 @@ impl Service {
     }
 
     /// A list cannot be paged, so a large one reserves memory for its whole estimated size. Small
-    /// lists need no reservation, so that a connection can pipeline them.
+    /// lists need no reservation, so that a connection can pipeline them. A scan counts as a large
+    /// list: committed entries wait behind it, so a connection may have only one in progress.
     fn admit_zookeeper_read(
         &mut self,
         conn_id: ConnId,
@@ -191,17 +192,20 @@ impl Service {
         read: &ZkQuery,
         transport: &mut impl Transport,
     ) -> Result<RequestCost, BlockedOn> {
-        if !matches!(
-            read.read,
-            ZkRead::GetChildren(_) | ZkRead::GetEphemerals(_) | ZkRead::Multi(_)
-        ) {
-            return Ok(RequestCost::default());
-        }
+        let is_scan = match read.read {
+            ZkRead::GetChildren(_)
+            | ZkRead::GetEphemerals(_)
+            | ZkRead::GetAcl(_)
+            | ZkRead::Multi(_) => false,
+            ZkRead::GetAllChildrenNumber(_) => true,
+            _ => return Ok(RequestCost::default()),
+        };
         let list_bytes = transport.page_bytes(query).min(read.max_reply_bytes);
         let pending_bytes =
             self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_request_bytes());
         let large_bytes = self.limits.large_request_bytes();
-        if list_bytes <= self.budget.buffer_limit_bytes(large_bytes)
+        if !is_scan
+            && list_bytes <= self.budget.buffer_limit_bytes(large_bytes)
             && pending_bytes < self.limits.max_unsent_bytes
         {
             return Ok(RequestCost { list_bytes, ..RequestCost::default() });

@@ -16,14 +16,8 @@ pub(crate) mod backup {
         BackupHeader as Head, BackupReader as Reader, BackupWriter as Writer,
         EnsembleRecovery as Recovery, FILE_MAGIC as MAGIC, RestoredEnsemble as Restored,
     };
-    use crate::backup::{BackupReader, RestoreFailure, read_keys};
-    use std::io::Read;
-    use zabkeeper_core::api::KeyValue;
-
     #[doc(hidden)]
-    pub fn keys<R: Read>(reader: &mut BackupReader<R>) -> Result<Vec<KeyValue>, RestoreFailure> {
-        Ok(read_keys(reader)?.keys)
-    }
+    pub use crate::v0_1::functions::keys;
 }
 
 pub(crate) mod cluster_status {

@@ -2,6 +2,7 @@
 //! of this module.
 
 pub(crate) mod aliases;
+mod functions;
 mod methods;
 #[cfg(test)]
 mod path_tests;

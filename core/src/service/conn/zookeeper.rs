@@ -1,15 +1,12 @@
 //! The state that only a connection of a ZooKeeper client has.
 
 use crate::api::{
-    Acl, Attachment, Key, MIN_SESSION_MILLIS, Path, ZkEvent, ZkIds, ZkWatchFilter, ZkWatchKind,
+    Attachment, Key, MIN_SESSION_MILLIS, Path, ZkEvent, ZkIds, ZkWatchFilter, ZkWatchKind,
 };
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::transport::ClientFault;
 use crate::types::{Instant, Micros, RequestId};
 use alloc::collections::{BTreeSet, VecDeque};
-
-/// Memory charged for each entry of the ACL that a queued event keeps alive.
-const ACL_ENTRY_BYTES: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ZkStage {
@@ -32,19 +29,15 @@ pub(crate) enum ResultAction {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct QueuedEvent {
-    pub(crate) event: ZkEvent,
-    /// The client needs READ in this list. It is checked when the event is encoded, so that long
-    /// lists cannot delay the application of an entry.
-    pub(crate) acl: Acl,
+struct QueuedEvent {
+    event: ZkEvent,
     /// The last request that was answered before the event occurred.
     after_request: RequestId,
 }
 
 impl QueuedEvent {
     fn memory_bytes(&self) -> usize {
-        let acl_entries = self.acl.entries().map_or(0, <[_]>::len);
-        MESSAGE_OVERHEAD_BYTES + self.event.path.as_str().len() + acl_entries * ACL_ENTRY_BYTES
+        MESSAGE_OVERHEAD_BYTES + self.event.path.as_str().len()
     }
 }
 
@@ -106,8 +99,8 @@ impl ZkConn {
     }
 
     /// Queues an event behind the replies that are known so far. Returns its memory.
-    pub(crate) fn push_event(&mut self, event: ZkEvent, acl: Acl) -> usize {
-        let queued = QueuedEvent { event, acl, after_request: self.last_answered };
+    pub(crate) fn push_event(&mut self, event: ZkEvent) -> usize {
+        let queued = QueuedEvent { event, after_request: self.last_answered };
         let bytes = queued.memory_bytes();
         self.event_bytes += bytes;
         self.events.push_back(queued);
@@ -126,7 +119,7 @@ impl ZkConn {
     }
 
     /// Removes the oldest event, and returns it with its memory.
-    pub(crate) fn pop_event(&mut self) -> Option<(QueuedEvent, usize)> {
+    pub(crate) fn pop_event(&mut self) -> Option<(ZkEvent, usize)> {
         let queued = self.events.pop_front()?;
         let bytes = queued.memory_bytes();
         self.event_bytes -= bytes;
@@ -134,7 +127,7 @@ impl ZkConn {
             // The capacity that a burst has left behind is not charged to any budget.
             self.events.shrink_to(8);
         }
-        Some((queued, bytes))
+        Some((queued.event, bytes))
     }
 
     /// Drops all events, and returns their memory.

@@ -274,14 +274,16 @@ fn event_needs_permission_to_read() {
 
 #[test]
 fn connection_with_the_most_unsent_events_is_closed_above_the_budget() {
-    let mut harness = ServiceHarness::new(|limits| limits.zookeeper_watch_bytes = 10_000);
+    let mut harness = ServiceHarness::new(|limits| limits.zookeeper_watch_bytes = 30_000);
     let modest = harness.open_zookeeper_session();
+    let watched_key = format!("k{:0>100}", 7);
     let greedy = harness.open_zookeeper_session();
-    harness.call(modest, add_watch("k7", ZkWatchKind::Persistent), ZkResponse::Empty);
+    harness.call(modest, add_watch(&watched_key, ZkWatchKind::Persistent), ZkResponse::Empty);
     harness.call(greedy, add_watch("", ZkWatchKind::Recursive), ZkResponse::Empty);
-    let changes = (0..100).map(|index| effect(&format!("k{index}"), ZkEventKind::DataChanged));
+    let changes =
+        (0..100).map(|index| effect(&format!("k{index:0>100}"), ZkEventKind::DataChanged));
     harness.apply(&changes.collect::<Vec<_>>());
-    assert_eq!(harness.packets(modest), ["DataChanged /k7"]);
+    assert_eq!(harness.packets(modest), [format!("DataChanged /{watched_key}")]);
     assert!(harness.packets(greedy).is_empty());
     assert_eq!(harness.transport.closed_conns, [(greedy, Some(ClientFault::WatchMemory))]);
     assert_eq!(harness.service.zookeeper_watch_counts().paths, 1);
@@ -297,4 +299,38 @@ fn small_lists_are_pipelined_and_large_ones_reserve_memory() {
         assert_eq!(harness.submit(conn, [list(), list(), list()]).len(), expected_in_progress);
         assert!(harness.service.used_bytes() >= expected_in_progress * list_bytes);
     }
+}
+
+#[test]
+fn entry_that_matches_too_many_watches_closes_the_connections_with_lasting_ones() {
+    let mut harness = ServiceHarness::new(|limits| limits.zookeeper_watch_bytes = 1 << 20);
+    let one_shot = harness.open_zookeeper_session();
+    harness.call(
+        one_shot,
+        watched(ZkRead::Exists(path("a/a/a/a/999"))),
+        ZkResponse::Stat(ZkStat::default()),
+    );
+    let nested = harness.open_zookeeper_session();
+    for text in ["", "a", "a/a", "a/a/a", "a/a/a/a"] {
+        harness.call(nested, add_watch(text, ZkWatchKind::Recursive), ZkResponse::Empty);
+    }
+    // The 1,000 events would fit into the budget, but not the 5,000 matches.
+    let changes =
+        (0..1000).map(|index| effect(&format!("a/a/a/a/{index}"), ZkEventKind::DataChanged));
+    harness.apply(&changes.collect::<Vec<_>>());
+    assert_eq!(harness.packets(one_shot), ["DataChanged /a/a/a/a/999"]);
+    assert_eq!(harness.transport.closed_conns, [(nested, Some(ClientFault::WatchMemory))]);
+}
+
+#[test]
+fn connection_has_one_scan_in_progress() {
+    let count = || ZkRequest::Read { read: ZkRead::GetAllChildrenNumber(path("a")), watch: false };
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.open_zookeeper_session();
+    harness.transport.page_bytes = Some(100);
+    let requests = harness.submit(conn, [count(), count()]);
+    assert_eq!(requests.len(), 1);
+    harness.deliver_result(&requests[0], reply(ZkResponse::Count(7)));
+    assert_eq!(harness.packets(conn), ["Count(7)"]);
+    assert_eq!(harness.read_all().len(), 1);
 }

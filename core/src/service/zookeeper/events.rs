@@ -6,14 +6,25 @@ use crate::api::{
     ZkWatchKind, parent_key,
 };
 use crate::service::Service;
+use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::transport::{ClientFault, Reply, Transport};
 use crate::types::ConnId;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+/// The progress in firing the watches for one entry.
+#[derive(Default)]
+struct EntryFanout {
+    /// The watches that the current event fires.
+    matched: Vec<MatchedWatch>,
+    /// Number of matches and of ids that were looked up in ACLs so far.
+    work_units: usize,
+}
+
 impl Service {
     pub(in crate::service) fn fire_zookeeper_watches(&mut self, effects: &[Effect]) {
-        let mut matched = Vec::new();
+        let mut fanout = EntryFanout::default();
+        let open = Acl::OPEN;
         for effect in effects {
             if self.zookeeper_watches.is_empty() {
                 return;
@@ -24,34 +35,31 @@ impl Service {
                 _ => ZkEventKind::DataChanged,
             };
             let acls = effect.acls.as_deref();
-            self.zookeeper_watches.find(&effect.key, watch_kinds_for(kind), &mut matched);
-            self.zookeeper_watches.find_recursive(effect, &mut matched);
-            self.fire(&mut matched, &effect.key, kind, acls.map(|acls| &acls.node));
+            self.zookeeper_watches.find(&effect.key, watch_kinds_for(kind), &mut fanout.matched);
+            self.zookeeper_watches.find_recursive(effect, &mut fanout.matched);
+            self.fire(&mut fanout, &effect.key, kind, acls.map_or(&open, |acls| &acls.node));
 
             if kind != ZkEventKind::DataChanged
                 && let Some(parent) = parent_key(&effect.key).map(Key::from)
             {
                 let kind = ZkEventKind::ChildrenChanged;
-                self.zookeeper_watches.find(&parent, watch_kinds_for(kind), &mut matched);
-                self.fire(&mut matched, &parent, kind, acls.map(|acls| &acls.parent));
+                self.zookeeper_watches.find(&parent, watch_kinds_for(kind), &mut fanout.matched);
+                self.fire(&mut fanout, &parent, kind, acls.map_or(&open, |acls| &acls.parent));
             }
         }
     }
 
-    /// Queues one event for each connection in `matched`, however many of its watches match, and
-    /// empties the list.
-    fn fire(
-        &mut self,
-        matched: &mut Vec<MatchedWatch>,
-        key: &Key,
-        kind: ZkEventKind,
-        acl: Option<&Acl>,
-    ) {
+    /// Queues one event for each connection that has matching watches, and empties their list.
+    fn fire(&mut self, fanout: &mut EntryFanout, key: &Key, kind: ZkEventKind, acl: &Acl) {
+        let EntryFanout { matched, work_units } = fanout;
         if matched.is_empty() {
             return;
         }
         let event = ZkEvent { kind, path: Path::from_key(key) };
-        matched.sort_by_key(|watch| watch.conn_id);
+        let max_work_units = self.limits.zookeeper_watch_bytes / MESSAGE_OVERHEAD_BYTES;
+        matched.sort_by_key(|watch| (watch.conn_id, watch.kind));
+        *work_units += matched.len();
+        matched.dedup();
         let mut last_notified = None;
         for MatchedWatch { conn_id, kind } in matched.drain(..) {
             let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
@@ -61,11 +69,22 @@ impl Service {
             };
             if matches!(kind, ZkWatchKind::Data | ZkWatchKind::Children) {
                 self.zookeeper_watches.remove(conn_id, conn, key, kind);
+            } else if *work_units > max_work_units {
+                // Watches that stay can match every change of an entry. The budget alone does not
+                // limit this work: each closed connection frees memory for the events of others.
+                self.abort_zookeeper_conn(conn_id, ClientFault::WatchMemory);
+                continue;
             }
-            if last_notified != Some(conn_id) {
-                last_notified = Some(conn_id);
-                let acl = acl.cloned().unwrap_or_default();
-                self.zookeeper_watches.counts.bytes += conn.push_event(event.clone(), acl);
+            if last_notified.replace(conn_id) == Some(conn_id) {
+                continue;
+            }
+            if acl.entries().is_some() {
+                *work_units += conn.ids.as_slice().len();
+            }
+            let may_read = acl.permits(&conn.ids, Permissions::READ);
+            mutant!(EventIgnoresAcl: may_read = true);
+            if may_read {
+                self.zookeeper_watches.counts.bytes += conn.push_event(event.clone());
                 self.queue_for_writing(conn_id);
             }
         }
@@ -95,7 +114,7 @@ impl Service {
     }
 
     /// Encodes the next event of a connection, if it precedes the next reply and the send buffer
-    /// has space. Returns true if it has consumed an event.
+    /// has space. Returns true if it does.
     pub(in crate::service) fn encode_next_event(
         &mut self,
         conn_id: ConnId,
@@ -107,16 +126,12 @@ impl Service {
             return false;
         }
         let Some(zookeeper) = &mut conn.zookeeper else { return false };
-        let Some((queued, bytes)) = zookeeper.pop_event() else { return false };
+        let Some((event, bytes)) = zookeeper.pop_event() else { return false };
         self.zookeeper_watches.counts.bytes -= bytes;
-        let may_read = queued.acl.permits(&zookeeper.ids, Permissions::READ);
-        mutant!(EventIgnoresAcl: may_read = true);
-        if may_read {
-            let response = Response::ZooKeeper(ZkResponse::Event(queued.event));
-            let result = RequestResult::Done { revision: self.applied_revision, response };
-            let reply = Reply { id: 0, result: &result, is_event: true };
-            conn.output.on_encoded(transport.reply(conn_id, reply));
-        }
+        let response = Response::ZooKeeper(ZkResponse::Event(event));
+        let result = RequestResult::Done { revision: self.applied_revision, response };
+        let reply = Reply { id: 0, result: &result, is_event: true };
+        conn.output.on_encoded(transport.reply(conn_id, reply));
         true
     }
 }

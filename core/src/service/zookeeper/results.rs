@@ -3,7 +3,7 @@
 use super::requests::fault_of_uncertain_result;
 use super::watches::kinds_of;
 use crate::api::{
-    Acl, RequestResult, Response, SessionError, SessionInfo, ZkError, ZkResponse, ZkWatchKind,
+    RequestResult, Response, SessionError, SessionInfo, ZkError, ZkResponse, ZkWatchKind,
 };
 use crate::service::Service;
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
@@ -122,7 +122,10 @@ impl Service {
         }
         let is_list = matches!(
             response,
-            ZkResponse::Children(..) | ZkResponse::Paths(_) | ZkResponse::Multi(_)
+            ZkResponse::Children(..)
+                | ZkResponse::Paths(_)
+                | ZkResponse::Acl(..)
+                | ZkResponse::Multi(_)
         );
         let pipeline = self.conns.get(conn_id).map(|conn| &conn.pipeline);
         let request = pipeline.and_then(|pipeline| pipeline.find_unanswered(request_id));
@@ -142,7 +145,7 @@ impl Service {
         let index = &mut self.zookeeper_watches;
         if let ZkResponse::WatchesRestored { missed, watches } = response {
             for event in missed {
-                index.counts.bytes += conn.push_event(event, Acl::OPEN);
+                index.counts.bytes += conn.push_event(event);
             }
             for watch in watches {
                 index.add(conn_id, conn, &watch.path, watch.kind);

@@ -56,6 +56,8 @@ impl ZkWatches {
             self.recursive.add(&subtree_watch(&key), conn_id);
         }
         self.by_key.insert((key, kind, conn_id));
+        // So abandoned watches cannot pile up, however fast clients set new ones.
+        self.remove_one_abandoned();
     }
 
     /// Returns true if the connection had the watch.
@@ -105,12 +107,19 @@ impl ZkWatches {
     /// Removes some abandoned watches from the indexes.
     pub(in crate::service) fn clean_up(&mut self) {
         for _ in 0..MAX_CLEANUPS_PER_ITERATION {
-            let Some(mut entry) = self.abandoned.first_entry() else { return };
-            let conn_id = *entry.key();
-            match entry.get_mut().pop_first() {
-                Some((key, kind)) => self.remove_from_indexes(conn_id, &key, kind),
-                None => drop(entry.remove()),
+            if !self.has_abandoned() {
+                return;
             }
+            self.remove_one_abandoned();
+        }
+    }
+
+    fn remove_one_abandoned(&mut self) {
+        let Some(mut entry) = self.abandoned.first_entry() else { return };
+        let conn_id = *entry.key();
+        match entry.get_mut().pop_first() {
+            Some((key, kind)) => self.remove_from_indexes(conn_id, &key, kind),
+            None => drop(entry.remove()),
         }
     }
 
@@ -155,7 +164,7 @@ impl ZkWatches {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct MatchedWatch {
     pub(super) conn_id: ConnId,
     pub(super) kind: ZkWatchKind,

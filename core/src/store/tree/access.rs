@@ -134,7 +134,7 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
         if key.is_empty() {
             return Ok(self.store.len() - 1);
         }
-        Ok(self.store.descendants(key, None, true).count())
+        Ok(self.store.descendant_count(key))
     }
 
     /// The keys below `parent` and after `after`, in order. Without `recursive`, only the children.

@@ -57,6 +57,13 @@ impl Store {
         })
     }
 
+    /// Number of nodes below `top`, which must not be the root.
+    pub(super) fn descendant_count(&self, top: &Key) -> usize {
+        let end = end_of_subtree(top);
+        let bounds = (Bound::Excluded(top.as_bytes()), Bound::Excluded(end.as_bytes()));
+        self.nodes.range::<[u8], _>(bounds).count()
+    }
+
     /// At most `max_keys` keys of a subtree, beginning with the last. `top` must not be the root.
     pub(super) fn last_keys_of_subtree(&self, top: &Key, max_keys: usize) -> Vec<Key> {
         let end = end_of_subtree(top);

@@ -3,7 +3,6 @@
 use crate::api::{Key, Path, ZkOp, ZkQuery, ZkRead, ZkResponse};
 use crate::store::codec::zookeeper::{ZkOpRef, ZkWriteRef};
 use crate::store::tree::Store;
-use crate::store::tree::edit::NODE_SCANS_PER_COST_UNIT;
 
 /// Size of a result in a multiRead without its data or names: a header, a length and a Stat.
 pub(super) const RESULT_OVERHEAD_BYTES: usize = 9 + 4 + 68;
@@ -12,10 +11,16 @@ pub(super) const RESULT_OVERHEAD_BYTES: usize = 9 + 4 + 68;
 pub(super) const ACL_ENTRY_OVERHEAD_BYTES: usize = 18;
 
 /// Assumed size of a name or path in a reply. Measuring it would take as long as the read itself.
-const ESTIMATED_NAME_BYTES: usize = 64;
+pub(super) const ESTIMATED_NAME_BYTES: usize = 64;
 
 /// Number of names that can be listed in the time of the cheapest read.
 const NAMES_PER_COST_UNIT: usize = 4;
+
+/// Number of descendants that can be counted in that time.
+const COUNTED_NODES_PER_COST_UNIT: usize = 64;
+
+/// Size of an ACL that can be copied, with masked digests, in that time.
+const ACL_BYTES_PER_COST_UNIT: usize = 128;
 
 /// Cost of a read that stopped at the limit of its reply. It uses up the budget of any step.
 const OVERSIZED_REPLY_COST: usize = 1 << 20;
@@ -25,8 +30,8 @@ pub(crate) fn response_cost(response: &ZkResponse) -> usize {
     1 + match response {
         ZkResponse::Children(names, _) => names.len() / NAMES_PER_COST_UNIT,
         ZkResponse::Paths(paths) => paths.len(),
-        ZkResponse::Acl(acl, _) => acl.entries().map_or(0, <[_]>::len),
-        ZkResponse::Count(count) => *count as usize / NODE_SCANS_PER_COST_UNIT,
+        ZkResponse::Acl(acl, _) => acl.memory_bytes() / ACL_BYTES_PER_COST_UNIT,
+        ZkResponse::Count(count) => *count as usize / COUNTED_NODES_PER_COST_UNIT,
         ZkResponse::Multi(responses) => responses.iter().map(response_cost).sum(),
         ZkResponse::WatchesRestored { missed, watches } => missed.len() + watches.len(),
         ZkResponse::TooLarge => OVERSIZED_REPLY_COST,

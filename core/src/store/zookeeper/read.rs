@@ -1,6 +1,6 @@
 //! Execution of reads.
 
-use super::cost::{ACL_ENTRY_OVERHEAD_BYTES, RESULT_OVERHEAD_BYTES};
+use super::cost::{ACL_ENTRY_OVERHEAD_BYTES, ESTIMATED_NAME_BYTES, RESULT_OVERHEAD_BYTES};
 use super::stat::{to_zk_error, zk_stat_of};
 use super::system_nodes::{SYSTEM_NODE_COUNT, SYSTEM_ROOT_NAME, SystemNode, is_reserved};
 use crate::api::{
@@ -84,6 +84,12 @@ impl QueryRunner<'_> {
             budget.charge(RESULT_OVERHEAD_BYTES)?;
             responses.push(match self.read(read, budget) {
                 Err(ReadFailure::Error(error)) => ZkResponse::Error(error),
+                // Finding a short name can take as long as finding a long one.
+                Ok(ZkResponse::Children(names, stat)) => {
+                    let estimate = names.len() * ESTIMATED_NAME_BYTES;
+                    budget.charge(estimate.saturating_sub(names.encoded_bytes()))?;
+                    ZkResponse::Children(names, stat)
+                }
                 result => result?,
             });
         }

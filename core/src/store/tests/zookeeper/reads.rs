@@ -129,7 +129,7 @@ fn estimates_grow_with_the_reply() {
     assert_eq!(estimates(children(), usize::MAX), (64_081, 251));
     assert_eq!(estimates(ZkRead::Multi(vec![children(); 2]), usize::MAX), (128_162, 503));
     assert_eq!(estimates(ZkRead::GetEphemerals("/".into()), usize::MAX), (64_081, 1_001));
-    assert_eq!(estimates(ZkRead::GetAllChildrenNumber(path("big")), usize::MAX), (81, 126));
+    assert_eq!(estimates(ZkRead::GetAllChildrenNumber(path("big")), usize::MAX), (81, 16));
     let (bytes, cost) = estimates(children(), 7_000);
     assert!(bytes == 7_000 && cost > 251);
     assert_eq!(Store::response_cost(&Response::ZooKeeper(ZkResponse::Empty)), 1);

@@ -129,6 +129,16 @@ impl<'a, V> Iterator for Range<'a, V> {
         let (key, value) = self.front.next().or_else(|| self.back.next())?;
         Some((key, value))
     }
+
+    /// Counts whole leaves, without visiting their entries.
+    fn count(mut self) -> usize {
+        let mut count = self.front.len() + self.back.len();
+        while let Some((start, end)) = self.middle {
+            self.load_next_leaf(start, end);
+            count += self.front.len();
+        }
+        count
+    }
 }
 
 impl<V> DoubleEndedIterator for Range<'_, V> {

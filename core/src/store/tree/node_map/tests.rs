@@ -105,6 +105,7 @@ impl Maps {
     fn check_range(&self, bounds: (Bound<&Key>, Bound<&Key>), mut directions: u64) {
         let mut actual = self.map.range::<Key, _>(bounds);
         let mut expected = self.reference.iter().filter(|(key, _)| bounds.contains(*key));
+        assert_eq!(self.map.range::<Key, _>(bounds).count(), expected.clone().count());
         loop {
             directions = directions.rotate_left(1);
             let (entry, expected_entry) = if directions & 1 == 0 {

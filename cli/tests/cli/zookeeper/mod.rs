@@ -1,0 +1,5 @@
+//! The ZooKeeper port, and the commands that concern it.
+
+mod acls;
+mod config;
+mod port;
