@@ -111,6 +111,8 @@ class EnsembleMeasurement:
                         servers.compiler_cpu_seconds(self.ensemble) - compiler_before
                     )
                     run["compiler_cpu_share"] = max(compiler, 0) / cpu
+                    # A server that has run for hours no longer compiles.
+                    run["nodes_cpu_per_op"] *= 1 - run["compiler_cpu_share"]
                 self.recorder.results.runs.append(run)
                 tell(f"{label}: {run['per_second']:,.0f}/s, p50 {run['p50']:,} µs")
 

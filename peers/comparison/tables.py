@@ -71,8 +71,9 @@ def compiler_note(results: Results, keys: int) -> str:
     if not shares:
         return ""
     return (
-        f". Java's compiler used {statistics.median(shares):.0f} % of ZooKeeper's CPU "
-        f"time in the median load, and at most {max(shares):.0f} %"
+        ". ZooKeeper's figures exclude Java's compiler, which used "
+        f"{statistics.median(shares):.0f} % of its CPU time in the median load, "
+        f"and at most {max(shares):.0f} %"
     )
 
 
