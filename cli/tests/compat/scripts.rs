@@ -1,7 +1,7 @@
 //! Checks that scripts for the command line and the admin port of earlier releases still work.
 
 use crate::archive;
-use crate::cli_support::{run_with_input, to_run_output};
+use crate::cli_support::{run_with_input, to_run_output, wait_until};
 use crate::data::fixtures;
 use crate::nodes::{Addresses, BUILT, Ensemble, released, spare_host};
 use std::fs;
@@ -30,6 +30,12 @@ fn run(interpreter: &str, script: &Path, program: &Path) {
     }
     ensemble.start_all();
     ensemble.settled();
+    if script.ends_with(LEVEL_3_SCRIPT) {
+        let endpoint = ensemble.endpoint(0);
+        wait_until("the node has replaced the address in the archive with its own", || {
+            ensemble.run(&endpoint, &["member", "list"]).stdout.contains(&endpoint)
+        });
+    }
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (bin, work) = (dir.path().join("bin"), dir.path().join("work"));
     for made in [&bin, &work] {
