@@ -16,6 +16,7 @@ from typing import NamedTuple
 from wire import CREATES, LAYOUTS, Error, Flags, Op, Request, WatchType
 
 MAX_PATH_BYTES = 4096
+TTL_FLAGS = (Flags.TTL, Flags.TTL_SEQUENTIAL)
 # createSession and deleteContainer.
 INTERNAL_OPCODES = (-10, 20)
 OPCODES_WITH_OTHER_NULL_ERRORS = (
@@ -58,6 +59,7 @@ class Allowance(Enum):
     PIPELINED_SET_ACL = (
         "a new ACL applies to the writes that are pipelined behind its setACL"
     )
+    REJECTED_MULTI = "writes behind a multi that got -5 see none of its operations"
     ORDERED_REPLIES = "replies to auth, SASL and unknown opcodes keep their place"
 
 
@@ -76,8 +78,11 @@ def substitution(request: Request) -> Substitution | None:
         return Substitution(Allowance.INTERNAL_OPCODE, Error.UNIMPLEMENTED)
     if request.path is None and request.op in OPCODES_WITH_OTHER_NULL_ERRORS:
         return Substitution(Allowance.NULL_PATH, Error.MARSHALLING)
-    has_ttl_flags = request.flags in (Flags.TTL, Flags.TTL_SEQUENTIAL)
-    if request.op == Op.CREATE_TTL and not has_ttl_flags and request.ttl < 0:
+    if (
+        request.op == Op.CREATE_TTL
+        and request.flags not in TTL_FLAGS
+        and request.ttl < 0
+    ):
         return Substitution(Allowance.TTL_WITHOUT_FLAGS, Error.BAD_ARGUMENTS)
     if (
         request.op == Op.CHECK_WATCHES
@@ -110,4 +115,6 @@ def pause_between(previous: Request, request: Request) -> Allowance | None:
     """The reason why ZooKeeper must answer `previous` before it gets `request`."""
     if overtakes(request):
         return Allowance.ORDERED_REPLIES
+    if any(it.op != Op.CREATE_TTL and it.flags in TTL_FLAGS for it in previous.ops):
+        return Allowance.REJECTED_MULTI
     return Allowance.PIPELINED_SET_ACL if previous.op == Op.SET_ACL else None
