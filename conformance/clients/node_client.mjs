@@ -29,6 +29,12 @@ function call(client, method, ...args) {
   }), 10000, method);
 }
 
+// For reads that follow another client's write. This client has no sync, so a write makes its node catch up.
+async function callAfterWrite(client, method, ...args) {
+  await call(client, 'setData', '/', null);
+  return call(client, method, ...args);
+}
+
 async function expectError(name, promise, what) {
   try {
     await promise;
@@ -70,7 +76,7 @@ try {
   check(await call(one, 'create', root, Buffer.from('top')) === root, 'create answers its path');
   await expectError('NODE_EXISTS', call(one, 'create', root), 'create twice');
   await expectError('NO_NODE', call(one, 'create', `${root}/x/y`), 'create below nothing');
-  let [data, stat] = await call(two, 'getData', root);
+  let [data, stat] = await callAfterWrite(two, 'getData', root);
   check(data.toString() === 'top' && stat.version === 0 && stat.dataLength === 3 && stat.numChildren === 0, 'getData');
   stat = await call(one, 'setData', root, Buffer.from('changed'), 0);
   check(stat.version === 1 && stat.dataLength === 7, 'setData answers the new Stat');
@@ -81,7 +87,7 @@ try {
   check(await call(one, 'exists', `${root}/none`) === null, 'exists of nothing');
   check((await call(one, 'exists', root)).cversion === 1, 'exists answers the Stat');
   await call(one, 'mkdirp', `${root}/deep/er/still`);
-  check(same((await call(two, 'getChildren', `${root}/deep`))[0], ['er']), 'mkdirp, getChildren');
+  check(same((await callAfterWrite(two, 'getChildren', `${root}/deep`))[0], ['er']), 'mkdirp, getChildren');
   await expectError('NOT_EMPTY', call(one, 'remove', `${root}/deep`, -1), 'remove with children');
   await expectError('BAD_VERSION', call(one, 'remove', `${root}/empty`, 9), 'remove at a wrong version');
   await expectError('NO_NODE', call(one, 'remove', `${root}/none`, -1), 'remove of nothing');
@@ -108,17 +114,17 @@ try {
   const owner = await session('bob:one');
   const acl = [new ACL(Permission.ALL, Id.AUTH_IDS ?? new Id('auth', ''))];
   await call(owner, 'create', `${root}/private`, Buffer.from('secret'), acl);
-  await expectError('NO_AUTH', call(one, 'getData', `${root}/private`), 'reading without the right');
+  await expectError('NO_AUTH', callAfterWrite(one, 'getData', `${root}/private`), 'reading without the right');
   const [acls] = await call(owner, 'getACL', `${root}/private`);
   check(acls.length === 1 && acls[0].id.scheme === 'digest' && acls[0].id.id.startsWith('bob:'), `ACL is ${acls}`);
   check((await call(owner, 'setACL', `${root}/private`, ACL.OPEN_ACL_UNSAFE, 0)).aversion === 1, 'setACL');
-  check((await call(one, 'getData', `${root}/private`))[0].toString() === 'secret', 'reading after setACL');
+  check((await callAfterWrite(one, 'getData', `${root}/private`))[0].toString() === 'secret', 'reading after setACL');
   await expectError('INVALID_ACL', call(one, 'create', `${root}/bad`, null, acl), 'scheme auth without a login');
   // ephemeral nodes go with their session
   await call(owner, 'create', `${root}/here`, Buffer.from('x'), CreateMode.EPHEMERAL);
   await expectError('NO_CHILDREN_FOR_EPHEMERALS', call(one, 'create', `${root}/here/below`), 'child of an ephemeral');
   const gone = watch();
-  stat = await call(two, 'exists', `${root}/here`, gone.handler);
+  stat = await callAfterWrite(two, 'exists', `${root}/here`, gone.handler);
   check(stat.ephemeralOwner.equals(owner.getSessionId()), 'ephemeralOwner is the session id');
   await end(owner);
   await gone.event('NODE_DELETED', `${root}/here`);
@@ -128,13 +134,13 @@ try {
       .remove(`${root}/empty`, -1).commit((error, all) => (error ? reject(error) : resolve(all)));
   }), 10000, 'transaction');
   check(results.length === 4 && results[1].path === `${root}/t` && results[2].stat.version === 1, 'results of a transaction');
-  check((await call(two, 'getData', `${root}/t`))[0].toString() === 'b', 'a transaction is applied');
+  check((await callAfterWrite(two, 'getData', `${root}/t`))[0].toString() === 'b', 'a transaction is applied');
   const codes = await withTimeout(new Promise((resolve) => {
     one.transaction().create(`${root}/u`).setData(`${root}/none`, Buffer.from('x')).remove(`${root}/t`)
       .commit((error, all) => resolve([error && error.code, ...(all ?? []).map((each) => each.err)]));
   }), 10000, 'failing transaction');
   check(same(codes, [Exception.NO_NODE, 0, Exception.NO_NODE, Exception.RUNTIME_INCONSISTENCY]), `codes are ${codes}`);
-  check(await call(two, 'exists', `${root}/u`) === null, 'a failed transaction leaves nothing');
+  check(await callAfterWrite(two, 'exists', `${root}/u`) === null, 'a failed transaction leaves nothing');
   // many requests without waiting are answered in order
   const order = [];
   await Promise.all(Array.from({ length: 200 }, (_, i) =>
@@ -142,7 +148,7 @@ try {
   check(order.every((version, i) => version === i + 2), 'pipelined writes are answered in order');
   // The client's removeRecursive lists only one level.
   for (const path of ['/deep/er', '/deep', '']) await call(one, 'removeRecursive', root + path, -1);
-  check(await call(two, 'exists', root) === null, 'removeRecursive');
+  check(await callAfterWrite(two, 'exists', root) === null, 'removeRecursive');
 } catch (error) {
   failed += 1;
   console.log(`  FAIL ${error.stack}`);
