@@ -34,7 +34,8 @@ fn commands_fail_with_the_reason_if_an_acl_forbids_them() {
         &["set", "shared/value", "x"],
         &["add", "shared/value/child", "x"],
         &["cas", "app/secret", "x", "--version", "0"],
-        &["watch", "app", "--from", "0", "--count", "9"],
+        // A position of another ensemble makes the watch read the current state.
+        &["watch", "app", "--from", "1@0000000000000001", "--count", "9"],
     ] {
         let output = dev.run(args);
         assert_eq!(output.exit_code, 1, "{args:?}: {output:#?}");
