@@ -24,6 +24,16 @@ jobs:
           key: ci-${{ matrix.stage }}-${{ runner.os }}-${{ hashFiles('**/Cargo.lock') }}
       - run: .ci/run ${{ matrix.stage }}
 
+  zookeeper:
+    # The differential test needs Debian's build of ZooKeeper, and root to install it.
+    runs-on: ubuntu-latest
+    container: rust:bookworm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: apt-get update && apt-get install -y python3-pip
+      - run: .ci/run zookeeper
+
   oldest-rust:
     # Checks that all crates compile with the oldest supported compiler, `rust-version` in Cargo.toml.
     runs-on: ubuntu-latest

@@ -1,4 +1,4 @@
-"""Checks the Python code of this folder, and the checker of the recipes."""
+"""Checks the Python code of this folder and of the comparison, and the recipes' checker."""
 
 import os
 import subprocess
@@ -24,5 +24,14 @@ def lint(cache: Path) -> bool:
     results = [
         subprocess.run(command, cwd=FOLDER, env=environment, check=False)
         for command in commands
+    ]
+    peers_commands = [
+        [ruff, "check", "--no-cache", "comparison"],
+        [*mypy, "--disallow-untyped-defs", "--follow-imports=silent", "comparison"],
+    ]
+    peers = FOLDER.parent / "peers"
+    results += [
+        subprocess.run(command, cwd=peers, env=environment, check=False)
+        for command in peers_commands
     ]
     return all(result.returncode == 0 for result in results)
