@@ -39,6 +39,12 @@ impl Key {
         key
     }
 
+    /// Creates a key from the first `len` bytes, which must be ASCII. The others must be 0.
+    pub(crate) fn from_ascii(bytes: [u8; MAX_INLINE_BYTES], len: usize) -> Self {
+        debug_assert!(bytes.is_ascii() && bytes.iter().skip(len).all(|byte| *byte == 0));
+        Self::Inline { len: len as u8, bytes }
+    }
+
     /// Approximate heap memory of the key, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {

@@ -318,6 +318,7 @@ impl<A: Application> Replica<A> {
     fn reply_to_duplicates(&mut self, command: &[u8], out: &mut Outputs<A>) {
         if !self.in_flight_commands.is_empty()
             && let Some(command_id) = A::command_id(command)
+            && self.in_flight_commands.contains(&command_id)
             && let Some((revision, response)) = self.app.known_response(command, |_| true)
         {
             for request_id in self.in_flight_commands.complete(&command_id) {

@@ -4,7 +4,7 @@
 use super::Service;
 use super::outbox::LOCAL_REQUEST_SLOT;
 use super::transport::{InboundRequest, status_result};
-use crate::api::{Op, RequestResult, Response, WatchStatus};
+use crate::api::{Command, Op, RequestResult, Response, WatchStatus};
 use crate::types::{Instant, RequestId};
 use crate::zab::Status;
 
@@ -25,6 +25,10 @@ impl Service {
             return;
         }
         match request.op {
+            Ok(Op::Write(command)) if !is_native(&command) => {
+                let reason = "only the node itself creates this kind of command".into();
+                self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
+            }
             Ok(Op::Write(command)) => {
                 let request_id = self.outbox.submit_write(LOCAL_REQUEST_SLOT, deadline, &command);
                 self.local_requests.insert(request_id, caller_id);
@@ -76,5 +80,14 @@ impl Service {
             report.status = WatchStatus::MustResume;
         }
         self.local_replies.push_back((caller_id, result));
+    }
+}
+
+/// False for the commands that may need a higher feature level, or that bypass ACLs.
+fn is_native(command: &Command) -> bool {
+    match command {
+        Command::Sequenced(_, command) => is_native(command),
+        Command::ZooKeeper(_) | Command::Expiry(_) => false,
+        _ => true,
     }
 }

@@ -3,8 +3,8 @@
 use super::*;
 use crate::api::{
     Acl, AclEntry, AclScheme, Attachment, EffectAcls, NameList, Permissions, Secret, SessionError,
-    SessionInfo, ZkCommand, ZkConnect, ZkError, ZkEvent, ZkEventKind, ZkId, ZkIds, ZkOp, ZkRead,
-    ZkRequest, ZkResponse, ZkStat, ZkWatch, ZkWatchCounts, ZkWatchFilter, ZkWatchKind,
+    SessionInfo, Txn, ZkCommand, ZkConnect, ZkError, ZkEvent, ZkEventKind, ZkId, ZkIds, ZkOp,
+    ZkRead, ZkRequest, ZkResponse, ZkStat, ZkWatch, ZkWatchCounts, ZkWatchFilter, ZkWatchKind,
 };
 use crate::types::WallTime;
 use alloc::format;
@@ -333,4 +333,14 @@ fn connection_has_one_scan_in_progress() {
     harness.deliver_result(&requests[0], reply(ZkResponse::Count(7)));
     assert_eq!(harness.packets(conn), ["Count(7)"]);
     assert_eq!(harness.read_all().len(), 1);
+}
+
+#[test]
+fn embedding_program_cannot_submit_the_commands_of_the_node() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let op = Ok(Op::Write(Command::Expiry(Txn::default())));
+    let request = InboundRequest { id: 1, timeout: Micros::millis(1_000), bytes: 0, op };
+    harness.service.submit_local(at_millis(0), request, node_status);
+    assert!(matches!(harness.service.next_local_reply(), Some((1, RequestResult::Invalid(_)))));
+    assert_eq!(harness.service.take_requests(), []);
 }

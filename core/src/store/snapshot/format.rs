@@ -91,8 +91,7 @@ fn internal_key(kind: ElementKind, numbers: &[u64]) -> Key {
             *digit = (number >> (7 * position) & 0x7f) as u8;
         }
     }
-    let (bytes, _) = bytes.split_at(2 + DIGITS_PER_NUMBER * numbers.len());
-    Key::from(core::str::from_utf8(bytes).expect("all bytes are ASCII"))
+    Key::from_ascii(bytes, 2 + DIGITS_PER_NUMBER * numbers.len())
 }
 
 pub(crate) fn acl_key(id: u32) -> Key {

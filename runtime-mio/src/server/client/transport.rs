@@ -25,6 +25,9 @@ use zabkeeper_core::zab::Status;
 /// latency.
 const CLIENT_IO_TIME_BUDGET: Duration = Duration::from_millis(5);
 
+/// Maximum input that is read and dropped before the connection of a ZooKeeper client is closed.
+const MAX_DISCARDED_BYTES: usize = 64 << 10;
+
 /// Access to the sockets during one phase of a loop iteration, for a limited time.
 pub(super) struct ClientTransport<'a> {
     sockets: &'a mut ClientSockets,
@@ -146,6 +149,8 @@ impl Transport for ClientTransport<'_> {
         socket.conn.deregister(self.cx.registry());
         if let Some(stats) = &socket.zookeeper_stats {
             faults::report_close(self.cx, socket.conn.peer(), stats, fault);
+            // Closing a socket with unread input resets it, which can destroy the last replies.
+            let _ = socket.conn.read(MAX_DISCARDED_BYTES);
         }
         // ZooKeeper's clients may send more after their last request, such as a newline after a
         // four-letter word.
