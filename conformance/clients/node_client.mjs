@@ -31,7 +31,7 @@ function call(client, method, ...args) {
 
 // For reads that follow another client's write. This client has no sync, so a write makes its node catch up.
 async function callAfterWrite(client, method, ...args) {
-  await call(client, 'setData', '/', null);
+  await call(client, 'setData', '/', Buffer.from('barrier'));
   return call(client, method, ...args);
 }
 
