@@ -51,7 +51,7 @@ impl GlobalLog {
     pub fn new(initial: Arc<Membership>) -> Self {
         let reference_tree = Store::empty();
         let root = Path::root();
-        let empty = reference_tree.query(&Query::Get { path: root.clone() });
+        let empty = reference_tree.query_ignoring_acls(&Query::Get { path: root.clone() });
         Self {
             proposed: BTreeMap::new(),
             committed: Vec::new(),
@@ -331,7 +331,9 @@ impl GlobalLog {
         // leader itself.
         let leader_command = command.as_ref().filter(|_| entry.origin.is_none());
         let expired = leader_command.map(TtlChecker::expired_paths).unwrap_or_default();
-        let before = |path: &Path| self.reference_tree.query(&Query::Get { path: path.clone() });
+        let before = |path: &Path| {
+            self.reference_tree.query_ignoring_acls(&Query::Get { path: path.clone() })
+        };
         let expired: Vec<Response> = expired.into_iter().map(before).collect();
         let response = self.reference_tree.apply_command(entry.position().meta(), bytes);
         let effects: Arc<[Effect]> = self.reference_tree.drain_effects().collect();
@@ -360,7 +362,7 @@ impl GlobalLog {
         let applied = AppliedEntry { entry, response: &response, effects: &effects, tree };
         self.sessions.apply(&command, &applied)?;
         self.zookeeper.apply(&command, &applied)?;
-        // A new ACL is not an effect, but changes what native reads return.
+        // A new ACL is not an effect, but changes the key's stat.
         for path in paths_with_new_acl(&command) {
             self.record_key(entry.revision, path);
         }
@@ -375,7 +377,7 @@ impl GlobalLog {
 
     /// Records the state of a key after an entry, if it differs from the last recorded state.
     fn record_key(&mut self, at: Revision, path: Path) {
-        let response = self.reference_tree.query(&Query::Get { path: path.clone() });
+        let response = self.reference_tree.query_ignoring_acls(&Query::Get { path: path.clone() });
         let changes = self.key_history.entry(path).or_default();
         if changes.last().is_none_or(|(_, last)| *last != response) {
             changes.push((at, response));

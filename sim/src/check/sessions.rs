@@ -11,7 +11,6 @@ use zabkeeper_core::api::{
     Attachment, Command, Effect, KeyValue, Owner, Path, Query, Response, Secret, SessionCommand,
     SessionError, SessionSeq, Stat, StepResult, TxnResult, ZkCommand, ZkResponse,
 };
-use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Revision, SessionId, Txid};
 use zabkeeper_core::zab::Entry;
@@ -317,7 +316,7 @@ fn to_session_command(command: &ZkCommand) -> SessionCommand {
 }
 
 fn get_key(tree: &Store, path: &Path) -> Option<KeyValue> {
-    match tree.query(&Query::Get { path: path.clone() }) {
+    match tree.query_ignoring_acls(&Query::Get { path: path.clone() }) {
         Response::KeyValue(found) => found,
         _ => None,
     }
@@ -342,7 +341,9 @@ fn check_no_ephemeral_keys(id: SessionId, applied: &AppliedEntry<'_>) -> CheckRe
         limit: u32::MAX,
         with_values: false,
     };
-    let Response::List(Some(page)) = applied.tree.query(&query) else { return Ok(()) };
+    let Response::List(Some(page)) = applied.tree.query_ignoring_acls(&query) else {
+        return Ok(());
+    };
     let leftover = page.nodes.iter().find(|found| found.stat.owner == Owner::Session(id));
     ensure!(leftover.is_none(), "what ends with a session ends with it", "{id} left {leftover:?}");
     Ok(())

@@ -6,6 +6,7 @@ use super::zookeeper::socket::ZkSocket;
 use crate::check::fairness::LargeDeletions;
 use crate::model::net::pipe::Packet;
 use crate::model::size;
+use crate::plan::fault::{HostileKind, ZkHostileKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use zabkeeper_core::service::{Limits, Service};
@@ -116,6 +117,12 @@ impl ClientConnection {
     /// True if the client never completes its request.
     pub(crate) fn never_finishes_request(&self) -> bool {
         matches!(&self.client, ClientKind::Hostile(hostile) if hostile.never_finishes_request())
+    }
+
+    /// True if a damaged length may announce a packet of any size.
+    pub(crate) fn sends_garbage(&self) -> bool {
+        let kind = HostileKind::ZooKeeper(ZkHostileKind::Garbage);
+        matches!(&self.client, ClientKind::Hostile(hostile) if hostile.kind == kind)
     }
 
     /// True if the service has taken every request that has arrived.

@@ -11,7 +11,13 @@ use zabkeeper_core::types::{Rng, RngExt};
 const ZOOKEEPER_PPM: u32 = 350_000;
 
 /// Limit on the mean number of bursts that a client sends in a run, which keeps runs fast.
-const MAX_BURSTS_PER_CLIENT: u64 = 60;
+const MAX_BURSTS_PER_CLIENT: u64 = 100;
+
+/// Chance, in parts per million, that such a seed isolates a node until its sessions can expire.
+const ISOLATION_PPM: u32 = 400_000;
+
+/// Simulating an isolation for a longer session timeout takes too long.
+const MAX_ISOLATED_TIMEOUT_MICROS: u64 = 2_500_000;
 
 const SESSION_TIMEOUTS_MICROS: [u64; 6] =
     [1_000_000, 1_000_000, 1_500_000, 2_500_000, 4_000_000, 6_000_000];
@@ -28,11 +34,13 @@ pub(super) fn maybe_add_zookeeper_clients(rng: &mut Rng, plan: &mut Plan) {
     };
     // A client gives up after a fraction of its timeout, which must suffice for a few round trips.
     let round_trips = 20 * plan.options.net.latency_max + 10 * plan.options.disk.flush_max;
-    let needs_upgrade = plan.options.codec && rng.chance(750_000);
+    // An upgrade causes elections, which some runs with limited bandwidth must not have.
+    let needs_upgrade = plan.options.codec && plan.options.wide.is_none() && rng.chance(750_000);
     let options = ZooKeeperOptions {
         clients,
         session_timeout: session_timeout.max(round_trips),
         burst_interval: rng.log_uniform(20_000, 500_000).max(duration / MAX_BURSTS_PER_CLIENT),
+        idle_from: duration,
         watch_bytes: rng.log_uniform(40_000, 400_000) as usize,
         upgrade_at: if needs_upgrade { rng.between(duration / 8, duration / 2) } else { 0 },
     };
@@ -43,6 +51,9 @@ pub(super) fn maybe_add_zookeeper_clients(rng: &mut Rng, plan: &mut Plan) {
         add_hostile_clients(rng, plan);
     }
     add_native_ops_on_protected_keys(rng, plan, 4 * options.burst_interval);
+    if options.session_timeout <= MAX_ISOLATED_TIMEOUT_MICROS && rng.chance(ISOLATION_PPM) {
+        append_long_isolation(rng, plan, options.session_timeout);
+    }
     plan.options.zookeeper = Some(options);
 }
 
@@ -60,6 +71,18 @@ fn add_rolling_upgrade(rng: &mut Rng, plan: &mut Plan, start: u64) {
         let fault = Fault::RaiseFeatureLevel;
         plan.faults.push(PlannedFault { at: start + delay, trigger: None, fault });
     }
+}
+
+/// Extends the run by a time without new faults, in which a node reaches its clients but not the
+/// other nodes, for longer than a session lasts.
+fn append_long_isolation(rng: &mut Rng, plan: &mut Plan, session_timeout: u64) {
+    let at = plan.options.duration + 2 * plan.options.timeouts.sync;
+    let (inbound, outbound) = *rng.pick(&[(true, true), (true, false), (false, true)]);
+    let duration = session_timeout + 3 * plan.options.timeouts.sync;
+    let pause = if rng.chance(300_000) { rng.between(1, session_timeout * 2 / 3) } else { 0 };
+    let fault = Fault::IsolateZooKeeperNode { inbound, outbound, duration, pause };
+    plan.faults.push(PlannedFault { at, trigger: None, fault });
+    plan.options.duration = at + duration;
 }
 
 fn add_hostile_clients(rng: &mut Rng, plan: &mut Plan) {

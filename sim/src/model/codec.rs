@@ -5,7 +5,7 @@ use crate::rng::{RngStream, stream_rng};
 use crate::violation::Violation;
 use std::panic;
 use std::sync::Arc;
-use zabkeeper_core::api::{KeyValue, RequestResult, Response};
+use zabkeeper_core::api::{KeyValue, RequestResult, Response, Stat, StepResult};
 use zabkeeper_core::types::{NodeId, Rng, RngExt, Version, VersionRange};
 use zabkeeper_core::zab::{ForwardedWrite, Message, Record, RequestOrigin, Vote};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
@@ -106,22 +106,32 @@ pub fn round_trip_reply(reply: ClientReply) -> ClientReply {
         other => panic!("{reply:?} was framed as {other:?}"),
     };
     match client::decode_reply(&frame) {
-        Ok(received) if received == reply || received == without_acl_details(&reply) => reply,
+        Ok(received) if received == reply || received == without_zookeeper_fields(&reply) => reply,
         other => panic!("{reply:?} came out of the codec as {other:?}"),
     }
 }
 
-/// The native protocol carries neither the version of a key's ACL, nor the ACL of a change.
-fn without_acl_details(reply: &ClientReply) -> ClientReply {
+/// The native protocol carries neither the version of a key's ACL, nor whether its value is null,
+/// nor the ACL of a change.
+fn without_zookeeper_fields(reply: &ClientReply) -> ClientReply {
+    let clear = |stat: &mut Stat| {
+        stat.access.version = 0;
+        stat.null = false;
+    };
     let mut reply = reply.clone();
     let RequestResult::Done { response, .. } = &mut reply.result else { return reply };
     match response {
         Response::Written(Ok(stat)) | Response::KeyValue(Some(KeyValue { stat, .. })) => {
-            stat.access.version = 0;
+            clear(stat)
         }
-        Response::List(Some(page)) => {
-            for key in &mut page.nodes {
-                key.stat.access.version = 0;
+        Response::List(Some(page)) => page.nodes.iter_mut().for_each(|key| clear(&mut key.stat)),
+        Response::Txn(result) => {
+            for step in result.steps.iter_mut().flatten() {
+                if let StepResult::Written(stat) | StepResult::Read(Some(KeyValue { stat, .. })) =
+                    step
+                {
+                    clear(stat);
+                }
             }
         }
         Response::Changes(report) => {

@@ -219,6 +219,10 @@ pub enum Fault {
     ChangeMembers { change: MemberChange, choice: u32 },
     /// An operator asks the leader for the feature level of the ZooKeeper port.
     RaiseFeatureLevel,
+    /// Like [`Self::Isolate`], for a node to which a ZooKeeper client is connected. The node is first
+    /// paused for the time `pause`, so that it notices the isolation late. Faults that wait for a
+    /// trigger are dropped, so that the other nodes can expire the session.
+    IsolateZooKeeperNode { inbound: bool, outbound: bool, duration: u64, pause: u64 },
 }
 
 impl Fault {
@@ -256,6 +260,7 @@ impl Fault {
             Self::WallClockJump { .. } => "wall clock step",
             Self::ChangeMembers { .. } => "change of the members",
             Self::RaiseFeatureLevel => "raise of the feature level",
+            Self::IsolateZooKeeperNode { .. } => "isolation of a ZooKeeper client's node",
         }
     }
 }

@@ -13,6 +13,8 @@ pub struct ZooKeeperOptions {
     pub session_timeout: u64,
     /// Mean time between two bursts of requests from the same client.
     pub burst_interval: u64,
+    /// Time from which the clients only ping, until the quiet period begins.
+    pub idle_from: u64,
     /// Memory budget of a node for watches and unsent events, in bytes.
     pub watch_bytes: usize,
     /// In a run with mixed releases, the time from which processes start with a release that has

@@ -141,6 +141,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "fault: disk stall",
     "fault: echoes of old votes",
     "fault: isolation",
+    "fault: isolation of a ZooKeeper client's node",
     "fault: partition",
     "fault: pause",
     "fault: power cut",

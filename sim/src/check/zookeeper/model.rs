@@ -11,7 +11,6 @@ use zabkeeper_core::api::{
     Command, Effect, Owner, Path, Permissions, Query, Response, SessionCommand, ZkCommand,
     ZkEventKind, ZkId, ZkIds, ZkOp, ZkOpFailure, ZkOpResult, ZkResponse,
 };
-use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{Revision, SessionId};
 
 /// The committed history, as ZooKeeper's clients must see it.
@@ -138,7 +137,7 @@ impl ZkModel {
         Ok(())
     }
 
-    /// A session's end must delete exactly its nodes, including those that native reads cannot see.
+    /// A session's end must delete exactly its nodes.
     fn apply_session_end(&mut self, session: SessionId, applied: &AppliedEntry<'_>) -> CheckResult {
         let root = Path::root();
         let owned = self.tree.subtree_at(&root, LATEST).filter(|(_, it)| it.is_owned_by(session));
@@ -181,7 +180,7 @@ impl ZkModel {
         for path in applied.effects.iter().filter(|it| it.before.is_none()).map(Effect::path) {
             for path in [path.parent().unwrap_or_default(), path] {
                 let query = Query::Get { path: path.clone() };
-                if let Response::KeyValue(Some(key)) = applied.tree.query(&query) {
+                if let Response::KeyValue(Some(key)) = applied.tree.query_ignoring_acls(&query) {
                     let stat = &mut draft.node_mut(&path).stat;
                     stat.cversion = key.stat.children_version as i32;
                     if let Owner::Session(session) = key.stat.owner {

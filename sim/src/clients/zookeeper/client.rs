@@ -220,7 +220,7 @@ impl ZkClient {
     fn start_burst(&mut self, now: u64, log: &mut GlobalLog) -> CheckResult {
         self.burst_at = now + self.rng.between(1, 2 * self.options.burst_interval);
         let Some(link) = &mut self.link else { return Ok(()) };
-        if self.session.as_ref().is_none_or(|session| session.is_closing) {
+        if now >= self.options.idle_from || self.session.as_ref().is_none_or(|it| it.is_closing) {
             return Ok(());
         }
         if link.queue.is_empty() {
@@ -398,7 +398,11 @@ impl ZkClient {
     fn end_link(&mut self, action: ZkAction, now: u64, log: &GlobalLog) -> CheckResult {
         let Some(link) = self.link.take() else { return Ok(()) };
         self.actions.push(action);
-        self.connect_at = now + self.rng.log_uniform(5_000, 400_000);
+        self.connect_at = now
+            + match link.state {
+                LinkState::Established => self.rng.log_uniform(100, 400_000),
+                LinkState::Dialling | LinkState::Handshaking => self.rng.between(1_000, 150_000),
+            };
         link.checker.check_last_events(self.memory.last_zxid, log)
     }
 }

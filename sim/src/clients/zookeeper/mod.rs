@@ -4,6 +4,7 @@
 pub(crate) mod client;
 pub(crate) mod hostile;
 mod link;
+pub(crate) mod process;
 pub(crate) mod socket;
 mod wire;
 mod workload;

@@ -37,7 +37,7 @@ pub(super) struct Workload {
 impl Workload {
     pub(super) fn new(mut rng: Rng, network: String) -> Self {
         Self {
-            write_ppm: *rng.pick(&[0, 300_000, 400_000, 600_000]),
+            write_ppm: *rng.pick(&[0, 400_000, 600_000]),
             same_path_ppm: *rng.pick(&[300_000, 700_000]),
             last_path: key_path(FIRST_TXN_KEY),
             rng,

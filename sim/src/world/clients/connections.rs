@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use zabkeeper_core::service::{ClientFault, NodeBacklog};
 use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Revision, RngExt};
+use zabkeeper_zookeeper::MAX_PACKET_BYTES;
 
 /// Assumed maximum size in bytes of an answer without its values. To allow for the values, the
 /// simulation adds four times the size of the largest value.
@@ -309,7 +310,12 @@ impl World {
         // Small requests and replies need no reservation, so each connection may use some memory
         // beyond the budget.
         let per_client = 5 * MAX_UNRESERVED_MESSAGE_BYTES + 2 * max_value;
-        let limit = limits.memory_bytes + (limits.max_clients + limits.status_only) * per_client;
+        let mut limit =
+            limits.memory_bytes + (limits.max_clients + limits.status_only) * per_client;
+        // A single request may be larger than the small budget of a simulated node.
+        if connections.by_id.values().any(ClientConnection::sends_garbage) {
+            limit += MAX_PACKET_BYTES;
+        }
         ensure!(
             used <= limit,
             "bounded queues (L6)",

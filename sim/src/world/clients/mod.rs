@@ -5,4 +5,4 @@ mod connections;
 mod driver;
 mod serving;
 mod watchers;
-pub(super) mod zookeeper;
+mod zookeeper;

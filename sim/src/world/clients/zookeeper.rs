@@ -1,6 +1,7 @@
 //! Drives the ZooKeeper clients: carries out their actions in the simulated network.
 
 use crate::clients::zookeeper::client::{ZkAction, ZkClient, ZkInput};
+use crate::clients::zookeeper::process::ZkProcess;
 use crate::model::event::WorldEvent;
 use crate::model::net::pipe::{Packet, PipeEnd, machine_of};
 use crate::rng::{RngStream, stream_rng};
@@ -8,21 +9,10 @@ use crate::violation::{CheckResult, ensure};
 use crate::world::World;
 use std::net::Ipv4Addr;
 use zabkeeper_core::api::{ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts};
-use zabkeeper_core::types::{ConnId, NodeId, RngExt};
+use zabkeeper_core::types::{NodeId, RngExt};
 
 /// Id of the first ZooKeeper client.
 const FIRST_ZOOKEEPER_CLIENT_ID: u32 = 3_000;
-
-/// A simulated process with a ZooKeeper client.
-#[derive(Debug)]
-pub(crate) struct ZkProcess {
-    client: ZkClient,
-    /// The client tries the machines in turn. This number selects the last one.
-    attempt_number: usize,
-    /// The client's end of its connection in the simulated network, once that is open.
-    net_conn: Option<ConnId>,
-    tick_at: Option<u64>,
-}
 
 impl World {
     pub(crate) fn start_zookeeper_clients(&mut self) {

@@ -175,6 +175,10 @@ impl World {
                 self.change_members(leader, change, choice)?;
             }
             Fault::RaiseFeatureLevel => self.raise_feature_level(leader)?,
+            Fault::IsolateZooKeeperNode { inbound, outbound, duration, pause } => {
+                let isolation = Fault::Isolate { node: 0, inbound, outbound, duration };
+                self.pause_and_isolate_zookeeper_node(pause, isolation)
+            }
         }
         Ok(())
     }
@@ -211,6 +215,18 @@ impl World {
             self.host_mut(node).suspend(now);
             self.pause_process(node, duration);
         }
+    }
+
+    fn pause_and_isolate_zookeeper_node(&mut self, pause: u64, isolation: Fault) {
+        let mut conns = self.zookeeper_clients.values().filter_map(|process| process.net_conn);
+        let Some(node) = conns.find_map(|conn| self.net.peer(conn)) else { return };
+        self.armed_faults.clear();
+        if pause > 0 {
+            self.pause_process(node, pause);
+        }
+        // When the node resumes, it finds old heartbeats, which look like signs of a live leader.
+        let at = self.now + pause.min(2 * self.plan.options.timeouts.ping);
+        self.queue.push(at, WorldEvent::ScheduledFault { node, fault: Box::new(isolation) });
     }
 
     fn isolate(&mut self, node: NodeId, inbound: bool, outbound: bool, duration: u64) {
