@@ -8,13 +8,16 @@ use crate::plan::zookeeper::ZooKeeperOptions;
 use zabkeeper_core::types::{Rng, RngExt};
 
 /// Chance, in parts per million, that a seed has ZooKeeper clients.
-const ZOOKEEPER_PPM: u32 = 350_000;
+const ZOOKEEPER_PPM: u32 = 300_000;
 
 /// Limit on the mean number of bursts that a client sends in a run, which keeps runs fast.
 const MAX_BURSTS_PER_CLIENT: u64 = 100;
 
 /// Chance, in parts per million, that such a seed isolates a node until its sessions can expire.
 const ISOLATION_PPM: u32 = 400_000;
+
+/// Chance, in parts per million, that a seed with a long session timeout provokes snapshots.
+const SNAPSHOT_PPM: u32 = 700_000;
 
 /// Simulating an isolation for a longer session timeout takes too long.
 const MAX_ISOLATED_TIMEOUT_MICROS: u64 = 2_500_000;
@@ -51,7 +54,11 @@ pub(super) fn maybe_add_zookeeper_clients(rng: &mut Rng, plan: &mut Plan) {
         add_hostile_clients(rng, plan);
     }
     add_native_ops_on_protected_keys(rng, plan, 4 * options.burst_interval);
-    if options.session_timeout <= MAX_ISOLATED_TIMEOUT_MICROS && rng.chance(ISOLATION_PPM) {
+    if options.session_timeout > MAX_ISOLATED_TIMEOUT_MICROS {
+        if plan.options.wide.is_none() && rng.chance(SNAPSHOT_PPM) {
+            add_isolations_with_snapshots(rng, plan);
+        }
+    } else if rng.chance(ISOLATION_PPM) {
         append_long_isolation(rng, plan, options.session_timeout);
     }
     plan.options.zookeeper = Some(options);
@@ -83,6 +90,33 @@ fn append_long_isolation(rng: &mut Rng, plan: &mut Plan, session_timeout: u64) {
     let fault = Fault::IsolateZooKeeperNode { inbound, outbound, duration, pause };
     plan.faults.push(PlannedFault { at, trigger: None, fault });
     plan.options.duration = at + duration;
+}
+
+/// Isolates a node so briefly that it keeps its ZooKeeper connections. Meanwhile, watched keys
+/// change and the leader prunes its log, so the node then needs a snapshot.
+fn add_isolations_with_snapshots(rng: &mut Rng, plan: &mut Plan) {
+    let limits = &mut plan.options.limits;
+    limits.retain_entries = 1;
+    limits.checkpoint_entries = limits.checkpoint_entries.min(4);
+    limits.journal_bytes = 0;
+    let sync = plan.options.timeouts.sync;
+    let duration = sync + 400_000;
+    for at in random_times(rng, 2 * duration, plan.options.duration).into_iter().take(4) {
+        let fault =
+            Fault::IsolateZooKeeperNode { inbound: true, outbound: true, duration, pause: 0 };
+        plan.faults.push(PlannedFault { at, trigger: None, fault });
+        for _ in 0..12 {
+            plan.ops.push(PlannedOp {
+                at: (at + rng.between(sync, duration)).min(plan.options.duration - 1),
+                client: 1,
+                node: rng.between(1, u64::from(plan.options.nodes)) as u32,
+                kind: OpKind::Set,
+                key: rng.between(1, 2) as u32,
+                value_bytes: 0,
+                timeout_micros: 1_000_000,
+            });
+        }
+    }
 }
 
 fn add_hostile_clients(rng: &mut Rng, plan: &mut Plan) {

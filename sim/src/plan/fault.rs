@@ -221,7 +221,7 @@ pub enum Fault {
     RaiseFeatureLevel,
     /// Like [`Self::Isolate`], for a node to which a ZooKeeper client is connected. The node is first
     /// paused for the time `pause`, so that it notices the isolation late. Faults that wait for a
-    /// trigger are dropped, so that the other nodes can expire the session.
+    /// trigger are dropped, so that the other nodes can go on.
     IsolateZooKeeperNode { inbound: bool, outbound: bool, duration: u64, pause: u64 },
 }
 
