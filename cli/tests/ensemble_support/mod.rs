@@ -5,6 +5,7 @@
 use crate::cli_support::{TEST_TIMEOUT, TestProcess, send_signal, wait_until, zabkeeper_command};
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::path::{Path as FilePath, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -223,17 +224,28 @@ pub(crate) fn key(text: &str) -> Path {
 /// Chooses three free ports for each node. They are below the range that the system uses for
 /// outgoing connections, so that no other process takes them while a node restarts.
 fn free_ports(nodes: usize) -> Vec<NodePorts> {
-    let mut next = 10_000 + (rand::random::<u16>() % 20_000);
-    let mut port = || loop {
-        next += 1;
-        let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, next));
-        if udp.is_ok() && TcpListener::bind((Ipv4Addr::LOCALHOST, next)).is_ok() {
-            return next;
-        }
+    let is_free = |port: &u16| {
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()
+            && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()
     };
+    let mut ports = std::iter::repeat_with(reserve_port_block).flatten().filter(is_free);
+    let mut port = || ports.next().expect("there are always more");
     (0..nodes)
         .map(|_| NodePorts { election_port: port(), message_port: port(), request_port: port() })
         .collect()
+}
+
+/// Reserves ports until this process ends. A port is free until its node starts, so without a
+/// reservation, two tests could choose the same one. The first port of a block serves as its lock.
+fn reserve_port_block() -> Range<u16> {
+    const BLOCK_PORTS: u16 = 10;
+    loop {
+        let first = 10_000 + BLOCK_PORTS * (rand::random::<u16>() % 1_500);
+        if let Ok(lock) = TcpListener::bind((Ipv4Addr::LOCALHOST, first)) {
+            std::mem::forget(lock);
+            return first + 1..first + BLOCK_PORTS;
+        }
+    }
 }
 
 /// Finds three consecutive free ports, and returns the last one.
