@@ -21,7 +21,7 @@ pub struct ZkQuery {
     pub after_sequence: u64,
     /// The ids whose permissions apply.
     pub ids: ZkIds,
-    /// A larger reply is replaced by [`ZkResponse::TooLarge`](crate::api::ZkResponse::TooLarge).
+    /// A larger list is replaced by [`ZkResponse::TooLarge`](crate::api::ZkResponse::TooLarge).
     pub max_reply_bytes: usize,
     /// What to read.
     pub read: ZkRead,

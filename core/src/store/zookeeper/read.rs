@@ -63,6 +63,8 @@ impl Store {
         let mut budget = ReplyBudget(query.max_reply_bytes);
         let result = match &query.read {
             ZkRead::Multi(reads) => runner.read_all(reads, &mut budget),
+            // Data that could be written must be readable, however small the budget of clients is.
+            ZkRead::GetData(path) => runner.get_data(path, &mut ReplyBudget(usize::MAX)),
             read => runner.read(read, &mut budget),
         };
         Response::ZooKeeper(match result {

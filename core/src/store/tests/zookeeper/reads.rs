@@ -100,9 +100,11 @@ fn reads_of_a_multi_read_fail_independently() {
 
 #[test]
 fn reply_above_its_limit_is_replaced() {
-    let fixture = big_parent();
+    let mut fixture = big_parent();
     let children = || ZkRead::GetChildren(path("big"));
     assert!(matches!(fixture.read_within(children(), 8_000), ZkResponse::Children(..)));
+    fixture.write(ZkOp::SetData { path: path("big"), data: data("value"), version: -1 }).unwrap();
+    assert!(matches!(fixture.read_within(ZkRead::GetData(path("big")), 1), ZkResponse::Data(..)));
     for (read, limit) in [
         (children(), 7_999),
         (children(), 10),
