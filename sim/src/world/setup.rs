@@ -58,8 +58,16 @@ impl World {
             plan,
         };
         world.net.lost_seqs = record_trace.then(Vec::new);
+        world.reset_checks();
         world.schedule_plan();
         world
+    }
+
+    /// Starts the checks for a new ensemble.
+    pub(super) fn reset_checks(&mut self) {
+        self.checks = InvariantChecker::new(self.initial_membership.clone());
+        let memory_bytes = self.plan.options.service_limits().memory_bytes;
+        self.checks.log.zookeeper.client_memory_bytes = Some(memory_bytes);
     }
 
     fn schedule_plan(&mut self) {

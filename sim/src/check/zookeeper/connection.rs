@@ -114,7 +114,10 @@ impl ConnectionChecker {
         let model = &log.zookeeper;
         let mut expected_events = self.fire_watches(memory.last_zxid, zxid, model);
         let view = TreeView { history: &model.tree, at: zxid, session, ids: &pending.ids };
-        let expected = self.execute(pending, &view, model);
+        let mut expected = self.execute(pending, &view, model);
+        if model.client_memory_bytes.is_some_and(|bytes| limited_bytes(&expected) > bytes / 4) {
+            expected = ZkResponse::Error(ZkError::Marshalling);
+        }
         ensure!(
             *response == expected,
             REPLY_INVARIANT,
@@ -246,4 +249,22 @@ fn check_zxid(
         ),
     }
     Ok(())
+}
+
+/// The size with which a reply counts towards the limit on lists and multiReads.
+fn limited_bytes(response: &ZkResponse) -> usize {
+    const RESULT_BYTES: usize = 81;
+    const MIN_NAME_BYTES: usize = 64;
+    let content_bytes = |result: &ZkResponse| match result {
+        ZkResponse::Data(Some(data), _) => data.len(),
+        ZkResponse::Children(names, _) => names.encoded_bytes().max(names.len() * MIN_NAME_BYTES),
+        _ => 0,
+    };
+    match response {
+        ZkResponse::Children(names, _) | ZkResponse::Paths(names) => names.encoded_bytes(),
+        ZkResponse::Multi(results) => {
+            results.iter().map(|it| RESULT_BYTES + content_bytes(it)).sum()
+        }
+        _ => 0,
+    }
 }

@@ -17,6 +17,8 @@ use zabkeeper_core::types::{Revision, SessionId};
 #[derive(Debug, Default)]
 pub(crate) struct ZkModel {
     pub(super) tree: TreeHistory,
+    /// The nodes' memory budget for clients, which limits the size of lists.
+    pub(crate) client_memory_bytes: Option<usize>,
     /// Each connection of a regular client has an address of its own, which is its first id.
     writes_by_address: BTreeMap<ZkId, ConnectionWrites>,
 }

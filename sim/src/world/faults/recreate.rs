@@ -1,7 +1,6 @@
 //! Fault that replaces the ensemble with a new one at the same addresses. All nodes start with
 //! empty disks, but the clients keep running.
 
-use crate::check::InvariantChecker;
 use crate::model::disk::Disk;
 use crate::model::event::WorldEvent;
 use crate::model::host::host_index;
@@ -31,7 +30,7 @@ impl World {
             )
         });
         self.net.recorded_traffic = RecordedTraffic::default();
-        self.checks = InvariantChecker::new(self.initial_membership.clone());
+        self.reset_checks();
         self.history.reset_revisions();
         let mut rng = stream_rng(self.plan.seed, RngStream::Faults).split(self.now);
         for node in nodes {
