@@ -37,11 +37,11 @@ pub struct ZooKeeperDriver {
 struct PendingRequest {
     xid: i32,
     opcode: Opcode,
-    purpose: Purpose,
+    purpose: RequestPurpose,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Purpose {
+enum RequestPurpose {
     Setup,
     /// The `sync` before a linearizable read.
     Sync,
@@ -64,7 +64,7 @@ impl ZooKeeperDriver {
         }
     }
 
-    fn send(&mut self, request: &Request, purpose: Purpose, out: &mut Vec<u8>) {
+    fn send(&mut self, request: &Request, purpose: RequestPurpose, out: &mut Vec<u8>) {
         self.last_xid = self.last_xid.checked_add(1).unwrap_or(1);
         let opcode = request.opcode();
         let xid = if opcode == Opcode::Ping { PING_XID } else { self.last_xid };
@@ -116,7 +116,7 @@ impl ZooKeeperDriver {
                 Request::AddWatch { path: self.config.keys.path(WATCHED_KEY), is_recursive: false }
             }
         };
-        self.send(&request, Purpose::Setup, out);
+        self.send(&request, RequestPurpose::Setup, out);
         Ok(None)
     }
 
@@ -137,20 +137,20 @@ impl ZooKeeperDriver {
             return Err(ConnError::ProtocolViolation("an answer to another question".to_owned()));
         };
         match (purpose, Response::decode(opcode, header, record)?) {
-            (_, Response::Error(SESSION_EXPIRED)) | (Purpose::Sync, Response::Error(_)) => {
+            (_, Response::Error(SESSION_EXPIRED)) | (RequestPurpose::Sync, Response::Error(_)) => {
                 Err(ConnError::Closed)
             }
-            (Purpose::Sync, _) => Ok(None),
-            (Purpose::Setup, Response::Error(code)) if code != NODE_EXISTS => {
+            (RequestPurpose::Sync, _) => Ok(None),
+            (RequestPurpose::Setup, Response::Error(code)) if code != NODE_EXISTS => {
                 Err(setup_error(opcode, code))
             }
-            (Purpose::Setup, _) => Ok(Some(ServerMessage::Ready)),
+            (RequestPurpose::Setup, _) => Ok(Some(ServerMessage::Ready)),
             // The key is from an earlier run, whose values may have another size.
-            (Purpose::Load { slot, op: Op::Create, key }, Response::Error(NODE_EXISTS)) => {
+            (RequestPurpose::Load { slot, op: Op::Create, key }, Response::Error(NODE_EXISTS)) => {
                 self.encode_request(slot, Op::Write, key, out);
                 Ok(None)
             }
-            (Purpose::Load { slot, op, .. }, response) => {
+            (RequestPurpose::Load { slot, op, .. }, response) => {
                 Ok(Some(ServerMessage::Reply(slot, self.classify(op, &response))))
             }
         }
@@ -177,9 +177,9 @@ impl Driver for ZooKeeperDriver {
 
     fn encode_request(&mut self, slot: u32, op: Op, key: u32, out: &mut Vec<u8>) {
         if self.config.read_mode == ReadMode::Linearizable && matches!(op, Op::Read | Op::List) {
-            self.send(&Request::Sync { path: ROOT_PATH.to_owned() }, Purpose::Sync, out);
+            self.send(&Request::Sync { path: ROOT_PATH.to_owned() }, RequestPurpose::Sync, out);
         }
-        self.send(&self.request(op, key), Purpose::Load { slot, op, key }, out);
+        self.send(&self.request(op, key), RequestPurpose::Load { slot, op, key }, out);
     }
 
     fn receive(

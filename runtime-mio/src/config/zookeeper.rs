@@ -14,7 +14,7 @@ use zabkeeper_core::zab::Member;
 use zabkeeper_zookeeper::CodecConfig;
 use zabkeeper_zookeeper::words::Whitelist;
 
-const FIELDS: [&str; 5] =
+const KNOWN_FIELDS: [&str; 5] =
     ["MinSessionMs", "MaxSessionMs", "Words", "WatchBytes", "SuperDigestFile"];
 /// The timeouts that the store allows for a session.
 const SESSION_TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=86_400_000;
@@ -115,7 +115,12 @@ impl ZooKeeperConfig {
         };
         let mut config = Self::new(addr);
         if let Some(json) = settings {
-            config.apply_fields(ObjectFields::new(root.file(), "ZooKeeper", json, &FIELDS)?)?;
+            config.apply_fields(ObjectFields::new(
+                root.file(),
+                "ZooKeeper",
+                json,
+                &KNOWN_FIELDS,
+            )?)?;
         }
         Ok(Some(config))
     }

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 pub(super) const SERVER_KEY_PREFIX: &str = "server.";
 
-const SYNTAX: &str = "it must have the form HOST:QUORUM_PORT:ELECTION_PORT, optionally followed by \
+const SERVER_SYNTAX_HINT: &str = "it must have the form HOST:QUORUM_PORT:ELECTION_PORT, optionally followed by \
                       :observer and ;CLIENT_PORT, with an IPv6 address in brackets";
 
 /// A host name or an IP address. It is displayed as it precedes a port.
@@ -91,7 +91,7 @@ impl Server {
             let text = format!("{key} must end with a number from 0 to {}", u32::MAX);
             return Err(location.diagnostic(text));
         };
-        let invalid = || property.invalid(SYNTAX);
+        let invalid = || property.invalid(SERVER_SYNTAX_HINT);
         let (addresses, client) = value.split_once(';').unwrap_or((value, ""));
         let addresses: Vec<QuorumAddress> = addresses
             .split('|')

@@ -6,7 +6,7 @@
 //!   zxids, except for the nodes that the connection may not read.
 
 use super::model::ZkModel;
-use super::tree::{LATEST, TreeView};
+use super::tree::{LATEST_REVISION, TreeView};
 use super::watches::WatchSet;
 use crate::check::global_log::GlobalLog;
 use crate::variants::unknown_variant;
@@ -147,7 +147,7 @@ impl ConnectionChecker {
         if self.events.is_empty() || self.is_restoring_watches() {
             return Ok(());
         }
-        let expected = self.fire_watches(last_zxid, LATEST, &log.zookeeper);
+        let expected = self.fire_watches(last_zxid, LATEST_REVISION, &log.zookeeper);
         ensure!(
             expected.starts_with(&self.events),
             WATCH_INVARIANT,

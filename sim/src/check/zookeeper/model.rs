@@ -1,7 +1,7 @@
 //! Follows the committed log. ZooKeeperWriteOrder (83): the writes of a connection take effect in
 //! order and without gaps. AclEnforced (84): native clients change only what an ACL permits.
 
-use super::tree::{LATEST, TreeDraft, TreeHistory, TreeUpdate};
+use super::tree::{LATEST_REVISION, TreeDraft, TreeHistory, TreeUpdate};
 use super::writes::WriteExecution;
 use crate::check::sessions::AppliedEntry;
 use crate::violation::{CheckResult, ensure};
@@ -55,7 +55,9 @@ impl ZkModel {
 
     /// True if native clients may not read some key at or below `path`.
     pub(crate) fn has_hidden_key(&self, path: &Path) -> bool {
-        self.tree.subtree_at(path, LATEST).any(|(key, _)| self.is_hidden(key, LATEST))
+        self.tree
+            .subtree_at(path, LATEST_REVISION)
+            .any(|(key, _)| self.is_hidden(key, LATEST_REVISION))
     }
 
     /// True if native clients could not read the key or one of its ancestors at some time.
@@ -79,7 +81,7 @@ impl ZkModel {
 
     /// True for a container that a ZooKeeper client has created. It is deleted only after a minute.
     pub(crate) fn is_container(&self, path: &Path) -> bool {
-        self.tree.node_at(path, LATEST).is_some_and(|node| node.is_container)
+        self.tree.node_at(path, LATEST_REVISION).is_some_and(|node| node.is_container)
     }
 
     /// Checks a committed command, and applies it to the model.
@@ -142,7 +144,8 @@ impl ZkModel {
     /// A session's end must delete exactly its nodes.
     fn apply_session_end(&mut self, session: SessionId, applied: &AppliedEntry<'_>) -> CheckResult {
         let root = Path::root();
-        let owned = self.tree.subtree_at(&root, LATEST).filter(|(_, it)| it.is_owned_by(session));
+        let owned =
+            self.tree.subtree_at(&root, LATEST_REVISION).filter(|(_, it)| it.is_owned_by(session));
         let owned: Vec<Path> = owned.map(|(path, _)| path.clone()).collect();
         let mut deleted: Vec<Path> = applied.effects.iter().map(Effect::path).collect();
         deleted.sort();

@@ -11,7 +11,7 @@ use zabkeeper_core::types::{Payload, Revision, SessionId};
 use zabkeeper_core::zab::Entry;
 
 /// Stands for the last committed revision.
-pub(super) const LATEST: Revision = Revision::new(u64::MAX);
+pub(super) const LATEST_REVISION: Revision = Revision::new(u64::MAX);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Znode {
@@ -22,7 +22,7 @@ pub(super) struct Znode {
     pub(super) is_container: bool,
 }
 
-/// An event that a change causes, with the ACL that decides who may see it.
+/// An event that a change causes. A connection needs READ in the ACL to receive it.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     pub(super) event: ZkEvent,
@@ -124,12 +124,12 @@ impl<'a> TreeDraft<'a> {
     pub(super) fn node(&self, path: &Path) -> Option<&Znode> {
         match self.update.nodes.get(path) {
             Some(node) => node.as_ref(),
-            None => self.history.node_at(path, LATEST),
+            None => self.history.node_at(path, LATEST_REVISION),
         }
     }
 
     pub(super) fn node_mut(&mut self, path: &Path) -> &mut Znode {
-        let committed = || self.history.node_at(path, LATEST).cloned();
+        let committed = || self.history.node_at(path, LATEST_REVISION).cloned();
         let node = self.update.nodes.entry(path.clone()).or_insert_with(committed);
         node.as_mut().expect("only existing nodes are changed")
     }

@@ -4,7 +4,7 @@
 //! ZooKeeperLease (82): if a request was answered, the session lasts for two thirds of its timeout
 //! after the request was sent. The client would not notice an earlier end.
 
-use super::link::{Inbound, Link, LinkState};
+use super::link::{InboundPacket, Link, LinkState};
 use super::workload::{Workload, probe_write};
 use crate::check::global_log::GlobalLog;
 use crate::check::zookeeper::connection::{ClientMemory, PendingRequest};
@@ -292,15 +292,15 @@ impl ZkClient {
             && let Some(inbound) = link.next_inbound()?
         {
             match inbound {
-                Inbound::Handshake(response) => self.on_handshake(now, response, log)?,
-                Inbound::Event(event) => {
+                InboundPacket::Handshake(response) => self.on_handshake(now, response, log)?,
+                InboundPacket::Event(event) => {
                     link.checker.on_event(event, &mut self.memory);
                     self.actions.push(ZkAction::Count(match link.checker.is_restoring_watches() {
                         true => "zookeeper: missed event",
                         false => "zookeeper: event",
                     }));
                 }
-                Inbound::Reply { pending, zxid, response } => {
+                InboundPacket::Reply { pending, zxid, response } => {
                     self.on_reply(now, &pending, (zxid, &response), log)?
                 }
             }
@@ -383,12 +383,12 @@ impl ZkClient {
     /// Handles a node's claim that the session has ended. The client starts afresh.
     fn on_session_ended(&mut self, now: u64, log: &GlobalLog) -> CheckResult {
         let Some(session) = self.session.take() else {
-            fail!("ZooKeeperLease (82)", "a client without a session is told that it has ended")
+            fail!("ZooKeeperLease (82)", "a request for a new session gets session expired")
         };
         ensure!(
             session.is_from_old_ensemble || !log.sessions.is_open(session.id()),
             "ZooKeeperLease (82)",
-            "a client is told that its open session {} has ended",
+            "a client gets session expired for its open session {}",
             session.id()
         );
         self.memory.watches = Default::default();

@@ -20,7 +20,7 @@ pub(super) enum LinkState {
 
 /// A decoded packet from the node.
 #[derive(Debug)]
-pub(super) enum Inbound {
+pub(super) enum InboundPacket {
     Handshake(ConnectResponse),
     Event(ZkEvent),
     Reply { pending: PendingRequest, zxid: Revision, response: ZkResponse },
@@ -98,7 +98,7 @@ impl Link {
     }
 
     /// Takes the next complete packet from the input.
-    pub(super) fn next_inbound(&mut self) -> Result<Option<Inbound>, Violation> {
+    pub(super) fn next_inbound(&mut self) -> Result<Option<InboundPacket>, Violation> {
         let packet = match split_frame(&self.input) {
             Ok(None) => return Ok(None),
             Ok(Some((packet, consumed_bytes))) => {
@@ -118,18 +118,18 @@ impl Link {
         }
     }
 
-    fn decode(&mut self, packet: &[u8]) -> Option<Inbound> {
+    fn decode(&mut self, packet: &[u8]) -> Option<InboundPacket> {
         if self.state != LinkState::Established {
             self.state = LinkState::Established;
-            return ConnectResponse::decode(packet).ok().map(Inbound::Handshake);
+            return ConnectResponse::decode(packet).ok().map(InboundPacket::Handshake);
         }
         let (header, record) = ReplyHeader::decode(packet).ok()?;
         if header.xid == EVENT_XID {
-            return wire::decode_event(record).map(Inbound::Event);
+            return wire::decode_event(record).map(InboundPacket::Event);
         }
         let oldest = self.checker.pending.front().filter(|pending| pending.xid == header.xid)?;
         let response = wire::decode_reply(&oldest.request, header, record)?;
         let zxid = Revision::new(header.zxid.try_into().ok()?);
-        Some(Inbound::Reply { pending: self.checker.pending.pop_front()?, zxid, response })
+        Some(InboundPacket::Reply { pending: self.checker.pending.pop_front()?, zxid, response })
     }
 }

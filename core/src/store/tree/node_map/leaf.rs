@@ -111,8 +111,8 @@ fn chunk_at(fingerprints: &mut [u8], start: usize) -> &mut [u8; LEAF_CAPACITY] {
 #[inline]
 pub(super) fn fingerprint(key: &[u8]) -> u8 {
     /// 2^64 divided by the golden ratio.
-    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
-    let mix = |hash: u64, word: u64| (hash.rotate_left(32) ^ word).wrapping_mul(MULTIPLIER);
+    const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mix = |hash: u64, word: u64| (hash.rotate_left(32) ^ word).wrapping_mul(HASH_MULTIPLIER);
     let (words, rest) = key.as_chunks();
     let hash = words.iter().map(|word| u64::from_le_bytes(*word)).fold(0, mix);
     (mix(hash, head(key, key.len() - rest.len()).swap_bytes()) >> 56) as u8
