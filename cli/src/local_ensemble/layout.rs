@@ -338,6 +338,9 @@ mod tests {
     use super::*;
     use zabkeeper_runtime_mio::config::ServerConfig;
 
+    /// Parallel tests could take an automatically chosen block while its ensemble is stopped.
+    const UNCONTENDED_BASE_PORT: u16 = 25_000;
+
     #[test]
     fn default_base_port_yields_the_default_client_endpoints() {
         let specs: Vec<_> = (1..=3)
@@ -349,7 +352,9 @@ mod tests {
     #[test]
     fn ensembles_get_different_ports_and_keep_them() {
         let dir = tempfile::tempdir().unwrap();
-        let first = EnsembleLayout::prepare(Some(2), Some(dir.path()), None, &[]).unwrap();
+        let first =
+            EnsembleLayout::prepare(Some(2), Some(dir.path()), Some(UNCONTENDED_BASE_PORT), &[])
+                .unwrap();
         let other = EnsembleLayout::prepare(None, None, None, &[]).unwrap();
         assert_eq!(other.specs.len(), 3);
         assert_ne!(first.endpoints(), other.endpoints());
@@ -395,7 +400,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let user_file = dir.path().join("n2.json");
         fs::write(&user_file, "{}").unwrap();
-        let prepare = || EnsembleLayout::prepare(None, Some(dir.path()), None, &[]);
+        let base_port = Some(UNCONTENDED_BASE_PORT + 100);
+        let prepare = || EnsembleLayout::prepare(None, Some(dir.path()), base_port, &[]);
         let refused = prepare().unwrap_err();
         assert!(refused.message.contains("n2.json exists already"), "{}", refused.message);
         assert_eq!(fs::read_to_string(&user_file).unwrap(), "{}");

@@ -1,8 +1,8 @@
 //! Runs `zabkeeper bench` with real nodes, and checks its output.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, free_port, is_alive, run, run_with_input, to_run_output, wait_until,
-    zabkeeper_command,
+    DevEnsemble, ReservedPorts, TestProcess, free_port, is_alive, run, run_with_input,
+    to_run_output, wait_until, zabkeeper_command,
 };
 use serde_json::Value;
 
@@ -108,9 +108,12 @@ fn open_loop_keeps_its_rate_and_reads_plus_writes_add_up() {
 #[test]
 fn local_ensemble_is_measured_and_stopped() {
     let dir = tempfile::tempdir().expect("a temporary directory");
+    let ports = ReservedPorts::new();
     let (code, json) = run_bench(&[
         "--local",
         "3",
+        "--base-port",
+        &ports.base,
         "--data-dir",
         dir.path().to_str().expect("UTF-8"),
         "--keys",
@@ -138,7 +141,8 @@ fn local_ensemble_is_measured_and_stopped() {
 fn zookeeper_ports_of_a_local_ensemble_are_measured() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let data_dir = dir.path().to_str().expect("UTF-8");
-    let local = ["--zookeeper", "--local", "3", "--data-dir", data_dir];
+    let ports = ReservedPorts::new();
+    let local = ["--zookeeper", "--local", "3", "--data-dir", data_dir, "--base-port", &ports.base];
     let short_run = ["--keys", "50", "--warmup", "50ms", "--duration", "500ms"];
     // The second run finds the keys of the first one, whose values have another size.
     for load in [

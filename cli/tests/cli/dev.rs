@@ -1,7 +1,8 @@
 //! Runs `zabkeeper dev` with real processes, which are started, used, killed and stopped.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, is_alive, run, send_signal, wait_until, zabkeeper_command,
+    DevEnsemble, ReservedPorts, TestProcess, is_alive, run, send_signal, wait_until,
+    zabkeeper_command,
 };
 use serde_json::Value;
 use std::ffi::OsStr;
@@ -184,7 +185,8 @@ fn without_a_majority_only_local_reads_work() {
 fn reused_data_dir_keeps_data_and_ports() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().to_str().unwrap();
-    let dev = DevEnsemble::start(&["--nodes", "1", "--data-dir", dir]);
+    let ports = ReservedPorts::new();
+    let dev = DevEnsemble::start(&["--nodes", "1", "--data-dir", dir, "--base-port", &ports.base]);
     let endpoints = dev.endpoints().to_owned();
     assert_eq!(dev.run(&["set", "kept", "yes"]).exit_code, 0);
     let second = run(&["dev", "--data-dir", dir]);
@@ -219,10 +221,11 @@ fn moved_or_copied_data_dir_is_used_at_its_new_path() {
     let first = path_of(b"first");
     let moved = path_of(b"od\xff");
     let copy = path_of(b"copy");
+    let ports = ReservedPorts::new();
     let start = |data: &Path| {
         let mut command =
             zabkeeper_command(&["dev", "--output", "json", "--nodes", "1", "--data-dir"]);
-        DevEnsemble::from_command(command.arg(data))
+        DevEnsemble::from_command(command.arg(data).args(["--base-port", &ports.base]))
     };
     let dev = start(&first);
     assert_eq!(dev.run(&["set", "who", "original"]).exit_code, 0);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver};
@@ -306,6 +306,27 @@ impl Drop for DevEnsemble {
                 thread::sleep(Duration::from_millis(10));
             }
         }
+    }
+}
+
+/// A block of ports for an ensemble that a test stops and starts again. Without `--base-port`, the
+/// ensemble would get the first free block, which another test may take in between.
+pub(crate) struct ReservedPorts {
+    /// The value for `--base-port`.
+    pub(crate) base: String,
+    /// `dev` locks the TCP port with this number, but only while it runs.
+    _lock: UdpSocket,
+}
+
+impl ReservedPorts {
+    pub(crate) fn new() -> Self {
+        // Far above the blocks that `dev` chooses, and below the ports that the system assigns.
+        let mut bases = (20_000..25_000_u16).step_by(100);
+        let reserved = bases.find_map(|base| {
+            let lock = UdpSocket::bind(("127.0.0.1", base)).ok()?;
+            Some(Self { base: base.to_string(), _lock: lock })
+        });
+        reserved.expect("a free block of ports")
     }
 }
 

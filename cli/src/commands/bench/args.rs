@@ -121,6 +121,10 @@ pub(crate) struct EnsembleArgs {
     /// The data directory for --local [default: a temporary one]
     #[arg(long, value_name = "DIR", requires = "local")]
     pub(crate) data_dir: Option<PathBuf>,
+    /// The base port for --local, as for `zabkeeper dev` [default: the first free one]
+    #[arg(long, value_name = "PORT", requires = "local")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=65_400))]
+    pub(crate) base_port: Option<u16>,
     /// A setting for all nodes, named as in the configuration file, such as Timeouts.PingMs=50. May
     /// be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting, requires = "local")]

@@ -38,7 +38,8 @@ pub(super) fn run(args: &FailoverArgs, stop: &Arc<AtomicBool>) -> Result<(), Fai
             format_args!("--down {}: a majority of {} nodes must run", args.down, args.local);
         return Err(Failure::usage(text));
     }
-    let mut ensemble = LocalEnsemble::start(args.local, args.data_dir.as_deref(), &args.set, stop)?;
+    let mut ensemble =
+        LocalEnsemble::start(args.local, args.data_dir.as_deref(), None, &args.set, stop)?;
     ensemble.kill_nodes(args.down.into());
     let mut bench = FailoverBench { args, engine: create_engine(args, &ensemble, stop)?, ensemble };
     bench.engine.create_keys()?;

@@ -30,10 +30,11 @@ impl LocalEnsemble {
     pub(super) fn start(
         nodes: u8,
         data_dir: Option<&Path>,
+        base_port: Option<u16>,
         settings: &[Setting],
         stop: &Arc<AtomicBool>,
     ) -> Result<Self, Failure> {
-        let layout = EnsembleLayout::prepare(Some(nodes), data_dir, None, settings)?;
+        let layout = EnsembleLayout::prepare(Some(nodes), data_dir, base_port, settings)?;
         let mut ensemble = Self { nodes: Vec::new(), layout };
         for spec in ensemble.layout.specs.clone() {
             let name = spec.name.clone();

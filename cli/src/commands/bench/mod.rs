@@ -38,8 +38,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     let local = match args.ensemble.local {
         Some(nodes) => {
             print_stderr(format_args!("Starting {} ...", pluralize(nodes, "node")));
-            let EnsembleArgs { data_dir, set: settings, .. } = &args.ensemble;
-            Some(LocalEnsemble::start(nodes, data_dir.as_deref(), settings, &stop)?)
+            let EnsembleArgs { data_dir, base_port, set: settings, .. } = &args.ensemble;
+            Some(LocalEnsemble::start(nodes, data_dir.as_deref(), *base_port, settings, &stop)?)
         }
         None => None,
     };
