@@ -23,7 +23,7 @@
 //!
 //! 1. Call [`Service::on_readable`], [`Service::on_read_closed`] and [`Service::on_writable`] for
 //!    the events of the sockets.
-//! 2. Call [`Service::read_requests`].
+//! 2. Call [`Service::check_clocks`] and [`Service::read_requests`].
 //! 3. Pass the results of [`Service::take_keepalives`], [`Service::take_cancelled`] and
 //!    [`Service::take_requests`] to the replica. Pass the replica's results to
 //!    [`Service::on_result`], [`Service::on_applied`] and [`Service::on_snapshot_installed`].
@@ -68,6 +68,7 @@ use core::net::IpAddr;
 use outbox::ReplicaOutbox;
 use slots::ClientSlots;
 use throttle::WriteThrottle;
+use zookeeper::lease::ClockJumpDetector;
 use zookeeper::watches::ZkWatches;
 
 #[doc(hidden)]
@@ -108,6 +109,7 @@ pub struct Service {
     /// ZooKeeper connections whose next request waits for a leader.
     leader_waiters: Vec<ConnId>,
     leaderless_since: Option<Instant>,
+    clock_jumps: ClockJumpDetector,
     /// Time of the next heartbeat to all watches.
     next_heartbeat_at: Instant,
     /// Time of the next search for idle connections.

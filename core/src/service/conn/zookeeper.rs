@@ -45,6 +45,9 @@ impl QueuedEvent {
 pub(crate) struct ZkConn {
     pub(crate) stage: ZkStage,
     pub(crate) session_timeout: Micros,
+    /// When the node sent the last keepalive that the leader had to confirm. The connection waits
+    /// for the confirmation, and is closed if there is none.
+    pub(crate) confirmed_at: Instant,
     pub(crate) ids: ZkIds,
     /// Sequence number of the last write that was received.
     pub(crate) last_sequence: u64,
@@ -69,6 +72,7 @@ impl ZkConn {
         Self {
             stage: ZkStage::Accepted(now),
             session_timeout: Micros::millis(MIN_SESSION_MILLIS),
+            confirmed_at: now,
             ids: ZkIds::default(),
             last_sequence: 0,
             last_answered: RequestId::default(),

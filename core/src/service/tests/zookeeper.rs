@@ -6,7 +6,7 @@ use crate::api::{
     SessionInfo, Txn, ZkCommand, ZkConnect, ZkError, ZkEvent, ZkEventKind, ZkId, ZkIds, ZkOp,
     ZkRead, ZkRequest, ZkResponse, ZkStat, ZkWatch, ZkWatchCounts, ZkWatchFilter, ZkWatchKind,
 };
-use crate::types::WallTime;
+use crate::types::{Now, WallTime};
 use alloc::format;
 use alloc::string::String;
 
@@ -252,6 +252,46 @@ fn change_gives_one_event_however_many_watches_match() {
     assert!(harness.packets(conn).is_empty());
     assert_eq!(harness.transport.closed_conns, [(conn, Some(ClientFault::Unavailable))]);
     assert_eq!(harness.service.zookeeper_watch_counts(), ZkWatchCounts::default());
+}
+
+/// Pings, and returns true if the node asks the leader first.
+fn ping_needs_leader(harness: &mut ServiceHarness, conn: ConnId) -> bool {
+    let mut requests = harness.submit(conn, [ping()]);
+    let needs_leader =
+        matches!(requests[0].request, Request::Read { level: ReadLevel::Linearizable, .. });
+    if needs_leader {
+        assert!(harness.service.take_keepalives().contains(&SessionId::new(1)));
+        let no_sessions = Response::Sessions { sessions: Vec::new(), has_more: false };
+        harness.deliver_result_to_all(&requests, &ok_reply(no_sessions));
+        assert!(harness.packets(conn).is_empty());
+        requests = harness.read_all();
+    }
+    harness.deliver_result_to_all(&requests, &reply(ZkResponse::Empty));
+    assert_eq!(harness.packets(conn), ["Empty"]);
+    needs_leader
+}
+
+#[test]
+fn reads_wait_for_the_leader_once_in_a_quarter_of_the_timeout() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.open_zookeeper_session();
+    for (millis, needs_leader) in [(750, false), (751, true), (1_501, false), (1_502, true)] {
+        harness.now_millis = millis;
+        assert_eq!(ping_needs_leader(&mut harness, conn), needs_leader, "{millis}");
+    }
+}
+
+#[test]
+fn read_after_a_jump_of_the_wall_clock_waits_for_the_leader() {
+    for (jump_millis, needs_leader) in [(100, false), (-100, false), (101, true), (-101, true)] {
+        let mut harness = ServiceHarness::new(|_| ());
+        harness.service.check_clocks(Now { at: at_millis(0), wall: WallTime::from_millis(9_000) });
+        let conn = harness.open_zookeeper_session();
+        harness.now_millis = 10;
+        let wall = WallTime::from_millis(9_010_u64.saturating_add_signed(jump_millis));
+        harness.service.check_clocks(Now { at: at_millis(10), wall });
+        assert_eq!(ping_needs_leader(&mut harness, conn), needs_leader, "{jump_millis}");
+    }
 }
 
 #[test]

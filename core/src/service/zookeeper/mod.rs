@@ -11,6 +11,7 @@
 
 mod availability;
 mod events;
+pub(super) mod lease;
 pub(super) mod requests;
 mod results;
 pub(super) mod watches;

@@ -49,10 +49,21 @@ impl Service {
         match (conn.stage, mem::replace(packet, ZkRequest::Disconnect)) {
             (ZkStage::Established(attachment), packet) => {
                 *op = translate_in_session(conn, attachment, packet, &self.limits);
+                let has_lease = self.clock_jumps.has_lease(conn, self.now);
+                mutant!(PingWithoutLeader: has_lease = true);
+                // The leader receives the keepalives before a write or a linearizable read.
+                if let Op::Read { level, .. } = op
+                    && !has_lease
+                {
+                    *level = ReadLevel::Linearizable;
+                    conn.confirmed_at = self.now;
+                    self.outbox.keep_alive(Some(attachment.session));
+                }
             }
             (_, ZkRequest::Connect(connect)) => {
                 *op = translate_handshake(conn, connect, transport)
                     .map_err(ZkInterruption::Failed)?;
+                conn.confirmed_at = self.now;
                 request.deadline = self.now.after(conn.ping_interval());
             }
             (_, ZkRequest::FourLetterWord(word)) => {

@@ -295,8 +295,8 @@ impl Store {
             if grace.blind > last_keepalive && session.kind == SessionKind::Native {
                 // Another replica may have received a newer keepalive, without reporting it to this
                 // leader. The client relies on that keepalive, so the leader waits for the timeout
-                // a second time. A ZooKeeper client gives up after two thirds of the timeout, and
-                // gets no replies from a replica without a leader.
+                // a second time. A ZooKeeper client relies only on keepalives that a leader has
+                // confirmed.
                 expires_at = expires_at.after(timeout);
             }
             let expires_at =

@@ -96,6 +96,7 @@ impl PortHandler for ClientHandler {
     fn read(&mut self, cx: &mut Context) -> bool {
         let now = cx.now.at;
         let backlog = cx.backlog;
+        self.service.check_clocks(cx.now);
         self.service.read_requests(now, backlog, &mut ClientTransport::new(&mut self.sockets, cx));
         false
     }

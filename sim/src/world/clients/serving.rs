@@ -112,7 +112,7 @@ impl World {
         let backlog = self.node_backlog(node);
         let boot = self.host(node).boot_count;
         let host = &mut self.hosts[host_index(node)];
-        let clock = host.clock(now).at;
+        let clocks = host.clock(now);
         let Some(process) = &mut host.process else { return Ok(()) };
         if !std::mem::take(&mut process.connections.iteration_scheduled) {
             return Ok(());
@@ -129,9 +129,10 @@ impl World {
             };
             self.trace.record_diagram(|diagram| diagram.on_request_arrived(now, call));
             let Process { connections, replica, .. } = process;
-            connections.service.submit_local(clock, request, || replica.status());
+            connections.service.submit_local(clocks.at, request, || replica.status());
         }
         self.with_service(node, |service, now, transport| {
+            service.check_clocks(clocks);
             read_requests(service, now, backlog, transport)
         })?
         .transpose()?;
