@@ -4,6 +4,7 @@
 //! that [`store`](crate::store) has had since release 0.1.0 cannot grow; they remain, hidden, for
 //! existing programs, and convert to the types of this module.
 
+mod access;
 mod effects;
 mod error;
 mod key;
@@ -19,6 +20,14 @@ mod txn;
 mod watch;
 mod zookeeper;
 
+pub use access::audit::AccessDenial;
+pub use access::identity::{Caller, TOKEN_BYTES, Token, TokenDigest, UserId, VerifiedIdentity};
+pub use access::name::{AccessName, AccessNameError};
+pub use access::request::{AccessCommand, AccessQuery};
+pub use access::response::{
+    AccessError, AccessResponse, Authentication, Explanation, RoleInfo, UserInfo,
+};
+pub use access::role::{ACCESS_FEATURE_LEVEL, AccessMode, Grant, Permission};
 pub(crate) use effects::EffectAcls;
 pub use effects::{Effect, common_ancestor, total_effect_bytes};
 pub use error::{CommandError, WriteResult};

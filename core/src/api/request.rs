@@ -1,5 +1,7 @@
 //! The requests of clients.
 
+use super::access::identity::{Caller, Token};
+use super::access::request::{AccessCommand, AccessQuery};
 use super::operator::OperatorRequest;
 use super::path::Path;
 use super::session::{Attachment, SessionCommand, SessionSeq};
@@ -60,6 +62,11 @@ pub enum Command {
     /// A transaction with which the leader deletes expired keys, from feature level 4 on. ACLs do
     /// not apply to it, so no client protocol can express it.
     Expiry(Txn),
+    /// Changes users, roles or the access mode.
+    Access(Box<AccessCommand>),
+    /// A command with its sender, which the node adds: no client protocol can express it. It is
+    /// always the outermost command. All other commands come from [`Caller::Anonymous`].
+    AsCaller(Caller, Box<Self>),
 }
 
 /// A read of the tree.
@@ -103,6 +110,10 @@ pub enum Query {
     },
     /// A read of a ZooKeeper client. The native protocol cannot express it.
     ZooKeeper(Box<ZkQuery>),
+    /// Reads users or roles.
+    Access(Box<AccessQuery>),
+    /// A query with its sender, like [`Command::AsCaller`].
+    AsCaller(Caller, Box<Self>),
 }
 
 impl Query {
@@ -137,6 +148,9 @@ pub enum Op {
     Operator(Box<OperatorRequest>),
     /// A packet on the ZooKeeper port. The native protocol cannot express it.
     ZooKeeper(ZkRequest),
+    /// Authenticates the connection with a token. Without one, only asks who the connection's
+    /// caller is.
+    Authenticate(Option<Token>),
 }
 
 impl Op {
@@ -161,7 +175,7 @@ impl Operation for Op {
             Self::Write(_) => true,
             Self::Operator(request) => matches!(**request, OperatorRequest::Execute(_)),
             Self::ZooKeeper(request) => matches!(request, ZkRequest::Write(_)),
-            Self::Read { .. } | Self::Status => false,
+            Self::Read { .. } | Self::Status | Self::Authenticate(_) => false,
         }
     }
 
@@ -178,12 +192,12 @@ impl Operation for Op {
             Self::Write(command) => matches!(command, Command::Sequenced(..)),
             Self::Read { query, .. } => matches!(query, Query::Session(_)),
             Self::ZooKeeper(_) => true,
-            Self::Status | Self::Operator(_) => false,
+            Self::Status | Self::Operator(_) | Self::Authenticate(_) => false,
         }
     }
 
     fn is_about_node(&self) -> bool {
-        matches!(self, Self::Status | Self::Operator(_))
+        matches!(self, Self::Status | Self::Operator(_) | Self::Authenticate(_))
     }
 
     fn is_local(&self) -> bool {

@@ -1,5 +1,7 @@
 //! The responses to requests that were executed.
 
+use super::access::audit::AccessDenial;
+use super::access::response::AccessResponse;
 use super::effects::total_effect_bytes;
 use super::error::{CommandError, WriteResult};
 use super::session::{SessionError, SessionInfo};
@@ -45,8 +47,14 @@ pub enum Response {
     Changes(WatchReport),
     /// A reply or event for a ZooKeeper client.
     ZooKeeper(ZkResponse),
-    /// Response to a query of a key that `world:anyone` may not read.
+    /// Response to a request that the caller's roles or an ACL forbid. Commands on keys report
+    /// [`CommandError::PermissionDenied`] instead.
     PermissionDenied,
+    /// Response to a request about users, roles or the access mode.
+    Access(Box<AccessResponse>),
+    /// The response to a request that lacked a permission of a role. The service logs the denial,
+    /// and sends only the inner response.
+    Audited(Box<(AccessDenial, Self)>),
 }
 
 impl Response {

@@ -24,6 +24,12 @@ pub enum Refusal {
     Unsupported,
     /// The deadline passed before a node accepted the write or answered the read.
     TimedOut,
+    /// The caller lacks the permission for a request that does not reach the store.
+    PermissionDenied,
+    /// The client has no valid certificate or token, and the node requires one.
+    AuthenticationRequired,
+    /// The connection is not encrypted, and the node requires TLS.
+    TlsRequired,
     /// A reason that this release does not know. The refusing node runs a newer release.
     Other,
 }
@@ -97,7 +103,10 @@ impl From<Refusal> for RefuseReason {
             Refusal::NoSpace => Self::NoSpace,
             Refusal::Unsupported => Self::Unsupported,
             Refusal::TimedOut => Self::TimedOut,
-            Refusal::Other => Self::Other,
+            Refusal::PermissionDenied
+            | Refusal::AuthenticationRequired
+            | Refusal::TlsRequired
+            | Refusal::Other => Self::Other,
         }
     }
 }

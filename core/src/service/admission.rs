@@ -149,7 +149,7 @@ impl Service {
     /// The reason to refuse a request regardless of its origin, if there is one.
     pub(super) fn node_refusal(&self, op: &Op) -> Option<Refusal> {
         match op {
-            Op::Status | Op::Operator(_) | Op::ZooKeeper(_) => None,
+            Op::Status | Op::Operator(_) | Op::ZooKeeper(_) | Op::Authenticate(_) => None,
             _ if self.is_stopping => Some(Refusal::Stopping),
             Op::Write(command) if command.max_value_bytes() > self.limits.max_value_bytes => {
                 Some(Refusal::TooLarge)
@@ -359,7 +359,7 @@ impl Service {
                     });
             }
             // Only a connection that was not marked as ZooKeeper's gets here.
-            Ok(Op::ZooKeeper(_)) => {
+            Ok(Op::ZooKeeper(_) | Op::Authenticate(_)) => {
                 pending.result = Some(RequestResult::Refused(Refusal::Unsupported))
             }
             Err(result) => pending.result = Some(*result),

@@ -41,7 +41,7 @@ impl Service {
             Ok(Op::Status) => {
                 self.local_replies.push_back((caller_id, status_result(get_status())))
             }
-            Ok(Op::Operator(_)) => {
+            Ok(Op::Operator(_) | Op::Authenticate(_)) => {
                 let reason = "send requests of operators to the node's client port".into();
                 self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
             }

@@ -71,7 +71,8 @@ impl Application for Store {
             | Response::Status(_)
             | Response::Session(_) => 1,
             Response::ZooKeeper(response) => zookeeper::cost::response_cost(response),
-            Response::PermissionDenied => REFUSED_QUERY_COST,
+            Response::Audited(audited) => Self::response_cost(&audited.1),
+            Response::PermissionDenied | Response::Access(_) => REFUSED_QUERY_COST,
             Response::Sessions { sessions, .. } => 1 + sessions.len(),
             Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
             Response::List(Some(page)) => 1 + page.nodes.len(),

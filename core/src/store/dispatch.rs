@@ -83,6 +83,7 @@ impl Store {
             Query::Watch { watch, after } => Response::Changes(self.changes_since(watch, *after)),
             Query::Session(attachment) => self.query_session(*attachment),
             Query::Sessions { after, limit } => self.list_sessions(*after, *limit),
+            Query::Access(_) | Query::AsCaller(..) => Response::PermissionDenied, // PLACEHOLDER
             Query::ZooKeeper(query) => self.answer_zk_query(query),
         }
     }

@@ -200,7 +200,7 @@ impl TryFrom<api::Op> for Op {
                 Err(query) => Err(api::Op::Read { query, level }),
             },
             api::Op::Status => Ok(Self::Status),
-            api::Op::Operator(_) | api::Op::ZooKeeper(_) => Err(op),
+            api::Op::Operator(_) | api::Op::ZooKeeper(_) | api::Op::Authenticate(_) => Err(op),
         }
     }
 }
@@ -232,7 +232,9 @@ impl TryFrom<api::Command> for Command {
             api::Command::Set { path, value } => Self::Set { path, value },
             api::Command::Delete { path, recursive } => Self::Delete { path, recursive },
             api::Command::Clear { path } => Self::Clear { path },
-            api::Command::ZooKeeper(_) => return Err(command),
+            api::Command::ZooKeeper(_) | api::Command::Access(_) | api::Command::AsCaller(..) => {
+                return Err(command);
+            }
             api::Command::Txn(txn) | api::Command::Expiry(txn) => Self::Transact(txn.into()),
             api::Command::DeleteExpired { path, created } => Self::Reap { path, created },
             api::Command::Session(command) => Self::Session(command.into()),
@@ -258,13 +260,15 @@ impl From<Query> for api::Query {
     }
 }
 
-/// Fails, and returns the query, if it belongs to a ZooKeeper client.
+/// Fails, and returns the query, if release 0.1.0 cannot express it.
 impl TryFrom<api::Query> for Query {
     type Error = api::Query;
 
     fn try_from(query: api::Query) -> Result<Self, api::Query> {
         Ok(match query {
-            api::Query::ZooKeeper(_) => return Err(query),
+            api::Query::ZooKeeper(_) | api::Query::Access(_) | api::Query::AsCaller(..) => {
+                return Err(query);
+            }
             api::Query::Get { path } => Self::Get { path },
             api::Query::List { path, recursive, after, limit, with_values: values } => {
                 Self::List { path, recursive, after, limit, values }

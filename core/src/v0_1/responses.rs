@@ -106,9 +106,10 @@ impl From<api::Response> for Answer {
             api::Response::Written(result) => Self::Written(result.map_err(Into::into)),
             api::Response::Txn(result) => Self::Transacted(result.into()),
             api::Response::KeyValue(key) => Self::Node(key),
-            api::Response::ZooKeeper(_) | api::Response::PermissionDenied => {
-                Self::Written(Err(RejectReason::Other))
-            }
+            api::Response::Audited(audited) => audited.1.into(),
+            api::Response::ZooKeeper(_)
+            | api::Response::PermissionDenied
+            | api::Response::Access(_) => Self::Written(Err(RejectReason::Other)),
             api::Response::List(page) => Self::List(page),
             api::Response::Status(status) => Self::Status(status),
             api::Response::Session(result) => Self::Session(result),

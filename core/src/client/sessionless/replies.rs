@@ -138,7 +138,12 @@ impl<O: Operation> Client<O> {
                 }
             }
             // A retry is useless: every node would refuse the request for the same reason.
-            Refusal::TooLarge | Refusal::NoSpace | Refusal::Unsupported => {
+            Refusal::PermissionDenied
+            | Refusal::AuthenticationRequired
+            | Refusal::TlsRequired
+            | Refusal::TooLarge
+            | Refusal::NoSpace
+            | Refusal::Unsupported => {
                 self.fail_refused_request(pending, RequestResult::Refused(reason), out);
             }
         }

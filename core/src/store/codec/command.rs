@@ -36,8 +36,8 @@ impl Command {
             | Self::Clear { path }
             | Self::DeleteExpired { path, .. } => alloc::vec![path],
             Self::Txn(txn) | Self::Expiry(txn) => txn.steps().map(Step::path).collect(),
-            Self::Session(_) | Self::ZooKeeper(_) => Vec::new(),
-            Self::Sequenced(_, command) => command.paths(),
+            Self::Session(_) | Self::ZooKeeper(_) | Self::Access(_) => Vec::new(),
+            Self::Sequenced(_, command) | Self::AsCaller(_, command) => command.paths(),
         }
     }
 
@@ -52,9 +52,10 @@ impl Command {
             | Self::Clear { .. }
             | Self::DeleteExpired { .. }
             | Self::ZooKeeper(_)
+            | Self::Access(_)
             | Self::Session(_) => 0,
             Self::Txn(txn) | Self::Expiry(txn) => txn.max_value_bytes(),
-            Self::Sequenced(_, command) => command.max_value_bytes(),
+            Self::Sequenced(_, command) | Self::AsCaller(_, command) => command.max_value_bytes(),
         }
     }
 
@@ -78,6 +79,7 @@ impl Command {
                 (OP_DELETE_RECURSIVE, path, None, Some(MAX_KEYS_PER_DELETE))
             }
             Self::Clear { path } => (OP_CLEAR, path, None, Some(MAX_KEYS_PER_CLEAR)),
+            Self::Access(_) | Self::AsCaller(..) => return, // PLACEHOLDER
             Self::ZooKeeper(command) => {
                 out.extend([FORMAT_VERSION, OP_ZOOKEEPER]);
                 command.encode_into(out);

@@ -44,12 +44,15 @@ impl Store {
             Command::Session(SessionCommand::End(attachment)) => {
                 self.indexes.ephemeral_key_count(attachment.session).min(limit)
             }
-            Command::Sequenced(_, command) => self.implicit_key_count(command, limit),
+            Command::Sequenced(_, command) | Command::AsCaller(_, command) => {
+                self.implicit_key_count(command, limit)
+            }
             Command::Add { .. }
             | Command::Set { .. }
             | Command::Delete { recursive: false, .. }
             | Command::DeleteExpired { .. }
             | Command::ZooKeeper(_)
+            | Command::Access(_)
             | Command::Session(_) => 0,
         }
     }
