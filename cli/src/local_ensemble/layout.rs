@@ -339,7 +339,7 @@ mod tests {
     use zabkeeper_runtime_mio::config::ServerConfig;
 
     /// Parallel tests could take an automatically chosen block while its ensemble is stopped.
-    const UNCONTENDED_BASE_PORT: u16 = 25_000;
+    const UNCONTENDED_BASE_PORT: u16 = 26_000;
 
     #[test]
     fn default_base_port_yields_the_default_client_endpoints() {
