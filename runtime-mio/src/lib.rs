@@ -19,6 +19,7 @@ pub mod admin_client;
 pub mod admin_port;
 pub mod backup;
 pub mod build_info;
+pub mod certs;
 pub mod cluster_status;
 pub mod config;
 mod event_log;
