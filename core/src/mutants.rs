@@ -369,4 +369,31 @@ pub enum Mutant {
     AclChangeUntracked,
     /// M209: an event reveals a node that the client may not read.
     EventIgnoresAcl,
+    /// M210: the conditions of a transaction need no permission.
+    UncheckedCondition,
+    /// M211: missing parents are created without permission.
+    UncheckedParent,
+    /// M212: a sequential key needs permission on its parent, instead of on its name.
+    SequentialKeyCheckedByParent,
+    /// M213: a grant on `/app` covers `/apple`.
+    BytewisePrefixMatch,
+    /// M214: a watch that begins with past changes needs no permission.
+    UncheckedWatchHistory,
+    /// M215: a watch continues after its permission was revoked.
+    WatchSurvivesRevocation,
+    /// M216: a user can use the session of another user.
+    UncheckedSessionOwner,
+    /// M217: a user gets the stored result of another user's command.
+    StoredReplyToOtherUser,
+    /// M218: the commands that a node accepts with a full disk are applied without a check of
+    /// permissions.
+    FullDiskSkipsAccessCheck,
+    /// M219: a write is checked when a node receives it, so a revoked permission still allows it.
+    CheckedOnReceipt,
+    /// M220: a new user gets the id, and so the sessions, of a deleted user with the same name.
+    RecreatedUserInheritsSessions,
+    /// M221: a node that loads a snapshot or checkpoint forgets users, roles and the access mode.
+    SnapshotOmitsPermissions,
+    /// M222: the mode `log-only` refuses requests.
+    LogOnlyModeRefuses,
 }

@@ -69,6 +69,16 @@ pub enum Command {
     AsCaller(Caller, Box<Self>),
 }
 
+impl Command {
+    /// The sender, and the command without it.
+    pub fn split_caller(&self) -> (Caller, &Self) {
+        match self {
+            Self::AsCaller(caller, command) => (*caller, command),
+            command => (Caller::Anonymous, command),
+        }
+    }
+}
+
 /// A read of the tree.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
@@ -117,16 +127,33 @@ pub enum Query {
 }
 
 impl Query {
+    /// The sender, and the query without it.
+    pub fn split_caller(&self) -> (Caller, &Self) {
+        match self {
+            Self::AsCaller(caller, query) => (*caller, query),
+            query => (Caller::Anonymous, query),
+        }
+    }
+
+    /// The session that this query keeps alive.
+    pub(crate) fn session(&self) -> Option<SessionId> {
+        match self.split_caller().1 {
+            Self::Session(attachment) => Some(attachment.session),
+            Self::ZooKeeper(query) => Some(query.attachment.session),
+            _ => None,
+        }
+    }
+
     /// True if the response is a page of keys or changes, which may be large.
-    pub(crate) const fn is_paged(&self) -> bool {
-        matches!(self, Self::List { .. } | Self::Watch { after: Some(_), .. })
+    pub(crate) fn is_paged(&self) -> bool {
+        matches!(self.split_caller().1, Self::List { .. } | Self::Watch { after: Some(_), .. })
     }
 
     /// The read level that this query needs if the client asks for `level`. For a resumed watch,
     /// the state must contain all changes that the client has seen: otherwise the node would report
     /// some of them again.
     pub(crate) fn effective_level(&self, level: ReadLevel) -> ReadLevel {
-        match self {
+        match self.split_caller().1 {
             Self::Watch { after: Some(after), .. } => level.not_older_than(*after),
             _ => level,
         }
@@ -155,11 +182,13 @@ pub enum Op {
 
 impl Op {
     /// The session to which this request belongs.
-    pub(crate) const fn session(&self) -> Option<SessionId> {
+    pub(crate) fn session(&self) -> Option<SessionId> {
         match self {
-            Self::Write(Command::Sequenced(seq, _)) => Some(seq.attachment.session),
-            Self::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
-            Self::Read { query: Query::ZooKeeper(query), .. } => Some(query.attachment.session),
+            Self::Write(command) => match command.split_caller().1 {
+                Command::Sequenced(seq, _) => Some(seq.attachment.session),
+                _ => None,
+            },
+            Self::Read { query, .. } => query.session(),
             _ => None,
         }
     }
@@ -171,8 +200,9 @@ impl Operation for Op {
             // Sequenced commands and session commands can safely be sent twice. A sequenced command
             // takes effect only once. If a repeated session command opens a second session, the
             // unused session expires.
-            Self::Write(Command::Sequenced(..) | Command::Session(_)) => false,
-            Self::Write(_) => true,
+            Self::Write(command) => {
+                !matches!(command.split_caller().1, Command::Sequenced(..) | Command::Session(_))
+            }
             Self::Operator(request) => matches!(**request, OperatorRequest::Execute(_)),
             Self::ZooKeeper(request) => matches!(request, ZkRequest::Write(_)),
             Self::Read { .. } | Self::Status | Self::Authenticate(_) => false,

@@ -7,9 +7,10 @@
 //! In this module, "node" means a node of the tree, and "replica" means a member of the ensemble.
 //!
 //! `native/` and `zookeeper/` execute the requests of the two protocols. They reach nodes only
-//! through `tree/access.rs`, which checks the ACLs. All changes end in a few functions in
+//! through `tree/access.rs`, which checks roles and ACLs. All changes end in a few functions in
 //! `tree/write.rs`, which also update everything that depends on the nodes, such as the digest.
 
+mod access;
 mod app;
 mod codec;
 mod dispatch;
@@ -25,6 +26,7 @@ mod tree;
 mod watch;
 mod zookeeper;
 
+pub use access::table::AccessTable;
 pub use codec::primitives::{DecodeError, MAX_VALUE_BYTES};
 pub use expiry::keepalives::{ExpiryState, Keepalives};
 pub use native::list::MAX_PAGE_BYTES;

@@ -99,8 +99,10 @@ pub enum Caller {
     Anonymous,
     /// Another node. It may send the requests of operators, but has no permissions on keys.
     Node,
-    /// `admin`, or the process of the node itself. It has all permissions.
+    /// `admin`. It has all permissions, and ACLs do not apply to its native requests.
     Admin,
+    /// The process of the node itself. It has all permissions, but ACLs apply to it.
+    Process,
     /// A user, who has the permissions of its roles.
     User(UserId),
 }

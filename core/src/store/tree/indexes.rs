@@ -1,9 +1,10 @@
 //! Indexes that are derived from the state: ephemeral keys by session, expiring keys by their last
-//! change, sessions by their last attachment, and the decoded ACLs.
+//! change, sessions by their last attachment, and the decoded ACLs, users and roles.
 
 use super::acl_table::AclTable;
 use super::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
 use crate::api::{Key, Owner, Stat};
+use crate::store::access::table::AccessTable;
 use crate::types::{Revision, SessionId, WallTime};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
@@ -19,6 +20,7 @@ pub(crate) struct DerivedIndexes {
     /// Number of elements of the state that are not nodes of the tree, such as sessions.
     pub(super) internal_key_count: usize,
     pub(crate) acls: AclTable,
+    pub(crate) access: AccessTable,
 }
 
 fn can_expire(stat: &Stat) -> bool {

@@ -14,6 +14,7 @@ mod sequential;
 pub(super) mod view;
 mod write;
 
+use super::access::table::AccessTable;
 use super::expiry::earlier_timeouts::EarlierTimeouts;
 use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
 
@@ -90,6 +91,11 @@ impl Store {
     /// Feature level of the ensemble, on which the effect of commands can depend.
     pub const fn feature_level(&self) -> Version {
         self.feature_level
+    }
+
+    /// The users, the roles and the access mode.
+    pub const fn access(&self) -> &AccessTable {
+        &self.indexes.access
     }
 
     /// Number of open sessions.

@@ -1,0 +1,5 @@
+//! Users, roles and the access mode. `tree/access.rs` applies them to the keys that a request
+//! touches.
+
+pub(super) mod records;
+pub(super) mod table;

@@ -1,0 +1,119 @@
+//! A user and a role, as the state contains them.
+
+use crate::api::{AccessName, Grant, Key, Permission, SEPARATOR, TokenDigest, UserId, UserInfo};
+use crate::types::Revision;
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// Approximate memory of a name, token or grant without its text, including the indexes of it.
+pub(super) const ENTRY_OVERHEAD_BYTES: usize = 96;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct User {
+    pub(crate) name: AccessName,
+    pub(crate) roles: BTreeSet<AccessName>,
+    pub(crate) certificate_names: BTreeSet<String>,
+    /// Oldest first.
+    pub(crate) tokens: Vec<UserToken>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct UserToken {
+    /// The revision that added the token.
+    pub(crate) id: Revision,
+    pub(crate) digest: TokenDigest,
+}
+
+impl User {
+    pub(super) fn to_info(&self, id: UserId) -> UserInfo {
+        UserInfo {
+            id,
+            name: self.name.clone(),
+            roles: self.roles.iter().cloned().collect(),
+            certificate_names: self.certificate_names.iter().cloned().collect(),
+            token_ids: self.tokens.iter().map(|token| token.id).collect(),
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let names = self.roles.iter().chain([&self.name]).map(AccessName::as_str);
+        let texts = names.chain(self.certificate_names.iter().map(String::as_str));
+        texts.map(entry_bytes).sum::<usize>() + self.tokens.len() * ENTRY_OVERHEAD_BYTES
+    }
+}
+
+/// The grants of a role, with an index in which a check needs one binary search.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Role {
+    grants: BTreeSet<Grant>,
+    is_admin: bool,
+    readable: Subtrees,
+    writable: Subtrees,
+    watchable: Subtrees,
+}
+
+impl Role {
+    pub(crate) fn new(grants: BTreeSet<Grant>) -> Self {
+        let subtrees = |permission| {
+            Subtrees::new(grants.iter().filter(|grant| grant.permission == permission))
+        };
+        Self {
+            is_admin: subtrees(Permission::Admin).contains(b""),
+            readable: subtrees(Permission::Read),
+            writable: subtrees(Permission::Write),
+            watchable: subtrees(Permission::Watch),
+            grants,
+        }
+    }
+
+    pub(crate) const fn grants(&self) -> &BTreeSet<Grant> {
+        &self.grants
+    }
+
+    pub(super) fn allows(&self, permission: Permission, key: &[u8]) -> bool {
+        self.is_admin
+            || match permission {
+                Permission::Read => self.readable.contains(key),
+                Permission::Write => self.writable.contains(key),
+                Permission::Watch => self.watchable.contains(key),
+                Permission::Admin => false,
+            }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let prefixes = self.grants.iter().map(|grant| grant.prefix.as_str());
+        size_of::<Self>() + prefixes.map(entry_bytes).sum::<usize>()
+    }
+}
+
+/// An index contains a second copy of most texts.
+fn entry_bytes(text: &str) -> usize {
+    ENTRY_OVERHEAD_BYTES + 2 * text.len()
+}
+
+/// The topmost keys of disjoint subtrees, in order. A subtree is a contiguous range of keys, so only
+/// the last of them that does not sort after a key can contain that key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Subtrees(Vec<Key>);
+
+impl Subtrees {
+    /// `grants` must be sorted by their prefixes.
+    fn new<'a>(grants: impl Iterator<Item = &'a Grant>) -> Self {
+        let mut tops: Vec<Key> = grants.map(|grant| grant.prefix.to_key()).collect();
+        tops.dedup_by(|key, earlier| is_in_subtree(key.as_bytes(), earlier.as_bytes()));
+        Self(tops)
+    }
+
+    fn contains(&self, key: &[u8]) -> bool {
+        let end = self.0.partition_point(|top| top.as_bytes() <= key);
+        let candidate = end.checked_sub(1).and_then(|index| self.0.get(index));
+        candidate.is_some_and(|top| is_in_subtree(key, top.as_bytes()))
+    }
+}
+
+fn is_in_subtree(key: &[u8], top: &[u8]) -> bool {
+    mutant!(BytewisePrefixMatch => return key.starts_with(top));
+    let ends_segment = |rest: &[u8]| rest.first().is_none_or(|byte| *byte == SEPARATOR as u8);
+    top.is_empty() || key.strip_prefix(top).is_some_and(ends_segment)
+}

@@ -1,0 +1,274 @@
+//! The decoded users and roles, and the decisions that depend only on them.
+
+use super::records::{Role, User};
+use crate::api::{
+    AccessError, AccessMode, AccessName, Authentication, Caller, Path, Permission, TokenDigest,
+    UserId, VerifiedIdentity,
+};
+use crate::types::{Revision, SessionId};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use core::ops::Bound;
+
+/// The users, the roles, the access mode, and the user of each session.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct AccessTable {
+    mode: AccessMode,
+    version: Revision,
+    users: BTreeMap<UserId, User>,
+    roles: BTreeMap<AccessName, Role>,
+    users_by_name: BTreeMap<AccessName, UserId>,
+    users_by_certificate_name: BTreeMap<String, UserId>,
+    /// Each user with the [`search_prefix`] of each of its tokens.
+    users_by_token: BTreeSet<(u64, UserId)>,
+    /// Omits the sessions of [`Caller::Anonymous`].
+    session_owners: BTreeMap<SessionId, Caller>,
+    sessions_by_owner: BTreeSet<(Caller, SessionId)>,
+    /// Approximate memory of the users and roles.
+    memory_bytes: usize,
+}
+
+/// The only part of a digest that is not compared in constant time.
+fn search_prefix(digest: &TokenDigest) -> u64 {
+    digest.reveal().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+impl AccessTable {
+    /// A table without users and roles, with access `off`.
+    pub const fn new() -> Self {
+        Self {
+            mode: AccessMode::Off,
+            version: Revision::ZERO,
+            users: BTreeMap::new(),
+            roles: BTreeMap::new(),
+            users_by_name: BTreeMap::new(),
+            users_by_certificate_name: BTreeMap::new(),
+            users_by_token: BTreeSet::new(),
+            session_owners: BTreeMap::new(),
+            sessions_by_owner: BTreeSet::new(),
+            memory_bytes: 0,
+        }
+    }
+
+    /// The same as [`Self::new`], for code that must return a reference.
+    pub fn empty() -> &'static Self {
+        static EMPTY: AccessTable = AccessTable::new();
+        &EMPTY
+    }
+
+    /// Whether permissions are enforced.
+    pub const fn mode(&self) -> AccessMode {
+        self.mode
+    }
+
+    /// Revision of the last change of a user, a role or the mode. Zero if there has been none.
+    pub const fn version(&self) -> Revision {
+        self.version
+    }
+
+    /// Finds the caller for an identity. A certificate whose user has no record is
+    /// [`Caller::Anonymous`].
+    ///
+    /// Fails for an unknown token, and for a certificate with the names of several users.
+    pub fn authenticate(&self, identity: &VerifiedIdentity) -> Result<Authentication, AccessError> {
+        let caller = match identity {
+            VerifiedIdentity::Anonymous => Caller::Anonymous,
+            VerifiedIdentity::Node => Caller::Node,
+            VerifiedIdentity::Admin => Caller::Admin,
+            VerifiedIdentity::UserName(name) => self.caller_named(name).unwrap_or_default(),
+            VerifiedIdentity::CertificateNames(names) => self.caller_with_certificate(names)?,
+            VerifiedIdentity::TokenDigest(digest) => {
+                Caller::User(self.user_with_token(digest).ok_or(AccessError::UnknownCredentials)?)
+            }
+        };
+        let name = match identity {
+            VerifiedIdentity::UserName(name) => Some(name.clone()),
+            _ => self.name_of(caller),
+        };
+        Ok(Authentication { caller, name, is_admin: self.is_admin(caller), mode: self.mode })
+    }
+
+    fn caller_with_certificate(&self, names: &[String]) -> Result<Caller, AccessError> {
+        let exact_names = names.iter().filter(|name| !name.contains('*'));
+        let mut users = exact_names.filter_map(|name| self.user_with_certificate_name(name));
+        let Some(first) = users.next() else { return Ok(Caller::Anonymous) };
+        if users.any(|other| other != first) {
+            return Err(AccessError::UnknownCredentials);
+        }
+        Ok(Caller::User(first))
+    }
+
+    /// True if the caller has a permission on a key, whatever the mode. [`Permission::Watch`]
+    /// counts only together with [`Permission::Read`].
+    pub fn allows(&self, caller: Caller, permission: Permission, path: &Path) -> bool {
+        let key = path.to_key();
+        let has = |permission| self.has_grant(caller, permission, key.as_bytes());
+        has(permission) && (permission != Permission::Watch || has(Permission::Read))
+    }
+
+    /// True if the caller has [`Permission::Admin`].
+    pub fn is_admin(&self, caller: Caller) -> bool {
+        self.has_grant(caller, Permission::Admin, b"")
+    }
+
+    /// The name of a user that exists, or of `admin`.
+    pub fn name_of(&self, caller: Caller) -> Option<AccessName> {
+        match caller {
+            Caller::Anonymous | Caller::Node => None,
+            Caller::Admin | Caller::Process => AccessName::parse(AccessName::ADMIN).ok(),
+            Caller::User(id) => self.users.get(&id).map(|user| user.name.clone()),
+        }
+    }
+
+    /// False if access is `on`, and the caller is neither the session's user nor an admin.
+    #[inline]
+    pub fn may_use_session(&self, caller: Caller, session: SessionId) -> bool {
+        self.mode != AccessMode::On || self.has_session_permission(caller, session)
+    }
+
+    /// Like [`Self::may_use_session`], whatever the mode.
+    pub(crate) fn has_session_permission(&self, caller: Caller, session: SessionId) -> bool {
+        mutant!(UncheckedSessionOwner => return self.is_user(caller));
+        self.session_owner(session) == caller && self.is_user(caller) || self.is_admin(caller)
+    }
+
+    /// True for `admin`, and for a user that has not been deleted.
+    pub(crate) fn is_user(&self, caller: Caller) -> bool {
+        match caller {
+            Caller::Anonymous | Caller::Node => false,
+            Caller::Admin | Caller::Process => true,
+            Caller::User(id) => self.users.contains_key(&id),
+        }
+    }
+
+    pub(crate) fn has_grant(&self, caller: Caller, permission: Permission, key: &[u8]) -> bool {
+        match caller {
+            Caller::Anonymous | Caller::Node => false,
+            Caller::Admin | Caller::Process => true,
+            Caller::User(id) => self.users.get(&id).is_some_and(|user| {
+                let mut roles = user.roles.iter().filter_map(|name| self.roles.get(name));
+                roles.any(|role| role.allows(permission, key))
+            }),
+        }
+    }
+
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+}
+
+/// Searches.
+impl AccessTable {
+    pub(super) fn caller_named(&self, name: &AccessName) -> Option<Caller> {
+        if name.as_str() == AccessName::ADMIN {
+            return Some(Caller::Admin);
+        }
+        self.users_by_name.get(name).copied().map(Caller::User)
+    }
+
+    pub(super) fn user_named(&self, name: &AccessName) -> Option<(UserId, &User)> {
+        let id = self.users_by_name.get(name)?;
+        Some((*id, self.users.get(id)?))
+    }
+
+    pub(super) fn user_with_certificate_name(&self, name: &str) -> Option<UserId> {
+        self.users_by_certificate_name.get(name).copied()
+    }
+
+    pub(super) fn user_with_token(&self, digest: &TokenDigest) -> Option<UserId> {
+        let prefix = search_prefix(digest);
+        let entries = self.users_by_token.range((prefix, UserId(Revision::ZERO))..);
+        let mut candidates = entries.take_while(|(other, _)| *other == prefix).map(|(_, id)| *id);
+        let has_token = |user: &User| user.tokens.iter().any(|token| token.digest == *digest);
+        candidates.find(|id| self.users.get(id).is_some_and(has_token))
+    }
+
+    /// The users from the name `from` on, in the order of their names.
+    pub(super) fn users_from(
+        &self,
+        from: Option<&AccessName>,
+    ) -> impl Iterator<Item = (UserId, &User)> {
+        let start = from.map_or(Bound::Unbounded, Bound::Included);
+        let ids = self.users_by_name.range((start, Bound::Unbounded)).map(|(_, id)| *id);
+        ids.filter_map(|id| Some((id, self.users.get(&id)?)))
+    }
+
+    pub(super) fn users(&self) -> impl ExactSizeIterator<Item = &User> {
+        self.users.values()
+    }
+
+    pub(super) const fn roles(&self) -> &BTreeMap<AccessName, Role> {
+        &self.roles
+    }
+
+    pub(crate) fn session_owner(&self, session: SessionId) -> Caller {
+        self.session_owners.get(&session).copied().unwrap_or_default()
+    }
+
+    /// The sessions of `owner` from the id `first` on, in order.
+    pub(crate) fn sessions_of(
+        &self,
+        owner: Caller,
+        first: SessionId,
+    ) -> impl Iterator<Item = SessionId> {
+        let range = (owner, first)..=(owner, SessionId::new(u64::MAX));
+        self.sessions_by_owner.range(range).map(|(_, session)| *session)
+    }
+}
+
+/// Changes. The store makes them together with those of its elements.
+impl AccessTable {
+    pub(super) const fn set_mode(&mut self, mode: AccessMode, version: Revision) {
+        self.mode = mode;
+        self.version = version;
+    }
+
+    /// Adds or replaces a user. No other user may have its name or credentials.
+    pub(super) fn insert_user(&mut self, id: UserId, user: User) {
+        self.remove_user(id);
+        self.memory_bytes += user.memory_bytes();
+        self.users_by_name.insert(user.name.clone(), id);
+        for name in &user.certificate_names {
+            self.users_by_certificate_name.insert(name.clone(), id);
+        }
+        for token in &user.tokens {
+            self.users_by_token.insert((search_prefix(&token.digest), id));
+        }
+        self.users.insert(id, user);
+    }
+
+    pub(super) fn remove_user(&mut self, id: UserId) {
+        let Some(user) = self.users.remove(&id) else { return };
+        self.memory_bytes -= user.memory_bytes();
+        self.users_by_name.remove(&user.name);
+        for name in &user.certificate_names {
+            self.users_by_certificate_name.remove(name);
+        }
+        for token in &user.tokens {
+            self.users_by_token.remove(&(search_prefix(&token.digest), id));
+        }
+    }
+
+    pub(super) fn insert_role(&mut self, name: AccessName, role: Role) {
+        self.remove_role(&name);
+        self.memory_bytes += role.memory_bytes();
+        self.roles.insert(name, role);
+    }
+
+    pub(super) fn remove_role(&mut self, name: &AccessName) {
+        if let Some(role) = self.roles.remove(name) {
+            self.memory_bytes -= role.memory_bytes();
+        }
+    }
+
+    /// [`Caller::Anonymous`] removes the session from the table.
+    pub(crate) fn set_session_owner(&mut self, session: SessionId, owner: Caller) {
+        if let Some(previous) = self.session_owners.remove(&session) {
+            self.sessions_by_owner.remove(&(previous, session));
+        }
+        if owner != Caller::Anonymous {
+            self.session_owners.insert(session, owner);
+            self.sessions_by_owner.insert((owner, session));
+        }
+    }
+}
