@@ -416,6 +416,9 @@ pub(crate) fn refuse_reason_to_wire(reason: Refusal) -> i32 {
         Refusal::NoSpace => Wire::NoSpace,
         Refusal::TimedOut => Wire::TimedOut,
         Refusal::Unsupported => Wire::Unsupported,
+        Refusal::PermissionDenied => Wire::PermissionDenied,
+        Refusal::AuthenticationRequired => Wire::AuthenticationRequired,
+        Refusal::TlsRequired => Wire::TlsRequired,
         Refusal::Other => Wire::Other,
         _ => unknown_variant(),
     })
@@ -433,6 +436,9 @@ pub(crate) fn refuse_reason_from_wire(value: i32) -> Result<Refusal, DecodeError
         Ok(Wire::NoSpace) => Ok(Refusal::NoSpace),
         Ok(Wire::TimedOut) => Ok(Refusal::TimedOut),
         Ok(Wire::Unsupported) => Ok(Refusal::Unsupported),
+        Ok(Wire::PermissionDenied) => Ok(Refusal::PermissionDenied),
+        Ok(Wire::AuthenticationRequired) => Ok(Refusal::AuthenticationRequired),
+        Ok(Wire::TlsRequired) => Ok(Refusal::TlsRequired),
         Ok(Wire::Other) | Err(_) => Ok(Refusal::Other),
         Ok(Wire::Unspecified) => Err(DecodeError::Missing("refuse reason")),
     }

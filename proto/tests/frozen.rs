@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-const PROTO_FILES: [&str; 5] = ["common", "election", "peer", "client", "journal"];
+const PROTO_FILES: [&str; 6] = ["common", "election", "peer", "access", "client", "journal"];
 
 /// No release may add lines with these prefixes to `frozen.txt`, because clients of 0.1.0 reject a
 /// status that contains an unknown health issue, role or kind of member.

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-const PROTO_FILES: [&str; 5] = ["common", "election", "peer", "client", "journal"];
+const PROTO_FILES: [&str; 6] = ["common", "election", "peer", "access", "client", "journal"];
 
 #[test]
 fn generated_code_is_up_to_date() {

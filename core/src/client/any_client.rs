@@ -4,7 +4,7 @@ use super::connection::NodeEnsemble;
 use super::session::{Session, SessionConfig, session_ended_result};
 use super::sessionless::Client;
 use super::types::{Action, Config, Event};
-use crate::api::{Op, Response, SessionError};
+use crate::api::{Op, Refusal, Response, SessionError};
 use crate::types::{ConnId, Instant, RequestId};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -60,6 +60,21 @@ impl AnyClient {
         match self {
             Self::Sessionless(client) => client.on_connected(now, conn, ensemble, out),
             Self::Session(session) => session.on_connected(now, conn, ensemble, out),
+        }
+    }
+
+    /// Handles [`ReplyAction::Refused`](super::ReplyAction::Refused). See
+    /// [`Client::on_handshake_refused`].
+    pub fn on_handshake_refused(
+        &mut self,
+        now: Instant,
+        conn: ConnId,
+        reason: Refusal,
+        out: &mut Vec<Action<Op, Response>>,
+    ) {
+        match self {
+            Self::Sessionless(client) => client.on_handshake_refused(now, conn, reason, out),
+            Self::Session(session) => session.on_handshake_refused(now, conn, reason, out),
         }
     }
 

@@ -3,8 +3,10 @@
 //! An accepted connection does not prove that the node works. So the client first asks for the
 //! node's status, and sends no other request before the reply arrives. Otherwise, it could send a
 //! write to a node that hangs, and the result of the write would be unknown.
+//!
+//! A client with a token sends it directly before this request, on every connection.
 
-use crate::api::{Op, Query, Refusal, RequestResult, Response, WatchStatus};
+use crate::api::{Op, Query, Refusal, RequestResult, Response, Token, WatchStatus};
 use crate::types::{ClusterId, Micros};
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -12,11 +14,18 @@ use alloc::collections::{BTreeSet, VecDeque};
 /// [`Config::connect_timeout`](super::Config::connect_timeout), which is shorter by default.
 pub const HANDSHAKE_TIMEOUT: Micros = Micros::millis(1_000);
 
+/// The meaning of [`Refusal::Unsupported`] in [`ReplyAction::Refused`]. Requests end with this text
+/// in [`RequestResult::Invalid`] if no node accepts tokens.
+pub const USERS_UNSUPPORTED_MESSAGE: &str =
+    "this node does not support users; upgrade it, or connect without a token";
+
 /// State of a connection, from the first request to the last reply.
 #[derive(Clone, Debug)]
 pub struct ClientConnection {
     /// True once the node has answered the first request.
     is_open: bool,
+    /// True until the node has accepted the token, if there is one.
+    is_authenticating: bool,
     ensemble: NodeEnsemble,
     /// Requests without a reply, oldest first.
     unanswered_ids: VecDeque<u64>,
@@ -58,8 +67,8 @@ impl NodeEnsemble {
 pub enum ReplyAction {
     /// The connection is open: pass [`Event::Connected`](super::Event::Connected) to the client.
     Open,
-    /// The node accepts no clients at the moment. Close the connection, and pass
-    /// [`Event::ConnectFailed`](super::Event::ConnectFailed) to the client.
+    /// The node does not accept the client. Close the connection, and pass the reason to
+    /// [`AnyClient::on_handshake_refused`](super::AnyClient::on_handshake_refused).
     Refused(Refusal),
     /// The node has sent the result of a request, or a report of a watch. The caller must pass it
     /// to the client as [`Event::Received`](super::Event::Received).
@@ -71,17 +80,42 @@ pub(super) const fn is_watch(op: &Op) -> bool {
     matches!(op, Op::Read { query: Query::Watch { .. }, .. })
 }
 
+/// The result for the caller, if a node has refused the handshake for a reason that lies with the
+/// client's credentials. `None` for reasons that pass.
+pub(super) fn handshake_denial_result<R>(reason: Refusal) -> Option<RequestResult<R>> {
+    match reason {
+        Refusal::Unsupported => Some(RequestResult::Invalid(USERS_UNSUPPORTED_MESSAGE.into())),
+        Refusal::PermissionDenied | Refusal::AuthenticationRequired | Refusal::TlsRequired => {
+            Some(RequestResult::Refused(reason))
+        }
+        _ => None,
+    }
+}
+
 impl ClientConnection {
     /// Begins a connection, and returns its first request. The caller must send this request with
     /// the id `handshake_id`, and use the id for no other request.
     pub fn start_handshake(handshake_id: u64) -> (Self, Op) {
         let connection = Self {
             is_open: false,
+            is_authenticating: false,
             ensemble: NodeEnsemble::Unknown,
             unanswered_ids: [handshake_id].into(),
             watch_ids: BTreeSet::new(),
         };
         (connection, Op::Status)
+    }
+
+    /// Like [`Self::start_handshake`], for a client with a token. The caller must send both requests
+    /// in order, each with the id `handshake_id`, and only over TLS.
+    ///
+    /// The reply that accepts the token is a [`ReplyAction::Deliver`] with this id. Clients ignore
+    /// it, because the connection is not open yet.
+    pub fn start_handshake_with_token(handshake_id: u64, token: Token) -> (Self, [Op; 2]) {
+        let (mut connection, status) = Self::start_handshake(handshake_id);
+        connection.is_authenticating = true;
+        connection.unanswered_ids.push_back(handshake_id);
+        (connection, [Op::Authenticate(Some(token)), status])
     }
 
     /// True once the node has answered the first request.
@@ -136,6 +170,13 @@ impl ClientConnection {
         Some(match result {
             result if self.is_open => ReplyAction::Deliver(result),
             RequestResult::Refused(reason) => ReplyAction::Refused(reason),
+            result @ RequestResult::Done { response: Response::Access(_), .. }
+                if self.is_authenticating =>
+            {
+                self.is_authenticating = false;
+                ReplyAction::Deliver(result)
+            }
+            _ if self.is_authenticating => ReplyAction::Refused(Refusal::Unsupported),
             result => {
                 if let RequestResult::Done { response: Response::Status(status), .. } = result {
                     self.ensemble = match status.membership.cluster() {

@@ -23,6 +23,9 @@
 //!   after it on the same connection, and closes the connection after this reply. Otherwise, later
 //!   reports of the watch would be mistaken for replies to other requests. To get all reports, use
 //!   a [`Watcher`].
+//! - [`PermissionDenied`](crate::api::Refusal::PermissionDenied) ends a request at once. If a node
+//!   refuses the client's credentials, the client tries each other endpoint once, and then ends its
+//!   requests with that reason.
 //! - Revisions are only valid within one ensemble. If another ensemble answers at the same
 //!   endpoints, the client refuses requests that contain a revision of the earlier ensemble.
 //!
@@ -41,7 +44,9 @@ mod types;
 mod watch;
 
 pub use any_client::AnyClient;
-pub use connection::{ClientConnection, HANDSHAKE_TIMEOUT, NodeEnsemble, ReplyAction};
+pub use connection::{
+    ClientConnection, HANDSHAKE_TIMEOUT, NodeEnsemble, ReplyAction, USERS_UNSUPPORTED_MESSAGE,
+};
 pub use position::{Position, PositionError};
 pub use session::{Session, SessionConfig, SessionState};
 pub use sessionless::Client;

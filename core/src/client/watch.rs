@@ -7,7 +7,7 @@
 //! events to the caller in a separate list.
 
 use super::backoff::Backoff;
-use super::connection::NodeEnsemble;
+use super::connection::{NodeEnsemble, handshake_denial_result};
 use super::position::Position;
 use super::types::{Action, Config, Event};
 use crate::api::{
@@ -262,6 +262,24 @@ impl Watcher {
             }
         }
         self.handle(now, Event::Connected(conn), out, events);
+    }
+
+    /// Handles [`ReplyAction::Refused`](super::ReplyAction::Refused). A refusal of the client's
+    /// credentials becomes the [`Watcher::last_refusal`].
+    pub fn on_handshake_refused(
+        &mut self,
+        now: Instant,
+        conn: ConnId,
+        reason: Refusal,
+        out: &mut Vec<Action<Op, Response>>,
+        events: &mut Vec<WatchEvent>,
+    ) {
+        if self.is_current_conn(conn)
+            && let Some(result) = handshake_denial_result(reason)
+        {
+            self.last_refusal = Some(result);
+        }
+        self.handle(now, Event::ConnectFailed(conn), out, events);
     }
 
     fn is_current_conn(&self, conn: ConnId) -> bool {

@@ -2,12 +2,12 @@
 //! runtime and the simulator implement it.
 
 use crate::api::{
-    Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response, ZOOKEEPER_FEATURE_LEVEL,
-    ZkWatchCounts,
+    Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response, Token, TokenDigest,
+    ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts,
 };
 use crate::replica::Replica;
-use crate::store::Store;
-use crate::types::{ClusterId, ConnId, Instant, Micros, Payload, Revision};
+use crate::store::{AccessTable, Store};
+use crate::types::{ClusterId, ConnId, Instant, Micros, Payload, Revision, Version};
 use crate::zab::Status;
 use alloc::boxed::Box;
 
@@ -55,6 +55,21 @@ pub trait Transport {
         _request: OperatorRequest,
     ) -> Result<(), Box<RequestResult<Response>>> {
         Err(Box::new(RequestResult::Refused(Refusal::Unsupported)))
+    }
+
+    /// The result of `Store::access` for this node's state.
+    fn access(&self) -> &AccessTable {
+        AccessTable::empty()
+    }
+
+    /// The result of `Store::feature_level` for this node's state.
+    fn feature_level(&self) -> Version {
+        Version::FIRST
+    }
+
+    /// The SHA-256 of a token. `None` if the transport does not support tokens.
+    fn digest_token(&self, _token: &Token) -> Option<TokenDigest> {
+        None
     }
 
     /// The result of `Store::page_bytes` for this node's state.

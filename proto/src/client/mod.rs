@@ -1,5 +1,6 @@
 //! Requests from clients and replies from nodes.
 
+mod access;
 mod command_error;
 mod key_value;
 mod reply;
@@ -56,7 +57,8 @@ pub fn decode_request(frame: &Frame<'_>) -> Result<ClientRequest, DecodeError> {
     wire::ClientRequest::decode(frame.body())?.try_into()
 }
 
-/// Counts the checks and steps in a request's transaction without decoding them.
+/// Counts the checks and steps in a request's transaction without decoding them. For a change of
+/// users or roles, counts its names and grants.
 pub fn count_txn_elements(frame: &Frame<'_>) -> usize {
     count_txn_elements_up_to(frame, usize::MAX)
 }

@@ -2,7 +2,7 @@
 
 use crate::client::command_error::{command_error_from_wire, command_error_to_wire};
 use crate::client::txn::txn_result_to_wire;
-use crate::client::{sessions, watches};
+use crate::client::{access, sessions, watches};
 use crate::convert::{
     decode_repeated, decode_required, refuse_reason_from_wire, refuse_reason_to_wire,
     unknown_variant,
@@ -68,6 +68,10 @@ pub(super) fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::
                 Response::PermissionDenied => {
                     Wire::Invalid(CommandError::PermissionDenied.to_string())
                 }
+                Response::Access(response) => {
+                    Wire::Access(access::responses::response_to_wire(*revision, response))
+                }
+                Response::Audited(_) => Wire::Invalid("a reply for the audit log".into()),
                 Response::ZooKeeper(_) => Wire::Invalid("a reply of the ZooKeeper port".into()),
                 _ => unknown_variant(),
             },
@@ -115,6 +119,13 @@ impl TryFrom<wire::ClientReply> for ClientReply {
                     sessions: decode_repeated(sessions)?,
                     has_more: more,
                 },
+            },
+            Wire::Access(access) => RequestResult::Done {
+                revision: Revision::new(access.revision),
+                response: Response::Access(Box::new(decode_required(
+                    access.result,
+                    "access.result",
+                )?)),
             },
             Wire::Refused(reason) => RequestResult::Refused(refuse_reason_from_wire(reason)?),
             Wire::Unknown(wire::Empty {}) => RequestResult::Unknown,

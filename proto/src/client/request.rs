@@ -1,6 +1,6 @@
 //! Requests, and their conversion to and from protobuf.
 
-use crate::client::{sessions, watches};
+use crate::client::{access, sessions, watches};
 use crate::convert::{decode_required, payload_from_wire, payload_to_wire, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
@@ -38,6 +38,9 @@ impl From<&ClientRequest> for wire::ClientRequest {
                 Op::Operator(request) => {
                     Some(Wire::Admin(wire::AdminRequest { request: Some((&**request).into()) }))
                 }
+                Op::Authenticate(token) => {
+                    Some(Wire::Authenticate(access::requests::token_to_wire(token.as_ref())))
+                }
                 Op::ZooKeeper(_) => None,
                 _ => unknown_variant(),
             },
@@ -58,6 +61,9 @@ impl TryFrom<wire::ClientRequest> for ClientRequest {
             },
             Wire::Status(wire::Empty {}) => Op::Status,
             Wire::Admin(request) => Op::Operator(Box::new(request.try_into()?)),
+            Wire::Authenticate(request) => {
+                Op::Authenticate(access::requests::token_from_wire(&request)?)
+            }
         };
         Ok(Self { id: wire.id, timeout_ms: wire.timeout_ms, op })
     }
@@ -94,7 +100,10 @@ impl From<&Command> for wire::Write {
                     let command = Self::from(&**command).command;
                     return Self { command, number: Some((*seq).into()) };
                 }
-                Command::ZooKeeper(_) | Command::Expiry(_) => return Self::default(),
+                Command::Access(command) => Wire::Access((&**command).into()),
+                Command::ZooKeeper(_) | Command::Expiry(_) | Command::AsCaller(..) => {
+                    return Self::default();
+                }
                 _ => unknown_variant(),
             }),
             number: None,
@@ -121,6 +130,7 @@ impl TryFrom<wire::Write> for Command {
             Wire::Transact(txn) => Self::Txn(txn.try_into()?),
             // Clients cannot send this command, because only leaders delete expired keys.
             Wire::Reap(_) => return Err(DecodeError::Invalid("write.reap")),
+            Wire::Access(change) => Self::Access(Box::new(change.try_into()?)),
             Wire::OpenSession(open) => Self::Session(open.try_into()?),
             Wire::AttachSession(attach) => Self::Session(attach.try_into()?),
             Wire::EndSession(attachment) => {
@@ -180,7 +190,8 @@ fn query_to_wire(query: &Query) -> Option<wire::read::Query> {
         Query::Sessions { after, limit } => {
             Wire::Sessions(wire::Sessions { after: after.map_or(0, SessionId::get), limit: *limit })
         }
-        Query::ZooKeeper(_) => return None,
+        Query::Access(query) => Wire::Access(access::requests::query_to_wire(query)?),
+        Query::ZooKeeper(_) | Query::AsCaller(..) => return None,
         _ => unknown_variant(),
     })
 }
@@ -198,6 +209,7 @@ impl TryFrom<wire::read::Query> for Query {
                 limit: list.limit,
                 with_values: list.values,
             },
+            wire::read::Query::Access(read) => Self::Access(Box::new(read.try_into()?)),
             wire::read::Query::Watch(watch) => watch.try_into()?,
             wire::read::Query::Session(attachment) => Self::Session(attachment.try_into()?),
             wire::read::Query::Sessions(wire::Sessions { after, limit }) => {

@@ -3,16 +3,26 @@
 
 const WRITE_TAG: u64 = 10;
 const TRANSACT_TAG: u64 = 5;
+const ACCESS_TAG: u64 = 10;
 
-/// Number of checks and steps in the transaction of a request. The result is 0 if the request
-/// contains no transaction. Stops counting at `limit`.
+/// Number of checks and steps in the transaction of a request, or of names and grants in its change
+/// of users or roles. The result is 0 for other requests. Stops counting at `limit`.
 pub(crate) fn count_elements(request: &[u8], limit: usize) -> usize {
     // Protobuf allows a message field to occur more than once, and merges its occurrences. So count
     // the elements of all occurrences.
     let writes = delimited_fields(request).filter(|(field, _)| *field == WRITE_TAG);
-    let transactions = writes.flat_map(|(_, write)| delimited_fields(write));
-    let transactions = transactions.filter(|(field, _)| *field == TRANSACT_TAG);
-    transactions.flat_map(|(_, transaction)| delimited_fields(transaction)).take(limit).count()
+    let mut count = 0;
+    for (tag, command) in writes.flat_map(|(_, write)| delimited_fields(write)) {
+        let fields = delimited_fields(command);
+        count += match tag {
+            TRANSACT_TAG => fields.take(limit - count).count(),
+            ACCESS_TAG => {
+                fields.flat_map(|(_, change)| delimited_fields(change)).take(limit - count).count()
+            }
+            _ => 0,
+        };
+    }
+    count
 }
 
 /// The length-delimited fields of a message (texts, bytes and embedded messages), with their field
@@ -51,11 +61,27 @@ mod tests {
     use crate::{strategies, wire};
     use proptest::prelude::*;
     use prost::Message as _;
-    use zabkeeper_core::api::{Command, Op};
+    use zabkeeper_core::api::{AccessCommand, Command, Op};
 
     fn expected_element_count(op: &Op) -> usize {
         match op {
             Op::Write(Command::Txn(txn)) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
+            Op::Write(Command::Access(command)) => match &**command {
+                AccessCommand::AddUser { roles, certificate_names, token, .. } => {
+                    1 + roles.len() + certificate_names.len() + usize::from(token.is_some())
+                }
+                AccessCommand::SetCertificateNames { certificate_names, .. } => {
+                    1 + certificate_names.len()
+                }
+                AccessCommand::AddRole { grants, .. }
+                | AccessCommand::AddGrants { grants, .. }
+                | AccessCommand::RemoveGrants { grants, .. } => 1 + grants.len(),
+                AccessCommand::AddToken { .. }
+                | AccessCommand::GrantRole { .. }
+                | AccessCommand::RevokeRole { .. } => 2,
+                AccessCommand::SetMode(_) => 0,
+                _ => 1,
+            },
             Op::Write(Command::Sequenced(_, command)) => {
                 expected_element_count(&Op::Write((**command).clone()))
             }

@@ -1,5 +1,6 @@
 //! Strategies for the requests of clients and their replies.
 
+use super::access::{access_command, access_query, access_response, token};
 use super::members::operator_request;
 use super::status::status;
 use super::values::{any_u64, payload, refuse_reason, revision, revision_or_zero};
@@ -185,6 +186,7 @@ pub fn query() -> BoxedStrategy<Query> {
     prop_oneof![
         path().prop_map(|path| Query::Get { path }),
         attachment().prop_map(Query::Session),
+        access_query().prop_map(|query| Query::Access(Box::new(query))),
         (option::of(1..u64::MAX), any::<u32>()).prop_map(|(after, limit)| {
             Query::Sessions { after: after.map(SessionId::new), limit }
         }),
@@ -213,6 +215,8 @@ pub fn request() -> BoxedStrategy<ClientRequest> {
         4 => command().prop_map(Op::Write),
         4 => (query(), level).prop_map(|(query, level)| Op::Read { query, level }),
         1 => Just(Op::Status),
+        1 => option::of(token()).prop_map(Op::Authenticate),
+        2 => access_command().prop_map(|command| Op::Write(Command::Access(Box::new(command)))),
         1 => operator_request().prop_map(|request| Op::Operator(Box::new(request))),
     ];
     (any_u64(), any::<u32>(), op)
@@ -287,6 +291,7 @@ pub fn response() -> BoxedStrategy<Response> {
         option::of(key_value).prop_map(Response::KeyValue),
         option::of(page).prop_map(Response::List),
         Just(Response::PermissionDenied),
+        access_response().prop_map(|response| Response::Access(Box::new(response))),
     ]
     .boxed()
 }

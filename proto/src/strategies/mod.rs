@@ -3,6 +3,7 @@
 
 #![allow(missing_docs, reason = "the names describe the values")]
 
+mod access;
 mod client;
 mod journal;
 mod members;

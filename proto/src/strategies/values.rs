@@ -119,6 +119,9 @@ pub fn refuse_reason() -> impl Strategy<Value = Refusal> + Clone {
         Just(Refusal::NoSpace),
         Just(Refusal::TimedOut),
         Just(Refusal::Unsupported),
+        Just(Refusal::PermissionDenied),
+        Just(Refusal::AuthenticationRequired),
+        Just(Refusal::TlsRequired),
         Just(Refusal::Other),
     ]
 }

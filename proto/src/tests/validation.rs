@@ -6,8 +6,11 @@ use crate::fast_path::payloads;
 use crate::frame::{self, Kind};
 use crate::{DecodeError, client, peer, record, wire};
 use prost::Message as _;
-use zabkeeper_core::api::{CommandError, PathError, Refusal, RequestResult, Response};
-use zabkeeper_core::types::{Revision, Version};
+use zabkeeper_core::api::{
+    AccessQuery, Caller, Command, CommandError, Op, Path, PathError, Query, Refusal, RequestResult,
+    Response, VerifiedIdentity,
+};
+use zabkeeper_core::types::{ReadLevel, Revision, Version};
 use zabkeeper_core::zab::{Message, SUPPORTED_VERSIONS};
 
 const FIRST_TXID: wire::Txid = wire::Txid { epoch: 1, counter: 1 };
@@ -293,4 +296,44 @@ fn an_unknown_field_is_skipped_and_an_unknown_message_refused() {
     let known_message = [&[0xb2, 0x01, 0x06, 0x08, 0x07][..], &unknown_field].concat();
     assert_eq!(decode_peer_body(&known_message), Ok(Message::ReadIndex { id: 7 }));
     assert_eq!(decode_peer_body(&unknown_field), Err(DecodeError::Missing("message")));
+}
+
+#[test]
+fn impossible_tokens_names_and_modes_are_refused() {
+    use wire::access_change::Change;
+    use wire::client_request::Op as Wire;
+    for length in [0, 31, 33] {
+        let request = wire::Authenticate { token: Some(vec![7; length].into()) };
+        let error = request_decode_error(Some(Wire::Authenticate(request)));
+        assert_eq!(error, DecodeError::Invalid("authenticate.token"));
+    }
+    let change_error = |change| {
+        let command = wire::write::Command::Access(wire::AccessChange { change: Some(change) });
+        request_decode_error(Some(Wire::Write(wire::Write {
+            command: Some(command),
+            number: None,
+        })))
+    };
+    let bad_name = Change::DeleteUser(wire::UserName { user: "a\nb".into() });
+    assert_eq!(change_error(bad_name), DecodeError::Invalid("user"));
+    let no_digest = Change::AddToken(wire::AddToken { user: "a".into(), ..Default::default() });
+    assert_eq!(change_error(no_digest), DecodeError::Invalid("token_digest"));
+    let role = wire::Role { name: "r".into(), grants: vec![wire::Grant::default()] };
+    assert_eq!(change_error(Change::AddRole(role)), DecodeError::Missing("permission"));
+    assert_eq!(change_error(Change::SetMode(0)), DecodeError::Missing("access mode"));
+}
+
+#[test]
+fn requests_that_name_their_own_caller_cannot_be_encoded() {
+    let read = |query| Op::Read { query, level: ReadLevel::Linearizable };
+    let clear = Box::new(Command::Clear { path: Path::root() });
+    for op in [
+        Op::Write(Command::AsCaller(Caller::Admin, clear)),
+        read(Query::AsCaller(Caller::Admin, Box::new(Query::Get { path: Path::root() }))),
+        read(Query::Access(Box::new(AccessQuery::Identify(VerifiedIdentity::Admin)))),
+    ] {
+        let request =
+            wire::ClientRequest::from(&client::ClientRequest { id: 7, timeout_ms: 1, op });
+        assert!(matches!(request_decode_error(request.op), DecodeError::Missing(_)));
+    }
 }

@@ -338,6 +338,12 @@ pub enum RefuseReason {
     Unsupported = 8,
     /// Any other reason. Readers treat unknown values as this one.
     Other = 9,
+    /// The caller lacks a permission. Other nodes would refuse the request too.
+    PermissionDenied = 10,
+    /// The client has no valid certificate or token.
+    AuthenticationRequired = 11,
+    /// The connection is not encrypted.
+    TlsRequired = 12,
 }
 impl RefuseReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -356,6 +362,9 @@ impl RefuseReason {
             Self::TimedOut => "REFUSE_REASON_TIMED_OUT",
             Self::Unsupported => "REFUSE_REASON_UNSUPPORTED",
             Self::Other => "REFUSE_REASON_OTHER",
+            Self::PermissionDenied => "REFUSE_REASON_PERMISSION_DENIED",
+            Self::AuthenticationRequired => "REFUSE_REASON_AUTHENTICATION_REQUIRED",
+            Self::TlsRequired => "REFUSE_REASON_TLS_REQUIRED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -371,6 +380,9 @@ impl RefuseReason {
             "REFUSE_REASON_TIMED_OUT" => Some(Self::TimedOut),
             "REFUSE_REASON_UNSUPPORTED" => Some(Self::Unsupported),
             "REFUSE_REASON_OTHER" => Some(Self::Other),
+            "REFUSE_REASON_PERMISSION_DENIED" => Some(Self::PermissionDenied),
+            "REFUSE_REASON_AUTHENTICATION_REQUIRED" => Some(Self::AuthenticationRequired),
+            "REFUSE_REASON_TLS_REQUIRED" => Some(Self::TlsRequired),
             _ => None,
         }
     }
@@ -853,6 +865,399 @@ pub struct ReadIndexAck {
     #[prost(message, optional, tag = "2")]
     pub index: ::core::option::Option<Txid>,
 }
+/// Authenticates the connection. Later requests wait for the result. After an unknown token, the
+/// node refuses all requests until the client sends a valid one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Authenticate {
+    /// 32 bytes. Only accepted over TLS. If absent, the request only asks who the caller is.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub token: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// Changes users, roles or the access mode. Needs PERMISSION_ADMIN in every mode.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccessChange {
+    #[prost(
+        oneof = "access_change::Change",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+    )]
+    pub change: ::core::option::Option<access_change::Change>,
+}
+/// Nested message and enum types in `AccessChange`.
+pub mod access_change {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "1")]
+        AddUser(super::AddUser),
+        #[prost(message, tag = "2")]
+        DeleteUser(super::UserName),
+        #[prost(message, tag = "3")]
+        AddToken(super::AddToken),
+        #[prost(message, tag = "4")]
+        RevokeToken(super::RevokeToken),
+        #[prost(message, tag = "5")]
+        SetCertificateNames(super::SetCertificateNames),
+        #[prost(message, tag = "6")]
+        GrantRole(super::UserRole),
+        #[prost(message, tag = "7")]
+        RevokeRole(super::UserRole),
+        #[prost(message, tag = "8")]
+        AddRole(super::Role),
+        #[prost(message, tag = "9")]
+        DeleteRole(super::RoleName),
+        #[prost(message, tag = "10")]
+        AddGrants(super::Role),
+        #[prost(message, tag = "11")]
+        RemoveGrants(super::Role),
+        /// ACCESS_MODE_ON needs an admin with a certificate.
+        #[prost(enumeration = "super::AccessMode", tag = "12")]
+        SetMode(i32),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddUser {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// DNS and URI names by which a certificate of another PKI identifies the user.
+    #[prost(string, repeated, tag = "3")]
+    pub certificate_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The SHA-256 of the user's first token.
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub token_digest: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserName {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoleName {
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+}
+/// The revision of this command is the token's id.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddToken {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// The SHA-256 of the token.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub token_digest: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeToken {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub token_id: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetCertificateNames {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub certificate_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserRole {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Role {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub grants: ::prost::alloc::vec::Vec<Grant>,
+}
+/// A permission on a key and on all keys below it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Grant {
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    #[prost(enumeration = "Permission", tag = "2")]
+    pub permission: i32,
+}
+/// Reads users or roles. Needs PERMISSION_ADMIN in every mode, except to explain the caller's own
+/// permissions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccessRead {
+    #[prost(oneof = "access_read::Read", tags = "1, 2, 3")]
+    pub read: ::core::option::Option<access_read::Read>,
+}
+/// Nested message and enum types in `AccessRead`.
+pub mod access_read {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Read {
+        #[prost(message, tag = "1")]
+        Users(super::NameRange),
+        #[prost(message, tag = "2")]
+        Roles(super::NameRange),
+        #[prost(message, tag = "3")]
+        Explain(super::Explain),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NameRange {
+    /// The first name of the page. Absent for the first page.
+    #[prost(string, optional, tag = "1")]
+    pub from: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Explain {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(enumeration = "Permission", tag = "2")]
+    pub permission: i32,
+    #[prost(string, tag = "3")]
+    pub path: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccessResult {
+    /// The revision of the command, or the last revision that the read saw.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(oneof = "access_result::Result", tags = "2, 3, 4, 5, 6, 7")]
+    pub result: ::core::option::Option<access_result::Result>,
+}
+/// Nested message and enum types in `AccessResult`.
+pub mod access_result {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Result {
+        #[prost(message, tag = "2")]
+        Changed(super::Empty),
+        /// The request had no effect.
+        #[prost(enumeration = "super::AccessError", tag = "3")]
+        Error(i32),
+        #[prost(message, tag = "4")]
+        Users(super::UserPage),
+        #[prost(message, tag = "5")]
+        Roles(super::RolePage),
+        #[prost(message, tag = "6")]
+        Explanation(super::Explanation),
+        #[prost(message, tag = "7")]
+        Authenticated(super::Authenticated),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UserPage {
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<User>,
+    /// True if there are more users after this page.
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct User {
+    /// The revision that created the user.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub certificate_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, repeated, tag = "5")]
+    pub token_ids: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RolePage {
+    #[prost(message, repeated, tag = "1")]
+    pub roles: ::prost::alloc::vec::Vec<Role>,
+    /// True if there are more roles after this page.
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Explanation {
+    /// The other fields do not depend on the mode.
+    #[prost(enumeration = "AccessMode", tag = "1")]
+    pub mode: i32,
+    #[prost(bool, tag = "2")]
+    pub allowed: bool,
+    /// The user's roles, each with only those grants that cover the key.
+    #[prost(message, repeated, tag = "3")]
+    pub roles: ::prost::alloc::vec::Vec<Role>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Authenticated {
+    /// The name of the user, even if it has no record.
+    #[prost(string, optional, tag = "4")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    /// True if the caller has PERMISSION_ADMIN.
+    #[prost(bool, tag = "5")]
+    pub is_admin: bool,
+    #[prost(enumeration = "AccessMode", tag = "6")]
+    pub mode: i32,
+    /// Absent without credentials, or if the user of a certificate has no record.
+    #[prost(oneof = "authenticated::Caller", tags = "1, 2, 3")]
+    pub caller: ::core::option::Option<authenticated::Caller>,
+}
+/// Nested message and enum types in `Authenticated`.
+pub mod authenticated {
+    /// Absent without credentials, or if the user of a certificate has no record.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Caller {
+        #[prost(message, tag = "1")]
+        Node(super::Empty),
+        #[prost(message, tag = "2")]
+        Admin(super::Empty),
+        #[prost(uint64, tag = "3")]
+        UserId(u64),
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Permission {
+    Unspecified = 0,
+    Read = 1,
+    Write = 2,
+    /// A watch also needs PERMISSION_READ.
+    Watch = 3,
+    /// Everything. Only on the root.
+    Admin = 4,
+}
+impl Permission {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PERMISSION_UNSPECIFIED",
+            Self::Read => "PERMISSION_READ",
+            Self::Write => "PERMISSION_WRITE",
+            Self::Watch => "PERMISSION_WATCH",
+            Self::Admin => "PERMISSION_ADMIN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PERMISSION_UNSPECIFIED" => Some(Self::Unspecified),
+            "PERMISSION_READ" => Some(Self::Read),
+            "PERMISSION_WRITE" => Some(Self::Write),
+            "PERMISSION_WATCH" => Some(Self::Watch),
+            "PERMISSION_ADMIN" => Some(Self::Admin),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AccessMode {
+    Unspecified = 0,
+    Off = 1,
+    /// Requests without permission are logged, but executed.
+    LogOnly = 2,
+    On = 3,
+}
+impl AccessMode {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ACCESS_MODE_UNSPECIFIED",
+            Self::Off => "ACCESS_MODE_OFF",
+            Self::LogOnly => "ACCESS_MODE_LOG_ONLY",
+            Self::On => "ACCESS_MODE_ON",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACCESS_MODE_UNSPECIFIED" => Some(Self::Unspecified),
+            "ACCESS_MODE_OFF" => Some(Self::Off),
+            "ACCESS_MODE_LOG_ONLY" => Some(Self::LogOnly),
+            "ACCESS_MODE_ON" => Some(Self::On),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AccessError {
+    Unspecified = 0,
+    /// Any other reason. Readers treat unknown values as this one.
+    Other = 1,
+    UserExists = 2,
+    UserNotFound = 3,
+    RoleExists = 4,
+    RoleNotFound = 5,
+    /// A user still has the role.
+    RoleInUse = 6,
+    RoleNotGranted = 7,
+    GrantNotFound = 8,
+    TokenNotFound = 9,
+    TooManyTokens = 10,
+    /// Another user has the token or certificate name.
+    CredentialInUse = 11,
+    /// The user `admin` is built in.
+    ReservedName = 12,
+    AdminOnPrefix = 13,
+    /// The change would exceed a limit on users, roles or grants.
+    TooLarge = 14,
+    CertificateRequired = 15,
+    UnknownCredentials = 16,
+}
+impl AccessError {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ACCESS_ERROR_UNSPECIFIED",
+            Self::Other => "ACCESS_ERROR_OTHER",
+            Self::UserExists => "ACCESS_ERROR_USER_EXISTS",
+            Self::UserNotFound => "ACCESS_ERROR_USER_NOT_FOUND",
+            Self::RoleExists => "ACCESS_ERROR_ROLE_EXISTS",
+            Self::RoleNotFound => "ACCESS_ERROR_ROLE_NOT_FOUND",
+            Self::RoleInUse => "ACCESS_ERROR_ROLE_IN_USE",
+            Self::RoleNotGranted => "ACCESS_ERROR_ROLE_NOT_GRANTED",
+            Self::GrantNotFound => "ACCESS_ERROR_GRANT_NOT_FOUND",
+            Self::TokenNotFound => "ACCESS_ERROR_TOKEN_NOT_FOUND",
+            Self::TooManyTokens => "ACCESS_ERROR_TOO_MANY_TOKENS",
+            Self::CredentialInUse => "ACCESS_ERROR_CREDENTIAL_IN_USE",
+            Self::ReservedName => "ACCESS_ERROR_RESERVED_NAME",
+            Self::AdminOnPrefix => "ACCESS_ERROR_ADMIN_ON_PREFIX",
+            Self::TooLarge => "ACCESS_ERROR_TOO_LARGE",
+            Self::CertificateRequired => "ACCESS_ERROR_CERTIFICATE_REQUIRED",
+            Self::UnknownCredentials => "ACCESS_ERROR_UNKNOWN_CREDENTIALS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACCESS_ERROR_UNSPECIFIED" => Some(Self::Unspecified),
+            "ACCESS_ERROR_OTHER" => Some(Self::Other),
+            "ACCESS_ERROR_USER_EXISTS" => Some(Self::UserExists),
+            "ACCESS_ERROR_USER_NOT_FOUND" => Some(Self::UserNotFound),
+            "ACCESS_ERROR_ROLE_EXISTS" => Some(Self::RoleExists),
+            "ACCESS_ERROR_ROLE_NOT_FOUND" => Some(Self::RoleNotFound),
+            "ACCESS_ERROR_ROLE_IN_USE" => Some(Self::RoleInUse),
+            "ACCESS_ERROR_ROLE_NOT_GRANTED" => Some(Self::RoleNotGranted),
+            "ACCESS_ERROR_GRANT_NOT_FOUND" => Some(Self::GrantNotFound),
+            "ACCESS_ERROR_TOKEN_NOT_FOUND" => Some(Self::TokenNotFound),
+            "ACCESS_ERROR_TOO_MANY_TOKENS" => Some(Self::TooManyTokens),
+            "ACCESS_ERROR_CREDENTIAL_IN_USE" => Some(Self::CredentialInUse),
+            "ACCESS_ERROR_RESERVED_NAME" => Some(Self::ReservedName),
+            "ACCESS_ERROR_ADMIN_ON_PREFIX" => Some(Self::AdminOnPrefix),
+            "ACCESS_ERROR_TOO_LARGE" => Some(Self::TooLarge),
+            "ACCESS_ERROR_CERTIFICATE_REQUIRED" => Some(Self::CertificateRequired),
+            "ACCESS_ERROR_UNKNOWN_CREDENTIALS" => Some(Self::UnknownCredentials),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClientRequest {
     /// Chosen by the client. The reply has the same id.
@@ -865,7 +1270,7 @@ pub struct ClientRequest {
     /// changes, between other replies. Nodes before release 0.3.0 skip this field.
     #[prost(uint64, tag = "3")]
     pub members_id: u64,
-    #[prost(oneof = "client_request::Op", tags = "10, 11, 12, 13")]
+    #[prost(oneof = "client_request::Op", tags = "10, 11, 12, 13, 14")]
     pub op: ::core::option::Option<client_request::Op>,
 }
 /// Nested message and enum types in `ClientRequest`.
@@ -881,6 +1286,9 @@ pub mod client_request {
         /// The reply is a status, `invalid` with a reason, or `refused` by a follower.
         #[prost(message, tag = "13")]
         Admin(super::AdminRequest),
+        /// The reply is `access`, or `refused`.
+        #[prost(message, tag = "14")]
+        Authenticate(super::Authenticate),
     }
 }
 /// An operator's request. Only the leader executes it, except `identify`.
@@ -979,7 +1387,7 @@ pub struct Write {
     /// client repeats it. Not allowed for commands about sessions, nor for `reap`.
     #[prost(message, optional, tag = "15")]
     pub number: ::core::option::Option<Number>,
-    #[prost(oneof = "write::Command", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "write::Command", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub command: ::core::option::Option<write::Command>,
 }
 /// Nested message and enum types in `Write`.
@@ -1005,6 +1413,8 @@ pub mod write {
         /// Ends the session. Fails if it was attached again after `since`.
         #[prost(message, tag = "9")]
         EndSession(super::Attachment),
+        #[prost(message, tag = "10")]
+        Access(super::AccessChange),
     }
 }
 /// A client's right to use a session. It ends when another client attaches the session.
@@ -1210,7 +1620,7 @@ pub struct Clear {
 pub struct Read {
     #[prost(oneof = "read::Level", tags = "1, 2, 3")]
     pub level: ::core::option::Option<read::Level>,
-    #[prost(oneof = "read::Query", tags = "10, 11, 12, 13, 14")]
+    #[prost(oneof = "read::Query", tags = "10, 11, 12, 13, 14, 15")]
     pub query: ::core::option::Option<read::Query>,
 }
 /// Nested message and enum types in `Read`.
@@ -1242,6 +1652,8 @@ pub mod read {
         Sessions(super::Sessions),
         #[prost(message, tag = "14")]
         Watch(super::Watch),
+        #[prost(message, tag = "15")]
+        Access(super::AccessRead),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1300,14 +1712,14 @@ pub struct List {
 pub struct ClientReply {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Set if the ACL of a key forbids this read: the last revision that the read saw. The result is
-    /// then `invalid`, so that older clients report its text and do not repeat the read.
+    /// Set if the caller's roles or the ACL of a key forbid this request: the last revision that it
+    /// saw. The result is then `invalid`, so that older clients report its text and do not repeat it.
     #[prost(uint64, optional, tag = "2")]
     pub permission_denied_at: ::core::option::Option<u64>,
     /// A later release may add results only for new kinds of requests.
     #[prost(
         oneof = "client_reply::Result",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub result: ::core::option::Option<client_reply::Result>,
 }
@@ -1339,6 +1751,8 @@ pub mod client_reply {
         Sessions(super::SessionPage),
         #[prost(message, tag = "19")]
         Changes(super::Changes),
+        #[prost(message, tag = "20")]
+        Access(super::AccessResult),
     }
 }
 /// All replies to a watch have the same id, and can report changes. The first one confirms the
@@ -1931,7 +2345,7 @@ pub enum CommandError {
     TooLong = 13,
     /// Any other reason. Readers treat unknown values as this one.
     Other = 14,
-    /// The ACL of a key or of its parent does not permit the command to world:anyone.
+    /// The caller's roles, or the ACL of a key or of its parent, do not permit the command.
     PermissionDenied = 15,
 }
 impl CommandError {

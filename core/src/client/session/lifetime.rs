@@ -3,7 +3,8 @@
 use super::pending_write::{CallerRequest, session_ended_result};
 use super::{RequestPurpose, Session, SessionState};
 use crate::api::{
-    Attachment, Command, Op, RequestResult, Response, SessionCommand, SessionError, SessionInfo,
+    Attachment, Command, Op, Refusal, RequestResult, Response, SessionCommand, SessionError,
+    SessionInfo,
 };
 use crate::client::connection::NodeEnsemble;
 use crate::client::types::Action;
@@ -149,6 +150,22 @@ impl Session {
     /// [`Client::on_transfer_progress`](crate::client::Client::on_transfer_progress).
     pub fn on_transfer_progress(&mut self, now: Instant, conn: ConnId) {
         self.client.on_transfer_progress(now, conn);
+    }
+
+    /// Handles [`ReplyAction::Refused`](crate::client::ReplyAction::Refused). See
+    /// [`Client::on_handshake_refused`](crate::client::Client::on_handshake_refused).
+    pub fn on_handshake_refused(
+        &mut self,
+        now: Instant,
+        conn: ConnId,
+        reason: Refusal,
+        out: &mut Vec<Action<Op, Response>>,
+    ) {
+        self.now = self.now.max(now);
+        let mut actions = Vec::new();
+        self.client.on_handshake_refused(self.now, conn, reason, &mut actions);
+        self.handle_inner_actions(actions, out);
+        self.run_due_work(out);
     }
 
     /// Handles [`Event::Connected`](crate::client::Event::Connected). `ensemble` is the result of

@@ -1,5 +1,6 @@
 //! The client without a session: it queues requests, and sends them on one connection at a time.
 
+mod credentials;
 pub(super) mod ensemble;
 #[cfg(feature = "mutants")]
 mod mutant;
@@ -16,6 +17,7 @@ use crate::types::{ClusterId, ConnId, Instant, Micros, Operation, RequestId, Rev
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
+use credentials::CredentialRefusal;
 use requests::{ConnState, PendingRequest, SentRequest};
 
 /// The connection on which new requests are sent.
@@ -57,6 +59,7 @@ pub struct Client<O> {
     endpoint_failure_count: usize,
     /// Number of attempts to connect that have timed out since the last successful attempt.
     connect_timeout_count: usize,
+    credential_refusal: Option<CredentialRefusal>,
     pub(crate) adaptive_timeout: AdaptiveTimeout,
     backoff: Backoff,
     /// End of the current pause. Until then, the client sends no requests and opens no connections.
@@ -92,6 +95,7 @@ impl<O: Operation> Client<O> {
             no_space_endpoints: BTreeMap::new(),
             endpoint_failure_count: 0,
             connect_timeout_count: 0,
+            credential_refusal: None,
             adaptive_timeout: AdaptiveTimeout::default(),
             paused_until: now,
         }
@@ -150,6 +154,7 @@ impl<O: Operation> Client<O> {
     /// requests.
     fn run_due_work<R>(&mut self, out: &mut Vec<Action<O, R>>) {
         self.run_timers(out);
+        self.maybe_fail_for_credentials(out);
         self.maybe_leave_unformed_node();
         self.close_unused_conns(out);
         self.maybe_close_idle_conn(out);
@@ -161,6 +166,7 @@ impl<O: Operation> Client<O> {
         if self.is_connecting(conn) {
             self.active_conn = ActiveConn::Open(conn);
             self.connect_timeout_count = 0;
+            self.credential_refusal = None;
             let opened = ConnState {
                 sent_requests: VecDeque::new(),
                 leading_finished_request_count: 0,
@@ -208,6 +214,9 @@ impl<O: Operation> Client<O> {
         self.active_conn = ActiveConn::None;
         self.endpoint_index = (self.endpoint_index + 1) % self.config.endpoints;
         self.endpoint_failure_count += 1;
+        if let Some(refusal) = &mut self.credential_refusal {
+            refusal.remaining_endpoint_count = refusal.remaining_endpoint_count.saturating_sub(1);
+        }
         if self.endpoint_failure_count.is_multiple_of(self.config.endpoints) {
             self.start_backoff();
         }

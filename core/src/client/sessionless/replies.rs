@@ -126,6 +126,12 @@ impl<O: Operation> Client<O> {
                 pending.unresolved_attempt_count = earlier_copies;
                 self.retry(conn, pending);
             }
+            // The handshake on a new connection shows whether the client's credentials are valid.
+            // They may have been replaced since this connection was opened.
+            Refusal::AuthenticationRequired | Refusal::TlsRequired => {
+                pending.unresolved_attempt_count = earlier_copies;
+                self.retry(conn, pending);
+            }
             // Another node may have free space, so retry the write there.
             Refusal::NoSpace
                 if self.active_conn != ActiveConn::Open(conn) || !self.are_all_endpoints_full() =>
@@ -139,8 +145,6 @@ impl<O: Operation> Client<O> {
             }
             // A retry is useless: every node would refuse the request for the same reason.
             Refusal::PermissionDenied
-            | Refusal::AuthenticationRequired
-            | Refusal::TlsRequired
             | Refusal::TooLarge
             | Refusal::NoSpace
             | Refusal::Unsupported => {
@@ -165,7 +169,7 @@ impl<O: Operation> Client<O> {
 
     /// Ends a request whose last copy had no effect. The result is unknown if an earlier copy may
     /// have taken effect.
-    fn fail_refused_request<R>(
+    pub(super) fn fail_refused_request<R>(
         &mut self,
         pending: PendingRequest<O>,
         result: RequestResult<R>,

@@ -119,7 +119,7 @@ impl<O: Operation> Client<O> {
         mutant!(ForgetExpired => self.forget_expired_requests());
         let was_sent = pending.unresolved_attempt_count > 0;
         mutant!(CallSentTimedOut: was_sent = false);
-        let result = match pending.last_refusal {
+        let result = match self.credential_refusal.map(|it| it.reason).or(pending.last_refusal) {
             _ if was_sent && pending.op.has_effect() => RequestResult::Unknown,
             reason => RequestResult::Refused(reason.unwrap_or(Refusal::TimedOut)),
         };

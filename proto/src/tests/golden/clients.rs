@@ -1,5 +1,6 @@
 //! Values whose encoded bytes must never change: requests from clients, and replies to them.
 
+use super::access;
 use super::values::{EPOCH, membership, path, payload, refuse_reasons, txid};
 use crate::client::{ClientReply, ClientRequest};
 use zabkeeper_core::api::{
@@ -98,7 +99,7 @@ pub(super) fn requests() -> Vec<ClientRequest> {
         },
     ];
     let request = |op| ClientRequest { id: 7, timeout_ms: 5000, op };
-    ops.map(request).into()
+    ops.into_iter().chain(access::ops()).map(request).collect()
 }
 
 fn watch_op(scope: WatchScope, after: Option<Revision>) -> Op {
@@ -237,6 +238,7 @@ pub(super) fn replies() -> Vec<ClientReply> {
         .extend(owners.map(|owner| done_result(4, Response::Written(Ok(Stat { owner, ..stat })))));
     results.push(done_result(4, Response::Written(Err(CommandError::Other))));
     results.push(RequestResult::Refused(Refusal::Other));
+    results.extend(access::results());
     let reply = |result| ClientReply { id: 7, result };
     results.into_iter().map(reply).collect()
 }

@@ -7,6 +7,7 @@
 //! 1. Append it to the end of its list, in this file, `nodes.rs` or `clients.rs`.
 //! 2. Append its lines to the `.txt` file with `UPDATE=1 cargo test -p zabkeeper-proto golden`.
 
+mod access;
 mod clients;
 mod nodes;
 mod values;

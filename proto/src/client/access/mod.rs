@@ -1,0 +1,5 @@
+//! Converts authentication, users and roles to and from protobuf.
+
+pub(super) mod requests;
+pub(super) mod responses;
+mod values;
