@@ -15,8 +15,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::thread;
 use zabkeeper_core::api::{
-    Command, CreateMode, ExpectedState, KeyValue, Page, ParentPolicy, Path, Step, Txn, TxnResult,
-    Watch,
+    Authentication, Command, CreateMode, ExpectedState, KeyValue, Page, ParentPolicy, Path, Step,
+    Txn, TxnResult, Watch,
 };
 use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
@@ -163,6 +163,11 @@ impl AsyncClient {
     /// Returns the status of the node that answers the request.
     pub fn status(&self) -> Reply<Status> {
         self.submit(TypedOp::status())
+    }
+
+    /// Returns the user as whom the connected node knows this client.
+    pub fn whoami(&self) -> Reply<Authentication> {
+        self.submit(TypedOp::whoami())
     }
 }
 

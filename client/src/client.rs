@@ -430,7 +430,7 @@ impl Client {
             RequestResult::Refused(Refusal::TimedOut) => {
                 Err(self.sockets.endpoints().timeout_error(timeout))
             }
-            RequestResult::Refused(reason) => Err(ClientError::Refused(reason.into())),
+            RequestResult::Refused(reason) => Err(reason.into()),
             RequestResult::Invalid(reason) if reason == ENSEMBLE_REPLACED_MESSAGE => {
                 Err(ClientError::EnsembleReplaced)
             }

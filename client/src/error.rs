@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 use std::{fmt, io};
-use zabkeeper_core::api::{CommandError, RejectReason, SessionError};
+use zabkeeper_core::api::{AccessError, CommandError, Refusal, RejectReason, SessionError};
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::RefuseReason;
+
+const AUTHENTICATION_REQUIRED_MESSAGE: &str = "the client has no certificate or token, or its token \
+    is unknown or revoked; put a valid one into the directory of --tls or ZABKEEPER_TLS";
+const TLS_REQUIRED_MESSAGE: &str = "the node requires TLS; name a directory with ca.crt and a \
+    certificate or token with --tls or ZABKEEPER_TLS, or with Options::tls in a program";
 
 /// The reason why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,8 +47,19 @@ pub enum ClientError {
     /// The request was not executed, because it contains a revision or a session of an ensemble
     /// that has since been set up again.
     EnsembleReplaced,
-    /// The request was not executed, because a ZooKeeper client has protected a key with an ACL.
+    /// The request was not executed, because the roles of the client's user, or the ACL of a key,
+    /// do not permit it.
     PermissionDenied,
+    /// The request was not executed, because the client has no certificate or token that the nodes
+    /// accept.
+    AuthenticationRequired,
+    /// The request was not executed, because the nodes require TLS, and the client uses plain text.
+    TlsRequired,
+    /// The request was not executed, because the client and the nodes cannot set up TLS with each
+    /// other. Contains the cause and the remedy for each endpoint.
+    Tls(FailedEndpoints),
+    /// A request about users or roles has failed for this reason, and had no effect.
+    Access(AccessError),
 }
 
 impl From<CommandError> for ClientError {
@@ -51,6 +67,17 @@ impl From<CommandError> for ClientError {
         match error {
             CommandError::PermissionDenied => Self::PermissionDenied,
             error => Self::Rejected(error.into()),
+        }
+    }
+}
+
+impl From<Refusal> for ClientError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::PermissionDenied => Self::PermissionDenied,
+            Refusal::AuthenticationRequired => Self::AuthenticationRequired,
+            Refusal::TlsRequired => Self::TlsRequired,
+            refusal => Self::Refused(refusal.into()),
         }
     }
 }
@@ -122,9 +149,15 @@ impl fmt::Display for ClientError {
             ),
             Self::PermissionDenied => write!(
                 f,
-                "permission denied: the ACL of a key does not permit this to world:anyone; use a \
-                 ZooKeeper client with the right credentials"
+                "permission denied: the roles of this user, or the ZooKeeper ACL of a key, do not \
+                 permit this; `zabkeeper access explain` shows what the roles grant"
             ),
+            Self::AuthenticationRequired => {
+                write!(f, "certainly not done: {AUTHENTICATION_REQUIRED_MESSAGE}")
+            }
+            Self::TlsRequired => write!(f, "certainly not done: {TLS_REQUIRED_MESSAGE}"),
+            Self::Tls(failed) => write!(f, "certainly not done: no TLS connection ({failed})"),
+            Self::Access(reason) => write!(f, "{reason}"),
             Self::EnsembleReplaced => write!(
                 f,
                 "certainly not done: the ensemble was set up again, so earlier revisions and \

@@ -56,6 +56,15 @@ pub use endpoint_list::endpoint_list;
 pub use error::{ClientError, FailedEndpoints};
 pub use lock::{BlockReason, Lock};
 pub use member_cache::MemberCache;
+#[cfg(feature = "tls")]
+pub use net::tls::{
+    file_error::TlsFileError,
+    settings::Tls,
+    token::{TokenFormatError, format_token, parse_token},
+};
+pub use operations::access::AccessOperations;
+#[cfg(feature = "tls")]
+pub use operations::access::IssuedToken;
 pub use operations::typed_op::Listing;
 pub use operations::{ListIter, Operations};
 pub use options::{ClientOptions, Options, SessionOptions, SlowCallNotice};
@@ -77,10 +86,26 @@ pub use crate::v0_1::aliases::root::*;
 /// Modules that the nodes also use. They are not part of the stable API.
 #[doc(hidden)]
 pub mod parts {
-    pub use crate::net::blocking::{BlockingConn, DialFn};
+    pub use crate::net::blocking::BlockingConn;
     pub use crate::net::client_port::{request_once, request_release};
     pub use crate::net::clock::Clock;
     pub use crate::net::conn::{Conn, ReadStatus};
+    pub use crate::net::connector::{Connector, DialedConn, is_misconfiguration};
     pub use crate::net::lookup::{canonical_addr, resolve_blocking, resolve_with_timeout};
     pub use crate::net::name_cache::{NameCache, ResolveFn};
+
+    /// Certificates, keys, tokens and the settings of rustls.
+    #[cfg(feature = "tls")]
+    pub mod tls {
+        pub use crate::net::tls::certificate::CertificateInfo;
+        pub use crate::net::tls::config::{client_config_builder, provider};
+        pub use crate::net::tls::failure::{TlsFailure, describe_error};
+        pub use crate::net::tls::file_error::TlsFileError;
+        pub use crate::net::tls::files::{Identity, Roots, TlsFile, read_identity, read_roots};
+        pub use crate::net::tls::names::{
+            EnsembleName, NameHolder, authority_name, node_name, user_name,
+        };
+        pub use crate::net::tls::settings::DialConfig;
+        pub use crate::net::tls::token::{digest_token, format_token, generate_token, parse_token};
+    }
 }

@@ -3,6 +3,9 @@
 use crate::endpoint_list::endpoint_list;
 use crate::error::ClientError;
 use crate::kv::error::Error;
+use crate::net::connector::Connector;
+#[cfg(feature = "tls")]
+use crate::net::tls::settings::Tls;
 use crate::random;
 use crate::trace::Hook;
 use rand::RngExt;
@@ -33,6 +36,7 @@ pub struct Options {
     pub(crate) slow_call_notice: Option<SlowCallNotice>,
     pub(crate) hook: Option<Hook>,
     pub(crate) session: Option<SessionOptions>,
+    pub(crate) connector: Connector,
 }
 
 impl Options {
@@ -84,6 +88,20 @@ impl Options {
         self
     }
 
+    /// Encrypts all connections, verifies the nodes, and authenticates the client. The client
+    /// never falls back to plain text.
+    #[cfg(feature = "tls")]
+    pub fn tls(self, tls: Tls) -> Self {
+        self.connector(tls.into())
+    }
+
+    /// Opens all connections with `connector`. Nodes use this to present their own certificates.
+    #[doc(hidden)]
+    pub fn connector(mut self, connector: Connector) -> Self {
+        self.connector = connector;
+        self
+    }
+
     /// Makes reads and status requests of a [`Client`](crate::Client) fail as soon as every
     /// endpoint has failed once, instead of at the time limit. Writes always continue until the
     /// time limit. No client then connects to members that are not among its endpoints.
@@ -126,11 +144,12 @@ impl From<ClientOptions> for Options {
             slow_call_notice: notice,
             hook,
             session,
+            connector: Connector::default(),
         }
     }
 }
 
-/// Drops the options for which [`ClientOptions`] has no field.
+/// Drops the options for which [`ClientOptions`] has no field, including TLS.
 impl From<Options> for ClientOptions {
     fn from(options: Options) -> Self {
         let Options {
@@ -142,6 +161,7 @@ impl From<Options> for ClientOptions {
             slow_call_notice: notice,
             hook,
             session,
+            connector: _,
         } = options;
         Self { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session }
     }

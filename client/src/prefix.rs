@@ -34,10 +34,10 @@ impl Prefix {
                     after.iter_mut().try_for_each(|after| self.add_to_path(after))
                 }
                 Query::Watch { watch, .. } => self.add_to_path(&mut watch.path),
-                Query::Session(_) | Query::Sessions { .. } => Ok(()),
+                Query::Session(_) | Query::Sessions { .. } | Query::Access(_) => Ok(()),
                 _ => Err(unsupported_request_error()),
             },
-            Op::Status | Op::Operator(_) => Ok(()),
+            Op::Status | Op::Operator(_) | Op::Authenticate(_) => Ok(()),
             _ => Err(unsupported_request_error()),
         }
     }
@@ -54,7 +54,7 @@ impl Prefix {
                 then.iter_mut().chain(otherwise).try_for_each(|step| self.add_to_step(step))
             }
             Command::Sequenced(_, command) => self.add_to_command(command),
-            Command::Session(_) => Ok(()),
+            Command::Session(_) | Command::Access(_) => Ok(()),
             _ => Err(unsupported_request_error()),
         }
     }

@@ -8,12 +8,12 @@ pub(crate) use zabkeeper_client::parts::{
 
 use std::io;
 use std::time::Duration;
-use zabkeeper_client::parts::BlockingConn;
+use zabkeeper_client::parts::{BlockingConn, Connector};
 use zabkeeper_proto::frame::{Frame, Kind};
 
 /// `timeout` applies to the name lookup, and to each address of the name.
 pub(crate) fn connect_to_peer(address: &str, timeout: Duration) -> io::Result<BlockingConn> {
-    BlockingConn::connect(address, timeout, Conn::dial)
+    Connector::default().connect(address, timeout)
 }
 
 /// Sends `request` to a message port, and passes the first frame of the reply to `decode`.

@@ -1,6 +1,8 @@
 //! The errors of the simple interface.
 
 use crate::error::ClientError;
+#[cfg(feature = "tls")]
+use crate::net::tls::file_error::TlsFileError;
 use std::fmt;
 use zabkeeper_core::api::{CommandError, PathError, RejectReason};
 use zabkeeper_core::types::RefuseReason;
@@ -26,8 +28,11 @@ pub enum Error {
     /// The request was sent, but not answered. It may have been executed, or may still be executed
     /// later.
     Unknown,
-    /// A ZooKeeper client has protected the key with an ACL.
+    /// The roles of the client's user, or the ACL of the key, do not permit the request.
     PermissionDenied,
+    /// The client and the nodes do not accept each other's certificates, token or TLS settings.
+    /// Contains the cause and the remedy.
+    Authentication(String),
 }
 
 impl fmt::Display for Error {
@@ -37,7 +42,9 @@ impl fmt::Display for Error {
             Self::NotFound => CommandError::NotFound.fmt(f),
             Self::HasChildren => CommandError::HasChildren.fmt(f),
             Self::Changed => f.write_str("the key has changed"),
-            Self::Invalid(reason) | Self::Unavailable(reason) => f.write_str(reason),
+            Self::Invalid(reason) | Self::Unavailable(reason) | Self::Authentication(reason) => {
+                f.write_str(reason)
+            }
             Self::Unknown => ClientError::Unknown.fmt(f),
             Self::PermissionDenied => ClientError::PermissionDenied.fmt(f),
         }
@@ -71,6 +78,9 @@ impl From<ClientError> for Error {
             ClientError::Rejected(reason) => reason.into(),
             ClientError::Unknown => Self::Unknown,
             ClientError::PermissionDenied => Self::PermissionDenied,
+            ClientError::AuthenticationRequired
+            | ClientError::TlsRequired
+            | ClientError::Tls(_) => Self::Authentication(error.to_string()),
             ClientError::EnsembleReplaced => Self::Changed,
             ClientError::Session(_) | ClientError::Unreachable(_) | ClientError::Timeout(..) => {
                 Self::Unavailable(error.to_string())
@@ -84,8 +94,16 @@ impl From<ClientError> for Error {
             ClientError::Options(_)
             | ClientError::TooLarge { .. }
             | ClientError::Invalid(_)
+            | ClientError::Access(_)
             | ClientError::MixedEnsembles(_) => Self::Invalid(error.to_string()),
         }
+    }
+}
+
+#[cfg(feature = "tls")]
+impl From<TlsFileError> for Error {
+    fn from(error: TlsFileError) -> Self {
+        Self::Invalid(error.to_string())
     }
 }
 

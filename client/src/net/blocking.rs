@@ -1,18 +1,13 @@
 //! A connection for threads that wait for a single reply.
 
 use super::conn::{Conn, ReadStatus};
-use super::lookup::{no_address_error, resolve_with_timeout};
-use mio::{Events, Poll, Registry, Token};
+use mio::{Events, Poll};
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use zabkeeper_proto::frame::{self, Frame, Kind};
 
 /// After this many bytes, the received data is examined before more is read.
 const READ_BUDGET_BYTES: usize = 64 << 10;
-
-/// Starts to open a connection, like [`Conn::dial`].
-pub type DialFn = fn(SocketAddr, Token, &Registry) -> io::Result<Conn>;
 
 /// A [`Conn`] with a poll of its own.
 #[derive(Debug)]
@@ -22,26 +17,9 @@ pub struct BlockingConn {
 }
 
 impl BlockingConn {
-    /// Connects to the first address of `name` (`host:port`) that accepts. `timeout` applies to the
-    /// lookup, and to each address.
-    pub fn connect(name: &str, timeout: Duration, dial: DialFn) -> io::Result<Self> {
-        let mut last_error = no_address_error();
-        for addr in resolve_with_timeout(name, timeout)? {
-            match Self::connect_addr(addr, Instant::now() + timeout, dial) {
-                Ok(conn) => return Ok(conn),
-                Err(error) => last_error = error,
-            }
-        }
-        Err(last_error)
-    }
-
-    pub(crate) fn connect_addr(
-        addr: SocketAddr,
-        deadline: Instant,
-        dial: DialFn,
-    ) -> io::Result<Self> {
-        let poll = Poll::new()?;
-        let conn = dial(addr, Token(0), poll.registry())?;
+    /// Waits until `conn`, which is registered with `poll`, is connected and has finished its TLS
+    /// handshake.
+    pub(super) fn establish(conn: Conn, poll: Poll, deadline: Instant) -> io::Result<Self> {
         let mut blocking = Self { conn, poll };
         while blocking.conn.poll_connect()?.is_none() {
             if Instant::now() >= deadline {
@@ -49,12 +27,37 @@ impl BlockingConn {
             }
             blocking.wait_for_event(deadline)?;
         }
+        blocking.finish_handshake(deadline)?;
         Ok(blocking)
+    }
+
+    fn finish_handshake(&mut self, deadline: Instant) -> io::Result<()> {
+        if self.conn.is_handshaking() {
+            // Without `TCP_NODELAY`, the first request would wait for the acknowledgement of the
+            // handshake. The connection works even if this fails.
+            let _ = self.conn.set_socket_options();
+        }
+        while self.conn.is_handshaking() {
+            if Instant::now() >= deadline {
+                return Err(io::Error::new(ErrorKind::TimedOut, "the TLS handshake timed out"));
+            }
+            self.conn.write()?;
+            let read_status = self.conn.read(READ_BUDGET_BYTES)?;
+            if read_status == ReadStatus::Drained && self.conn.is_handshaking() {
+                self.wait_for_event(deadline)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The connection, for example to examine its TLS state.
+    pub const fn conn(&self) -> &Conn {
+        &self.conn
     }
 
     /// Sends `request`, and passes the first frame of the reply to `decode`.
     pub fn exchange<T>(
-        mut self,
+        &mut self,
         request: &[u8],
         reply_kind: Kind,
         timeout: Duration,
@@ -68,7 +71,10 @@ impl BlockingConn {
             let read_status = self.conn.read(READ_BUDGET_BYTES);
             let parsed = frame::parse(self.conn.unread(), reply_kind, frame::MAX_REPLY_BODY);
             if let Some(frame) = parsed.map_err(io::Error::other)? {
-                return decode(&frame).ok_or_else(|| ErrorKind::InvalidData.into());
+                let reply_bytes = frame.encoded_len();
+                let reply = decode(&frame);
+                self.conn.consume(reply_bytes);
+                return reply.ok_or_else(|| ErrorKind::InvalidData.into());
             }
             match read_status? {
                 ReadStatus::Eof => return Err(ErrorKind::UnexpectedEof.into()),

@@ -1,54 +1,101 @@
-//! Connections to the client port of a node. Clients, operators' tools and other nodes all open
-//! them with [`dial`].
+//! Single requests to the client port of a node, for operators' tools and other nodes.
 //!
 //! A [`Client`](crate::Client) uses a node only after a handshake, compares its ensemble with that
-//! of the other endpoints, and retries refused requests. [`request_once`] does none of this. So it
-//! also reaches a node that waits to join, which refuses the handshake, or that belongs to another
-//! ensemble, and its caller decides whether a request may be repeated.
+//! of the other endpoints, and retries refused requests. [`Connector::request_once`] does none of
+//! this. So it also reaches a node that waits to join, which refuses the handshake, or that belongs
+//! to another ensemble, and its caller decides whether a request may be repeated.
 
 use super::blocking::BlockingConn;
-use super::conn::Conn;
-use mio::{Registry, Token};
+use super::connector::Connector;
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Op, RequestResult, Response};
+use zabkeeper_core::api::{AccessResponse, Op, Refusal, RequestResult, Response, Token};
 use zabkeeper_core::types::Incarnation;
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::decode_release;
 use zabkeeper_proto::frame::{Frame, Kind};
 
-/// Starts to connect to a client port.
-pub(crate) fn dial(addr: SocketAddr, token: Token, registry: &Registry) -> io::Result<Conn> {
-    Conn::dial(addr, token, registry)
+impl Connector {
+    /// Sends one request to the node at `endpoint`, on a connection of its own. After an error, the
+    /// request may have been executed.
+    pub fn request_once(
+        &self,
+        endpoint: &str,
+        op: Op,
+        timeout: Duration,
+    ) -> io::Result<RequestResult<Response>> {
+        let (mut conn, token) = self.connect_with_token(endpoint, timeout)?;
+        if let Some(refusal) = authenticate(&mut conn, token, timeout)? {
+            return Ok(RequestResult::Refused(refusal));
+        }
+        conn.exchange(&encode(op), Kind::Reply, timeout, decode_result)
+    }
+
+    /// The id of a node's data directory, and the node's release. The release is empty before
+    /// 0.3.0.
+    pub fn request_release(
+        &self,
+        endpoint: &str,
+        timeout: Duration,
+    ) -> io::Result<(Incarnation, String)> {
+        let (mut conn, token) = self.connect_with_token(endpoint, timeout)?;
+        authenticate(&mut conn, token, timeout)?;
+        conn.exchange(&encode(Op::Status), Kind::Reply, timeout, decode_release)
+    }
+
+    /// The status of the node at `addr`, which is an address of `endpoint`, if it arrives before
+    /// `deadline`.
+    pub(crate) fn request_status(
+        &self,
+        endpoint: &str,
+        addr: SocketAddr,
+        deadline: Instant,
+    ) -> Option<Box<Status>> {
+        let remaining_time = || deadline.checked_duration_since(Instant::now());
+        let (mut conn, token) = self.connect_addr(endpoint, addr, deadline).ok()?;
+        authenticate(&mut conn, token, remaining_time()?).ok()?;
+        let request = encode(Op::Status);
+        match conn.exchange(&request, Kind::Reply, remaining_time()?, decode_result).ok()? {
+            RequestResult::Done { response: Response::Status(status), .. } => Some(status),
+            _ => None,
+        }
+    }
 }
 
-/// Sends one request to the node at `endpoint`, on a connection of its own. After an error, the
-/// request may have been executed.
+/// Sends the token, if there is one. Returns the reason if the node has not accepted it.
+fn authenticate(
+    conn: &mut BlockingConn,
+    token: Option<Token>,
+    timeout: Duration,
+) -> io::Result<Option<Refusal>> {
+    if token.is_none() {
+        return Ok(None);
+    }
+    match conn.exchange(&encode(Op::Authenticate(token)), Kind::Reply, timeout, decode_result)? {
+        RequestResult::Done { response: Response::Access(response), .. }
+            if matches!(*response, AccessResponse::Authenticated(_)) =>
+        {
+            Ok(None)
+        }
+        RequestResult::Refused(refusal) => Ok(Some(refusal)),
+        _ => Ok(Some(Refusal::AuthenticationRequired)),
+    }
+}
+
+/// [`Connector::request_once`] in plain text.
 pub fn request_once(
     endpoint: &str,
     op: Op,
     timeout: Duration,
 ) -> io::Result<RequestResult<Response>> {
-    let conn = BlockingConn::connect(endpoint, timeout, dial)?;
-    conn.exchange(&encode(op), Kind::Reply, timeout, decode_result)
+    Connector::default().request_once(endpoint, op, timeout)
 }
 
-/// The id of a node's data directory, and the node's release. The release is empty before 0.3.0.
+/// [`Connector::request_release`] in plain text.
 pub fn request_release(endpoint: &str, timeout: Duration) -> io::Result<(Incarnation, String)> {
-    let conn = BlockingConn::connect(endpoint, timeout, dial)?;
-    conn.exchange(&encode(Op::Status), Kind::Reply, timeout, decode_release)
-}
-
-/// The status of the node at `addr`, if it arrives before `deadline`.
-pub(crate) fn request_status(addr: SocketAddr, deadline: Instant) -> Option<Box<Status>> {
-    let conn = BlockingConn::connect_addr(addr, deadline, dial).ok()?;
-    let timeout = deadline.checked_duration_since(Instant::now())?;
-    match conn.exchange(&encode(Op::Status), Kind::Reply, timeout, decode_result).ok()? {
-        RequestResult::Done { response: Response::Status(status), .. } => Some(status),
-        _ => None,
-    }
+    Connector::default().request_release(endpoint, timeout)
 }
 
 fn encode(op: Op) -> Vec<u8> {
@@ -69,7 +116,7 @@ mod tests {
     use std::net::TcpListener;
     use std::sync::mpsc::channel;
     use std::thread;
-    use zabkeeper_core::api::{OperatorRequest, Refusal};
+    use zabkeeper_core::api::OperatorRequest;
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -1,12 +1,17 @@
 //! A non-blocking TCP connection with a receive buffer and a send buffer. The send buffer can grow
 //! without limit, so callers must check its size with [`Conn::unsent_len`].
 
+use super::buffers::{ReceiveBuffer, SendBuffer};
+#[cfg(feature = "tls")]
+use super::tls::{failure::TlsFailure, layer::TlsLayer};
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
+
+pub use super::buffers::ReadStatus;
 
 // `Conn::read` stops after a short read. mio's poll(2) backend would then never report new data,
 // because it first waits for a read that returns `WouldBlock`. So refuse to compile with that
@@ -26,12 +31,6 @@ use std::time::Duration;
 ))]
 compile_error!("Zabkeeper needs mio with epoll or kqueue: build it without mio's poll backend");
 
-/// Buffer space for the first read of a connection, in bytes. It doubles whenever a read fills it.
-const MIN_READ_BYTES: usize = 1 << 10;
-/// Maximum buffer space for one read, in bytes.
-const MAX_READ_BYTES: usize = 64 << 10;
-/// Capacity in bytes above which an empty buffer is freed.
-const MAX_IDLE_BUFFER_BYTES: usize = 1 << 20;
 /// If a connection is idle for this time, the kernel checks whether the other side still exists: it
 /// sends up to `KEEPALIVE_RETRIES` probes at intervals of `KEEPALIVE_INTERVAL`.
 const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(30);
@@ -40,49 +39,23 @@ const KEEPALIVE_RETRIES: u32 = 3;
 /// The connection ends if sent data is not acknowledged within this time.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The amount of data in which an alert is looked for after a failed write.
+#[cfg(feature = "tls")]
+const ALERT_SEARCH_BYTES: usize = 16 << 10;
 
-/// A non-blocking TCP connection with a receive buffer and a send buffer.
+/// A non-blocking TCP connection with a receive buffer and a send buffer, and optionally with TLS.
+/// All sizes and counts refer to plain text.
 #[derive(Debug)]
 pub struct Conn {
     stream: TcpStream,
     peer: SocketAddr,
     input: ReceiveBuffer,
     output: SendBuffer,
-}
-
-/// The result of reading from a connection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReadStatus {
-    /// All available data was read. An event will report new data.
-    Drained,
-    /// The limit of this call was reached, or an expected large message is complete. The socket may
-    /// have more data.
-    MaybeMore,
-    /// The other side has closed its sending direction, and all its data was read.
-    Eof,
-}
-
-#[derive(Debug)]
-struct ReceiveBuffer {
-    bytes: Vec<u8>,
-    /// The unread bytes are at `start_offset..end_offset` in `bytes`.
-    start_offset: usize,
-    end_offset: usize,
-    /// Buffer space to provide for the next read, in bytes.
-    next_read_bytes: usize,
-    /// Size in bytes of the next message, if it is known to be large. Zero otherwise.
-    expected_message_bytes: usize,
-    /// True if reads must continue until the socket reports that it is empty. See
+    /// False if reads must continue until the socket reports that it is empty. See
     /// [`Conn::on_event`].
-    read_until_would_block: bool,
-}
-
-#[derive(Debug)]
-struct SendBuffer {
-    bytes: Vec<u8>,
-    unsent_offset: usize,
-    /// Number of bytes that the socket has accepted for sending since the connection began.
-    total_written_bytes: u64,
+    trusts_short_reads: bool,
+    #[cfg(feature = "tls")]
+    tls: Option<Box<TlsLayer>>,
 }
 
 impl Conn {
@@ -101,21 +74,43 @@ impl Conn {
         Ok(Self {
             stream,
             peer,
-            input: ReceiveBuffer {
-                bytes: Vec::new(),
-                start_offset: 0,
-                end_offset: 0,
-                next_read_bytes: MIN_READ_BYTES,
-                expected_message_bytes: 0,
-                read_until_would_block: false,
-            },
-            output: SendBuffer { bytes: Vec::new(), unsent_offset: 0, total_written_bytes: 0 },
+            input: ReceiveBuffer::new(),
+            output: SendBuffer::default(),
+            trusts_short_reads: true,
+            #[cfg(feature = "tls")]
+            tls: None,
         })
     }
 
     /// Starts to connect to an address. [`Conn::poll_connect`] returns the result.
     pub fn dial(addr: SocketAddr, token: Token, registry: &Registry) -> io::Result<Self> {
         Self::new(TcpStream::connect(addr)?, addr, token, registry)
+    }
+
+    /// Encrypts all further data, including what is in the send buffer. Call it before the first
+    /// read or write.
+    ///
+    /// If the handshake is not finished, reads and writes continue it, and the send buffer is held
+    /// until its end. If it is finished, rustls may already have received data that no event will
+    /// announce, so read once without waiting.
+    #[cfg(feature = "tls")]
+    pub fn start_tls(&mut self, connection: rustls::Connection) {
+        self.tls = Some(Box::new(TlsLayer::new(connection)));
+    }
+
+    /// The state of TLS. `None` for a connection in plain text.
+    #[cfg(feature = "tls")]
+    pub fn tls(&self) -> Option<&rustls::Connection> {
+        self.tls.as_deref().map(TlsLayer::connection)
+    }
+
+    /// True while a TLS handshake is in progress.
+    pub fn is_handshaking(&self) -> bool {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = self.tls() {
+            return tls.is_handshaking();
+        }
+        false
     }
 
     /// Sets the options that only a connected socket accepts.
@@ -169,65 +164,41 @@ impl Conn {
     /// This is not certain after an error, after urgent data, or when the peer has stopped sending.
     /// Later reads then continue until the socket reports that it is empty.
     pub fn on_event(&mut self, event: &Event) {
-        self.input.read_until_would_block |=
-            event.is_read_closed() || event.is_error() || event.is_priority();
+        self.trusts_short_reads &=
+            !(event.is_read_closed() || event.is_error() || event.is_priority());
     }
 
     /// Reads until the socket is empty, about `budget` bytes were read, or an expected large
     /// message is complete.
     pub fn read(&mut self, budget: usize) -> io::Result<ReadStatus> {
-        let mut bytes_read = 0;
-        loop {
-            let space =
-                self.input.spare_space(budget.saturating_sub(bytes_read).max(MIN_READ_BYTES));
-            let space_len = space.len();
-            match self.stream.read(space) {
-                Ok(0) => return Ok(ReadStatus::Eof),
-                Ok(count) => {
-                    self.input.end_offset += count;
-                    bytes_read += count;
-                    if self.input.has_expected_message() {
-                        return Ok(ReadStatus::MaybeMore);
-                    }
-                    if count == space_len {
-                        self.input.next_read_bytes =
-                            (self.input.next_read_bytes * 2).min(MAX_READ_BYTES);
-                    } else if !self.input.read_until_would_block {
-                        // A short read means that the socket is empty. When new data arrives or the
-                        // peer stops sending, the socket reports another event (see epoll(7) about
-                        // edge-triggered streams).
-                        return Ok(ReadStatus::Drained);
-                    }
-                    if bytes_read >= budget {
-                        return Ok(ReadStatus::MaybeMore);
-                    }
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Ok(ReadStatus::Drained);
-                }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &mut self.tls {
+            let was_handshaking = tls.connection().is_handshaking();
+            let status = read_decrypted(
+                tls,
+                &mut self.stream,
+                &mut self.input,
+                budget,
+                self.trusts_short_reads,
+            )?;
+            // No event would announce that the held output may now be sent. After an error, the
+            // socket reports another event, and the next call fails.
+            if was_handshaking || tls.has_unsent_control_data() {
+                let _ = write_encrypted(tls, &mut self.stream, &mut self.output);
             }
+            return Ok(status);
         }
+        self.input.fill(&mut self.stream, budget, self.trusts_short_reads)
     }
 
     /// Bytes that were received but not consumed yet.
     pub fn unread(&self) -> &[u8] {
-        self.input.bytes.get(self.input.start_offset..self.input.end_offset).unwrap_or_default()
+        self.input.unread()
     }
 
     /// Removes the first `count` unread bytes.
     pub fn consume(&mut self, count: usize) {
-        self.input.start_offset =
-            self.input.start_offset.saturating_add(count).min(self.input.end_offset);
-        self.input.expected_message_bytes = 0;
-        if self.input.start_offset == self.input.end_offset {
-            self.input.start_offset = 0;
-            self.input.end_offset = 0;
-            if self.input.bytes.len() > MAX_IDLE_BUFFER_BYTES {
-                self.input.bytes = Vec::new();
-            }
-        }
+        self.input.consume(count);
     }
 
     /// The send buffer, to which callers append.
@@ -235,9 +206,14 @@ impl Conn {
         &mut self.output.bytes
     }
 
-    /// Number of bytes in the send buffer that the socket has not accepted yet.
+    /// Number of bytes in the send buffer that the socket has not accepted yet. At least one
+    /// while a message of TLS itself waits for the socket.
     pub fn unsent_len(&self) -> usize {
-        self.output.bytes.len() - self.output.unsent_offset
+        #[cfg(feature = "tls")]
+        if self.tls.as_deref().is_some_and(TlsLayer::has_unsent_control_data) {
+            return self.output.unsent_len().max(1);
+        }
+        self.output.unsent_len()
     }
 
     /// Number of bytes that the socket has accepted for sending since the connection began.
@@ -245,9 +221,12 @@ impl Conn {
         self.output.total_written_bytes
     }
 
-    /// Memory that both buffers occupy, in bytes.
+    /// Memory that the buffers occupy, also those of TLS, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.input.bytes.len() + self.output.bytes.capacity()
+        let bytes = self.input.memory_bytes() + self.output.bytes.capacity();
+        #[cfg(feature = "tls")]
+        let bytes = bytes + self.tls.as_deref().map_or(0, TlsLayer::memory_bytes);
+        bytes
     }
 
     /// Sets the size of the next message to receive, in bytes. The receive buffer then grows to
@@ -258,41 +237,33 @@ impl Conn {
 
     /// Frees the memory of empty buffers.
     pub fn free_empty_buffers(&mut self) {
-        self.input.next_read_bytes = MIN_READ_BYTES;
-        if self.input.start_offset == self.input.end_offset {
-            self.input.bytes = Vec::new();
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &mut self.tls {
+            tls.free_empty_buffers();
         }
-        if self.unsent_len() == 0 {
+        self.input.free_if_empty();
+        if self.output.bytes.is_empty() {
             self.output.bytes = Vec::new();
         }
     }
 
     /// Writes as much of the send buffer as the socket accepts.
     pub fn write(&mut self) -> io::Result<()> {
-        let output = &mut self.output;
-        while let Some(unsent) =
-            output.bytes.get(output.unsent_offset..).filter(|rest| !rest.is_empty())
-        {
-            match self.stream.write(unsent) {
-                Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(count) => {
-                    output.unsent_offset += count;
-                    output.total_written_bytes += count as u64;
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    output.compact();
-                    return Ok(());
-                }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &mut self.tls {
+            return write_encrypted(tls, &mut self.stream, &mut self.output).map_err(|error| {
+                // The other side may have sent an alert before it closed the connection.
+                let last_read = read_decrypted(
+                    tls,
+                    &mut self.stream,
+                    &mut self.input,
+                    ALERT_SEARCH_BYTES,
+                    false,
+                );
+                last_read.err().filter(|it| TlsFailure::of(it).is_some()).unwrap_or(error)
+            });
         }
-        output.unsent_offset = 0;
-        output.bytes.clear();
-        if output.bytes.capacity() > MAX_IDLE_BUFFER_BYTES {
-            output.bytes = Vec::new();
-        }
-        Ok(())
+        self.output.drain(|unsent| self.stream.write(unsent))
     }
 
     /// Makes dropping the connection reset it, which discards the data that is still in transit.
@@ -307,50 +278,35 @@ impl Conn {
     }
 }
 
-impl ReceiveBuffer {
-    /// True if the message whose size was set with `Conn::expect_message` has arrived completely.
-    fn has_expected_message(&self) -> bool {
-        self.expected_message_bytes > 0
-            && self.end_offset - self.start_offset >= self.expected_message_bytes
-    }
-
-    /// Returns free buffer space for the next read. Its size is at most `max_len` bytes, unless a
-    /// large message is expected.
-    fn spare_space(&mut self, max_len: usize) -> &mut [u8] {
-        let missing_len =
-            self.expected_message_bytes.saturating_sub(self.end_offset - self.start_offset);
-        let read_size = if missing_len > 0 {
-            self.next_read_bytes.min(missing_len)
-        } else {
-            self.next_read_bytes.min(max_len)
-        };
-        if self.bytes.len() - self.end_offset < read_size {
-            self.bytes.copy_within(self.start_offset..self.end_offset, 0);
-            self.end_offset -= self.start_offset;
-            self.start_offset = 0;
-            if self.bytes.len() - self.end_offset < read_size {
-                let new_len = match missing_len {
-                    0 => (self.end_offset + read_size).next_power_of_two(),
-                    _ => self.expected_message_bytes,
-                };
-                self.bytes.reserve_exact(new_len - self.bytes.len());
-                self.bytes.resize(new_len, 0);
-            }
-        }
-        let free = self.bytes.get_mut(self.end_offset..).unwrap_or_default();
-        let max_len = if missing_len > 0 { free.len() } else { free.len().min(max_len) };
-        free.get_mut(..max_len).unwrap_or_default()
-    }
+#[cfg(feature = "tls")]
+#[inline(never)]
+fn read_decrypted(
+    tls: &mut TlsLayer,
+    stream: &mut TcpStream,
+    input: &mut ReceiveBuffer,
+    budget: usize,
+    trusts_short_reads: bool,
+) -> io::Result<ReadStatus> {
+    let mut reader = tls.reader(stream, budget, trusts_short_reads);
+    Ok(match input.fill(&mut reader, budget, false)? {
+        ReadStatus::Drained if !reader.is_socket_empty() => ReadStatus::MaybeMore,
+        status => status,
+    })
 }
 
-impl SendBuffer {
-    /// Removes the sent data from the buffer if this data occupies more than half of the buffer.
-    fn compact(&mut self) {
-        if self.unsent_offset > self.bytes.len() / 2 {
-            self.bytes.drain(..self.unsent_offset);
-            self.unsent_offset = 0;
-        }
-    }
+#[cfg(feature = "tls")]
+#[inline(never)]
+fn write_encrypted(
+    tls: &mut TlsLayer,
+    stream: &mut TcpStream,
+    output: &mut SendBuffer,
+) -> io::Result<()> {
+    let result = match tls.send_control_data(stream) {
+        Ok(()) => output.drain(|unsent| tls.write(stream, unsent)),
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+        Err(error) => Err(error),
+    };
+    result.map_err(|error| tls.explain_socket_error(error))
 }
 
 #[cfg(test)]
@@ -358,6 +314,8 @@ mod tests {
     use super::*;
     use mio::{Events, Poll};
     use std::net::{TcpListener, TcpStream as Peer};
+
+    const READ_BUDGET_BYTES: usize = 1 << 20;
 
     /// Creates a connection. Also returns its poll and the socket of the other side.
     fn connection() -> (Conn, Poll, Peer) {
@@ -379,7 +337,7 @@ mod tests {
             poll.poll(&mut events, Some(Duration::from_secs(5))).unwrap();
             assert!(!events.is_empty(), "only {:?} was read", conn.unread());
             events.iter().for_each(|event| conn.on_event(event));
-            while conn.read(MAX_IDLE_BUFFER_BYTES).unwrap() == ReadStatus::MaybeMore {}
+            while conn.read(READ_BUDGET_BYTES).unwrap() == ReadStatus::MaybeMore {}
         }
         conn.unread().to_vec()
     }
@@ -418,7 +376,7 @@ mod tests {
         while conn.unread().len() < 300_000 {
             poll.poll(&mut events, Some(Duration::from_secs(5))).unwrap();
             while conn.unread().len() < 300_000
-                && conn.read(MAX_IDLE_BUFFER_BYTES).unwrap() == ReadStatus::MaybeMore
+                && conn.read(READ_BUDGET_BYTES).unwrap() == ReadStatus::MaybeMore
             {}
         }
         assert_eq!(conn.memory_bytes(), 300_000);

@@ -1,5 +1,6 @@
 //! The operations that all blocking clients offer.
 
+pub(crate) mod access;
 pub(crate) mod page_cursor;
 pub(crate) mod ttl;
 pub(crate) mod typed_op;

@@ -87,6 +87,7 @@ impl TypedOp<(Vec<SessionInfo>, bool)> {
         let query = Query::Sessions { after, limit: u32::MAX };
         let decode = |completion: Completion| match completion.response {
             Response::Sessions { sessions, has_more } => Ok((sessions, has_more)),
+            Response::PermissionDenied => Err(ClientError::PermissionDenied),
             _ => Err(wrong_response_type_error()),
         };
         Self { op: Op::Read { query, level: ReadLevel::Linearizable }, decode }
@@ -102,6 +103,9 @@ impl TypedOp<Written> {
             },
             Completion { response: Response::Session(Err(reason)), .. } => {
                 Err(ClientError::Session(reason))
+            }
+            Completion { response: Response::PermissionDenied, .. } => {
+                Err(ClientError::PermissionDenied)
             }
             // A response of any other type is invalid, but the write may have been executed.
             _ => Err(ClientError::Unknown),
@@ -193,6 +197,9 @@ pub(crate) fn decode_txn_result(
         Completion { response: Response::Session(Err(reason)), .. } => {
             Err(ClientError::Session(reason))
         }
+        Completion { response: Response::PermissionDenied, .. } => {
+            Err(ClientError::PermissionDenied)
+        }
         // A response of any other type is invalid, but the transaction may have been executed.
         _ => Err(ClientError::Unknown),
     }
@@ -212,7 +219,7 @@ pub(super) fn last_step_result(txn_result: TxnResult) -> Result<StepResult, Clie
 }
 
 /// The error for a read whose response has the wrong type.
-fn wrong_response_type_error() -> ClientError {
+pub(super) fn wrong_response_type_error() -> ClientError {
     ClientError::Invalid("the answer does not belong to the question".to_owned())
 }
 

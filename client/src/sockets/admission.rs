@@ -12,6 +12,7 @@ use super::endpoints::Endpoints;
 use super::probe::{ProbeEndpoint, ProbeTargets, StatusProbe};
 use crate::error::FailedEndpoints;
 use crate::member_cache::{MemberCache, NodeReport};
+use crate::net::connector::Connector;
 use crate::net::resolver::Resolver;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -49,6 +50,7 @@ pub(super) enum AdmissionVerdict {
 #[derive(Debug)]
 pub(super) struct NodeAdmission {
     cache: MemberCache,
+    connector: Connector,
     probe_timeout: Duration,
     /// The comparison in progress. It continues if the connection that has begun it is closed, so
     /// that the next connection need not wait as long.
@@ -66,9 +68,9 @@ struct EnsembleComparison {
 }
 
 impl NodeAdmission {
-    pub(super) fn new(cache: MemberCache, request_timeout: Duration) -> Self {
+    pub(super) fn new(cache: MemberCache, connector: Connector, request_timeout: Duration) -> Self {
         let probe_timeout = MAX_PROBE_TIMEOUT.min(request_timeout / PROBE_TIMEOUT_DIVISOR);
-        Self { cache, probe_timeout, comparison: None }
+        Self { cache, connector, probe_timeout, comparison: None }
     }
 
     /// The time after which [`NodeAdmission::decide`] no longer returns [`AdmissionVerdict::Wait`].
@@ -134,6 +136,7 @@ impl NodeAdmission {
                 StatusProbe::start(
                     targets,
                     self.probe_timeout,
+                    self.connector.clone(),
                     resolver.lookup_fn(),
                     resolver.waker(),
                 )

@@ -11,7 +11,7 @@ use crate::endpoint_list::parse_endpoint;
 use crate::error::{ClientError, FailedEndpoints};
 use crate::fork::check_not_forked;
 use crate::member_cache::MemberCache;
-use crate::net::client_port;
+use crate::net::connector::Connector;
 use crate::net::resolver::Resolver;
 use crate::options::Options;
 use crate::random;
@@ -57,6 +57,7 @@ const WAKER_TOKEN: Token = Token(0);
 #[derive(Debug)]
 pub(super) struct SocketSet {
     poll: Poll,
+    connector: Connector,
     resolver: Resolver,
     poll_events: Events,
     endpoints: Endpoints,
@@ -101,11 +102,16 @@ impl SocketSet {
             Waker::new(poll.registry(), WAKER_TOKEN).map_err(ClientError::from_poll_error)?;
         Ok(Self {
             poll,
+            connector: options.connector.clone(),
             resolver: Resolver::new(Arc::new(waker)),
             poll_events: Events::with_capacity(64),
             endpoints,
             cache: cache.clone(),
-            admission: NodeAdmission::new(cache.clone(), options.timeout),
+            admission: NodeAdmission::new(
+                cache.clone(),
+                options.connector.clone(),
+                options.timeout,
+            ),
             candidate: None,
             connect_timeout,
             conns: BTreeMap::new(),
@@ -173,10 +179,15 @@ impl SocketSet {
         mut error: Option<io::Error>,
     ) {
         while let Some(addr) = untried_addrs.pop_front() {
-            match client_port::dial(addr, conn_token(conn), self.poll.registry()) {
+            let name = self.endpoints.last_target_address(endpoint);
+            match self.connector.dial(name, addr, conn_token(conn), self.poll.registry()) {
                 Ok(attempt) => {
-                    let socket =
-                        NodeSocket::new(endpoint, attempt, untried_addrs, self.connect_timeout);
+                    let socket = NodeSocket::new(
+                        endpoint,
+                        attempt.conn,
+                        untried_addrs,
+                        self.connect_timeout,
+                    );
                     self.conns.insert(conn, socket);
                     return;
                 }
@@ -313,10 +324,13 @@ impl SocketSet {
     fn try_other_addresses(&mut self) {
         for (conn, socket) in &mut self.conns {
             let Some(addr) = socket.take_due_address() else { continue };
+            let name = self.endpoints.last_target_address(socket.endpoint_index);
             // Ignore errors: an address to which no attempt can start is treated like one that does
             // not answer.
-            if let Ok(attempt) = client_port::dial(addr, conn_token(*conn), self.poll.registry()) {
-                socket.add_connect_attempt(attempt);
+            if let Ok(attempt) =
+                self.connector.dial(name, addr, conn_token(*conn), self.poll.registry())
+            {
+                socket.add_connect_attempt(attempt.conn);
             }
         }
     }

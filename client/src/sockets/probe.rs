@@ -2,7 +2,7 @@
 //! that a slow name or node delays no other.
 
 use crate::member_cache::NodeReport;
-use crate::net::client_port::request_status;
+use crate::net::connector::Connector;
 use crate::net::resolver::LookupFn;
 use crate::net::wake_guard::WakeGuard;
 use mio::Waker;
@@ -47,6 +47,7 @@ pub(super) struct StatusProbe {
 /// The data of one thread.
 #[derive(Clone)]
 struct ProbeWorker {
+    connector: Connector,
     deadline: Instant,
     sender: Sender<NodeReport>,
     /// Dropped after `sender`, so that the woken client finds the channel closed.
@@ -58,20 +59,22 @@ impl StatusProbe {
     pub(super) fn start(
         targets: ProbeTargets,
         timeout: Duration,
+        connector: Connector,
         resolve: LookupFn,
         waker: Arc<Waker>,
     ) -> Self {
         let (sender, receiver) = channel();
         let deadline = Instant::now() + timeout;
-        let worker = ProbeWorker { deadline, sender, _guard: Arc::new(WakeGuard(waker)) };
+        let worker =
+            ProbeWorker { connector, deadline, sender, _guard: Arc::new(WakeGuard(waker)) };
         for ProbeEndpoint { name, addrs } in targets.endpoints {
             let excluded = targets.excluded_addrs.clone();
             worker.spawn(move |worker| {
                 let mut addrs = addrs.unwrap_or_else(|| resolve(&name).unwrap_or_default().into());
                 addrs.retain(|addr| !excluded.contains(addr));
                 for addr in addrs.into_iter().take(MAX_ADDRESSES_PER_NAME) {
-                    let label = node_label(&name, addr);
-                    worker.spawn(move |worker| worker.probe_and_report(label, addr));
+                    let name = name.clone();
+                    worker.spawn(move |worker| worker.probe_and_report(&name, addr));
                 }
             });
         }
@@ -110,9 +113,9 @@ impl ProbeWorker {
         let _ = thread::Builder::new().name("probe".to_owned()).spawn(move || work(&worker));
     }
 
-    fn probe_and_report(&self, label: String, addr: SocketAddr) {
-        if let Some(status) = request_status(addr, self.deadline)
-            && let Some(report) = NodeReport::new(label, &status)
+    fn probe_and_report(&self, endpoint: &str, addr: SocketAddr) {
+        if let Some(status) = self.connector.request_status(endpoint, addr, self.deadline)
+            && let Some(report) = NodeReport::new(node_label(endpoint, addr), &status)
         {
             // The client may have stopped waiting.
             let _ = self.sender.send(report);
