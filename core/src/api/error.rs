@@ -41,7 +41,7 @@ pub enum CommandError {
     NoSession = 12,
     /// The path of a new key would be too long with the generated number at its end.
     PathTooLong = 13,
-    /// The ACL of a key does not give the required permission to `world:anyone`.
+    /// The caller's roles lack a permission, or the ACL of a key does not give it to `world:anyone`.
     PermissionDenied = 15,
     /// A reason that this release does not recognize. This release itself never returns it.
     Other = 0,
@@ -96,7 +96,7 @@ impl fmt::Display for CommandError {
             Self::NoSession => "only a session can create a key that ends with it",
             Self::PathTooLong => "the key would be too long with its number",
             Self::PermissionDenied => {
-                "an ACL forbids this: use a ZooKeeper client that has the permission"
+                "a role or an ACL forbids this: check the roles with `zabkeeper access explain`"
             }
             Self::Other => "for a reason that only a newer release of this program knows",
         })

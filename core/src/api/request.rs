@@ -77,6 +77,18 @@ impl Command {
             command => (Caller::Anonymous, command),
         }
     }
+
+    /// True if only an ensemble at the [`ACCESS_FEATURE_LEVEL`](super::ACCESS_FEATURE_LEVEL) may log
+    /// this command.
+    pub fn needs_access_level(&self) -> bool {
+        match self {
+            Self::Access(_) | Self::AsCaller(..) | Self::Session(SessionCommand::Claim { .. }) => {
+                true
+            }
+            Self::Sequenced(_, command) => command.needs_access_level(),
+            _ => false,
+        }
+    }
 }
 
 /// A read of the tree.

@@ -87,6 +87,8 @@ impl Response {
             }
             Self::Sessions { sessions, .. } => sessions.len() * element_bytes,
             Self::ZooKeeper(response) => response.memory_bytes(element_bytes),
+            Self::Access(response) => response.memory_bytes(element_bytes),
+            Self::Audited(audited) => audited.1.memory_bytes(element_bytes),
             _ => 0,
         }
     }

@@ -109,6 +109,14 @@ pub enum SessionCommand {
     /// Clients send this command to close their sessions. The leader proposes it for sessions that
     /// have timed out.
     End(Attachment),
+    /// Makes the sender the user of a session, and changes nothing else. A client needs this if it
+    /// opened its session before it became a user, and access is then turned on.
+    Claim {
+        /// The session, with its current fencing token.
+        attachment: Attachment,
+        /// The secret with which the session was opened.
+        secret: Secret,
+    },
 }
 
 /// Reason why a session refused a request. The request changed nothing.
@@ -118,7 +126,7 @@ pub enum SessionError {
     Gone,
     /// Another client has attached the session.
     Moved,
-    /// The secret is wrong.
+    /// The secret is wrong, or access is `on` and the sender is not the session's user.
     Denied,
     /// An earlier command of the session has not been applied.
     Gap,

@@ -128,10 +128,10 @@ pub trait Application: Clone + fmt::Debug {
         false
     }
 
-    /// Returns a command that undoes the command with this response, which no client has received.
+    /// Returns a command that undoes `command`, whose response no client has received.
     /// The replica tries to commit it, but gives up if the node stops, is overloaded, or has no
     /// leader.
-    fn undo_command(_response: &Self::Response) -> Option<Payload> {
+    fn undo_command(_command: &[u8], _response: &Self::Response) -> Option<Payload> {
         None
     }
 
@@ -194,6 +194,11 @@ pub trait Application: Clone + fmt::Debug {
         _now: Now,
         _report: &[u8],
     ) {
+    }
+
+    /// Returns a response if a query must be refused as it arrives, whatever its read level.
+    fn refusal_on_arrival(&self, _query: &Self::Query) -> Option<Self::Response> {
+        None
     }
 
     /// Answers a query from the current state.

@@ -68,7 +68,7 @@ impl<A: Application> Replica<A> {
         actions: &mut Actions,
     ) {
         let needs_undo = A::needs_undo_if_unanswered(command);
-        let undo_command = if needs_undo { A::undo_command(response) } else { None };
+        let undo_command = if needs_undo { A::undo_command(command, response) } else { None };
         let Some(body) = undo_command else {
             self.orphaned_writes.remove(&request_id);
             return;

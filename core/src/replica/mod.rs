@@ -88,7 +88,7 @@ pub struct Replica<A: Application> {
     /// Cancelled writes that must be undone once they are applied. See
     /// [`Application::needs_undo_if_unanswered`].
     orphaned_writes: BTreeSet<RequestId>,
-    /// Results of writes that need not be logged, because their responses are already known.
+    /// Results of writes that need not be logged, and of reads that were refused on arrival.
     known_results: Vec<(RequestId, ReplicaResult<A::Response>)>,
     /// Position and digest of the state whose checkpoint is being read.
     active_checkpoint: Option<(Position, Digest)>,
@@ -328,6 +328,27 @@ impl<A: Application> Replica<A> {
         }
     }
 
+    /// True if the application has refused a read, so that it needs no further work.
+    fn refuse_read_on_arrival(&mut self, request_id: RequestId, query: &A::Query) -> bool {
+        let Some(answer) = self.app.refusal_on_arrival(query) else { return false };
+        let revision = self.applied_position.revision;
+        self.known_results.push((request_id, ReplicaResult::Done { revision, answer }));
+        true
+    }
+
+    /// The revision that the state must have to answer a read. `None` if the read needs a quorum.
+    fn min_revision_of_local_read(&self, now: Now, level: ReadLevel) -> Option<Revision> {
+        match level {
+            ReadLevel::Linearizable => None,
+            ReadLevel::Local(seen) => Some(seen),
+            ReadLevel::Recent { within, seen } => {
+                let is_fresh =
+                    self.state_fresh_as_of.is_some_and(|at| is_age_within(at, now, within));
+                is_fresh.then_some(seen)
+            }
+        }
+    }
+
     /// Counts requests as keepalives of their clients.
     fn record_request_keepalives(&mut self, now: Now, requests: &[ClientRequest<A::Query>]) {
         for request in requests {
@@ -385,16 +406,10 @@ impl<A: Application> Replica<A> {
                         self.submit_ordered_read(request_id, query, previous_write, actions);
                         continue;
                     }
-                    let min_revision = match level {
-                        ReadLevel::Linearizable => None,
-                        ReadLevel::Local(seen) => Some(seen),
-                        ReadLevel::Recent { within, seen } => {
-                            let is_fresh = self
-                                .state_fresh_as_of
-                                .is_some_and(|at| is_age_within(at, now, within));
-                            is_fresh.then_some(seen)
-                        }
-                    };
+                    if self.refuse_read_on_arrival(request_id, &query) {
+                        continue;
+                    }
+                    let min_revision = self.min_revision_of_local_read(now, level);
                     let received_at = min_revision.is_none().then_some(now);
                     mutant!(FreshByItself: received_at = Some(now));
                     self.pending_reads

@@ -8,10 +8,9 @@ use super::snapshot::checkpoint::CheckpointCursor;
 use super::snapshot::format::ElementKind;
 use super::snapshot::frozen::FrozenSnapshot;
 use super::tree::Store;
-use super::tree::access::Principal;
 use super::watch::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
 use super::zookeeper;
-use crate::api::{Attachment, Command, Effect, Key, Query, Response, SessionCommand};
+use crate::api::{Attachment, Caller, Command, Effect, Key, Query, Response, SessionCommand};
 use crate::replica::application::Application;
 use crate::replica::{LoadError, Request};
 use crate::types::{
@@ -19,6 +18,7 @@ use crate::types::{
 };
 use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// Ending a session with at least this many ephemeral keys counts as a long operation: see
@@ -32,13 +32,17 @@ const MAX_SESSIONS_WHEN_STORE_FULL: usize = 10_000;
 /// Cost of a refused query. A listing may have read most of a page before it is refused.
 const REFUSED_QUERY_COST: usize = 100;
 
+/// Copying this much text of users and roles costs as much as copying one more name or grant.
+const ACCESS_BYTES_PER_COST_UNIT: usize = 256;
+
 impl Application for Store {
     type Query = Query;
     type Response = Response;
     type Effect = Effect;
     type LeaderState = ExpiryState;
     type Keepalives = Keepalives;
-    type CommandId = (Attachment, u64);
+    // Includes the caller, so that nobody gets the result of another caller's copy of a command.
+    type CommandId = (Caller, Attachment, u64);
 
     fn empty() -> Self {
         Self::default()
@@ -60,7 +64,14 @@ impl Application for Store {
     }
 
     fn query(&self, query: &Query) -> Response {
-        self.answer(query, Principal::Anyone)
+        self.answer(query)
+    }
+
+    fn refusal_on_arrival(&self, query: &Query) -> Option<Response> {
+        // This keepalive was not recorded. So it must not renew the client's lease, even if a claim
+        // of the session is applied before the query would be answered.
+        let (caller, Query::Session(attachment)) = query.split_caller() else { return None };
+        (!self.accepts_keepalive(caller, attachment.session)).then(|| self.answer(query))
     }
 
     fn response_cost(response: &Response) -> usize {
@@ -72,7 +83,10 @@ impl Application for Store {
             | Response::Session(_) => 1,
             Response::ZooKeeper(response) => zookeeper::cost::response_cost(response),
             Response::Audited(audited) => Self::response_cost(&audited.1),
-            Response::PermissionDenied | Response::Access(_) => REFUSED_QUERY_COST,
+            Response::PermissionDenied => REFUSED_QUERY_COST,
+            Response::Access(response) => {
+                1 + response.memory_bytes(ACCESS_BYTES_PER_COST_UNIT) / ACCESS_BYTES_PER_COST_UNIT
+            }
             Response::Sessions { sessions, .. } => 1 + sessions.len(),
             Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
             Response::List(Some(page)) => 1 + page.nodes.len(),
@@ -92,21 +106,23 @@ impl Application for Store {
         self.effects.drain(..)
     }
 
-    fn command_id(command: &[u8]) -> Option<(Attachment, u64)> {
-        command::peek_session_seq(command).map(|seq| (seq.attachment, seq.sequence))
+    fn command_id(command: &[u8]) -> Option<Self::CommandId> {
+        let seq = command::peek_session_seq(command)?;
+        Some((command::split_caller(command).0, seq.attachment, seq.sequence))
     }
 
-    fn ordered_read(query: &Query) -> Option<(Attachment, u64)> {
-        let Query::ZooKeeper(query) = query else { return None };
-        Some((query.attachment, query.after_sequence))
+    fn ordered_read(query: &Query) -> Option<Self::CommandId> {
+        let (caller, Query::ZooKeeper(query)) = query.split_caller() else { return None };
+        Some((caller, query.attachment, query.after_sequence))
     }
 
     fn known_response(
         &self,
         command: &[u8],
-        is_in_flight: impl Fn(&(Attachment, u64)) -> bool,
+        is_in_flight: impl Fn(&Self::CommandId) -> bool,
     ) -> Option<(Revision, Response)> {
-        self.result_without_logging(command::peek_session_seq(command)?, is_in_flight)
+        let seq = command::peek_session_seq(command)?;
+        self.result_without_logging(command::split_caller(command).0, seq, is_in_flight)
     }
 
     fn original_revision(&self) -> Option<Revision> {
@@ -122,9 +138,14 @@ impl Application for Store {
                 )
     }
 
-    fn undo_command(response: &Response) -> Option<Payload> {
-        let Response::Session(Ok(info)) = response else { return None };
-        Some(Command::Session(SessionCommand::End(info.attachment)).encode())
+    fn undo_command(command: &[u8], response: &Response) -> Option<Payload> {
+        let info = match response {
+            Response::Session(Ok(info)) => info,
+            Response::Audited(audited) => return Self::undo_command(command, &audited.1),
+            _ => return None,
+        };
+        let end = Command::Session(SessionCommand::End(info.attachment));
+        Some(Command::AsCaller(command::split_caller(command).0, Box::new(end)).encode())
     }
 
     fn on_request(&self, keepalives: &mut Keepalives, now: Now, request: &Request<Query>) {
@@ -198,7 +219,7 @@ impl Application for Store {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.memory_bytes
+        self.memory_bytes + self.access().memory_bytes()
     }
 
     fn element_count(&self) -> usize {
@@ -206,18 +227,23 @@ impl Application for Store {
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {
+        let (caller, _) = command::split_caller(command);
         let decoded = match command::decode_ref(command) {
-            Ok((Some(seq), _)) if self.has_result_backlog(seq) => return true,
+            Ok((Some(seq), _)) if self.has_result_backlog(caller, seq) => return true,
             decoded => decoded.map(|(_, decoded)| decoded),
         };
         match decoded {
             Ok(CommandRef::Key(path, KeyOp::Set(value))) => {
-                let node = self.all_elements().get(&Key::from_path(path));
-                node.is_none_or(|node| node.value().len() < value.len())
+                self.may_value_grow(caller, path, value.len())
             }
             Ok(CommandRef::Key(_, op)) => matches!(op, KeyOp::Add(_)),
             Ok(CommandRef::Txn(txn) | CommandRef::Expiry(txn)) => txn.stores_values(),
-            Ok(CommandRef::ZooKeeper(ZkCommandRef::Write(write))) => self.may_zk_write_grow(&write),
+            Ok(CommandRef::ZooKeeper(ZkCommandRef::Write(write))) => {
+                self.may_zk_write_grow(caller, &write)
+            }
+            Ok(CommandRef::Access(command)) => {
+                self.may_access_command_grow(caller, &command.decode())
+            }
             // While the state exceeds its memory limit, commands that may make it grow are refused.
             // Clients may need a session to delete keys, so opening a session is refused only if
             // there are many sessions already.

@@ -1,13 +1,18 @@
 //! Passes each command and query to the code that executes it, with the permissions of its sender.
 
+use super::access::checker::RoleChecker;
 use super::codec::command::{self, CommandRef};
 use super::codec::zookeeper::ZkCommandRef;
 use super::session::record::IssuingSession;
 use super::tree::Store;
 use super::tree::access::{AuthorizedTree, Principal};
 use super::watch::history::MAX_EVENTS_PER_ENTRY;
-use crate::api::{Acl, CommandError, Path, Query, Response, SessionError, ZkResponse};
+use crate::api::{
+    ACCESS_FEATURE_LEVEL, Acl, Caller, CommandError, Path, Query, Response, SessionError,
+    ZkResponse,
+};
 use crate::types::EntryMeta;
+use alloc::boxed::Box;
 
 impl Store {
     /// Applies a committed command, and returns its result. `meta` is the revision and time of the
@@ -22,53 +27,84 @@ impl Store {
         self.duplicate_of_revision = None;
         self.effects.clear();
         self.effects.shrink_to(MAX_EVENTS_PER_ENTRY);
+        // Without a caller, no command writes anything that older releases cannot read.
+        let has_callers = self.feature_level >= ACCESS_FEATURE_LEVEL;
+        let caller = if has_callers { command::split_caller(command).0 } else { Caller::Anonymous };
+        mutant!(FullDiskSkipsAccessCheck: caller = self.caller_on_full_disk_path(caller, command));
+        let roles = RoleChecker::new(caller);
         let response = match command::decode_trusted(command) {
-            Ok((None, decoded)) => self.dispatch(meta, decoded, None),
-            Ok((Some(seq), decoded)) => self.apply_sequenced(meta, seq, decoded),
+            Ok((None, decoded)) => self.dispatch(meta, &roles, decoded, None),
+            Ok((Some(seq), decoded)) => self.apply_sequenced(meta, &roles, seq, decoded),
             // A replica never logs a command that its release does not support: see
             // `zab::CommandFilter`.
             Err(_) => unreachable!("a command was committed that this release does not know"),
         };
         self.remove_unused_acls();
-        response
+        roles.finish(response)
     }
 
     pub(super) fn dispatch(
         &mut self,
         meta: EntryMeta,
+        roles: &RoleChecker,
         decoded: CommandRef<'_>,
         issuer: Option<IssuingSession>,
     ) -> Response {
+        let native = self.native_principal(roles.caller());
         match decoded {
             CommandRef::Key(path, op) => {
-                let mut tree = AuthorizedTree::new(self, Principal::Anyone);
+                let mut tree = AuthorizedTree::new(self, roles, native);
                 Response::Written(tree.apply_key_op(meta, path, op))
             }
             CommandRef::Txn(txn) => {
-                let mut tree = AuthorizedTree::new(self, Principal::Anyone);
+                let mut tree = AuthorizedTree::new(self, roles, native);
                 Response::Txn(tree.apply_txn(meta, &txn, issuer))
             }
             CommandRef::Expiry(txn) => {
-                let mut tree = AuthorizedTree::new(self, Principal::System);
+                let roles = RoleChecker::new(Caller::Process);
+                let mut tree = AuthorizedTree::new(self, &roles, Principal::System);
                 Response::Txn(tree.apply_txn(meta, &txn, None))
             }
-            CommandRef::Session(command) => self.apply_session_command(meta, command),
+            CommandRef::Session(command) => self.apply_session_command(meta, roles, command),
+            CommandRef::Access(command) => self.apply_access_command(meta, roles, command.decode()),
             CommandRef::ZooKeeper(ZkCommandRef::Handshake(handshake)) => {
-                Response::Session(self.apply_handshake(meta, handshake))
+                self.apply_handshake(meta, roles, handshake)
             }
             CommandRef::ZooKeeper(ZkCommandRef::Write(write)) => {
                 let Some(IssuingSession { session, .. }) = issuer else {
                     return Response::Session(Err(SessionError::Denied));
                 };
-                let mut tree = AuthorizedTree::new(self, Principal::Writer(write.ids));
+                let mut tree = AuthorizedTree::new(self, roles, Principal::Writer(write.ids));
                 Response::ZooKeeper(ZkResponse::Written(tree.apply_zk_write(meta, &write, session)))
             }
         }
     }
 
-    /// Answers a query. `principal` applies only to native queries: the others contain their own.
-    pub(super) fn answer(&self, query: &Query, principal: Principal<'_>) -> Response {
-        let tree = AuthorizedTree::new(self, principal);
+    /// The identity that ACLs see in a native request.
+    #[inline]
+    pub(super) fn native_principal(&self, caller: Caller) -> Principal<'static> {
+        let bypasses_acls = !self.indexes.acls.is_empty()
+            && caller != Caller::Process
+            && self.access().is_admin(caller);
+        if bypasses_acls { Principal::System } else { Principal::Anyone }
+    }
+
+    /// Answers a query with the permissions of its sender.
+    pub(super) fn answer(&self, query: &Query) -> Response {
+        let (caller, query) = query.split_caller();
+        let roles = RoleChecker::new(caller);
+        let response = self.answer_as(query, &roles, self.native_principal(caller));
+        roles.finish(response)
+    }
+
+    /// `principal` applies only to native queries: the others contain their own.
+    pub(super) fn answer_as(
+        &self,
+        query: &Query,
+        roles: &RoleChecker,
+        principal: Principal<'_>,
+    ) -> Response {
+        let tree = AuthorizedTree::new(self, roles, principal);
         match query {
             Query::Get { path } => {
                 tree.get(path).map_or(Response::PermissionDenied, Response::KeyValue)
@@ -80,25 +116,34 @@ impl Store {
                     Err(_) => Response::PermissionDenied,
                 }
             }
-            Query::Watch { watch, after } => Response::Changes(self.changes_since(watch, *after)),
-            Query::Session(attachment) => self.query_session(*attachment),
-            Query::Sessions { after, limit } => self.list_sessions(*after, *limit),
-            Query::Access(_) | Query::AsCaller(..) => Response::PermissionDenied, // PLACEHOLDER
-            Query::ZooKeeper(query) => self.answer_zk_query(query),
+            Query::Watch { watch, after } => self
+                .changes_since(roles, watch, *after)
+                .map_or(Response::PermissionDenied, Response::Changes),
+            Query::Session(attachment) => self.query_session(roles, *attachment),
+            Query::Sessions { after, limit } => self.list_sessions(roles, *after, *limit),
+            Query::ZooKeeper(query) => self.answer_zk_query(roles, query),
+            Query::Access(query) => match self.access().answer(roles, query) {
+                Ok(response) => Response::Access(Box::new(response)),
+                Err(_) => Response::PermissionDenied,
+            },
+            // A query has only one sender.
+            Query::AsCaller(..) => Response::PermissionDenied,
         }
     }
 
-    /// Answers a native query without checking ACLs. Only for tools that have the files of the
-    /// state anyway: never pass the query of a client.
+    /// Answers a native query without checking roles and ACLs. Only for tools that have the files
+    /// of the state anyway: never pass the query of a client.
     #[doc(hidden)]
     pub fn query_ignoring_acls(&self, query: &Query) -> Response {
-        self.answer(query, Principal::System)
+        let roles = RoleChecker::new(Caller::Process);
+        self.answer_as(query.split_caller().1, &roles, Principal::System)
     }
 
     /// The ACL of a key, without a check of permissions. `None` if the key does not exist.
     #[doc(hidden)]
     pub fn acl(&self, path: &Path) -> Option<Acl> {
-        let tree = AuthorizedTree::new(self, Principal::System);
+        let roles = RoleChecker::new(Caller::Process);
+        let tree = AuthorizedTree::new(self, &roles, Principal::System);
         tree.read_acl(&path.to_key()).ok().map(|(acl, _)| acl)
     }
 }

@@ -1,6 +1,11 @@
 //! Deliberately wrong code: bugs planted in the store, which tests must find.
 
+use super::access::records::User;
+use super::tree::Store;
 use super::watch::history::History;
+use crate::api::{Caller, UserId};
+use crate::replica::application::Application;
+use crate::types::{Digest, Digester, Revision};
 
 impl History {
     /// Planted bug: a checkpoint contains the history as it is when the checkpoint ends, instead of
@@ -9,5 +14,23 @@ impl History {
         if !self.is_checkpointing() {
             self.begin_checkpoint();
         }
+    }
+}
+
+impl Store {
+    /// Planted bug: the deletions that a node accepts with a full disk have a path of their own,
+    /// which checks no permissions.
+    pub(super) fn caller_on_full_disk_path(&self, caller: Caller, command: &[u8]) -> Caller {
+        let is_session_command = super::codec::command::is_session_command(command);
+        let is_checked = is_session_command || self.writes_data(command);
+        if is_checked || caller == Caller::Anonymous { caller } else { Caller::Process }
+    }
+}
+
+impl User {
+    /// Planted bug: users with the same name have the same id.
+    pub(super) fn id_derived_from_name(&self) -> UserId {
+        let digest = Digester::after(Digest::ZERO).bytes(self.name.as_str().as_bytes()).finish();
+        UserId(Revision::new(digest.get() | 1))
     }
 }

@@ -187,7 +187,7 @@ impl<A: App> Application for A {
         <A as App>::needs_response(command)
     }
 
-    fn undo_command(response: &Self::Response) -> Option<Payload> {
+    fn undo_command(_command: &[u8], response: &Self::Response) -> Option<Payload> {
         <A as App>::undo(response)
     }
 

@@ -237,7 +237,9 @@ impl TryFrom<api::Command> for Command {
             }
             api::Command::Txn(txn) | api::Command::Expiry(txn) => Self::Transact(txn.into()),
             api::Command::DeleteExpired { path, created } => Self::Reap { path, created },
-            api::Command::Session(command) => Self::Session(command.into()),
+            api::Command::Session(command) => {
+                Self::Session(command.try_into().map_err(api::Command::Session)?)
+            }
             api::Command::Sequenced(seq, command) => match Self::try_from(*command) {
                 Ok(command) => Self::Numbered(seq.into(), Box::new(command)),
                 Err(command) => return Err(api::Command::Sequenced(seq, Box::new(command))),
@@ -386,9 +388,11 @@ impl From<SessionCommand> for api::SessionCommand {
     }
 }
 
-impl From<api::SessionCommand> for SessionCommand {
-    fn from(command: api::SessionCommand) -> Self {
-        match command {
+impl TryFrom<api::SessionCommand> for SessionCommand {
+    type Error = api::SessionCommand;
+
+    fn try_from(command: api::SessionCommand) -> Result<Self, api::SessionCommand> {
+        Ok(match command {
             api::SessionCommand::Open { secret, timeout, stores_results: keeps } => {
                 Self::Open { secret, timeout, keeps }
             }
@@ -396,6 +400,7 @@ impl From<api::SessionCommand> for SessionCommand {
                 Self::Attach { session, secret, timeout, upto }
             }
             api::SessionCommand::End(attachment) => Self::End(attachment),
-        }
+            api::SessionCommand::Claim { .. } => return Err(command),
+        })
     }
 }

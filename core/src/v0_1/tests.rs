@@ -111,7 +111,7 @@ fn assert_round_trip(old: &Answer, new: &api::Response) {
     assert_eq!(Answer::from(new.clone()), *old);
     assert_eq!(old.rejected(), new.command_error().map(RejectReason::from));
     assert_eq!(Tree::weight(old), Store::response_cost(new));
-    assert_eq!(Tree::undo(old), Store::undo_command(new));
+    assert_eq!(Tree::undo(old), Store::undo_command(&[], new));
 }
 
 #[test]
@@ -248,7 +248,10 @@ fn the_status_of_a_replica_with_a_tree_converts_there_and_back() {
 /// store.
 fn assert_same_behaviour(tree: &mut Tree, store: &mut Store, meta: EntryMeta, command: &Payload) {
     assert_eq!(Tree::supports(command), Store::supports(command));
-    assert_eq!(Tree::command_id(command), Store::command_id(command));
+    assert_eq!(
+        Tree::command_id(command),
+        Store::command_id(command).map(|(_, session, n)| (session, n))
+    );
     assert_eq!(Tree::needs_undo_if_unanswered(command), Store::needs_undo_if_unanswered(command));
     assert_eq!(Application::delays_reads(tree, command), store.delays_reads(command));
     assert_eq!(tree.is_slow_to_apply(command), store.is_slow_to_apply(command));

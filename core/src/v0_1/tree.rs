@@ -72,7 +72,7 @@ impl App for Tree {
     }
 
     fn name(command: &[u8]) -> Option<Self::Name> {
-        Store::command_id(command)
+        Store::command_id(command).map(|(_, attachment, sequence)| (attachment, sequence))
     }
 
     fn recall(
@@ -80,6 +80,7 @@ impl App for Tree {
         command: &[u8],
         is_in_flight: impl Fn(&Self::Name) -> bool,
     ) -> Option<(Revision, Self::Answer)> {
+        let is_in_flight = |&(_, attachment, sequence): &_| is_in_flight(&(attachment, sequence));
         let (revision, response) = self.0.known_response(command, is_in_flight)?;
         Some((revision, response.into()))
     }
@@ -93,7 +94,7 @@ impl App for Tree {
     }
 
     fn undo(response: &Self::Answer) -> Option<Payload> {
-        Store::undo_command(&response.clone().into())
+        Store::undo_command(&[], &response.clone().into())
     }
 
     fn reign(

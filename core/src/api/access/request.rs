@@ -44,6 +44,20 @@ pub enum AccessCommand {
     SetMode(AccessMode),
 }
 
+impl AccessCommand {
+    /// Number of roles, certificate names and grants in the command.
+    pub(crate) const fn element_count(&self) -> usize {
+        match self {
+            Self::AddUser { roles, certificate_names, .. } => roles.len() + certificate_names.len(),
+            Self::SetCertificateNames { certificate_names, .. } => certificate_names.len(),
+            Self::AddRole { grants, .. }
+            | Self::AddGrants { grants, .. }
+            | Self::RemoveGrants { grants, .. } => grants.len(),
+            _ => 0,
+        }
+    }
+}
+
 /// A read of users, roles or the access mode.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]

@@ -28,6 +28,22 @@ pub enum AccessResponse {
     Authenticated(Authentication),
 }
 
+impl AccessResponse {
+    /// Approximate memory of the contents in bytes. Each name, token or grant counts as
+    /// `element_bytes` bytes plus its text.
+    pub(crate) fn memory_bytes(&self, element_bytes: usize) -> usize {
+        match self {
+            Self::Users { users, .. } => {
+                users.iter().map(|it| it.memory_bytes(element_bytes)).sum()
+            }
+            Self::Roles { roles, .. } | Self::Explanation(Explanation { roles, .. }) => {
+                roles.iter().map(|it| it.memory_bytes(element_bytes)).sum()
+            }
+            Self::Changed | Self::Failed(_) | Self::Authenticated(_) => 0,
+        }
+    }
+}
+
 /// A user, without its secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
@@ -46,6 +62,13 @@ impl UserInfo {
     pub const fn new(id: UserId, name: AccessName) -> Self {
         Self { id, name, roles: Vec::new(), certificate_names: Vec::new(), token_ids: Vec::new() }
     }
+
+    pub(crate) fn memory_bytes(&self, element_bytes: usize) -> usize {
+        let names = self.roles.iter().chain([&self.name]).map(AccessName::as_str);
+        let texts = names.chain(self.certificate_names.iter().map(String::as_str));
+        let text_bytes: usize = texts.map(|text| element_bytes + text.len()).sum();
+        text_bytes + self.token_ids.len() * element_bytes
+    }
 }
 
 /// A role with its grants.
@@ -61,6 +84,11 @@ impl RoleInfo {
     /// A role with these grants.
     pub const fn new(name: AccessName, grants: Vec<Grant>) -> Self {
         Self { name, grants }
+    }
+
+    pub(crate) fn memory_bytes(&self, element_bytes: usize) -> usize {
+        let prefixes = self.grants.iter().map(|grant| grant.prefix.as_str());
+        prefixes.chain([self.name.as_str()]).map(|text| element_bytes + text.len()).sum()
     }
 }
 

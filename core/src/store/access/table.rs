@@ -137,7 +137,7 @@ impl AccessTable {
         match caller {
             Caller::Anonymous | Caller::Node => false,
             Caller::Admin | Caller::Process => true,
-            Caller::User(id) => self.users.contains_key(&id),
+            Caller::User(id) => self.has_user(id),
         }
     }
 
@@ -164,6 +164,30 @@ impl AccessTable {
             return Some(Caller::Admin);
         }
         self.users_by_name.get(name).copied().map(Caller::User)
+    }
+
+    pub(super) fn has_user(&self, id: UserId) -> bool {
+        self.users.contains_key(&id)
+    }
+
+    pub(super) fn has_roles_of(&self, user: &User) -> bool {
+        user.roles.iter().all(|role| self.roles.contains_key(role))
+    }
+
+    /// Fails if the name or a credential of the user `id` belongs to somebody else.
+    pub(super) fn check_identity(&self, id: UserId, user: &User) -> Result<(), AccessError> {
+        match self.caller_named(&user.name) {
+            Some(Caller::Admin) => return Err(AccessError::ReservedName),
+            Some(other) if other != Caller::User(id) => return Err(AccessError::UserExists),
+            _ => {}
+        }
+        let by_token = user.tokens.iter().filter_map(|token| self.user_with_token(&token.digest));
+        let names = user.certificate_names.iter();
+        let by_name = names.filter_map(|name| self.user_with_certificate_name(name));
+        if by_token.chain(by_name).any(|other| other != id) {
+            return Err(AccessError::CredentialInUse);
+        }
+        Ok(())
     }
 
     pub(super) fn user_named(&self, name: &AccessName) -> Option<(UserId, &User)> {

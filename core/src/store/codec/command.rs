@@ -1,11 +1,12 @@
 //! Canonical encoding of commands, as stored in the log.
 
+use super::access::{AccessCommandRef, put_caller, read_caller};
 use super::primitives::{
     DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_path, read_text, read_value,
 };
 use super::txn::TxnRef;
 use super::zookeeper::{COMMAND_OPEN, ZkCommandRef};
-use crate::api::{Command, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp};
+use crate::api::{Caller, Command, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp};
 use crate::store::tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
 use crate::types::{Payload, Revision};
 use alloc::boxed::Box;
@@ -23,8 +24,10 @@ const OP_TXN: u8 = 6;
 const OP_DELETE_EXPIRED: u8 = 7;
 const OP_SESSION: u8 = 8;
 const OP_SEQUENCED: u8 = 9;
+const OP_AS_CALLER: u8 = 10;
 const OP_ZOOKEEPER: u8 = 11;
 const OP_EXPIRY: u8 = 12;
+const OP_ACCESS: u8 = 13;
 
 impl Command {
     /// Paths that a native command refers to.
@@ -71,54 +74,56 @@ impl Command {
 
     /// Appends the encoded command to `out`.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        let (kind, path, value, max_keys) = match self {
-            Self::Add { path, value } => (OP_ADD, path, Some(value), None),
-            Self::Set { path, value } => (OP_SET, path, Some(value), None),
-            Self::Delete { path, recursive: false } => (OP_DELETE, path, None, None),
+        match self {
+            Self::Add { path, value } => put_value_op(out, OP_ADD, path, value),
+            Self::Set { path, value } => put_value_op(out, OP_SET, path, value),
+            Self::Delete { path, recursive: false } => put_key_op(out, OP_DELETE, path),
             Self::Delete { path, recursive: true } => {
-                (OP_DELETE_RECURSIVE, path, None, Some(MAX_KEYS_PER_DELETE))
+                put_key_op(out, OP_DELETE_RECURSIVE, path);
+                put_varint(out, MAX_KEYS_PER_DELETE.into());
             }
-            Self::Clear { path } => (OP_CLEAR, path, None, Some(MAX_KEYS_PER_CLEAR)),
-            Self::Access(_) | Self::AsCaller(..) => return, // PLACEHOLDER
+            Self::Clear { path } => {
+                put_key_op(out, OP_CLEAR, path);
+                put_varint(out, MAX_KEYS_PER_CLEAR.into());
+            }
+            Self::DeleteExpired { path, created } => {
+                put_key_op(out, OP_DELETE_EXPIRED, path);
+                put_varint(out, created.get());
+            }
             Self::ZooKeeper(command) => {
                 out.extend([FORMAT_VERSION, OP_ZOOKEEPER]);
                 command.encode_into(out);
-                return;
             }
             Self::Txn(txn) | Self::Expiry(txn) => {
                 let kind = if matches!(self, Self::Txn(_)) { OP_TXN } else { OP_EXPIRY };
                 out.extend([FORMAT_VERSION, kind]);
                 txn.encode_into(out);
-                return;
             }
             Self::Session(session) => {
                 out.extend([FORMAT_VERSION, OP_SESSION]);
                 session.encode_into(out);
-                return;
+            }
+            Self::Access(command) => {
+                out.extend([FORMAT_VERSION, OP_ACCESS]);
+                command.encode_into(out);
             }
             Self::Sequenced(seq, command) => {
                 out.extend([FORMAT_VERSION, OP_SEQUENCED]);
                 seq.encode_into(out);
                 command.encode_into(out);
-                return;
             }
-            Self::DeleteExpired { path, created } => {
-                out.extend([FORMAT_VERSION, OP_DELETE_EXPIRED]);
-                put_bytes(out, path.as_str().as_bytes());
-                put_varint(out, created.get());
-                return;
-            }
-        };
-        let path = path.as_str().as_bytes();
-        out.reserve(path.len() + value.map_or(0, |v| v.len()) + 8);
-        out.extend([FORMAT_VERSION, kind]);
-        put_bytes(out, path);
-        if let Some(value) = value {
-            put_bytes(out, value);
+            Self::AsCaller(caller, command) => command.encode_as(*caller, out),
         }
-        if let Some(max_keys) = max_keys {
-            put_varint(out, u64::from(max_keys));
+    }
+
+    /// Appends the encoding of [`Command::AsCaller`] with this command to `out`. For
+    /// [`Caller::Anonymous`], it is the encoding of the command alone.
+    pub fn encode_as(&self, caller: Caller, out: &mut Vec<u8>) {
+        if caller != Caller::Anonymous {
+            out.extend([FORMAT_VERSION, OP_AS_CALLER]);
+            put_caller(out, caller);
         }
+        self.encode_into(out);
     }
 
     /// Decodes a command. Never panics. Accepts only the output of [`Command::encode`], and refuses
@@ -130,9 +135,13 @@ impl Command {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (seq, decoded) = decode_ref(bytes)?;
         let command = Self::from_ref(decoded)?;
-        Ok(match seq {
+        let command = match seq {
             Some(seq) => Self::Sequenced(seq, Box::new(command)),
             None => command,
+        };
+        Ok(match split_caller(bytes).0 {
+            Caller::Anonymous => command,
+            caller => Self::AsCaller(caller, Box::new(command)),
         })
     }
 
@@ -143,6 +152,7 @@ impl Command {
             CommandRef::Session(session) => return Ok(Self::Session(session)),
             CommandRef::ZooKeeper(command) => return Ok(Self::ZooKeeper(command.decode())),
             CommandRef::Expiry(txn) => return Ok(Self::Expiry(txn.decode())),
+            CommandRef::Access(command) => return Ok(Self::Access(Box::new(command.decode()))),
         };
         let path = Path::parse(path).map_err(DecodeError::Path)?;
         Ok(match op {
@@ -155,6 +165,17 @@ impl Command {
             KeyOp::DeleteRecursive(_) | KeyOp::Clear(_) => return Err(DecodeError::Number),
         })
     }
+}
+
+fn put_key_op(out: &mut Vec<u8>, kind: u8, path: &Path) {
+    out.extend([FORMAT_VERSION, kind]);
+    put_bytes(out, path.as_str().as_bytes());
+}
+
+fn put_value_op(out: &mut Vec<u8>, kind: u8, path: &Path, value: &[u8]) {
+    out.reserve(path.as_str().len() + value.len() + 8);
+    put_key_op(out, kind, path);
+    put_bytes(out, value);
 }
 
 /// Operation on one key, with references into the encoded command.
@@ -182,9 +203,22 @@ pub(crate) enum CommandRef<'a> {
     Session(SessionCommand),
     ZooKeeper(ZkCommandRef<'a>),
     Expiry(TxnRef<'a>),
+    Access(AccessCommandRef<'a>),
 }
 
-/// Decodes a command, and its sequence number if it has one.
+/// The sender of a command, and the encoded command without it. A malformed sender is not removed,
+/// so the rest fails to decode.
+#[inline]
+pub(crate) fn split_caller(bytes: &[u8]) -> (Caller, &[u8]) {
+    let [FORMAT_VERSION, OP_AS_CALLER, rest @ ..] = bytes else {
+        return (Caller::Anonymous, bytes);
+    };
+    let mut reader = Reader(rest);
+    read_caller(&mut reader).map_or((Caller::Anonymous, bytes), |caller| (caller, reader.0))
+}
+
+/// Decodes a command, and its sequence number if it has one. Like all functions below, it skips
+/// the sender.
 pub(crate) fn decode_ref(
     bytes: &[u8],
 ) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
@@ -204,6 +238,7 @@ fn decode_with_path_decoder(
     bytes: &[u8],
     read_path: PathDecoder,
 ) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
+    let (_, bytes) = split_caller(bytes);
     let mut reader = Reader(bytes);
     if !bytes.starts_with(&[FORMAT_VERSION, OP_SEQUENCED]) {
         return Ok((None, decode_unsequenced(reader, read_path)?));
@@ -223,17 +258,17 @@ fn decode_with_path_decoder(
 
 /// Decodes only the sequence number of a command, if it has one.
 pub(crate) fn peek_session_seq(bytes: &[u8]) -> Option<SessionSeq> {
-    let rest = bytes.strip_prefix(&[FORMAT_VERSION, OP_SEQUENCED])?;
+    let rest = split_caller(bytes).1.strip_prefix(&[FORMAT_VERSION, OP_SEQUENCED])?;
     SessionSeq::read(&mut Reader(rest)).ok()
 }
 
 /// True if the command opens, attaches or ends a session.
 pub(crate) fn is_session_command(bytes: &[u8]) -> bool {
-    matches!(bytes, [FORMAT_VERSION, OP_SESSION, ..])
+    matches!(split_caller(bytes).1, [FORMAT_VERSION, OP_SESSION, ..])
 }
 
 pub(crate) fn opens_zookeeper_session(bytes: &[u8]) -> bool {
-    matches!(bytes, [FORMAT_VERSION, OP_ZOOKEEPER, COMMAND_OPEN, ..])
+    matches!(split_caller(bytes).1, [FORMAT_VERSION, OP_ZOOKEEPER, COMMAND_OPEN, ..])
 }
 
 pub(crate) fn may_delete_many_keys(bytes: &[u8]) -> bool {
@@ -255,6 +290,7 @@ pub(crate) fn is_large_transaction(bytes: &[u8]) -> bool {
 
 /// The encoded command without its sequence number. `None` if the number is malformed.
 fn strip_session_seq(bytes: &[u8]) -> Option<&[u8]> {
+    let (_, bytes) = split_caller(bytes);
     let Some(rest) = bytes.strip_prefix(&[FORMAT_VERSION, OP_SEQUENCED]) else {
         return Some(bytes);
     };
@@ -289,6 +325,7 @@ fn decode_unsequenced(
         OP_EXPIRY => CommandRef::Expiry(TxnRef::read(reader, read_path)?),
         OP_SESSION => CommandRef::Session(SessionCommand::read(reader)?),
         OP_ZOOKEEPER => CommandRef::ZooKeeper(ZkCommandRef::read(reader, read_path)?),
+        OP_ACCESS => CommandRef::Access(AccessCommandRef::read(reader)?),
         _ => return Err(DecodeError::Kind(kind)),
     };
     reader.expect_end()?;
@@ -340,7 +377,7 @@ mod tests {
             (b"".as_slice(), DecodeError::Short),
             (b"\x02\x01\x01a\x00", DecodeError::Format(2)),
             (b"\x01\x00\x01a\x00", DecodeError::Kind(0)),
-            (b"\x01\x0a\x01a", DecodeError::Kind(10)),
+            (b"\x01\x0e\x01a", DecodeError::Kind(14)),
             (b"\x01\x04\x01a", DecodeError::Short),
             (b"\x01\x04\x01a\x07", DecodeError::Number),
             (b"\x01\x05\x01a\xff\xff\xff\xff\x7f", DecodeError::Number),

@@ -1,5 +1,6 @@
 //! The encoding of commands in the log, and of the results that sessions store.
 
+pub(super) mod access;
 pub(super) mod acl;
 pub(super) mod command;
 pub(super) mod primitives;

@@ -34,6 +34,10 @@ pub enum DecodeError {
     LeadingSlash,
     /// The value is too large. Contains its size in bytes.
     ValueTooLarge(usize),
+    /// The name of a user or role is not valid.
+    Name,
+    /// The items of a set are not in ascending order.
+    Order,
 }
 
 impl fmt::Display for DecodeError {
@@ -48,6 +52,8 @@ impl fmt::Display for DecodeError {
             Self::Path(error) => error.fmt(f),
             Self::LeadingSlash => f.write_str("the key is written with a leading '/'"),
             Self::ValueTooLarge(length) => write!(f, "the value has {length} bytes, too many"),
+            Self::Name => f.write_str("the name of a user or role is not valid"),
+            Self::Order => f.write_str("the items of a set are not in ascending order"),
         }
     }
 }

@@ -2,15 +2,40 @@
 //! not stored. So a client that repeats the transaction gets the result without these values.
 
 use super::primitives::{DecodeError, Reader, put_bytes, put_varint, read_flag, read_path};
-use crate::api::{CommandError, KeyValue, Path, Response, Stat, StepResult, TxnFailure, TxnResult};
+use crate::api::{
+    AccessError, AccessResponse, CommandError, KeyValue, Path, Response, Stat, StepResult,
+    TxnFailure, TxnResult,
+};
 
 use super::stat::{put_stat, read_stat};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 const TAG_WRITE_OK: u8 = 1;
 const TAG_WRITE_FAILED: u8 = 2;
 const TAG_TXN_OK: u8 = 3;
 const TAG_TXN_FAILED: u8 = 4;
+const TAG_ACCESS_CHANGED: u8 = 5;
+const TAG_ACCESS_FAILED: u8 = 6;
+const TAG_PERMISSION_DENIED: u8 = 7;
+
+/// The errors of commands on users and roles. The index of each is stored, so new ones go last.
+const ACCESS_ERRORS: [AccessError; 14] = [
+    AccessError::UserExists,
+    AccessError::UserNotFound,
+    AccessError::RoleExists,
+    AccessError::RoleNotFound,
+    AccessError::RoleInUse,
+    AccessError::RoleNotGranted,
+    AccessError::GrantNotFound,
+    AccessError::TokenNotFound,
+    AccessError::TooManyTokens,
+    AccessError::CredentialInUse,
+    AccessError::ReservedName,
+    AccessError::AdminOnPrefix,
+    AccessError::TooLarge,
+    AccessError::CertificateRequired,
+];
 
 const STEP_CHECK_PASSED: u8 = 1;
 const STEP_KEY_ABSENT: u8 = 2;
@@ -18,8 +43,8 @@ const STEP_KEY_READ: u8 = 3;
 const STEP_KEY_WRITTEN: u8 = 4;
 const STEP_SEQUENTIAL_KEY: u8 = 5;
 
-/// Encodes the result of a command on keys. Returns `None` for all other responses, since they are
-/// never stored.
+/// Encodes the result of a command on keys, users or roles. Returns `None` for all other
+/// responses, since they are never stored.
 pub(crate) fn encode(response: &Response) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     match response {
@@ -36,6 +61,15 @@ pub(crate) fn encode(response: &Response) -> Option<Vec<u8>> {
             out.extend([TAG_TXN_FAILED, u8::from(*checks_passed), failure.error.code()]);
             put_varint(&mut out, failure.index.into());
         }
+        Response::Access(response) => match &**response {
+            AccessResponse::Changed => out.push(TAG_ACCESS_CHANGED),
+            AccessResponse::Failed(error) => {
+                let code = ACCESS_ERRORS.iter().position(|known| known == error)?;
+                out.extend([TAG_ACCESS_FAILED, code as u8]);
+            }
+            _ => return None,
+        },
+        Response::PermissionDenied => out.push(TAG_PERMISSION_DENIED),
         _ => return None,
     }
     Some(out)
@@ -82,6 +116,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Response, DecodeError> {
             let index = u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number)?;
             Response::Txn(TxnResult { checks_passed, steps: Err(TxnFailure { index, error }) })
         }
+        TAG_ACCESS_CHANGED => Response::Access(Box::new(AccessResponse::Changed)),
+        TAG_ACCESS_FAILED => {
+            let code = reader.byte()?;
+            let error = ACCESS_ERRORS.get(usize::from(code)).ok_or(DecodeError::Kind(code))?;
+            Response::Access(Box::new(AccessResponse::Failed(*error)))
+        }
+        TAG_PERMISSION_DENIED => Response::PermissionDenied,
         kind => return Err(DecodeError::Kind(kind)),
     };
     reader.expect_end().map(|()| response)
@@ -171,7 +212,7 @@ mod tests {
     proptest! {
         #[test]
         fn decode_accepts_only_canonical_results(
-            bytes in prop::collection::vec(0..6u8, 0..24),
+            bytes in prop::collection::vec(0..8u8, 0..24),
         ) {
             if let Ok(response) = decode(&bytes) {
                 prop_assert_eq!(encode(&response), Some(bytes));

@@ -8,17 +8,18 @@
 
 use super::keepalives::{DeletionProposal, ExpiryState, Keepalives, TrackedSession};
 use crate::api::{
-    Attachment, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat, Step, Txn,
-    ZOOKEEPER_FEATURE_LEVEL,
+    Attachment, Caller, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat,
+    Step, Txn, ZOOKEEPER_FEATURE_LEVEL,
 };
 use crate::replica::Request;
 use crate::replica::application::Application;
-use crate::store::codec::command::peek_session_seq;
+use crate::store::codec::command::{peek_session_seq, split_caller};
 use crate::store::codec::primitives::{Reader, put_varint};
 use crate::store::session::record::SessionKind;
 use crate::store::tree::Store;
-use crate::types::{Instant, Micros, Now, Payload, SessionId};
+use crate::types::{Instant, Micros, Now, Payload, Revision, SessionId};
 use crate::zab::KeepaliveGrace;
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
@@ -80,15 +81,23 @@ impl Store {
         now: Now,
         request: &Request<Query>,
     ) {
-        let session = match request {
-            Request::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
-            Request::Read { query: Query::ZooKeeper(query), .. } => Some(query.attachment.session),
-            Request::Read { .. } => None,
-            Request::Write(command) => peek_session_seq(command).map(|it| it.attachment.session),
+        let keepalive = match request {
+            Request::Read { query, .. } => query.session().map(|id| (query.split_caller().0, id)),
+            Request::Write(command) => {
+                peek_session_seq(command).map(|it| (split_caller(command).0, it.attachment.session))
+            }
         };
-        if let Some(session) = session {
+        if let Some((caller, session)) = keepalive
+            && self.accepts_keepalive(caller, session)
+        {
             self.record_keepalive(keepalives, now, session);
         }
+    }
+
+    /// A replica that lags may not know the session yet, so it cannot tell who its user is.
+    #[inline]
+    pub(crate) fn accepts_keepalive(&self, caller: Caller, session: SessionId) -> bool {
+        self.access().may_use_session(caller, session) || self.get_session(session).is_none()
     }
 
     /// Records a keepalive of a session whose client is connected to this replica.
@@ -220,7 +229,13 @@ impl Store {
             );
         }
         self.track_attached_sessions(expiry, now.at);
-        let mut commands = self.end_timed_out_sessions(expiry, keepalives, now.at, grace);
+        let mut ended = self.ends_to_repeat_with_caller(expiry);
+        ended.extend(self.end_timed_out_sessions(expiry, keepalives, now.at, grace));
+        let end_command = |attachment| {
+            let end = Command::Session(SessionCommand::End(attachment));
+            Command::AsCaller(expiry.caller_of_session_ends, Box::new(end))
+        };
+        let mut commands: Vec<Command> = ended.into_iter().map(end_command).collect();
         let is_behind =
             self.indexes.sessions_attached_after(expiry.last_attachment).next().is_some()
                 || expiry.session_timers.first().is_some_and(|(at, _)| *at <= now.at);
@@ -259,17 +274,31 @@ impl Store {
         }
     }
 
-    /// Returns commands that end the sessions whose timeout has passed without a keepalive.
+    /// The leader's commands name no caller until users, roles or a mode exist. The first command
+    /// that sets these may have turned access on, and made earlier proposals fail. So this function
+    /// then returns, once, the sessions that these should have ended.
+    fn ends_to_repeat_with_caller(&self, expiry: &mut ExpiryState) -> Vec<Attachment> {
+        let has_access_settings = self.access().version() != Revision::ZERO;
+        if !has_access_settings || expiry.caller_of_session_ends == Caller::Process {
+            return Vec::new();
+        }
+        expiry.caller_of_session_ends = Caller::Process;
+        let is_attached =
+            |it: &Attachment| self.indexes.session_attached_at(it.since) == Some(it.session);
+        expiry.pending_session_ends.iter().copied().filter(is_attached).collect()
+    }
+
+    /// Returns the sessions whose timeout has passed without a keepalive. The leader must end them.
     fn end_timed_out_sessions(
         &self,
         expiry: &mut ExpiryState,
         keepalives: &Keepalives,
         now: Instant,
         grace: KeepaliveGrace,
-    ) -> Vec<Command> {
-        let mut commands = Vec::new();
+    ) -> Vec<Attachment> {
+        let mut ended = Vec::new();
         let mut examined = 0;
-        while commands.len() < MAX_SESSIONS_PER_STEP
+        while ended.len() < MAX_SESSIONS_PER_STEP
             && examined < MAX_TIMERS_PER_STEP
             && let Some((at, id)) = expiry.session_timers.first().copied()
             && at <= now
@@ -303,7 +332,7 @@ impl Store {
                 expires_at.max(expiry.no_expiry_before).max(keepalives.earlier_leases.deadline(id));
             if expires_at <= now {
                 let attachment = Attachment { session: id, since: session.attached_at };
-                commands.push(Command::Session(SessionCommand::End(attachment)));
+                ended.push(attachment);
                 expiry.pending_session_ends.push_back(attachment);
                 // The leader proposes the end of a session only once. If the session is attached
                 // again before this command is applied, the command has no effect, and the leader
@@ -317,7 +346,7 @@ impl Store {
                     .insert(id, TrackedSession { last_keepalive, next_check_at: expires_at });
             }
         }
-        commands
+        ended
     }
 
     /// Forgets the oldest proposed end of a session if the list is full and this end is no longer

@@ -1,10 +1,10 @@
 //! Listings, page by page. The cost of a page depends on its own size, not on the number of keys
 //! below the listed keys.
 
-use crate::api::{CommandError, Key, KeyValue, Page, Path, Query};
-use crate::replica::application::Application;
+use crate::api::{Caller, CommandError, Key, KeyValue, Page, Path, Query};
+use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
-use crate::store::tree::access::{AuthorizedTree, Principal};
+use crate::store::tree::access::AuthorizedTree;
 use crate::store::tree::node::Node;
 use alloc::vec::Vec;
 
@@ -56,17 +56,20 @@ impl AuthorizedTree<'_, &Store> {
 impl Store {
     /// Approximate size in bytes of the response to a listing or a resumed watch. Stops counting at
     /// [`MAX_PAGE_BYTES`]. The reply to a ZooKeeper client has no pages, so its estimate can be
-    /// larger.
+    /// larger. Ignores roles, which can change before the query is answered.
     #[doc(hidden)]
     pub fn page_bytes(&self, query: &Query) -> usize {
+        let (caller, query) = query.split_caller();
+        let roles = RoleChecker::new(Caller::Process);
+        let principal = self.native_principal(caller);
         if let Query::ZooKeeper(query) = query {
             return self.zk_reply_bytes(query);
         }
         let Query::List { path, recursive, after, limit, with_values } = query else {
-            return self.query(query).memory_bytes(NODE_OVERHEAD_BYTES);
+            return self.answer_as(query, &roles, principal).memory_bytes(NODE_OVERHEAD_BYTES);
         };
         let parent = path.to_key();
-        let tree = AuthorizedTree::new(self, Principal::Anyone);
+        let tree = AuthorizedTree::new(self, &roles, principal);
         let Ok(keys) = tree.read_subtree(&parent, after.as_ref(), *recursive) else { return 0 };
         let mut bytes = 0;
         for (key, node) in keys.flatten().take(*limit as usize) {

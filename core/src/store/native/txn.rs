@@ -2,8 +2,8 @@
 
 use super::key_op::check_not_reserved;
 use crate::api::{
-    CommandError, CreateMode, ExpectedState, Key, Owner, ParentPolicy, Path, StepResult,
-    TxnFailure, TxnResult, parent_key,
+    CommandError, CreateMode, ExpectedState, Key, Owner, ParentPolicy, Path, Permission,
+    StepResult, TxnFailure, TxnResult,
 };
 use crate::store::codec::txn::{StepOp, TxnRef};
 use crate::store::session::record::IssuingSession;
@@ -70,6 +70,17 @@ impl AuthorizedTree<'_, &mut Store> {
     }
 
     fn are_checks_satisfied(&mut self, txn: &TxnRef<'_>) -> Result<bool, CommandError> {
+        mutant!(UncheckedCondition => return self.without_roles(|tree| tree.evaluate_checks(txn)));
+        // Checks even the conditions that are not evaluated, so that `log-only` reports them.
+        if !self.is_granted(Permission::Read, b"") {
+            for (path, _) in txn.checks() {
+                self.require(Permission::Read, Key::from_path(path).as_bytes())?;
+            }
+        }
+        self.evaluate_checks(txn)
+    }
+
+    fn evaluate_checks(&mut self, txn: &TxnRef<'_>) -> Result<bool, CommandError> {
         for (path, expected) in txn.checks() {
             if !self.is_satisfied(&Key::from_path(path), &expected)? {
                 return Ok(false);
@@ -150,21 +161,22 @@ impl AuthorizedTree<'_, &mut Store> {
                 return Ok(StepResult::Read(key_value));
             }
             StepOp::Add { value, parents, mode } => {
-                self.check_parent(*parents, || parent_key(&key))?;
+                self.check_parent(*parents, &key)?;
                 admit_write(path, budget)?;
                 self.create(meta, &key, NewNode::native(value, mode.to_owner(budget.issuer)?))?
             }
             StepOp::AddSequential { prefix, value, parents, mode } => {
-                self.check_parent(*parents, || Some(&key))?;
+                let parent = Path::from_validated(path);
+                self.require_sequential_child(&parent, prefix, *parents)?;
                 admit_write(path, budget)?;
-                let path = self.next_sequential_path(meta, &Path::from_validated(path), prefix)?;
+                let path = self.next_sequential_path(meta, &parent, prefix)?;
                 budget.charge_result(path.as_str().len())?;
                 let new = NewNode::native(value, mode.to_owner(budget.issuer)?);
                 let stat = self.create(meta, &path.to_key(), new)?;
                 return Ok(StepResult::CreatedSequential(path, stat));
             }
             StepOp::Set { value, parents } => {
-                self.check_parent(*parents, || parent_key(&key))?;
+                self.check_parent(*parents, &key)?;
                 admit_write(path, budget)?;
                 self.put(meta, &key, value)?
             }
@@ -181,17 +193,12 @@ impl AuthorizedTree<'_, &mut Store> {
         Ok(StepResult::Written(stat))
     }
 
-    /// Fails if the policy requires an existing parent, and the key that `parent` returns is
-    /// missing.
-    fn check_parent<'k>(
-        &self,
-        policy: ParentPolicy,
-        parent: impl FnOnce() -> Option<&'k str>,
-    ) -> Result<(), CommandError> {
-        if policy == ParentPolicy::Need && parent().is_some_and(|key| !self.exists(key)) {
-            return Err(CommandError::NoParent);
+    /// Fails if the policy requires an existing parent, and the key has none.
+    fn check_parent(&self, policy: ParentPolicy, key: &Key) -> Result<(), CommandError> {
+        match policy {
+            ParentPolicy::Make => Ok(()),
+            ParentPolicy::Need => self.require_parent_of(key),
         }
-        Ok(())
     }
 }
 

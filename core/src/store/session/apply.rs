@@ -2,10 +2,11 @@
 
 use super::record::{IssuingSession, SessionKind, SessionState};
 use crate::api::{
-    Attachment, CommandError, Key, Response, SessionCommand, SessionError, SessionInfo, SessionSeq,
-    TxnFailure, TxnResult, ZOOKEEPER_FEATURE_LEVEL,
+    AccessMode, Attachment, Caller, CommandError, Key, Response, Secret, SessionCommand,
+    SessionError, SessionInfo, SessionSeq, TxnFailure, TxnResult, ZOOKEEPER_FEATURE_LEVEL,
 };
 use crate::replica::LoadError;
+use crate::store::access::checker::RoleChecker;
 use crate::store::codec::command::CommandRef;
 use crate::store::codec::results;
 use crate::store::codec::zookeeper::Handshake;
@@ -28,35 +29,40 @@ impl Store {
     pub(crate) fn apply_session_command(
         &mut self,
         meta: EntryMeta,
+        roles: &RoleChecker,
         command: SessionCommand,
     ) -> Response {
         Response::Session(match command {
             SessionCommand::Open { secret, timeout, stores_results } => {
                 let session =
                     SessionState::new(SessionKind::Native, secret, timeout, meta.revision);
-                Ok(self.open_session(meta, &SessionState { stores_results, ..session }))
+                return self.open_session(meta, roles, SessionState { stores_results, ..session });
             }
             SessionCommand::Attach { session: id, secret, timeout, max_attached_at } => {
-                match self.get_session(id) {
-                    None => Err(SessionError::Gone),
-                    Some(session)
-                        if session.secret != secret || session.kind != SessionKind::Native =>
-                    {
-                        Err(SessionError::Denied)
-                    }
+                self.claimed_session(roles, id, secret, SessionKind::Native).and_then(|session| {
                     // Another client has attached the session. A delayed copy of this command must
                     // not take the session away from that client.
-                    Some(session) if session.attached_at > max_attached_at => {
-                        Err(SessionError::Moved)
+                    if session.attached_at > max_attached_at {
+                        return Err(SessionError::Moved);
                     }
-                    Some(session) => Ok(self.attach_session(meta, id, session, timeout)),
-                }
+                    Ok(self.attach_session(meta, id, session, timeout))
+                })
             }
-            SessionCommand::End(attachment) => self.attached_session(attachment).map(|session| {
-                let info = self.session_info(attachment.session, &session);
-                self.end_session(meta, attachment.session, &session);
-                info
-            }),
+            SessionCommand::Claim { attachment: Attachment { session: id, since }, secret } => {
+                self.claimed_session(roles, id, secret, SessionKind::Native).and_then(|session| {
+                    if session.attached_at != since {
+                        return Err(SessionError::Moved);
+                    }
+                    Ok(self.put_owned_session(meta, id, &session))
+                })
+            }
+            SessionCommand::End(attachment) => {
+                self.attached_session(roles, attachment).map(|session| {
+                    let info = self.session_info(attachment.session, &session);
+                    self.end_session(meta, attachment.session, &session);
+                    info
+                })
+            }
         })
     }
 
@@ -64,31 +70,54 @@ impl Store {
     pub(crate) fn apply_handshake(
         &mut self,
         meta: EntryMeta,
+        roles: &RoleChecker,
         Handshake { session, secret, timeout_millis, cluster }: Handshake,
-    ) -> Result<SessionInfo, SessionError> {
+    ) -> Response {
         // Every other write of ZooKeeper's clients needs such a session. So below this level, the
         // state contains nothing that older releases cannot read.
         if self.feature_level < ZOOKEEPER_FEATURE_LEVEL {
-            return Err(SessionError::Denied);
+            return Response::Session(Err(SessionError::Denied));
         }
         let kind = SessionKind::ZooKeeper(Some(cluster));
         let Some(id) = session else {
             let session = SessionState::new(kind, secret, timeout_millis, meta.revision);
-            return Ok(self.open_session(meta, &session));
+            return self.open_session(meta, roles, session);
         };
-        let session = self.get_session(id).ok_or(SessionError::Gone)?;
-        let is_resumable = session.kind == kind || session.kind == SessionKind::ZooKeeper(None);
-        if session.secret != secret || !is_resumable {
-            return Err(SessionError::Denied);
-        }
-        Ok(self.attach_session(meta, id, SessionState { kind, ..session }, timeout_millis))
+        let session = self.claimed_session(roles, id, secret, kind);
+        Response::Session(session.map(|it| self.attach_session(meta, id, it, timeout_millis)))
     }
 
-    fn open_session(&mut self, meta: EntryMeta, session: &SessionState) -> SessionInfo {
+    /// Checks the secret of a session. Returns the session as it is once it belongs to the caller.
+    fn claimed_session(
+        &self,
+        roles: &RoleChecker,
+        id: SessionId,
+        secret: Secret,
+        kind: SessionKind,
+    ) -> Result<SessionState, SessionError> {
+        let session = self.get_session(id).ok_or(SessionError::Gone)?;
+        roles.require_claimable_session(self.access(), id).map_err(|_| SessionError::Denied)?;
+        let is_same_kind = session.kind == kind
+            || session.kind == SessionKind::ZooKeeper(None) && kind != SessionKind::Native;
+        if session.secret != secret || !is_same_kind {
+            return Err(SessionError::Denied);
+        }
+        Ok(SessionState { kind, owner: roles.caller(), ..session })
+    }
+
+    fn open_session(
+        &mut self,
+        meta: EntryMeta,
+        roles: &RoleChecker,
+        session: SessionState,
+    ) -> Response {
+        if roles.require_user(self.access()).is_err() {
+            return Response::PermissionDenied;
+        }
         let id = SessionId::new(meta.revision.get());
         self.indexes.attach_session(id, None, meta.revision);
-        self.put_session(meta, id, session);
-        self.session_info(id, session)
+        let session = SessionState { owner: roles.caller(), ..session };
+        Response::Session(Ok(self.put_owned_session(meta, id, &session)))
     }
 
     fn attach_session(
@@ -103,20 +132,31 @@ impl Store {
             self.earlier_timeouts.record(id, attached_at, Micros::millis(session.timeout_millis));
         }
         self.indexes.attach_session(id, Some(session.attached_at), attached_at);
-        let attached = SessionState { timeout_millis, attached_at, ..session };
-        self.put_session(meta, id, &attached);
-        self.session_info(id, &attached)
+        self.put_owned_session(meta, id, &SessionState { timeout_millis, attached_at, ..session })
+    }
+
+    /// Writes a session whose owner may have changed.
+    fn put_owned_session(
+        &mut self,
+        meta: EntryMeta,
+        id: SessionId,
+        session: &SessionState,
+    ) -> SessionInfo {
+        self.indexes.access.set_session_owner(id, session.owner);
+        self.put_session(meta, id, session);
+        self.session_info(id, session)
     }
 
     /// Applies a sequenced command, unless it was applied before, or an earlier command is missing.
     pub(crate) fn apply_sequenced(
         &mut self,
         meta: EntryMeta,
+        roles: &RoleChecker,
         seq: SessionSeq,
         command: CommandRef<'_>,
     ) -> Response {
         let SessionSeq { attachment, sequence, first_unacked } = seq;
-        let mut session = match self.attached_session(attachment) {
+        let mut session = match self.attached_session(roles, attachment) {
             Ok(session) => session,
             Err(error) => return Response::Session(Err(error)),
         };
@@ -143,6 +183,7 @@ impl Store {
         let max_result_bytes = if session.stores_results { max_result_bytes } else { u64::MAX };
         let response = self.dispatch(
             meta,
+            roles,
             command,
             Some(IssuingSession { session: attachment.session, max_result_bytes }),
         );
@@ -190,10 +231,15 @@ impl Store {
     /// already received the result of that command, and this replica is only lagging behind.
     pub(crate) fn result_without_logging(
         &self,
+        caller: Caller,
         SessionSeq { attachment, sequence, first_unacked }: SessionSeq,
-        is_in_flight: impl Fn(&(Attachment, u64)) -> bool,
+        is_in_flight: impl Fn(&(Caller, Attachment, u64)) -> bool,
     ) -> Option<(Revision, Response)> {
-        let session = self.attached_session(attachment).ok()?;
+        let roles = RoleChecker::new(caller);
+        mutant!(StoredReplyToOtherUser: roles = RoleChecker::new(Caller::Process));
+        // A command that lacks a permission is logged, so that it is refused and audited in order.
+        let session =
+            self.attached_session(&roles, attachment).ok().filter(|_| !roles.has_denial())?;
         mutant!(DoAgain => return None);
         if sequence <= session.last_sequence {
             return self.stored_result(attachment.session, sequence);
@@ -201,7 +247,7 @@ impl Store {
         let previous = sequence - 1;
         let is_in_order = previous <= session.last_sequence
             || previous < first_unacked
-            || is_in_flight(&(attachment, previous));
+            || is_in_flight(&(caller, attachment, previous));
         (!is_in_order).then(|| (self.last_revision(), Response::Session(Err(SessionError::Gap))))
     }
 
@@ -227,13 +273,15 @@ impl Store {
     /// the command does not confirm any of them.
     pub(crate) fn has_result_backlog(
         &self,
+        caller: Caller,
         SessionSeq { attachment, first_unacked, .. }: SessionSeq,
     ) -> bool {
         let has_backlog = |session: SessionState| {
             session.stored_result_bytes > MAX_STORED_RESULT_BYTES / 2
                 && session.first_unacked >= first_unacked
         };
-        self.get_session(attachment.session).is_some_and(has_backlog)
+        self.access().may_use_session(caller, attachment.session)
+            && self.get_session(attachment.session).is_some_and(has_backlog)
     }
 
     /// Ends a session, and deletes its ephemeral keys and stored results.
@@ -249,12 +297,24 @@ impl Store {
         }
         self.remove_element(&session_key(id));
         self.indexes.detach_session(session.attached_at);
+        self.indexes.access.set_session_owner(id, Caller::Anonymous);
         self.earlier_timeouts.remove(id);
     }
 
-    /// Returns the session of an attachment. Fails if the session has ended, or was attached again.
-    fn attached_session(&self, attachment: Attachment) -> Result<SessionState, SessionError> {
+    /// Returns the session of an attachment. Fails if the session has ended, is not the caller's,
+    /// or was attached again.
+    fn attached_session(
+        &self,
+        roles: &RoleChecker,
+        attachment: Attachment,
+    ) -> Result<SessionState, SessionError> {
         let session = self.get_session(attachment.session).ok_or(SessionError::Gone)?;
+        if roles.require_session(self.access(), attachment.session).is_err() {
+            // Each of these errors makes the client prove the secret: a native one claims its
+            // session, and a ZooKeeper client resumes it on a new connection.
+            let is_native = session.kind == SessionKind::Native;
+            return Err(if is_native { SessionError::Denied } else { SessionError::Moved });
+        }
         mutant!(IgnoreAttachment => return Ok(session));
         if session.attached_at != attachment.since {
             return Err(SessionError::Moved);
@@ -263,11 +323,17 @@ impl Store {
     }
 
     /// Like [`Self::attached_session`], but does not decode a session that is still attached.
-    pub(crate) fn check_attachment(&self, attachment: Attachment) -> Result<(), SessionError> {
-        if self.indexes.session_attached_at(attachment.since) == Some(attachment.session) {
+    pub(crate) fn check_attachment(
+        &self,
+        roles: &RoleChecker,
+        attachment: Attachment,
+    ) -> Result<(), SessionError> {
+        if self.indexes.session_attached_at(attachment.since) == Some(attachment.session)
+            && roles.require_session(self.access(), attachment.session).is_ok()
+        {
             return Ok(());
         }
-        self.attached_session(attachment).map(|_| ())
+        self.attached_session(roles, attachment).map(|_| ())
     }
 
     pub(crate) fn get_session(&self, id: SessionId) -> Option<SessionState> {
@@ -298,9 +364,9 @@ impl Store {
     }
 
     /// Answers a client's query about its own session.
-    pub(crate) fn query_session(&self, attachment: Attachment) -> Response {
+    pub(crate) fn query_session(&self, roles: &RoleChecker, attachment: Attachment) -> Response {
         Response::Session(
-            self.attached_session(attachment)
+            self.attached_session(roles, attachment)
                 .map(|session| self.session_info(attachment.session, &session)),
         )
     }
@@ -311,17 +377,28 @@ impl Store {
     }
 
     /// Lists the sessions that were opened after the session `after`, in the order in which they
-    /// were opened.
-    pub(crate) fn list_sessions(&self, after: Option<SessionId>, limit: u32) -> Response {
+    /// were opened. While access is `on`, only an admin sees the sessions of others.
+    pub(crate) fn list_sessions(
+        &self,
+        roles: &RoleChecker,
+        after: Option<SessionId>,
+        limit: u32,
+    ) -> Response {
+        let table = self.access();
+        if roles.require_user(table).is_err() {
+            return Response::PermissionDenied;
+        }
         let first = SessionId::new(after.map_or(1, |after| after.get().saturating_add(1)));
         let limit = limit.min(MAX_SESSIONS_PER_PAGE) as usize;
-        let to_info = |(key, node): (&Key, &Node)| {
-            let session = SessionState::decode(node.value()).ok()?;
-            Some(self.session_info(parse_session_key(key)?.session, &session))
-        };
-        let elements = self.internal_elements(session_key_range(first));
-        let mut sessions: Vec<SessionInfo> =
-            elements.filter_map(to_info).take(limit.saturating_add(1)).collect();
+        let ids: Vec<SessionId> =
+            if table.mode() != AccessMode::On || table.is_admin(roles.caller()) {
+                let keys = self.internal_elements(session_key_range(first)).map(|(key, _)| key);
+                keys.filter_map(parse_session_key).map(|key| key.session).take(limit + 1).collect()
+            } else {
+                table.sessions_of(roles.caller(), first).take(limit + 1).collect()
+            };
+        let to_info = |id| Some(self.session_info(id, &self.get_session(id)?));
+        let mut sessions: Vec<SessionInfo> = ids.into_iter().filter_map(to_info).collect();
         let has_more = sessions.len() > limit;
         sessions.truncate(limit);
         Response::Sessions { sessions, has_more }

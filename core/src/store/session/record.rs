@@ -1,8 +1,9 @@
 //! The replicated state of a session, and the encoding of sessions and their commands.
 
 use crate::api::{
-    Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionSeq,
+    Attachment, Caller, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionSeq,
 };
+use crate::store::codec::access::{put_caller, read_caller};
 use crate::store::codec::primitives::{DecodeError, Reader, put_varint, read_flag};
 use crate::types::{ClusterId, Revision, SessionId};
 use alloc::vec::Vec;
@@ -30,6 +31,8 @@ pub(crate) enum SessionKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SessionState {
     pub(crate) kind: SessionKind,
+    /// The caller who last proved the secret.
+    pub(crate) owner: Caller,
     pub(crate) secret: Secret,
     pub(crate) timeout_millis: u64,
     /// Revision at which the session was opened or last attached.
@@ -53,6 +56,8 @@ const FLAG_STORES_RESULTS: u8 = 1;
 const FLAG_ZOOKEEPER: u8 = 2;
 /// The id of a cluster follows the other numbers.
 const FLAG_HAS_CLUSTER: u8 = 4;
+/// The session's owner comes last.
+const FLAG_HAS_OWNER: u8 = 8;
 
 impl SessionState {
     /// The state of a session that is opened at the revision `attached_at`, and stores no results.
@@ -64,6 +69,7 @@ impl SessionState {
     ) -> Self {
         Self {
             kind,
+            owner: Caller::Anonymous,
             secret,
             timeout_millis,
             attached_at,
@@ -76,14 +82,15 @@ impl SessionState {
 
     /// The format and the flags.
     fn header(&self) -> [u8; 2] {
-        let flags = if self.stores_results { FLAG_STORES_RESULTS } else { 0 };
-        match self.kind {
-            SessionKind::Native => [NATIVE_FORMAT, flags],
-            SessionKind::ZooKeeper(None) => [EXTENDED_FORMAT, flags | FLAG_ZOOKEEPER],
-            SessionKind::ZooKeeper(Some(_)) => {
-                [EXTENDED_FORMAT, flags | FLAG_ZOOKEEPER | FLAG_HAS_CLUSTER]
-            }
-        }
+        let kind_flags = match self.kind {
+            SessionKind::Native => 0,
+            SessionKind::ZooKeeper(None) => FLAG_ZOOKEEPER,
+            SessionKind::ZooKeeper(Some(_)) => FLAG_ZOOKEEPER | FLAG_HAS_CLUSTER,
+        };
+        let owner_flag = if self.owner == Caller::Anonymous { 0 } else { FLAG_HAS_OWNER };
+        let extended_flags = kind_flags | owner_flag;
+        let format = if extended_flags == 0 { NATIVE_FORMAT } else { EXTENDED_FORMAT };
+        [format, extended_flags | if self.stores_results { FLAG_STORES_RESULTS } else { 0 }]
     }
 
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
@@ -101,6 +108,9 @@ impl SessionState {
         if let SessionKind::ZooKeeper(Some(cluster)) = self.kind {
             put_varint(out, cluster.get());
         }
+        if self.owner != Caller::Anonymous {
+            put_caller(out, self.owner);
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -112,6 +122,7 @@ impl SessionState {
         let flags = reader.byte()?;
         let mut session = Self {
             kind: SessionKind::Native,
+            owner: Caller::Anonymous,
             stores_results: flags & FLAG_STORES_RESULTS != 0,
             secret: read_secret(&mut reader)?,
             timeout_millis: reader.varint()?,
@@ -123,6 +134,9 @@ impl SessionState {
         if flags & FLAG_ZOOKEEPER != 0 {
             let cluster = (flags & FLAG_HAS_CLUSTER != 0).then(|| reader.varint()).transpose()?;
             session.kind = SessionKind::ZooKeeper(cluster.map(ClusterId::new));
+        }
+        if flags & FLAG_HAS_OWNER != 0 {
+            session.owner = read_caller(&mut reader)?;
         }
         // Refuses unknown flags, and flags that do not belong to the format.
         if session.header() != [format, flags] {
@@ -182,6 +196,7 @@ impl SessionSeq {
 const OP_OPEN: u8 = 1;
 const OP_ATTACH: u8 = 2;
 const OP_END: u8 = 3;
+const OP_CLAIM: u8 = 4;
 
 impl SessionCommand {
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
@@ -202,6 +217,11 @@ impl SessionCommand {
                 out.push(OP_END);
                 attachment.encode_into(out);
             }
+            Self::Claim { attachment, secret } => {
+                out.push(OP_CLAIM);
+                attachment.encode_into(out);
+                out.extend(secret.reveal());
+            }
         }
     }
 
@@ -219,6 +239,9 @@ impl SessionCommand {
                 max_attached_at: Revision::new(reader.varint()?),
             },
             OP_END => Self::End(Attachment::read(reader)?),
+            OP_CLAIM => {
+                Self::Claim { attachment: Attachment::read(reader)?, secret: read_secret(reader)? }
+            }
             kind => return Err(DecodeError::Kind(kind)),
         })
     }
@@ -238,6 +261,7 @@ mod tests {
     fn a_stored_session_has_one_encoding() {
         let session = SessionState {
             kind: SessionKind::Native,
+            owner: Caller::Anonymous,
             secret: Secret::new([9; 16]),
             timeout_millis: 3000,
             attached_at: Revision::new(300),

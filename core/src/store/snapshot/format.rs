@@ -4,11 +4,12 @@
 //! element is a NUL followed by the element's name. No path begins with a NUL, so such a key is
 //! never the path of a node.
 
-use crate::api::{Key, check_key};
+use crate::api::{AccessName, Key, UserId, check_key};
 use crate::store::codec::primitives::DecodeError;
 use crate::store::tree::node::Node;
-use crate::types::SessionId;
+use crate::types::{Revision, SessionId};
 use crate::zab::SnapshotItem;
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::ops::RangeInclusive;
@@ -27,6 +28,12 @@ pub(crate) enum ElementKind {
     /// A block of the history of recent changes. Only checkpoints contain this kind: see
     /// `history_checkpoint.rs`.
     HistoryBlock = 4,
+    /// A user, from feature level 4 on. The rest of the element's name is the user's id.
+    User = 5,
+    /// A role, from feature level 4 on. The rest of the element's name is the role's name.
+    Role = 6,
+    /// The access mode, from feature level 4 on. The element's name has no further bytes.
+    AccessMode = 7,
     /// An ACL, from feature level 4 on. The rest of the element's name is the id of the list.
     Acl = 8,
 }
@@ -46,6 +53,9 @@ impl ElementKind {
             2 => Self::Session,
             3 => Self::StoredResult,
             4 => Self::HistoryBlock,
+            5 => Self::User,
+            6 => Self::Role,
+            7 => Self::AccessMode,
             8 => Self::Acl,
             other => return Err(DecodeError::Kind(*other)),
         };
@@ -106,6 +116,42 @@ pub(super) fn parse_acl_key(key: &Key) -> Option<u32> {
     u32::try_from(id).ok().filter(|id| *id != 0 && rest.is_empty())
 }
 
+/// The parsed key of a user, of a role, or of the access mode.
+pub(crate) enum AccessKey {
+    User(UserId),
+    Role(AccessName),
+    Mode,
+}
+
+impl AccessKey {
+    pub(crate) fn to_key(&self) -> Key {
+        match self {
+            Self::User(UserId(id)) => internal_key(ElementKind::User, &[id.get()]),
+            Self::Role(name) => {
+                let kind = char::from(ElementKind::Role as u8);
+                Key::from(&*format!("{INTERNAL_KEY_PREFIX}{kind}{name}"))
+            }
+            Self::Mode => internal_key(ElementKind::AccessMode, &[]),
+        }
+    }
+
+    /// `None` for all other elements.
+    pub(super) fn parse(key: &Key) -> Option<Self> {
+        let name = key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8])?;
+        match ElementKind::split_name(name).ok()? {
+            (ElementKind::User, digits) => match read_digits(digits)? {
+                (id @ 1.., []) => Some(Self::User(UserId(Revision::new(id)))),
+                _ => None,
+            },
+            (ElementKind::Role, name) => {
+                AccessName::parse(core::str::from_utf8(name).ok()?).ok().map(Self::Role)
+            }
+            (ElementKind::AccessMode, []) => Some(Self::Mode),
+            _ => None,
+        }
+    }
+}
+
 pub(crate) fn session_key(session: SessionId) -> Key {
     internal_key(ElementKind::Session, &[session.get()])
 }
@@ -134,9 +180,9 @@ pub(crate) fn parse_session_key(key: &Key) -> Option<SessionKey> {
         ElementKind::split_name(key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8])?).ok()?;
     let (id, rest) = read_digits(rest).filter(|(id, _)| *id != 0)?;
     let sequence = match kind {
-        ElementKind::Node | ElementKind::HistoryBlock | ElementKind::Acl => return None,
         ElementKind::Session => None,
         ElementKind::StoredResult => Some(read_digits(rest)?),
+        _ => return None,
     };
     let rest = sequence.map_or(rest, |(_, rest)| rest);
     rest.is_empty().then_some(SessionKey {
@@ -160,11 +206,19 @@ pub(super) fn from_item(name: &[u8], value: &[u8]) -> Result<(Key, Node), Decode
             check_key(key).map_err(DecodeError::Path)?;
             key.into()
         }
-        ElementKind::Session | ElementKind::StoredResult | ElementKind::Acl => {
+        ElementKind::Session
+        | ElementKind::StoredResult
+        | ElementKind::User
+        | ElementKind::Role
+        | ElementKind::AccessMode
+        | ElementKind::Acl => {
             let mut key = String::from(INTERNAL_KEY_PREFIX);
             key.push_str(to_str(name)?);
             let key = Key::from(&*key);
-            if parse_session_key(&key).is_none() && parse_acl_key(&key).is_none() {
+            if parse_session_key(&key).is_none()
+                && parse_acl_key(&key).is_none()
+                && AccessKey::parse(&key).is_none()
+            {
                 return Err(DecodeError::Number);
             }
             key

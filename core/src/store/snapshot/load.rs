@@ -1,7 +1,8 @@
 //! Loading of a tree from the elements of a snapshot or checkpoint.
 
 use super::format::{
-    ElementKind, SessionKey, from_item, is_internal_key, parse_acl_key, parse_session_key,
+    AccessKey, ElementKind, SessionKey, from_item, is_internal_key, parse_acl_key,
+    parse_session_key,
 };
 use crate::api::{Key, Owner, Permissions, parent_key};
 use crate::replica::LoadError;
@@ -53,6 +54,9 @@ impl Store {
         if let Some(id) = parse_acl_key(&key) {
             self.load_acl(id, node.value())?;
         }
+        if let Some(access_key) = AccessKey::parse(&key) {
+            self.load_access_element(access_key, &node)?;
+        }
         self.mark_loaded(node.revisions().last_change);
         self.account_for_added_element(&key, &node);
         self.loaded_elements.push((key, node));
@@ -77,6 +81,7 @@ impl Store {
         let mut loaded = core::mem::take(&mut self.loaded_elements);
         loaded.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.check_sessions(&loaded)?;
+        self.check_loaded_access()?;
         if !self.indexes.acls.is_consistent() {
             return Err(LoadError::Inconsistent(
                 "the ACL of a node is missing, or an ACL is unused",
@@ -98,6 +103,7 @@ impl Store {
                     let session = SessionState::decode(node.value())
                         .map_err(|error| error.to_load_error("a session"))?;
                     self.indexes.attach_session(id, None, session.attached_at);
+                    self.indexes.access.set_session_owner(id, session.owner);
                     if sessions.insert(id, session).is_some() {
                         return Err(LoadError::Inconsistent("two elements are the same session"));
                     }
@@ -105,7 +111,7 @@ impl Store {
                 Some(SessionKey { session: id, sequence: Some(sequence) }) => {
                     results.entry(id).or_default().push((sequence, node))
                 }
-                None if parse_acl_key(key).is_some() => {}
+                None if parse_acl_key(key).is_some() || AccessKey::parse(key).is_some() => {}
                 None => return Err(LoadError::Malformed("an element of the state")),
             }
         }

@@ -18,8 +18,9 @@ mod watches;
 mod zookeeper;
 
 use super::Store;
+use super::access::checker::RoleChecker;
 use super::tree::access::{AuthorizedTree, Principal};
-use crate::api::{Command, KeyValue, Page, Path, Response, WriteResult};
+use crate::api::{Caller, Command, KeyValue, Page, Path, Response, WriteResult};
 use crate::replica::application::Application;
 use crate::zab::{ItemChange, SnapshotItem};
 use alloc::string::String;
@@ -30,7 +31,9 @@ use reference_tree::{ReferenceTree, entry_meta};
 /// Reads that ignore ACLs.
 impl Store {
     fn get(&self, path: &Path) -> Option<KeyValue> {
-        AuthorizedTree::new(self, Principal::System).get(path).unwrap()
+        AuthorizedTree::new(self, &RoleChecker::new(Caller::Process), Principal::System)
+            .get(path)
+            .unwrap()
     }
 
     fn list(
@@ -41,7 +44,8 @@ impl Store {
         limit: u32,
         with_values: bool,
     ) -> Option<Page> {
-        let tree = AuthorizedTree::new(self, Principal::System);
+        let roles = RoleChecker::new(Caller::Process);
+        let tree = AuthorizedTree::new(self, &roles, Principal::System);
         tree.list(path, recursive, after, limit, with_values).ok()
     }
 }

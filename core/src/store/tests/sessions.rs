@@ -4,8 +4,8 @@ use super::fixture::{SECRET, TreeFixture, add, add_sequential, txn, txn_failure}
 use super::reference_tree::entry_meta;
 use super::{checkpoint_changes, path, set, snapshot_items};
 use crate::api::{
-    Attachment, Command, CommandError, CreateMode, Owner, Query, Response, Secret, SessionCommand,
-    SessionError, SessionInfo, SessionSeq, Step,
+    Attachment, Caller, Command, CommandError, CreateMode, Owner, Query, Response, Secret,
+    SessionCommand, SessionError, SessionInfo, SessionSeq, Step,
 };
 use crate::replica::Request;
 use crate::replica::application::Application;
@@ -66,7 +66,7 @@ fn out_of_order_command_is_answered_without_logging() {
         let command = Command::Sequenced(seq, Box::new(set("a", "2"))).encode();
         fixture
             .tree
-            .known_response(&command, |id| *id == (attachment, in_flight))
+            .known_response(&command, |id| *id == (Caller::Anonymous, attachment, in_flight))
             .map(|(_, response)| response)
     };
     assert_eq!(known_response(2, 1, 0), None, "the previous command was applied");
@@ -549,7 +549,8 @@ fn arb_action() -> impl Strategy<Value = ClientAction> {
 impl TreeFixture {
     /// Returns the open session with this index, if there is one.
     fn nth_session(&self, index: u64) -> Option<SessionInfo> {
-        let Response::Sessions { sessions, has_more: false } = self.tree.list_sessions(None, 100)
+        let Response::Sessions { sessions, has_more: false } =
+            self.tree.query(&Query::Sessions { after: None, limit: 100 })
         else {
             panic!("that many sessions were not opened");
         };

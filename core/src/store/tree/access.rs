@@ -1,18 +1,21 @@
 //! Access control. Commands and queries reach nodes only through an [`AuthorizedTree`], which checks
-//! the ACL of each node that they actually touch. This file has its reads, and `edit.rs` its writes.
+//! the caller's roles for each key that they actually touch, and then the ACL of its node. This file
+//! has its reads, and `edit.rs` its writes.
 
 use super::Store;
 use super::acl_table::AclTable;
 use super::node::Node;
 use crate::api::{
-    Acl, CommandError, Key, KeyValue, Path, Permissions, Stat, ZkIds, is_below, parent_key,
+    Acl, CommandError, Key, KeyValue, Path, Permission, Permissions, Stat, ZkIds, is_below,
+    parent_key,
 };
+use crate::store::access::checker::RoleChecker;
 use crate::store::codec::acl::EncodedIds;
 use alloc::collections::BTreeMap;
 use core::cell::RefCell;
 use core::ops::Deref;
 
-/// The identity whose permissions apply to a request.
+/// The identity that ACLs see in a request.
 #[derive(Clone, Copy)]
 pub(crate) enum Principal<'a> {
     /// `world:anyone`, the identity of all native clients.
@@ -21,11 +24,11 @@ pub(crate) enum Principal<'a> {
     Reader(&'a ZkIds),
     /// A ZooKeeper connection that writes, with the ids in its command.
     Writer(EncodedIds<'a>),
-    /// The ensemble itself, or a tool that works on its files. ACLs do not apply.
+    /// The ensemble itself, a native admin, or a tool that works on files. ACLs do not apply.
     System,
 }
 
-/// Checks the permissions of one request.
+/// Checks the ACLs for one request.
 pub(super) struct AccessChecker<'a> {
     principal: Principal<'a>,
     /// The principal's permissions in each list that was searched. A multi can refer to the same
@@ -66,9 +69,11 @@ impl AccessChecker<'_> {
 
 /// The tree as one principal may see and change it. `S` is `&Store` or `&mut Store`.
 ///
-/// As in ZooKeeper, everybody may learn whether a key exists.
+/// An ACL does not hide whether a key exists, as in ZooKeeper. A role does: it is checked before the
+/// key is looked up.
 pub(crate) struct AuthorizedTree<'a, S> {
     pub(super) store: S,
+    pub(super) roles: &'a RoleChecker,
     pub(super) checker: AccessChecker<'a>,
 }
 
@@ -76,18 +81,32 @@ pub(crate) struct AuthorizedTree<'a, S> {
 pub(crate) type ListedKey<'a> = (&'a Key, Option<&'a Node>);
 
 impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
-    pub(crate) const fn new(store: S, principal: Principal<'a>) -> Self {
+    pub(crate) const fn new(store: S, roles: &'a RoleChecker, principal: Principal<'a>) -> Self {
         let permissions_by_list = RefCell::new(BTreeMap::new());
-        Self { store, checker: AccessChecker { principal, permissions_by_list } }
+        Self { store, roles, checker: AccessChecker { principal, permissions_by_list } }
     }
 
-    pub(crate) fn exists(&self, key: &str) -> bool {
-        self.store.node_by_str(key).is_some()
+    /// Fails if the caller's roles lack a permission on a key, and so on its whole subtree.
+    #[inline]
+    pub(crate) fn require(&self, permission: Permission, key: &[u8]) -> Result<(), CommandError> {
+        self.roles.require(self.store.access(), permission, key)
+    }
+
+    /// True if [`Self::require`] would neither fail nor report anything.
+    #[inline]
+    pub(crate) fn is_granted(&self, permission: Permission, key: &[u8]) -> bool {
+        self.roles.is_granted(self.store.access(), permission, key)
+    }
+
+    pub(crate) fn require_watch(&self, key: &Key) -> Result<(), CommandError> {
+        self.require(Permission::Read, key.as_bytes())?;
+        self.require(Permission::Watch, key.as_bytes())
     }
 
     /// A node, or `None` if it does not exist. Needs READ.
     #[inline]
     pub(crate) fn read(&self, key: &Key) -> Result<Option<&Node>, CommandError> {
+        self.require(Permission::Read, key.as_bytes())?;
         let Some(node) = self.store.node(key) else { return Ok(None) };
         self.check(node, Permissions::READ)?;
         Ok(Some(node))
@@ -102,8 +121,11 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
         }))
     }
 
-    /// The stat of a node on which the principal has one of the permissions `wanted`.
+    /// The stat of a node on which the principal has one of the permissions `wanted`. The roles must
+    /// allow to read the node for READ, and to write it for all others.
     pub(crate) fn authorize(&self, key: &Key, wanted: Permissions) -> Result<Stat, CommandError> {
+        let is_read = wanted == Permissions::READ;
+        self.require(if is_read { Permission::Read } else { Permission::Write }, key.as_bytes())?;
         let node = self.store.node(key).ok_or(CommandError::NotFound)?;
         self.check(node, wanted)?;
         Ok(node.stat())
@@ -111,6 +133,7 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
 
     /// The ACL of a node, and the node. Needs READ or ADMIN. Without ADMIN, digests are masked.
     pub(crate) fn read_acl(&self, key: &Key) -> Result<(Acl, &Node), CommandError> {
+        self.require(Permission::Read, key.as_bytes())?;
         let node = self.store.node(key).ok_or(CommandError::NotFound)?;
         self.check(node, Permissions::READ | Permissions::ADMIN)?;
         let acl = self.store.indexes.acls.get(node.stat().access.list);

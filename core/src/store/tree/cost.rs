@@ -1,7 +1,9 @@
 //! The cost of a request, which a node estimates before it starts the request.
 
 use super::Store;
-use crate::api::{Command, Path, SessionCommand, Step, ZkCommand};
+use crate::api::{
+    AccessMode, Caller, Command, Key, Path, Permission, SessionCommand, Step, ZkCommand,
+};
 
 /// Minimum cost of each check and each step of a transaction, in bytes. An element can be encoded
 /// in four bytes, but takes as long to process as a much larger part of a value.
@@ -17,19 +19,30 @@ pub fn request_cost(bytes: usize, elements: usize) -> usize {
 }
 
 impl Command {
-    /// Number of checks and steps of a transaction, or of operations of a multi. 0 for a single
-    /// write.
+    /// Number of checks and steps of a transaction, of operations of a multi, or of the names and
+    /// grants in a change of a user or role. 0 for a single write.
     pub(crate) fn txn_element_count(&self) -> usize {
         match self {
             Self::Txn(txn) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
             Self::ZooKeeper(ZkCommand::Write { ops, .. }) if ops.len() > 1 => ops.len(),
-            Self::Sequenced(_, command) => command.txn_element_count(),
+            Self::Access(command) => command.element_count(),
+            Self::Sequenced(_, command) | Self::AsCaller(_, command) => command.txn_element_count(),
             _ => 0,
         }
     }
 }
 
 impl Store {
+    /// True if setting a key to a value of this size may need more memory. The result decides
+    /// whether a full node refuses the write, so it must reveal nothing about a forbidden key.
+    pub(crate) fn may_value_grow(&self, caller: Caller, path: &str, value_bytes: usize) -> bool {
+        let key = Key::from_path(path);
+        let table = self.access();
+        let is_forbidden = table.mode() == AccessMode::On
+            && !table.has_grant(caller, Permission::Write, key.as_bytes());
+        is_forbidden || self.node(&key).is_none_or(|node| node.value().len() < value_bytes)
+    }
+
     /// Number of keys that a command would delete or examine in the current state, in addition to
     /// those that it names. Counts both branches of a transaction, and stops at about `limit`.
     #[doc(hidden)]

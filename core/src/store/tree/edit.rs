@@ -1,5 +1,8 @@
 //! The writes of an [`AuthorizedTree`]. A write that fails has changed nothing, unless its
 //! documentation says otherwise.
+//!
+//! Each needs the role permission `write` on its key, and none on an existing parent. If a parent is
+//! missing or ephemeral, only a caller who may write that parent learns the reason.
 
 use super::access::AuthorizedTree;
 use super::acl_table::OPEN_ACL_ID;
@@ -8,7 +11,8 @@ use super::metadata::PrivateStat;
 use super::node::Node;
 use super::{Store, UndoLog};
 use crate::api::{
-    AclRef, CommandError, Key, Owner, Path, Permissions, Stat, WriteResult, parent_key,
+    AclRef, CommandError, Key, Owner, ParentPolicy, Path, Permission, Permissions, Stat,
+    WriteResult, parent_key,
 };
 use crate::store::codec::acl::EncodedAcl;
 use crate::store::snapshot::format::acl_key;
@@ -55,6 +59,16 @@ impl AuthorizedTree<'_, &mut Store> {
         result
     }
 
+    /// Part of a planted bug: runs `action` with the roles of the process.
+    #[cfg(feature = "mutants")]
+    pub(crate) fn without_roles<T>(
+        &mut self,
+        action: impl FnOnce(&mut AuthorizedTree<'_, &mut Store>) -> T,
+    ) -> T {
+        let roles = crate::store::access::checker::RoleChecker::new(crate::api::Caller::Process);
+        action(&mut AuthorizedTree::new(self.store, &roles, super::access::Principal::Anyone))
+    }
+
     /// Number of changes since [`Self::atomically`] began.
     pub(crate) fn change_count(&self) -> usize {
         self.store.undo_log.as_ref().map_or(0, |undo| undo.change_count)
@@ -72,6 +86,7 @@ impl AuthorizedTree<'_, &mut Store> {
 
     /// Creates a node and its missing parents. Needs CREATE on the closest existing ancestor.
     pub(crate) fn create(&mut self, meta: EntryMeta, key: &Key, new: NewNode<'_>) -> WriteResult {
+        self.require(Permission::Write, key.as_bytes())?;
         if self.store.node(key).is_some() {
             return Err(CommandError::Exists);
         }
@@ -101,8 +116,14 @@ impl AuthorizedTree<'_, &mut Store> {
         while let Some(parent) = parent_key(child) {
             match self.count_new_child(meta, parent) {
                 Ok(_) => break,
-                Err(CommandError::NotFound) => missing_parents.push(parent),
-                Err(error) => return Err(error),
+                Err(CommandError::PermissionDenied) => return Err(CommandError::PermissionDenied),
+                Err(error) => {
+                    mutant!(UncheckedParent, self.require(Permission::Write, parent.as_bytes())? => ());
+                    if error != CommandError::NotFound {
+                        return Err(error);
+                    }
+                    missing_parents.push(parent);
+                }
             }
             if missing_parents.len() > MAX_CREATED_PARENTS {
                 return Err(CommandError::NoParent);
@@ -132,6 +153,59 @@ impl AuthorizedTree<'_, &mut Store> {
         })
     }
 
+    /// Fails unless the parent of a key that the caller wants to write exists.
+    pub(crate) fn require_parent_of(&self, key: &Key) -> Result<(), CommandError> {
+        self.require(Permission::Write, key.as_bytes())?;
+        parent_key(key).map_or(Ok(()), |parent| self.require_existing_parent(parent))
+    }
+
+    /// The caller's permission on the child must have been checked.
+    fn require_existing_parent(&self, parent: &str) -> Result<(), CommandError> {
+        if self.store.node_by_str(parent).is_some() {
+            return Ok(());
+        }
+        self.require(Permission::Write, parent.as_bytes())?;
+        Err(CommandError::NoParent)
+    }
+
+    /// The stat of the parent of a new node. `child_key` computes the key of that node from the
+    /// stat. Needs CREATE.
+    pub(crate) fn authorize_parent(
+        &self,
+        parent: &Key,
+        child_key: impl FnOnce(&Stat) -> Key,
+    ) -> Result<Stat, CommandError> {
+        let node = self.store.node(parent);
+        let stat = node.map(Node::stat).unwrap_or_default();
+        if !self.is_granted(Permission::Write, parent.as_bytes()) {
+            self.require(Permission::Write, child_key(&stat).as_bytes())?;
+            self.require_existing_parent(parent)?;
+        }
+        self.check(node.ok_or(CommandError::NotFound)?, Permissions::CREATE)?;
+        Ok(stat)
+    }
+
+    /// Checks the caller's roles for the next sequential child of a native client. Changes nothing.
+    pub(crate) fn require_sequential_child(
+        &mut self,
+        parent: &Path,
+        prefix: &str,
+        parents: ParentPolicy,
+    ) -> Result<(), CommandError> {
+        let key = parent.to_key();
+        mutant!(SequentialKeyCheckedByParent => self.require(Permission::Write, key.as_bytes())?);
+        if !self.is_granted(Permission::Write, key.as_bytes()) {
+            let (child, examined_names) = self.store.peek_sequential_path(parent, prefix);
+            self.charge(examined_names);
+            let child = child.as_ref().unwrap_or(parent);
+            self.require(Permission::Write, child.to_key().as_bytes())?;
+        }
+        match parents {
+            ParentPolicy::Make => Ok(()),
+            ParentPolicy::Need => self.require_existing_parent(&key),
+        }
+    }
+
     /// Path of the next sequential child of a native client. Needs CREATE. Can change the parent's
     /// stat even if it fails, so it must be called within [`Self::atomically`].
     pub(crate) fn next_sequential_path(
@@ -152,6 +226,7 @@ impl AuthorizedTree<'_, &mut Store> {
         value: Option<&[u8]>,
         condition: impl FnOnce(&Stat) -> Result<(), CommandError>,
     ) -> WriteResult {
+        self.require(Permission::Write, key.as_bytes())?;
         self.store.set_value(meta, key, value, |stat, acls| {
             self.checker.check(acls, stat, Permissions::WRITE)?;
             condition(stat)
@@ -185,6 +260,7 @@ impl AuthorizedTree<'_, &mut Store> {
         max_keys: Option<usize>,
         condition: impl FnOnce(&Stat) -> Result<(), CommandError>,
     ) -> WriteResult {
+        self.require(Permission::Write, key.as_bytes())?;
         let parent = parent_key(key).ok_or(CommandError::RootNotDeletable)?;
         self.check_if_present(parent, Permissions::DELETE)?;
         let stat = self.store.node(key).ok_or(CommandError::NotFound)?.stat();
@@ -213,6 +289,7 @@ impl AuthorizedTree<'_, &mut Store> {
     ///
     /// Needs DELETE on the parent of the subtree, and on the parent of each deleted node.
     pub(crate) fn clear(&mut self, meta: EntryMeta, key: &Key, max_keys: usize) -> WriteResult {
+        self.require(Permission::Write, key.as_bytes())?;
         let parent = parent_key(key).ok_or(CommandError::RootNotDeletable)?;
         self.check_if_present(parent, Permissions::DELETE)?;
         let stat = self.store.node(key).ok_or(CommandError::NotFound)?.stat();

@@ -72,7 +72,7 @@ impl Store {
         keys.take(max_keys).collect()
     }
 
-    /// A session, a stored result or an ACL.
+    /// An element that is not a node, such as a session.
     pub(crate) fn internal_element(&self, key: &Key) -> Option<&Node> {
         debug_assert!(is_internal_key(key));
         self.nodes.get(key)
@@ -91,7 +91,7 @@ impl Store {
         ElementView(&self.nodes)
     }
 
-    /// Number of nodes, sessions, stored results and ACLs.
+    /// Number of nodes and other elements.
     pub(crate) fn total_element_count(&self) -> usize {
         self.nodes.len()
     }

@@ -56,7 +56,25 @@ impl Store {
             })?;
         }
         mutant!(NumberByPresent: number = stat.children);
-        parent_path.child(&format!("{prefix}{number:010}")).map_err(|_| CommandError::PathTooLong)
+        sequential_path(parent_path, prefix, number)
+    }
+
+    /// The result that [`Self::next_sequential_path`] would have, and the number of names that the
+    /// search has examined in vain.
+    pub(super) fn peek_sequential_path(
+        &self,
+        parent_path: &Path,
+        prefix: &str,
+    ) -> (Result<Path, CommandError>, usize) {
+        let parent = parent_path.to_key();
+        let count = self.node(&parent).map_or(0, |node| node.stat().children_ever_created());
+        let mut skipped_names = self.suffix_search_skip_count;
+        let highest = self.highest_suffix(&parent, prefix, &mut skipped_names);
+        let number = highest.map_or(count, |highest| count.max(highest + 1));
+        (
+            sequential_path(parent_path, prefix, number),
+            skipped_names - self.suffix_search_skip_count,
+        )
     }
 
     /// Highest number that follows the prefix in the name of an existing child. Adds the examined
@@ -114,4 +132,8 @@ impl Store {
         }
         None
     }
+}
+
+fn sequential_path(parent: &Path, prefix: &str, number: u64) -> Result<Path, CommandError> {
+    parent.child(&format!("{prefix}{number:010}")).map_err(|_| CommandError::PathTooLong)
 }

@@ -5,8 +5,9 @@ use super::node_map::NodeMap;
 use crate::api::Key;
 use core::ops::Bound;
 
-/// All elements: the nodes of the tree, sessions, stored results and ACLs. Snapshots, checkpoints,
-/// expiry and estimates of costs use this view. Requests of clients must use `access.rs` instead.
+/// All elements: the nodes of the tree, sessions, stored results, ACLs, users and roles. Snapshots,
+/// checkpoints, expiry and estimates of costs use this view. Requests of clients must use
+/// `access.rs` instead.
 #[derive(Clone, Copy)]
 pub(crate) struct ElementView<'a>(pub(super) &'a NodeMap<Node>);
 

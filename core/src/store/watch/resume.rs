@@ -5,7 +5,8 @@
 //! value was last set, and at which a child was last added or deleted.
 
 use super::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
-use crate::api::{Key, Watch, WatchReport, WatchScope, WatchStatus, parent_key};
+use crate::api::{CommandError, Key, Watch, WatchReport, WatchScope, WatchStatus, parent_key};
+use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
 use crate::store::tree::access::{AuthorizedTree, Principal};
 use crate::types::Revision;
@@ -14,17 +15,29 @@ use alloc::vec::Vec;
 impl Store {
     /// Returns the changes that a watch must report to a client that has received all changes up to
     /// `after`.
-    pub(crate) fn changes_since(&self, watch: &Watch, after: Option<Revision>) -> WatchReport {
+    pub(crate) fn changes_since(
+        &self,
+        roles: &RoleChecker,
+        watch: &Watch,
+        after: Option<Revision>,
+    ) -> Result<WatchReport, CommandError> {
+        let tree = AuthorizedTree::new(self, roles, Principal::Anyone);
+        let allowed = tree.require_watch(&watch.path.to_key());
+        mutant!(UncheckedWatchHistory: allowed = if after.is_some() { Ok(()) } else { allowed });
+        allowed?;
         let report = self.history.changes_after(watch, after);
-        let tree = AuthorizedTree::new(self, Principal::Anyone);
-        match after {
+        // The search may reach an ancestor that the caller cannot read. That only ends the search,
+        // so it is not audited.
+        let unaudited_roles = RoleChecker::new(roles.caller());
+        let tree = AuthorizedTree::new(self, &unaudited_roles, Principal::Anyone);
+        Ok(match after {
             Some(after)
                 if report.status == WatchStatus::ChangesLost && tree.is_unchanged(watch, after) =>
             {
                 WatchReport { changes: Vec::new(), status: WatchStatus::Live }
             }
             _ => report,
-        }
+        })
     }
 }
 
@@ -68,8 +81,8 @@ impl AuthorizedTree<'_, &Store> {
     fn is_absent_since(&self, key: &str, after: Revision) -> bool {
         let mut ancestor = parent_key(key);
         while let Some(parent) = ancestor {
-            if self.exists(parent) {
-                let Ok(Some(node)) = self.read(&Key::from(parent)) else { return false };
+            let Ok(node) = self.read(&Key::from(parent)) else { return false };
+            if let Some(node) = node {
                 let stat = node.stat();
                 return stat.created <= after && stat.children_changed <= after;
             }

@@ -1,6 +1,6 @@
 //! The memory and time that the requests of ZooKeeper's clients need.
 
-use crate::api::{Key, Path, ZkOp, ZkQuery, ZkRead, ZkResponse};
+use crate::api::{Caller, Path, ZkOp, ZkQuery, ZkRead, ZkResponse};
 use crate::store::codec::zookeeper::{ZkOpRef, ZkWriteRef};
 use crate::store::tree::Store;
 
@@ -62,12 +62,11 @@ impl ZkWriteRef<'_> {
 
 impl Store {
     /// True if a write may increase the memory usage of the current state.
-    pub(crate) fn may_zk_write_grow(&self, write: &ZkWriteRef<'_>) -> bool {
+    pub(crate) fn may_zk_write_grow(&self, caller: Caller, write: &ZkWriteRef<'_>) -> bool {
         write.ops().any(|op| match op {
             ZkOpRef::Create(_) => true,
             ZkOpRef::SetData { path, data, .. } => {
-                let node = self.all_elements().get(&Key::from_path(path));
-                node.is_none_or(|node| node.value().len() < data.map_or(0, <[u8]>::len))
+                self.may_value_grow(caller, path, data.map_or(0, <[u8]>::len))
             }
             ZkOpRef::SetAcl { acl, .. } => !acl.is_open(),
             ZkOpRef::Delete { .. } | ZkOpRef::Check { .. } | ZkOpRef::Fail(_) => false,

@@ -7,6 +7,7 @@ use crate::api::{
     Key, NameList, Path, Response, SEPARATOR, ZkError, ZkEvent, ZkEventKind, ZkQuery, ZkRead,
     ZkResponse, ZkStat, ZkWatch, ZkWatchKind,
 };
+use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
 use crate::store::tree::access::{AuthorizedTree, Principal};
 use crate::store::tree::node::Node;
@@ -54,11 +55,11 @@ struct QueryRunner<'a> {
 }
 
 impl Store {
-    pub(crate) fn answer_zk_query(&self, query: &ZkQuery) -> Response {
-        if let Err(error) = self.check_attachment(query.attachment) {
+    pub(crate) fn answer_zk_query(&self, roles: &RoleChecker, query: &ZkQuery) -> Response {
+        if let Err(error) = self.check_attachment(roles, query.attachment) {
             return Response::Session(Err(error));
         }
-        let tree = AuthorizedTree::new(self, Principal::Reader(&query.ids));
+        let tree = AuthorizedTree::new(self, roles, Principal::Reader(&query.ids));
         let runner = QueryRunner { store: self, tree, session: query.attachment.session };
         let mut budget = ReplyBudget(query.max_reply_bytes);
         let result = match &query.read {
@@ -204,10 +205,16 @@ impl QueryRunner<'_> {
         Ok(ZkResponse::Paths(paths))
     }
 
+    /// Drops the watches that the caller's roles forbid. Clients ignore an error in the reply, so a
+    /// refusal of the whole request would silently end their other watches too.
     fn restore_watches(&self, since: Revision, requested: &[ZkWatch]) -> ZkResponse {
         let mut missed = Vec::new();
         let mut watches = Vec::new();
-        for watch in requested {
+        let is_allowed = |watch: &&ZkWatch| {
+            is_reserved(watch.path.as_str())
+                || self.tree.require_watch(&watch.path.to_key()).is_ok()
+        };
+        for watch in requested.iter().filter(is_allowed) {
             match self.missed_event(since, watch) {
                 Some(kind) => missed.push(ZkEvent { kind, path: watch.path.clone() }),
                 None => watches.push(watch.clone()),

@@ -85,7 +85,8 @@ impl AuthorizedTree<'_, &mut Store> {
         if is_reserved(create.parent) {
             return Err(system_child_error(create, SystemNode::find(create.parent)?));
         }
-        let parent = self.authorize(&Key::from_path(create.parent), Permissions::CREATE);
+        let child_key = |parent: &Stat| Key::from_path(&new_path_text(create, parent));
+        let parent = self.authorize_parent(&Key::from_path(create.parent), child_key);
         let path = new_path(create, &parent.map_err(to_zk_error)?)?;
         if path.as_str() == SYSTEM_ROOT_NAME {
             return Err(ZkError::NodeExists);
@@ -153,13 +154,19 @@ fn system_child_error(create: &CreateRef<'_>, parent: SystemNode) -> ZkError {
     }
 }
 
-/// The path of a new node, with its sequence number. `parent` is the stat of its parent.
-fn new_path(create: &CreateRef<'_>, parent: &Stat) -> Result<Path, ZkError> {
+/// The path of a new node, with its sequence number. It may be invalid. `parent` is the stat of its
+/// parent.
+fn new_path_text(create: &CreateRef<'_>, parent: &Stat) -> String {
     let mut path = join(create.parent, create.name);
     if create.is_sequential {
         // Native clients skip the numbers in existing names, but that would change `cversion`.
         path.push_str(&format!("{:010}", parent.children_ever_created()));
     }
+    path
+}
+
+fn new_path(create: &CreateRef<'_>, parent: &Stat) -> Result<Path, ZkError> {
+    let path = new_path_text(create, parent);
     let is_valid = path.len() <= MAX_PATH_BYTES
         && !create.name.contains('/')
         && (path.is_empty() || path.split('/').all(is_valid_znode_name));

@@ -1,0 +1,90 @@
+//! Answers the queries about users and roles.
+
+use super::checker::RoleChecker;
+use super::table::AccessTable;
+use crate::api::{
+    AccessError, AccessName, AccessQuery, AccessResponse, CommandError, Explanation, Grant, Path,
+    Permission, RoleInfo, UserInfo,
+};
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+/// A page ends with the entry that makes it this large.
+const PAGE_TARGET_BYTES: usize = 64 << 10;
+
+/// Approximate size of a name, token or grant in a reply, without its text.
+const REPLY_ENTRY_BYTES: usize = 16;
+
+impl AccessTable {
+    pub(crate) fn answer(
+        &self,
+        roles: &RoleChecker,
+        query: &AccessQuery,
+    ) -> Result<AccessResponse, CommandError> {
+        Ok(match query {
+            AccessQuery::Users { from, limit } => {
+                roles.require_admin(self)?;
+                let users = self.users_from(from.as_ref()).map(|(id, user)| user.to_info(id));
+                let (users, has_more) = take_page(users, *limit, UserInfo::memory_bytes);
+                AccessResponse::Users { users, has_more }
+            }
+            AccessQuery::Roles { from, limit } => {
+                roles.require_admin(self)?;
+                let start = from.as_ref().map_or(Bound::Unbounded, Bound::Included);
+                let names = self.roles().range((start, Bound::Unbounded)).map(|(name, _)| name);
+                let infos = names.map(|name| self.role_info(name, |_| true));
+                let (roles, has_more) = take_page(infos, *limit, RoleInfo::memory_bytes);
+                AccessResponse::Roles { roles, has_more }
+            }
+            AccessQuery::Explain { user, permission, path } => {
+                if self.caller_named(user) != Some(roles.caller()) {
+                    roles.require_admin(self)?;
+                }
+                let explanation = self.explain(user, *permission, path);
+                explanation.map_or_else(AccessResponse::Failed, AccessResponse::Explanation)
+            }
+            AccessQuery::Identify(identity) => self
+                .authenticate(identity)
+                .map_or_else(AccessResponse::Failed, AccessResponse::Authenticated),
+        })
+    }
+
+    fn explain(
+        &self,
+        name: &AccessName,
+        permission: Permission,
+        path: &Path,
+    ) -> Result<Explanation, AccessError> {
+        let caller = self.caller_named(name).ok_or(AccessError::UserNotFound)?;
+        let role_names = self.user_named(name).into_iter().flat_map(|(_, user)| &user.roles);
+        let covers_key = |grant: &Grant| path.starts_with(&grant.prefix);
+        Ok(Explanation {
+            mode: self.mode(),
+            is_allowed: self.allows(caller, permission, path),
+            roles: role_names.map(|role| self.role_info(role, covers_key)).collect(),
+        })
+    }
+
+    fn role_info(&self, name: &AccessName, is_included: impl Fn(&Grant) -> bool) -> RoleInfo {
+        let grants = self.roles().get(name).into_iter().flat_map(|role| role.grants());
+        RoleInfo::new(name.clone(), grants.filter(|grant| is_included(grant)).cloned().collect())
+    }
+}
+
+/// Returns the first entries, and whether more follow.
+fn take_page<T>(
+    mut entries: impl Iterator<Item = T>,
+    limit: u32,
+    entry_bytes: fn(&T, usize) -> usize,
+) -> (Vec<T>, bool) {
+    let mut page = Vec::new();
+    let mut bytes = 0;
+    while page.len() < limit as usize
+        && bytes < PAGE_TARGET_BYTES
+        && let Some(entry) = entries.next()
+    {
+        bytes += entry_bytes(&entry, REPLY_ENTRY_BYTES);
+        page.push(entry);
+    }
+    (page, entries.next().is_some())
+}
