@@ -133,6 +133,7 @@ impl TryFrom<wire::Write> for Command {
             Wire::Access(change) => Self::Access(Box::new(change.try_into()?)),
             Wire::OpenSession(open) => Self::Session(open.try_into()?),
             Wire::AttachSession(attach) => Self::Session(attach.try_into()?),
+            Wire::ClaimSession(claim) => Self::Session(claim.try_into()?),
             Wire::EndSession(attachment) => {
                 Self::Session(SessionCommand::End(attachment.try_into()?))
             }

@@ -31,6 +31,10 @@ pub(crate) fn command_to_wire(command: SessionCommand) -> wire::write::Command {
             })
         }
         SessionCommand::End(attachment) => Wire::EndSession(attachment.into()),
+        SessionCommand::Claim { attachment, secret } => Wire::ClaimSession(wire::ClaimSession {
+            attachment: Some(attachment.into()),
+            secret: secret_bytes(secret),
+        }),
         _ => unknown_variant(),
     }
 }
@@ -69,6 +73,17 @@ impl TryFrom<wire::AttachSession> for SessionCommand {
             secret: secret_from_wire(&wire.secret)?,
             timeout: timeout_from_wire(wire.timeout_ms)?,
             max_attached_at: Revision::new(wire.upto),
+        })
+    }
+}
+
+impl TryFrom<wire::ClaimSession> for SessionCommand {
+    type Error = DecodeError;
+
+    fn try_from(wire: wire::ClaimSession) -> Result<Self, DecodeError> {
+        Ok(Self::Claim {
+            attachment: decode_required(wire.attachment, "claim_session.attachment")?,
+            secret: secret_from_wire(&wire.secret)?,
         })
     }
 }

@@ -66,6 +66,8 @@ fn session_command() -> BoxedStrategy<SessionCommand> {
             }
         }),
         attachment().prop_map(SessionCommand::End),
+        (attachment(), secret())
+            .prop_map(|(attachment, secret)| SessionCommand::Claim { attachment, secret }),
     ]
     .boxed()
 }

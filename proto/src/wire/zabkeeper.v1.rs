@@ -1387,7 +1387,7 @@ pub struct Write {
     /// client repeats it. Not allowed for commands about sessions, nor for `reap`.
     #[prost(message, optional, tag = "15")]
     pub number: ::core::option::Option<Number>,
-    #[prost(oneof = "write::Command", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "write::Command", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub command: ::core::option::Option<write::Command>,
 }
 /// Nested message and enum types in `Write`.
@@ -1415,6 +1415,8 @@ pub mod write {
         EndSession(super::Attachment),
         #[prost(message, tag = "10")]
         Access(super::AccessChange),
+        #[prost(message, tag = "11")]
+        ClaimSession(super::ClaimSession),
     }
 }
 /// A client's right to use a session. It ends when another client attaches the session.
@@ -1451,6 +1453,15 @@ pub struct OpenSession {
     /// reply is SESSION_ERROR_ANSWERED.
     #[prost(bool, tag = "3")]
     pub forgets: bool,
+}
+/// Makes the client's user the user of a session, and changes nothing else. While access is on, a
+/// session that was opened without a user answers SESSION_ERROR_DENIED until it is claimed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimSession {
+    #[prost(message, optional, tag = "1")]
+    pub attachment: ::core::option::Option<Attachment>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub secret: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AttachSession {

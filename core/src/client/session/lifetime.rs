@@ -64,7 +64,7 @@ impl Session {
 
     /// Sends the requests to end the session, once it is open.
     pub(super) fn send_queued_end_requests(&mut self, out: &mut Vec<Action<Op, Response>>) {
-        if self.state == SessionState::Opening {
+        if self.state == SessionState::Opening || self.is_claiming() {
             return;
         }
         for CallerRequest { id, deadline } in core::mem::take(&mut self.queued_end_requests) {
@@ -89,7 +89,12 @@ impl Session {
     ) {
         self.end_requests_in_flight += 1;
         let op = Op::Write(Command::Session(SessionCommand::End(attachment)));
-        self.submit_inner(RequestPurpose::EndSession(id), op, deadline, out);
+        self.submit_inner(
+            RequestPurpose::EndSession(CallerRequest { id, deadline }),
+            op,
+            deadline,
+            out,
+        );
     }
 
     /// Handles the response to a request to end the session.
@@ -98,11 +103,14 @@ impl Session {
     /// still exists, it then expires for lack of keepalives.
     pub(super) fn on_end_result(
         &mut self,
-        id: RequestId,
+        caller: CallerRequest,
         result: RequestResult<Response>,
         out: &mut Vec<Action<Op, Response>>,
     ) {
         self.end_requests_in_flight -= 1;
+        if self.begin_claim_if_denied(&result) {
+            return self.queued_end_requests.push(caller);
+        }
         let result = match (self.state, result) {
             // The request had no effect, but the client has already stopped using the session.
             (
@@ -125,7 +133,7 @@ impl Session {
             self.is_end_unconfirmed = result == RequestResult::Unknown;
             self.on_session_lost(reason, out);
         }
-        out.push(Action::Done { id, result });
+        out.push(Action::Done { id: caller.id, result });
     }
 
     /// The result of a request to end a session that the client has already stopped using. It is

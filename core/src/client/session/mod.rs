@@ -80,8 +80,10 @@ enum RequestPurpose {
     OpenSession(Instant),
     /// Keepalive. Contains the time of the request.
     Keepalive(Instant),
-    /// Ends the session. Contains the caller's request.
-    EndSession(RequestId),
+    /// Proves the secret of an open session.
+    Claim,
+    /// Ends the session.
+    EndSession(CallerRequest),
     /// Sends a write. Contains its sequence number.
     Write(u64),
     /// Sends a request that needs no sequence number. Contains the caller's request.
@@ -124,6 +126,9 @@ pub struct Session {
     /// True while the client waits for a response that it needs to open, attach or renew the
     /// session.
     awaits_session_reply: bool,
+    /// True after a request was denied, because the session has no user yet. The client claims the
+    /// session, and then repeats its requests.
+    needs_claim: bool,
     /// Earliest time at which the client can next try to open, attach or renew the session.
     session_retry_at: Instant,
     /// Time at which an idle client without a connection sends a keepalive, unless the next regular
@@ -164,6 +169,7 @@ impl Session {
             expired_unsent_write_count: 0,
             lease_start: now,
             awaits_session_reply: false,
+            needs_claim: false,
             session_retry_at: now,
             reconnect_at: now,
             attach_revision: None,
@@ -202,11 +208,11 @@ impl Session {
     pub fn caller_request_id(&self, sent_id: RequestId) -> Option<RequestId> {
         match self.inner_requests.get(&sent_id)? {
             RequestPurpose::Write(sequence) => Some(self.writes.get(sequence)?.caller?.id),
-            RequestPurpose::Unsequenced(caller_id) | RequestPurpose::EndSession(caller_id) => {
-                Some(*caller_id)
-            }
+            RequestPurpose::Unsequenced(caller_id) => Some(*caller_id),
+            RequestPurpose::EndSession(caller) => Some(caller.id),
             RequestPurpose::FetchRevision
             | RequestPurpose::OpenSession(_)
+            | RequestPurpose::Claim
             | RequestPurpose::Keepalive(_) => None,
         }
     }
@@ -351,7 +357,8 @@ impl Session {
         let belongs_to_session = purpose.is_some_and(RequestPurpose::belongs_to_session);
         match purpose {
             Some(RequestPurpose::Unsequenced(id)) => out.push(Action::Done { id, result }),
-            Some(RequestPurpose::EndSession(id)) => self.on_end_result(id, result, out),
+            Some(RequestPurpose::EndSession(caller)) => self.on_end_result(caller, result, out),
+            Some(RequestPurpose::Claim) => self.on_claim_result(result, out),
             Some(RequestPurpose::FetchRevision) => {
                 self.awaits_session_reply = false;
                 match result {

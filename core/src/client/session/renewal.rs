@@ -4,7 +4,7 @@ use super::{
     INNER_REQUEST_TIMEOUT, RETRY_DELAY, RequestPurpose, Session, SessionConfig, SessionState,
 };
 use crate::api::{
-    Command, Op, Query, RequestResult, Response, SessionCommand, SessionError, SessionInfo,
+    Command, Op, Query, Refusal, RequestResult, Response, SessionCommand, SessionError,
 };
 use crate::client::types::Action;
 use crate::types::{Instant, Micros, ReadLevel};
@@ -66,24 +66,72 @@ impl Session {
     pub(super) fn next_keepalive_at(&self) -> Option<Instant> {
         let is_open = matches!(self.state, SessionState::Open(..));
         let interval = Micros::new(self.config.timeout.get() / 3);
-        let regular_at = self.lease_start.after(interval);
+        let regular_at = if self.needs_claim { self.now } else { self.lease_start.after(interval) };
         let is_disconnected = !self.client.has_active_conn() && self.client.pending_count() == 0;
         let next_at = if is_disconnected { regular_at.min(self.reconnect_at) } else { regular_at };
         (is_open && !self.awaits_session_reply).then(|| next_at.max(self.session_retry_at))
     }
 
+    /// Sends a keepalive, or the claim without which a keepalive would be denied.
     pub(super) fn send_keepalive(&mut self, out: &mut Vec<Action<Op, Response>>) {
-        if let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state {
-            self.awaits_session_reply = true;
+        let Some(attachment) = self.attachment() else { return };
+        self.awaits_session_reply = true;
+        let (purpose, op) = if self.needs_claim {
+            let claim = SessionCommand::Claim { attachment, secret: self.config.secret };
+            (RequestPurpose::Claim, Op::Write(Command::Session(claim)))
+        } else {
             let query = Query::Session(attachment);
-            let op = Op::Read { query, level: ReadLevel::Linearizable };
-            self.submit_inner(
+            (
                 RequestPurpose::Keepalive(self.now),
-                op,
-                self.now.after(INNER_REQUEST_TIMEOUT),
-                out,
-            );
+                Op::Read { query, level: ReadLevel::Linearizable },
+            )
+        };
+        self.submit_inner(purpose, op, self.now.after(INNER_REQUEST_TIMEOUT), out);
+    }
+
+    pub(super) const fn is_claiming(&self) -> bool {
+        self.needs_claim && matches!(self.state, SessionState::Open(..))
+    }
+
+    /// Returns true if an open session has denied a request, which must be repeated after a claim.
+    pub(super) fn begin_claim_if_denied(&mut self, result: &RequestResult<Response>) -> bool {
+        let RequestResult::Done { response: Response::Session(Err(error)), .. } = result else {
+            return false;
+        };
+        let is_denied = *error == SessionError::Denied && self.attachment().is_some();
+        self.needs_claim |= is_denied;
+        is_denied
+    }
+
+    /// A claim does not renew the lease, since it does not count as a keepalive.
+    pub(super) fn on_claim_result(
+        &mut self,
+        result: RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
+    ) {
+        self.awaits_session_reply = false;
+        match result {
+            _ if !self.is_claiming() => {}
+            RequestResult::Done { response: Response::Session(Ok(_)), .. } => {
+                self.needs_claim = false
+            }
+            RequestResult::Done { response: Response::Session(Err(reason)), .. } => {
+                self.on_session_lost(reason, out);
+            }
+            // This ensemble has no users, so a claim cannot help.
+            RequestResult::Invalid(_) | RequestResult::Refused(Refusal::Unsupported) => {
+                self.on_session_lost(SessionError::Denied, out);
+            }
+            _ => self.session_retry_at = self.now.after(RETRY_DELAY),
         }
+    }
+
+    /// Ends the requests that wait for a session, if the client is not allowed to open one.
+    fn on_open_denied(&mut self, out: &mut Vec<Action<Op, Response>>) {
+        self.last_open_refusal = Some(Refusal::PermissionDenied);
+        self.expire_overdue_requests(Instant::from_micros(u64::MAX), out);
+        self.drop_expired_unsent_writes();
+        self.session_retry_at = self.now.after(RETRY_DELAY);
     }
 
     /// Handles the result of a keepalive, or of a request to open or attach the session.
@@ -94,7 +142,15 @@ impl Session {
         out: &mut Vec<Action<Op, Response>>,
     ) {
         self.awaits_session_reply = false;
+        if self.begin_claim_if_denied(&result) {
+            return;
+        }
         match result {
+            RequestResult::Done { response: Response::PermissionDenied, .. }
+                if self.state == SessionState::Opening =>
+            {
+                self.on_open_denied(out)
+            }
             // The session has already ended, so this response does not matter.
             _ if matches!(self.state, SessionState::Ended(_)) => {}
             // The session was attached again, perhaps by an earlier copy of this request

@@ -32,6 +32,9 @@ impl Session {
         let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state else {
             return;
         };
+        if self.needs_claim {
+            return;
+        }
         let Some(oldest_sequence) = self.writes.keys().next().copied() else { return };
         let due_sequence = |(sequence, write): (&u64, &PendingWrite)| {
             // A write that the ensemble could not apply yet waits until an earlier write is
@@ -123,8 +126,12 @@ impl Session {
         result: RequestResult<Response>,
         out: &mut Vec<Action<Op, Response>>,
     ) {
+        let waits_for_claim = self.begin_claim_if_denied(&result);
         let Some(write) = self.writes.get_mut(&sequence) else { return };
         write.send_state = SendState::NeedsResend;
+        if waits_for_claim {
+            return;
+        }
         if let SessionState::Ended(reason) = self.state {
             let result = match result {
                 RequestResult::Done { response: Response::Session(Err(_)), .. } => {
