@@ -1,11 +1,15 @@
 //! Definition of the command line. The doc comments of its types and fields are the text of
 //! `--help`.
 
+use crate::commands::access::mode::AccessArgs;
+use crate::commands::access::role::RoleArgs;
+use crate::commands::access::user::UserArgs;
 use crate::commands::backup::BackupArgs;
 use crate::commands::backup::inspect::InspectArgs;
 use crate::commands::backup::recover::RecoverArgs;
 use crate::commands::backup::restore::RestoreArgs;
 use crate::commands::bench::args::BenchArgs;
+use crate::commands::certs::args::CertsArgs;
 use crate::commands::dev::DevArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::generate::{CompletionsArgs, ManPagesArgs};
@@ -104,6 +108,14 @@ pub(crate) enum Command {
     Leader(LeaderArgs),
     /// Enable the features of a new release, once all nodes run it
     Upgrade(UpgradeArgs),
+    /// Create and renew the certificates for TLS
+    Certs(CertsArgs),
+    /// Manage users and their tokens
+    User(UserArgs),
+    /// Manage roles, which grant permissions on keys
+    Role(RoleArgs),
+    /// Show who you are, turn access control on or off, or explain a permission
+    Access(AccessArgs),
     /// Save the whole state of a running ensemble to a file
     Backup(BackupArgs),
     /// Create a new ensemble from a backup

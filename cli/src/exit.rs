@@ -63,9 +63,10 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let code = match &error {
-            ClientError::Rejected(_) | ClientError::Session(_) | ClientError::PermissionDenied => {
-                REFUSED
-            }
+            ClientError::Rejected(_)
+            | ClientError::Session(_)
+            | ClientError::PermissionDenied
+            | ClientError::Access(_) => REFUSED,
             ClientError::Options(_)
             | ClientError::TooLarge { .. }
             | ClientError::Refused(RefuseReason::TooLarge) => USAGE_ERROR,
@@ -73,6 +74,10 @@ impl From<ClientError> for Failure {
                 NOT_EXECUTED
             }
             ClientError::Unknown => OUTCOME_UNKNOWN,
+            // Unlike the causes of `NOT_EXECUTED`, these do not pass by themselves.
+            ClientError::AuthenticationRequired
+            | ClientError::TlsRequired
+            | ClientError::Tls(_) => INCOMPATIBLE,
             // Later versions of the library may add variants to `ClientError`. These variants get
             // the exit code for an incompatible node.
             ClientError::Invalid(_) | ClientError::MixedEnsembles(_) | _ => INCOMPATIBLE,

@@ -3,6 +3,7 @@
 // `println!` and `eprintln!` panic if the stream is closed. Use the functions of `output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod certs_dir;
 mod command_line;
 mod commands;
 mod duration;
@@ -15,14 +16,15 @@ mod nonblocking_writer;
 mod options;
 mod output;
 mod signals;
+mod tls_options;
 mod value;
 
 use clap::CommandFactory;
 use command_line::{Cli, Command};
 use commands::repl::ProgramSyntax;
 use commands::{
-    backup, bench, dev, export, generate, import, kv, leader, lock, member, repl, server, session,
-    status, txn, upgrade, watch, zookeeper,
+    access, backup, bench, certs, dev, export, generate, import, kv, leader, lock, member, repl,
+    server, session, status, txn, upgrade, watch, zookeeper,
 };
 use exit::{Failure, USAGE_ERROR};
 use signals::StopSignals;
@@ -64,6 +66,10 @@ fn main() -> ExitCode {
         Command::Member(args) => member::run(&args),
         Command::Leader(args) => leader::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
+        Command::Certs(args) => certs::run(&args),
+        Command::User(args) => access::user::run(&args),
+        Command::Role(args) => access::role::run(&args),
+        Command::Access(args) => access::mode::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => backup::restore::run(&args),
         Command::Recover(args) => backup::recover::run(&args),

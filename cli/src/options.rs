@@ -1,7 +1,8 @@
-//! Options that all client commands share: endpoints, timeout and output format.
+//! Options that all client commands share: endpoints, TLS, timeout and output format.
 
 use crate::exit::Failure;
 use crate::output::{self, OutputFormat};
+use crate::tls_options::{TlsArgs, TlsSettings};
 use crate::{duration, env};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
@@ -9,12 +10,15 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{Client, ClientOptions, SlowCallNotice, endpoint_list};
+use zabkeeper_runtime_mio::client::parts::Connector;
+use zabkeeper_runtime_mio::client::{Client, Options, Tls, endpoint_list};
 use zabkeeper_runtime_mio::config::ClientConfig;
 
 pub(crate) const ENDPOINTS_ENV_VAR: &str = "ZABKEEPER_ENDPOINTS";
 pub(crate) const TIMEOUT_ENV_VAR: &str = "ZABKEEPER_TIMEOUT";
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A call that takes longer is reported on stderr.
+const SLOW_CALL_DELAY: Duration = Duration::from_secs(1);
 /// The client addresses of the three nodes that `zabkeeper dev` starts by default.
 pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233";
 
@@ -23,6 +27,7 @@ pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:4213,127.0.0.1:4223,127.0.
 pub(crate) struct ConnectOptions {
     pub(crate) endpoints: Option<Endpoints>,
     pub(crate) config: Option<PathBuf>,
+    pub(crate) tls: TlsArgs,
     /// The time limit for each request: from the command line, the environment variable or the
     /// default, in this order.
     pub(crate) timeout: Duration,
@@ -41,6 +46,8 @@ struct ConnectArgs {
     /// configuration file of a node
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsArgs,
     /// Time limit for each request, such as 500ms, 10s or 5m
     /// [default: the variable ZABKEEPER_TIMEOUT, or 10s]
     #[arg(long, value_name = "TIME", value_parser = duration::parse_timeout)]
@@ -59,7 +66,7 @@ fn parse_endpoints(text: &str) -> Result<Endpoints, String> {
 
 impl FromArgMatches for ConnectOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        let ConnectArgs { endpoints, config, timeout, output } =
+        let ConnectArgs { endpoints, config, tls, timeout, output } =
             ConnectArgs::from_arg_matches(matches)?;
         // Clap must not parse the environment variable: if its value were invalid, the error
         // message would name the option, not the variable.
@@ -69,7 +76,7 @@ impl FromArgMatches for ConnectOptions {
                 .map_err(|reason| Error::raw(ErrorKind::ValueValidation, reason))?
                 .unwrap_or(DEFAULT_TIMEOUT),
         };
-        Ok(Self { endpoints, config, timeout, output })
+        Ok(Self { endpoints, config, tls, timeout, output })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
@@ -117,20 +124,62 @@ impl ConnectOptions {
             .map_err(|error| Failure::usage(env::var_error(ENDPOINTS_ENV_VAR, &error.to_string())))
     }
 
+    /// True if the environment variable is set, and the command line names none of its endpoints.
+    pub(super) fn overrides_endpoints_var(&self) -> bool {
+        let Ok(Some(list)) = env::read_var(ENDPOINTS_ENV_VAR) else { return false };
+        let in_variable = endpoint_list(&list).unwrap_or_default();
+        let used = match (&self.endpoints, &self.config) {
+            (Some(endpoints), _) => endpoints.0.clone(),
+            (None, Some(file)) => ClientConfig::load(file).map_or(Vec::new(), |it| it.endpoints),
+            (None, None) => return false,
+        };
+        !used.iter().any(|endpoint| in_variable.contains(endpoint))
+    }
+
+    /// The TLS settings: from the command line, the environment variable, or the configuration file
+    /// of a node that requires TLS. `None` stands for plain text.
+    pub(super) fn tls_settings(&self) -> Result<Option<TlsSettings>, Failure> {
+        self.tls.resolve_or(|| match &self.config {
+            Some(file) => ClientConfig::load_tls_dir(file).map_err(Failure::usage),
+            None => Ok(None),
+        })
+    }
+
+    pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {
+        self.tls_settings()?.as_ref().map(TlsSettings::load).transpose()
+    }
+
+    pub(super) fn connector(&self) -> Result<Connector, Failure> {
+        Ok(self.tls()?.map(Connector::from).unwrap_or_default())
+    }
+
+    /// The variables that give a child process the TLS settings of this one.
+    pub(super) fn tls_variables(&self) -> Result<Vec<(&'static str, String)>, Failure> {
+        self.tls_settings()?.map_or(Ok(Vec::new()), |settings| settings.variables())
+    }
+
     /// The options of the client library, from the command line and the environment.
-    pub(super) fn client_options(&self) -> Result<ClientOptions, Failure> {
-        let mut options = ClientOptions::new(self.endpoints()?);
+    pub(super) fn options(&self) -> Result<Options, Failure> {
+        self.options_for(self.endpoints()?)
+    }
+
+    pub(super) fn options_for(&self, endpoints: Vec<String>) -> Result<Options, Failure> {
+        Ok(self.quiet_options_for(endpoints)?.on_slow_call(SLOW_CALL_DELAY, report_waiting))
+    }
+
+    /// Options for a client that does not report slow calls.
+    pub(super) fn quiet_options_for(&self, endpoints: Vec<String>) -> Result<Options, Failure> {
         // The order of the endpoints is kept, because the user may have put the preferred one
         // first.
-        options.shuffle = false;
-        options.timeout = self.timeout;
-        options.notice =
-            Some(SlowCallNotice { after: Duration::from_secs(1), tell: report_waiting });
-        Ok(options)
+        let options = Options::from_endpoints(endpoints).in_order().timeout(self.timeout);
+        Ok(match self.tls()? {
+            Some(tls) => options.tls(tls),
+            None => options,
+        })
     }
 
     pub(super) fn client(&self) -> Result<Client, Failure> {
-        Ok(Client::connect(self.client_options()?)?)
+        Ok(Client::open(self.options()?)?)
     }
 }
 

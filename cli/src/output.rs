@@ -93,6 +93,11 @@ pub(crate) fn pluralize(number: impl fmt::Display, noun: &str) -> String {
     format!("{number} {noun}{suffix}")
 }
 
+/// Quotes a word of a command that users can copy.
+pub(crate) fn shell_quote(word: &str) -> String {
+    shlex::try_quote(word).map_or_else(|_| word.to_owned(), Into::into)
+}
+
 /// The printable form of input that an error message quotes. Long input is shortened.
 pub(crate) fn excerpt(input: &str) -> String {
     const MAX_EXCERPT_BYTES: usize = 200;

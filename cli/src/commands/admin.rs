@@ -10,7 +10,11 @@ use zabkeeper_runtime_mio::admin_client::{AdminClient, AdminError};
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn admin_client(connect: &ConnectOptions) -> Result<AdminClient, Failure> {
-    Ok(AdminClient::new(connect.endpoints()?, connect.timeout))
+    let admin = AdminClient::new(connect.endpoints()?, connect.timeout);
+    Ok(match connect.tls()? {
+        Some(tls) => admin.with_tls(tls),
+        None => admin,
+    })
 }
 
 /// Treats the error `already_done` as success, because it means that the goal is already reached.
@@ -29,7 +33,7 @@ pub(crate) fn allow_already_done(
 impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Self {
         let code = match error {
-            AdminError::Refused(_) => REFUSED,
+            AdminError::Refused(_) | AdminError::PermissionDenied(_) => REFUSED,
             AdminError::NoLeader(_) => NOT_EXECUTED,
             AdminError::Unknown(_) => OUTCOME_UNKNOWN,
             _ => INCOMPATIBLE,

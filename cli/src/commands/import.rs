@@ -123,7 +123,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     } else {
         Box::new(File::open(&args.file).map_err(|error| unreadable_file_error(&args.file, error))?)
     };
-    let mut batch = BatchWriter::new(Client::connect(args.connect.client_options()?)?);
+    let mut batch = BatchWriter::new(args.connect.client()?);
     let mut input = BufReader::new(text::Utf8Reader::new(input));
     let mut last_report_at = Instant::now();
     let mut ephemeral_count = 0_u64;

@@ -1,8 +1,10 @@
 //! The subcommands. Each has its arguments next to it; their doc comments are the text of `--help`.
 
+pub(crate) mod access;
 pub(crate) mod admin;
 pub(crate) mod backup;
 pub(crate) mod bench;
+pub(crate) mod certs;
 pub(crate) mod dev;
 pub(crate) mod export;
 pub(crate) mod generate;

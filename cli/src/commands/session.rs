@@ -157,8 +157,8 @@ fn ephemeral_keys(client: &mut Client, session: SessionId) -> Result<Vec<Path>, 
     for entry in client.list_iter(listing, ReadLevel::Linearizable) {
         if entry == Err(ClientError::PermissionDenied) {
             output::print_stderr(format_args!(
-                "zabkeeper: keys may be missing, because ACLs hide a part of the tree; the \
-                 four-letter word `dump` shows all ephemeral nodes"
+                "zabkeeper: keys may be missing, because your roles or ACLs hide a part of the \
+                 tree; an admin sees all keys, and so does the four-letter word `dump`"
             ));
             break;
         }

@@ -31,7 +31,7 @@ pub(crate) struct StatusArgs {
 }
 
 pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
-    let options = args.connect.client_options()?;
+    let options = args.connect.options()?.into();
     let cluster = ClusterStatus::query(&options)?;
     let print_result = print(&cluster, args.connect.output, &mut io::stdout().lock());
     ignore_broken_pipe(print_result.map_err(Failure::from))?;

@@ -1,6 +1,7 @@
 //! The process of a node that `zabkeeper dev` has started.
 
 use super::layout::NodeSpec;
+use crate::tls_options::TLS_ENV_VAR;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
@@ -47,8 +48,9 @@ impl NodeProcess {
             .arg(&spec.data_dir)
             .arg("--admin-addr")
             .arg(&spec.admin_addr)
-            .arg("--zookeeper-addr")
-            .arg(&spec.zookeeper_addr)
+            .args(spec.zookeeper_addr.iter().flat_map(|addr| ["--zookeeper-addr", addr]))
+            // The configuration file alone decides whether the node uses TLS.
+            .env_remove(TLS_ENV_VAR)
             // The node gets its own process group, so that Ctrl-C only reaches `dev`, which then
             // stops its nodes.
             .process_group(0)

@@ -4,6 +4,7 @@ use super::ports::{
     DEFAULT_BASE_PORT, NodePorts, ZooKeeperPorts, find_free_ports, node_ports, reserve_ports,
 };
 use super::setting::{self, Setting};
+use super::tls::{LocalAuthority, TlsDirs};
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -11,6 +12,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
+use zabkeeper_runtime_mio::client::Tls;
 use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::text;
 
@@ -20,7 +22,8 @@ pub(crate) struct NodeSpec {
     pub(crate) name: String,
     pub(crate) endpoint: String,
     pub(crate) admin_addr: String,
-    pub(crate) zookeeper_addr: String,
+    /// `None` with TLS, which the ZooKeeper port would bypass.
+    pub(crate) zookeeper_addr: Option<String>,
     pub(crate) config_file: PathBuf,
     pub(crate) data_dir: PathBuf,
     pub(crate) log_file: PathBuf,
@@ -34,51 +37,53 @@ pub(crate) struct EnsembleLayout {
     pub(crate) specs: Vec<NodeSpec>,
     /// True if the ensemble has formed in an earlier run.
     pub(crate) has_formed: bool,
+    /// `None` if the nodes use plain text.
+    pub(crate) tls_dirs: Option<TlsDirs>,
+    admin_tls: Option<Tls>,
     base_port: u16,
     /// A temporary directory, which is removed when this value is dropped.
     pub(crate) temp_dir: Option<TempDir>,
     /// Listens on the base port, so that no second `dev` can use the same ports.
     _port_lock: TcpListener,
-    _zookeeper_ports: ZooKeeperPorts,
+    _zookeeper_ports: Option<ZooKeeperPorts>,
     /// The locked directory, so that no second `dev` can write to it.
     _dir_lock: File,
 }
 
+/// What the user has chosen. The default is a temporary ensemble of three nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LayoutOptions<'a> {
+    pub(crate) nodes: Option<u8>,
+    pub(crate) data_dir: Option<&'a Path>,
+    pub(crate) base_port: Option<u16>,
+    pub(crate) settings: &'a [Setting],
+    /// True to require TLS. An existing ensemble with TLS keeps it in any case.
+    pub(crate) tls: bool,
+    /// True if the first node gets ZooKeeper's default port, provided that it is free.
+    pub(crate) wants_default_zookeeper_port: bool,
+}
+
 impl EnsembleLayout {
-    /// Finds or creates the files of the nodes. Fails if there are `settings` for an existing
-    /// ensemble.
+    /// Like [`Self::open`], for an ensemble in plain text.
     pub(crate) fn prepare(
         nodes: Option<u8>,
         data_dir: Option<&Path>,
         base_port: Option<u16>,
         settings: &[Setting],
     ) -> Result<Self, Failure> {
-        Self::prepare_with(nodes, data_dir, base_port, settings, false)
+        Self::open(&LayoutOptions { nodes, data_dir, base_port, settings, ..Default::default() })
     }
 
-    /// Like [`Self::prepare`], but the first node gets ZooKeeper's default port if that is free.
-    pub(crate) fn prepare_for_default_clients(
-        nodes: Option<u8>,
-        data_dir: Option<&Path>,
-        base_port: Option<u16>,
-        settings: &[Setting],
-    ) -> Result<Self, Failure> {
-        Self::prepare_with(nodes, data_dir, base_port, settings, true)
-    }
-
-    fn prepare_with(
-        nodes: Option<u8>,
-        data_dir: Option<&Path>,
-        base_port: Option<u16>,
-        settings: &[Setting],
-        wants_default_zookeeper_port: bool,
-    ) -> Result<Self, Failure> {
+    /// Finds or creates the files of the nodes. Fails if there are settings for an existing
+    /// ensemble.
+    pub(crate) fn open(options: &LayoutOptions<'_>) -> Result<Self, Failure> {
+        let LayoutOptions { nodes, data_dir, base_port, settings, .. } = *options;
         let (dir, temp_dir) = create_dir(data_dir)?;
         let dir_lock = lock_dir(&dir)?;
         let stored = load_metadata(&dir)?;
         let (base, nodes, port_lock) = match stored {
             Some(stored) => {
-                stored.check_options(&dir, nodes, base_port, settings)?;
+                stored.check_options(&dir, options)?;
                 let port_lock = reserve_ports(stored.base_port, stored.nodes, "--data-dir")?;
                 (stored.base_port, stored.nodes, port_lock)
             }
@@ -91,19 +96,26 @@ impl EnsembleLayout {
                 (base, nodes, port_lock)
             }
         };
-        let zookeeper_ports = ZooKeeperPorts::choose(base, nodes, wants_default_zookeeper_port)
+        let tls = stored.map_or(options.tls, |stored| stored.tls);
+        let choose = || ZooKeeperPorts::choose(base, nodes, options.wants_default_zookeeper_port);
+        let zookeeper_ports = (!tls).then(choose).transpose();
+        let zookeeper_ports = zookeeper_ports
             .map_err(|error| io_failure("find a port for ZooKeeper's clients", &error))?;
-        let numbered_ports = (1..).zip(&zookeeper_ports.ports);
+        let mut ports = zookeeper_ports.iter().flat_map(|chosen| chosen.ports.iter().copied());
         let specs: Vec<_> =
-            numbered_ports.map(|(node, port)| node_spec(&dir, base, node, *port)).collect();
+            (1..=nodes).map(|node| node_spec(&dir, base, node, ports.next())).collect();
         if stored.is_none() {
-            let metadata = EnsembleMetadata { base_port: base, nodes, has_formed: false };
+            let metadata = EnsembleMetadata { base_port: base, nodes, has_formed: false, tls };
             write_configs(&dir, &specs, metadata, settings)?;
         }
+        let tls_dirs = tls.then(|| TlsDirs::new(&dir));
+        let admin_tls = tls_dirs.as_ref().map(|dirs| Tls::from_dir(&dirs.admin));
         Ok(Self {
             dir,
             specs,
             has_formed: stored.is_some_and(|stored| stored.has_formed),
+            tls_dirs,
+            admin_tls: admin_tls.transpose().map_err(Failure::usage)?,
             base_port: base,
             temp_dir,
             _port_lock: port_lock,
@@ -116,7 +128,8 @@ impl EnsembleLayout {
     /// next start needs all nodes, as for a new ensemble.
     pub(crate) fn record_formed(&self) {
         let nodes = u8::try_from(self.specs.len()).unwrap_or(u8::MAX);
-        let metadata = EnsembleMetadata { base_port: self.base_port, nodes, has_formed: true };
+        let tls = self.tls_dirs.is_some();
+        let metadata = EnsembleMetadata { base_port: self.base_port, nodes, has_formed: true, tls };
         let _ = store_metadata(&self.dir, metadata);
     }
 
@@ -131,10 +144,15 @@ impl EnsembleLayout {
         all.join(",")
     }
 
-    /// The connect string for ZooKeeper's clients.
-    pub(crate) fn zookeeper_hosts(&self) -> String {
-        let all: Vec<_> = self.specs.iter().map(|spec| spec.zookeeper_addr.as_str()).collect();
-        all.join(",")
+    /// The connect string for ZooKeeper's clients, if the nodes have ports for them.
+    pub(crate) fn zookeeper_hosts(&self) -> Option<String> {
+        let all = self.specs.iter().map(|spec| spec.zookeeper_addr.as_deref());
+        Some(all.collect::<Option<Vec<_>>>()?.join(","))
+    }
+
+    /// The TLS settings of `admin`, if the nodes use TLS.
+    pub(crate) fn tls(&self) -> Option<Tls> {
+        self.admin_tls.clone()
     }
 }
 
@@ -144,18 +162,19 @@ struct EnsembleMetadata {
     base_port: u16,
     nodes: u8,
     has_formed: bool,
+    tls: bool,
 }
 
 impl EnsembleMetadata {
     /// Refuses options that would change the existing ensemble in `dir`.
-    fn check_options(
-        self,
-        dir: &Path,
-        nodes: Option<u8>,
-        base_port: Option<u16>,
-        settings: &[Setting],
-    ) -> Result<(), Failure> {
+    fn check_options(self, dir: &Path, options: &LayoutOptions<'_>) -> Result<(), Failure> {
+        let LayoutOptions { nodes, base_port, settings, tls, .. } = *options;
         let dir = dir.display();
+        if tls && !self.tls {
+            return Err(Failure::usage(format_args!(
+                "{dir} holds an ensemble without TLS; leave out --tls, or choose another --data-dir"
+            )));
+        }
         if nodes.is_some_and(|nodes| nodes != self.nodes)
             || base_port.is_some_and(|port| port != self.base_port)
         {
@@ -182,7 +201,8 @@ fn write_configs(
     metadata: EnsembleMetadata,
     settings: &[Setting],
 ) -> Result<(), Failure> {
-    let texts = render_configs(metadata, specs, settings);
+    let authority = metadata.tls.then(|| LocalAuthority::open(dir)).transpose()?;
+    let texts = render_configs(metadata, specs, settings, authority.as_ref());
     // Check all configurations before the first file is written, so that an invalid setting leaves
     // no incomplete ensemble.
     for (spec, text) in specs.iter().zip(&texts) {
@@ -198,6 +218,9 @@ fn write_configs(
                 spec.config_file.display()
             )));
         }
+    }
+    if let Some(authority) = authority {
+        authority.write()?;
     }
     let write_error =
         |error| io_failure(&format!("write the configuration to {}", dir.display()), &error);
@@ -263,17 +286,18 @@ fn parse_metadata(bytes: &[u8]) -> Option<EnsembleMetadata> {
     let nodes = json.get("nodes")?.as_u64()?.try_into().ok()?;
     // Earlier releases did not record this, so assume that the ensemble has formed.
     let has_formed = json.get("formed").and_then(serde_json::Value::as_bool).unwrap_or(true);
+    let tls = json.get("tls").map_or(Some(false), serde_json::Value::as_bool)?;
     let is_valid = (1..=65_400).contains(&base_port) && (1..=7).contains(&nodes);
-    is_valid.then_some(EnsembleMetadata { base_port, nodes, has_formed })
+    is_valid.then_some(EnsembleMetadata { base_port, nodes, has_formed, tls })
 }
 
-fn node_spec(dir: &Path, base: u16, node: u8, zookeeper_port: u16) -> NodeSpec {
+fn node_spec(dir: &Path, base: u16, node: u8, zookeeper_port: Option<u16>) -> NodeSpec {
     let name = format!("n{node}");
     let NodePorts { request_port: request, admin_port: admin, .. } = node_ports(base, node);
     NodeSpec {
         endpoint: format!("127.0.0.1:{request}"),
         admin_addr: format!("127.0.0.1:{admin}"),
-        zookeeper_addr: format!("127.0.0.1:{zookeeper_port}"),
+        zookeeper_addr: zookeeper_port.map(|port| format!("127.0.0.1:{port}")),
         config_file: dir.join(format!("{name}.json")),
         data_dir: dir.join(&name),
         log_file: dir.join(format!("{name}.log")),
@@ -287,6 +311,7 @@ fn render_configs(
     metadata: EnsembleMetadata,
     specs: &[NodeSpec],
     settings: &[Setting],
+    authority: Option<&LocalAuthority>,
 ) -> Vec<String> {
     let EnsembleMetadata { base_port: base, nodes, .. } = metadata;
     let address = |node: u8| {
@@ -305,9 +330,14 @@ fn render_configs(
         let mut config = serde_json::json!({
             "Host": address(node),
             "Peer": peers,
-            "ZooKeeperAddr": spec.zookeeper_addr,
-            "ZooKeeper": {"Words": ["*"]},
         });
+        if let Some(addr) = &spec.zookeeper_addr {
+            config["ZooKeeperAddr"] = addr.as_str().into();
+            config["ZooKeeper"] = serde_json::json!({"Words": ["*"]});
+        }
+        if let Some(authority) = authority {
+            config["Tls"] = authority.config_section();
+        }
         if let Some(config) = config.as_object_mut() {
             setting::apply_settings(settings, config);
         }
@@ -319,8 +349,12 @@ fn render_configs(
 /// Writes the file that [`load_metadata`] reads. Its existence marks the configuration files as
 /// complete.
 fn store_metadata(dir: &Path, metadata: EnsembleMetadata) -> io::Result<()> {
-    let EnsembleMetadata { base_port, nodes, has_formed } = metadata;
-    let json = serde_json::json!({"base_port": base_port, "nodes": nodes, "formed": has_formed});
+    let EnsembleMetadata { base_port, nodes, has_formed, tls } = metadata;
+    let mut json =
+        serde_json::json!({"base_port": base_port, "nodes": nodes, "formed": has_formed});
+    if tls {
+        json["tls"] = true.into();
+    }
     // Replace the file in one step, so that it is complete even after a crash.
     let new = metadata_path(dir).with_extension("new");
     let mut file = File::create(&new)?;
@@ -344,7 +378,7 @@ mod tests {
     #[test]
     fn default_base_port_yields_the_default_client_endpoints() {
         let specs: Vec<_> = (1..=3)
-            .map(|node| node_spec(Path::new("/d"), DEFAULT_BASE_PORT, node, 1).endpoint)
+            .map(|node| node_spec(Path::new("/d"), DEFAULT_BASE_PORT, node, None).endpoint)
             .collect();
         assert_eq!(specs.join(","), crate::options::DEFAULT_ENDPOINTS);
     }

@@ -5,3 +5,4 @@ pub(crate) mod layout;
 mod ports;
 pub(crate) mod probe;
 pub(crate) mod setting;
+pub(crate) mod tls;

@@ -2,12 +2,12 @@
 
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use zabkeeper_core::api::{Path, RejectReason};
-use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
+use zabkeeper_runtime_mio::client::{Client, ClientError, Operations, Options, Tls};
 
 /// Time limit of an attempt to write while the ensemble starts. After each failed attempt, `dev`
-/// reports the reason.
+/// reports the reason, so an attempt that is refused at once is not repeated any sooner.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of an attempt to write.
@@ -23,9 +23,14 @@ pub(crate) enum ProbeResult {
 /// Starts a thread that repeats a write until it succeeds, or until `report` returns false.
 pub(crate) fn spawn_write_probe(
     endpoints: Vec<String>,
+    tls: Option<Tls>,
     report: impl Fn(ProbeResult) -> bool + Send + 'static,
 ) -> Result<(), Failure> {
-    let probe = move || probe_until_writable(endpoints, report);
+    let mut options = Options::from_endpoints(endpoints).timeout(PROBE_TIMEOUT);
+    if let Some(tls) = tls {
+        options = options.tls(tls);
+    }
+    let probe = move || probe_until_writable(&options, report);
     match thread::Builder::new().name("probe".to_owned()).spawn(probe) {
         Ok(_) => Ok(()),
         Err(error) => {
@@ -34,11 +39,10 @@ pub(crate) fn spawn_write_probe(
     }
 }
 
-fn probe_until_writable(endpoints: Vec<String>, report: impl Fn(ProbeResult) -> bool) {
-    let mut options = ClientOptions::new(endpoints);
-    options.timeout = PROBE_TIMEOUT;
+fn probe_until_writable(options: &Options, report: impl Fn(ProbeResult) -> bool) {
     loop {
-        let result = Client::connect(options.clone()).and_then(|mut client| {
+        let started_at = Instant::now();
+        let result = Client::open(options.clone()).and_then(|mut client| {
             try_write(&mut client)?;
             Ok(client.status().map(|status| status.leader_addr))
         });
@@ -51,6 +55,7 @@ fn probe_until_writable(endpoints: Vec<String>, report: impl Fn(ProbeResult) -> 
                 if !report(ProbeResult::Failed(error.to_string())) {
                     return;
                 }
+                thread::sleep(PROBE_TIMEOUT.saturating_sub(started_at.elapsed()));
             }
         }
     }

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 /// The sections of the configuration that all nodes of a local ensemble can share. The other
 /// sections contain addresses.
-const SHARED_SECTIONS: [&str; 3] = ["Timeouts", "Limits", "ZooKeeper"];
+const SHARED_SECTIONS: [&str; 4] = ["Timeouts", "Limits", "ZooKeeper", "Tls"];
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Setting {

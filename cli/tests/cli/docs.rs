@@ -1,6 +1,7 @@
 //! Runs the commands in the README and the manual with a real ensemble, and compares their output.
 
 use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};
+use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -82,11 +83,23 @@ impl Drop for BackgroundProcessGroups {
 }
 
 fn run_commands(commands: &[DocCommand]) {
-    let dev = DevEnsemble::start(&[]);
+    run_commands_against(&DevEnsemble::start(&[]), commands);
+}
+
+/// With TLS, the commands run as `admin`, and find the ensemble's CA where `zabkeeper certs` looks
+/// for it.
+fn run_commands_against(dev: &DevEnsemble, commands: &[DocCommand]) {
     let program = Path::new(env!("CARGO_BIN_EXE_zabkeeper"));
     let bin = program.parent().expect("a directory").to_owned();
     let path = std::env::var("PATH").unwrap_or_default();
     let dir = tempfile::tempdir().expect("a temporary directory");
+    let admin_dir = dev.ready_event["tls"].as_str();
+    if admin_dir.is_some() {
+        let data_dir = Path::new(dev.ready_event["data_dir"].as_str().expect("a directory"));
+        for name in ["authority", "certs"] {
+            symlink(data_dir.join(name), dir.path().join(name)).expect("a link");
+        }
+    }
     let mut background = BackgroundProcessGroups(Vec::new());
     for doc_command in commands {
         let mut shell = Command::new("sh");
@@ -95,7 +108,8 @@ fn run_commands(commands: &[DocCommand]) {
             .process_group(0)
             .current_dir(dir.path())
             .env("PATH", format!("{}:{path}", bin.display()))
-            .env("ZABKEEPER_ENDPOINTS", dev.endpoints());
+            .env("ZABKEEPER_ENDPOINTS", dev.endpoints())
+            .env("ZABKEEPER_TLS", admin_dir.unwrap_or_default());
         let output: RunOutput = to_run_output(&run_with_input(&mut shell, b""));
         let group = std::fs::read_to_string(dir.path().join("group")).expect("the shell's id");
         background.0.push(group.trim().parse().expect("a process id"));

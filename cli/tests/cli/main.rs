@@ -18,6 +18,7 @@ mod lock;
 mod lock_job;
 mod recover;
 mod script;
+mod security;
 mod server;
 mod usage;
 mod watch;

@@ -42,6 +42,8 @@ pub(crate) fn zabkeeper_command(args: &[&str]) -> Command {
         .args(args)
         .env_remove("ZABKEEPER_ENDPOINTS")
         .env_remove("ZABKEEPER_TIMEOUT")
+        .env_remove("ZABKEEPER_TLS")
+        .env_remove("ZABKEEPER_TLS_SERVER_NAME")
         .env("RUST_LOG", "warn")
         .stdin(Stdio::null())
         .stderr(Stdio::piped());
@@ -267,7 +269,7 @@ impl DevEnsemble {
     /// The address of a node's admin port.
     pub(crate) fn admin_addr(&self, index: usize) -> &str {
         let url = self.ready_event["nodes"][index]["admin"].as_str().expect("a URL");
-        url.trim_start_matches("http://").trim_end_matches('/')
+        url.split_once("://").expect("a scheme").1.trim_end_matches('/')
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
@@ -282,9 +284,15 @@ impl DevEnsemble {
     }
 
     pub(crate) fn run_with_input(&self, args: &[&str], input: &[u8]) -> RunOutput {
+        to_run_output(&run_with_input(&mut self.command(args), input))
+    }
+
+    /// A client command for this ensemble. If the ensemble uses TLS, the client is `admin`.
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = zabkeeper_command(args);
         command.env("ZABKEEPER_ENDPOINTS", self.endpoints());
-        to_run_output(&run_with_input(&mut command, input))
+        command.envs(self.ready_event["tls"].as_str().map(|dir| ("ZABKEEPER_TLS", dir)));
+        command
     }
 
     /// Runs a client command that must succeed and print a JSON object.

@@ -2,19 +2,21 @@
 
 use super::connectivity::probe;
 use super::error::AdminError;
+use super::intent::{ChangeIntent, check_retry_with, plan_change_with};
 use super::transport::{
-    NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_REQUEST_ERROR, query_status, send_operator_request,
+    MAX_TIMEOUT, NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_REQUEST_ERROR, describe_cause, query_status,
+    request_status, send_operator_request,
 };
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
+use zabkeeper_client::Tls;
+use zabkeeper_client::parts::Connector;
 use zabkeeper_core::api::{DiagnosticTarget, OperatorRequest, Refusal, RequestResult, Response};
-use zabkeeper_core::types::{ClusterId, NodeId};
-use zabkeeper_core::zab::{Addresses, AdminRequest, Membership, RoleStatus, Status};
-
-const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+use zabkeeper_core::types::{ChangeId, ClusterId, NodeId};
+use zabkeeper_core::zab::{Addresses, AdminRequest, ChangeStep, Membership, RoleStatus, Status};
 
 /// Sends operators' requests to the leader of an ensemble.
 #[derive(Clone, Debug)]
@@ -25,6 +27,7 @@ pub struct AdminClient {
     timeout: Duration,
     /// The ensemble to which requests are sent, if known.
     cluster: Option<ClusterId>,
+    connector: Connector,
 }
 
 /// True if a node belongs to an ensemble other than `cluster`. False if either ensemble is unknown.
@@ -60,9 +63,43 @@ impl AdminClient {
         timeout: Duration,
     ) -> Self {
         let endpoints = endpoints.into_iter().map(|address| Endpoint { address, cluster });
-        // An unlimited timeout would exceed the range of `Instant`.
         let timeout = timeout.min(MAX_TIMEOUT);
-        Self { endpoints: endpoints.collect(), timeout, cluster }
+        Self { endpoints: endpoints.collect(), timeout, cluster, connector: Connector::default() }
+    }
+
+    /// Encrypts all connections, and authenticates with the certificate or token of `tls`.
+    #[must_use]
+    pub fn with_tls(self, tls: Tls) -> Self {
+        self.with_connector(tls.into())
+    }
+
+    /// Opens all connections with `connector`, such as that of a node.
+    #[must_use]
+    pub(crate) fn with_connector(self, connector: Connector) -> Self {
+        Self { connector, ..self }
+    }
+
+    pub(crate) const fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    /// Like [`plan_change`](super::plan_change), with this client's TLS settings and timeout.
+    pub fn plan_change(
+        &self,
+        current: &Membership,
+        intents: &[ChangeIntent],
+    ) -> Result<Vec<ChangeStep>, AdminError> {
+        plan_change_with(&self.connector, current, intents, self.timeout)
+    }
+
+    /// Like [`check_retry`](super::check_retry), with this client's TLS settings.
+    pub fn check_retry(
+        &self,
+        current: &Membership,
+        id: ChangeId,
+        intents: &[ChangeIntent],
+    ) -> Result<(), AdminError> {
+        check_retry_with(&self.connector, current, id, intents)
     }
 
     /// The committed membership, according to the leader.
@@ -113,8 +150,10 @@ impl AdminClient {
 
     /// Returns the reason if the probe has failed.
     fn probe_at_leader(&mut self, target: DiagnosticTarget) -> Result<Option<String>, AdminError> {
-        let verdict = self
-            .with_leader(|address, status| Ok(Some(probe(status.node, address, target.clone()))))?;
+        let connector = self.connector.clone();
+        let verdict = self.with_leader(|address, status| {
+            Ok(Some(probe(&connector, status.node, address, target.clone())))
+        })?;
         Ok(verdict.into_failure())
     }
 
@@ -126,11 +165,12 @@ impl AdminClient {
         let operator_request = OperatorRequest::Execute(request.clone());
         let was_unanswered = Cell::new(false);
         let deadline = Instant::now() + self.timeout;
+        let connector = self.connector.clone();
         let result = self.with_leader(|address, status| {
             if required_leader.is_some_and(|leader| leader != status.node) {
                 return Ok(Some(false));
             }
-            match send_while_busy(address, &operator_request, deadline) {
+            match send_while_busy(&connector, address, &operator_request, deadline) {
                 Ok(RequestResult::Done { .. }) => Ok(Some(true)),
                 Ok(RequestResult::Invalid(reason)) if reason == UNKNOWN_REQUEST_ERROR => {
                     Err(AdminError::Refused(format!(
@@ -144,8 +184,10 @@ impl AdminClient {
                         "the leader has not finished testing the new addresses: allow more time";
                     Err(AdminError::Refused(reason.to_owned()))
                 }
-                // Try again in all other cases, because requests can be repeated safely.
-                Ok(RequestResult::Refused(_)) => Ok(None),
+                // Try again unless the client is refused, because requests can be repeated safely.
+                Ok(RequestResult::Refused(refusal)) => {
+                    AdminError::from_client_error(address, &refusal.into()).map_or(Ok(None), Err)
+                }
                 Ok(RequestResult::Unknown) | Err(_) => {
                     was_unanswered.set(true);
                     Ok(None)
@@ -153,7 +195,13 @@ impl AdminClient {
             }
         });
         result.map_err(|error| match error {
-            AdminError::NoLeader(reason) if was_unanswered.get() => AdminError::Unknown(reason),
+            AdminError::NoLeader(reason)
+            | AdminError::PermissionDenied(reason)
+            | AdminError::Unauthenticated(reason)
+                if was_unanswered.get() =>
+            {
+                AdminError::Unknown(reason)
+            }
             error => error,
         })
     }
@@ -167,35 +215,45 @@ impl AdminClient {
         let deadline = Instant::now() + self.timeout;
         let mut findings: BTreeMap<String, String> = BTreeMap::new();
         loop {
+            let mut client_refusal = None;
+            let mut has_status = false;
             for endpoint in self.endpoints.clone() {
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let address = endpoint.address.as_str();
-                let finding =
-                    match query_status(address, remaining.min(NODE_TIMEOUT).max(RETRY_PAUSE)) {
-                        Ok(status)
-                            if endpoint.reports_other_cluster(&status)
-                                || is_other_cluster(self.cluster, &status) =>
-                        {
-                            format!("{address} belongs to another ensemble")
-                        }
-                        Ok(status) => {
-                            self.learn_endpoints(&status);
-                            let finding = describe_role(address, &status);
-                            if status.role == (RoleStatus::Leading { established: true }) {
-                                self.verify_same_cluster(address, &status)?;
-                                if let Some(result) = action(address, status)? {
-                                    return Ok(result);
-                                }
+                let timeout = remaining.min(NODE_TIMEOUT).max(RETRY_PAUSE);
+                let finding = match request_status(&self.connector, address, timeout) {
+                    Ok(status)
+                        if endpoint.reports_other_cluster(&status)
+                            || is_other_cluster(self.cluster, &status) =>
+                    {
+                        format!("{address} belongs to another ensemble")
+                    }
+                    Ok(status) => {
+                        has_status = true;
+                        self.learn_endpoints(&status);
+                        let finding = describe_role(address, &status);
+                        if status.role == (RoleStatus::Leading { established: true }) {
+                            self.verify_same_cluster(address, &status)?;
+                            if let Some(result) = action(address, status)? {
+                                return Ok(result);
                             }
-                            finding
                         }
-                        // The last attempts have little time, so an earlier result says more.
-                        Err(_) if remaining < NODE_TIMEOUT && findings.contains_key(address) => {
-                            continue;
-                        }
-                        Err(reason) => format!("{address} does not answer ({reason})"),
-                    };
+                        finding
+                    }
+                    // The last attempts have little time, so an earlier result says more.
+                    Err(_) if remaining < NODE_TIMEOUT && findings.contains_key(address) => {
+                        continue;
+                    }
+                    Err(error) => {
+                        client_refusal =
+                            client_refusal.or(AdminError::from_client_error(address, &error));
+                        format!("{address} does not answer ({})", describe_cause(&error))
+                    }
+                };
                 findings.insert(endpoint.address, finding);
+            }
+            if let Some(error) = client_refusal.filter(|_| !has_status) {
+                return Err(error);
             }
             if Instant::now() >= deadline {
                 let findings: Vec<String> = findings.into_values().collect();
@@ -216,7 +274,7 @@ impl AdminClient {
         let unverified =
             self.endpoints.iter().filter(|it| it.cluster.is_none() && it.address != leader);
         let addresses: Vec<_> = unverified.map(|it| it.address.as_str()).collect();
-        if let Some(other) = find_foreign_node(&addresses, leader_cluster) {
+        if let Some(other) = find_foreign_node(&self.connector, &addresses, leader_cluster) {
             return Err(AdminError::Refused(format!(
                 "{leader} and {other} belong to different ensembles: name only the nodes of one"
             )));
@@ -247,9 +305,13 @@ impl AdminClient {
 
 /// Queries all addresses at the same time. Returns the first whose node belongs to another
 /// ensemble.
-fn find_foreign_node<'a>(addresses: &[&'a str], cluster: ClusterId) -> Option<&'a str> {
+fn find_foreign_node<'a>(
+    connector: &Connector,
+    addresses: &[&'a str],
+    cluster: ClusterId,
+) -> Option<&'a str> {
     let is_foreign = |address| {
-        query_status(address, NODE_TIMEOUT)
+        query_status(connector, address, NODE_TIMEOUT)
             .is_ok_and(|status| is_other_cluster(Some(cluster), &status))
     };
     thread::scope(|scope| {
@@ -282,39 +344,17 @@ fn describe_role(address: &str, status: &Status) -> String {
 
 /// Sends a request, and repeats it while the leader is probing the addresses in it.
 fn send_while_busy(
+    connector: &Connector,
     address: &str,
     operator_request: &OperatorRequest,
     deadline: Instant,
 ) -> io::Result<RequestResult<Response>> {
     loop {
-        let result = send_operator_request(address, operator_request.clone(), NODE_TIMEOUT)?;
+        let result =
+            send_operator_request(connector, address, operator_request.clone(), NODE_TIMEOUT)?;
         if !matches!(result, RequestResult::Refused(Refusal::Busy)) || Instant::now() >= deadline {
             return Ok(result);
         }
         thread::sleep(RETRY_PAUSE);
-    }
-}
-
-/// Queries a node that is waiting to be added to an ensemble. Returns a membership whose only
-/// member is the queried node. Retries for up to `timeout`, because the node may still be starting.
-pub fn identify(address: &str, timeout: Duration) -> Result<Arc<Membership>, AdminError> {
-    let deadline = Instant::now() + timeout.min(MAX_TIMEOUT);
-    let result = loop {
-        let result =
-            send_operator_request(address, OperatorRequest::Identify, NODE_TIMEOUT.min(timeout));
-        if result.is_ok() || Instant::now() >= deadline {
-            break result;
-        }
-        thread::sleep(RETRY_PAUSE);
-    };
-    match result {
-        Ok(RequestResult::Done { response: Response::Status(status), .. }) => Ok(status.membership),
-        Ok(RequestResult::Invalid(reason)) => {
-            Err(AdminError::Refused(format!("{address}: {reason}")))
-        }
-        Ok(_) => Err(AdminError::Refused(format!("{address} does not wait to be added"))),
-        Err(error) => Err(AdminError::Refused(format!(
-            "{address} does not answer ({error}): start the new node there with Join or --join"
-        ))),
     }
 }

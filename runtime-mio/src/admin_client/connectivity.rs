@@ -10,6 +10,7 @@ use super::transport::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use std::{mem, thread};
+use zabkeeper_client::parts::Connector;
 use zabkeeper_core::api::{
     DiagnosticRequest, DiagnosticTarget, OperatorRequest, Refusal, RequestResult,
 };
@@ -42,6 +43,7 @@ impl ProbeVerdict {
 
 /// Lets the node `source`, which serves clients at `address`, probe all targets at the same time.
 pub(crate) fn probe_all(
+    connector: &Connector,
     source: NodeId,
     address: &str,
     targets: Vec<DiagnosticTarget>,
@@ -56,7 +58,7 @@ pub(crate) fn probe_all(
             if Instant::now() >= deadline {
                 break;
             }
-            match poll_verdict(address, &request) {
+            match poll_verdict(connector, address, &request) {
                 Some(decided) => *verdict = decided,
                 None => pending.push((request, verdict)),
             }
@@ -70,9 +72,13 @@ pub(crate) fn probe_all(
 }
 
 /// `None` while the node is still running the probe.
-fn poll_verdict(address: &str, request: &DiagnosticRequest) -> Option<ProbeVerdict> {
+fn poll_verdict(
+    connector: &Connector,
+    address: &str,
+    request: &DiagnosticRequest,
+) -> Option<ProbeVerdict> {
     let request = OperatorRequest::Diagnose(request.clone());
-    match send_operator_request(address, request, NODE_TIMEOUT) {
+    match send_operator_request(connector, address, request, NODE_TIMEOUT) {
         Ok(RequestResult::Refused(Refusal::Busy)) => None,
         Ok(RequestResult::Done { .. }) => Some(ProbeVerdict::Passed),
         Ok(RequestResult::Invalid(reason))
@@ -85,8 +91,13 @@ fn poll_verdict(address: &str, request: &DiagnosticRequest) -> Option<ProbeVerdi
 }
 
 /// Like [`probe_all`], for one target.
-pub(crate) fn probe(source: NodeId, address: &str, target: DiagnosticTarget) -> ProbeVerdict {
-    probe_all(source, address, vec![target]).pop().unwrap_or(ProbeVerdict::Unknown)
+pub(crate) fn probe(
+    connector: &Connector,
+    source: NodeId,
+    address: &str,
+    target: DiagnosticTarget,
+) -> ProbeVerdict {
+    probe_all(connector, source, address, vec![target]).pop().unwrap_or(ProbeVerdict::Unknown)
 }
 
 /// Calls `work` for all nodes at the same time. Omits a node if its thread cannot be started.
@@ -113,6 +124,7 @@ pub(crate) struct ClusterView {
     /// The address at which this process reaches the client port of `node`.
     pub(crate) address: String,
     pub(crate) leader_status: Status,
+    pub(crate) connector: Connector,
 }
 
 impl ClusterView {
@@ -133,7 +145,8 @@ impl ClusterView {
     pub(crate) fn query_member_status(&self, node: NodeId) -> Result<Status, String> {
         let deadline = Instant::now() + NODE_TIMEOUT;
         loop {
-            let status = transport::query_status(self.client_address(node), NODE_TIMEOUT)?;
+            let status =
+                transport::query_status(&self.connector, self.client_address(node), NODE_TIMEOUT)?;
             let cluster = status.membership.cluster();
             if status.node == node && cluster == self.leader_status.membership.cluster() {
                 return Ok(status);
@@ -158,7 +171,8 @@ impl ClusterView {
             let targets = others
                 .clone()
                 .map(|(id, member)| DiagnosticTarget::Ports(*id, member.addresses.clone()));
-            let verdicts = probe_all(source, self.client_address(source), targets.collect());
+            let verdicts =
+                probe_all(&self.connector, source, self.client_address(source), targets.collect());
             let to_link = |((target, _), verdict): ((&NodeId, _), _)| LinkProbe {
                 source,
                 target: *target,

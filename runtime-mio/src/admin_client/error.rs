@@ -1,8 +1,10 @@
 //! The errors of operators' requests.
 
+use super::transport::describe_cause;
 use std::fmt;
+use zabkeeper_client::ClientError;
 
-/// The reason reason an operator's request failed.
+/// The reason why an operator's request failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum AdminError {
@@ -13,13 +15,40 @@ pub enum AdminError {
     Refused(String),
     /// The request was sent, but not answered in time. It may have been executed.
     Unknown(String),
+    /// The request changed nothing, because the client's user lacks the permission. The text gives
+    /// the remedy.
+    PermissionDenied(String),
+    /// The request changed nothing, because the TLS settings or credentials of the client do not
+    /// fit those of the nodes. The text gives the cause and the remedy.
+    Unauthenticated(String),
+}
+
+impl AdminError {
+    /// `None` unless the node at `address` has refused the client, so that a retry cannot help.
+    pub(super) fn from_client_error(address: &str, error: &ClientError) -> Option<Self> {
+        match error {
+            ClientError::PermissionDenied => Some(Self::PermissionDenied(
+                "permission denied: only an admin can change members, the leader or the feature \
+                 level, and only a user can see them; `zabkeeper access` shows who you are"
+                    .to_owned(),
+            )),
+            ClientError::AuthenticationRequired
+            | ClientError::TlsRequired
+            | ClientError::Tls(_) => {
+                Some(Self::Unauthenticated(format!("{address}: {}", describe_cause(error))))
+            }
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for AdminError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoLeader(reason) => write!(f, "no leader answered: {reason}"),
-            Self::Refused(reason) => write!(f, "{reason}"),
+            Self::Refused(reason)
+            | Self::PermissionDenied(reason)
+            | Self::Unauthenticated(reason) => write!(f, "{reason}"),
             Self::Unknown(reason) => {
                 write!(f, "no answer to the request, which may have been executed: {reason}")
             }

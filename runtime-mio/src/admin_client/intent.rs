@@ -1,10 +1,11 @@
 //! Checks of a requested membership change that the command line and the HTTP API share.
 
-use super::client::identify;
 use super::error::AdminError;
+use super::new_node::identify_with;
 use super::transport::{self, NODE_TIMEOUT};
 use std::net::SocketAddr;
 use std::time::Duration;
+use zabkeeper_client::parts::Connector;
 use zabkeeper_core::types::{ChangeId, NodeId};
 use zabkeeper_core::zab::{
     Addresses, ChangeError, ChangeOutcome, ChangeStep, Member, MemberKind, Membership, TargetRole,
@@ -30,16 +31,25 @@ pub fn plan_change(
     intents: &[ChangeIntent],
     timeout: Duration,
 ) -> Result<Vec<ChangeStep>, AdminError> {
+    plan_change_with(&Connector::default(), current, intents, timeout)
+}
+
+pub(super) fn plan_change_with(
+    connector: &Connector,
+    current: &Membership,
+    intents: &[ChangeIntent],
+    timeout: Duration,
+) -> Result<Vec<ChangeStep>, AdminError> {
     let mut steps = Vec::new();
     for intent in intents {
         match intent {
             ChangeIntent::Add(address, kind) => {
-                steps.push(plan_add(current, address, *kind, timeout)?)
+                steps.push(plan_add(connector, current, address, *kind, timeout)?)
             }
             ChangeIntent::Replace(node, address) => {
                 let kind = current.members().get(node).map_or(MemberKind::Voter, |old| old.kind);
                 steps.push(ChangeStep::SetRole { node: *node, role: TargetRole::Removed });
-                steps.push(plan_add(current, address, kind, timeout)?);
+                steps.push(plan_add(connector, current, address, kind, timeout)?);
             }
             ChangeIntent::SetRole(node, role) => {
                 steps.push(ChangeStep::SetRole { node: *node, role: *role });
@@ -60,13 +70,15 @@ pub fn plan_change(
 
 /// Asks a new node for its addresses and the id of its data directory.
 fn plan_add(
+    connector: &Connector,
     current: &Membership,
     address: &str,
     kind: MemberKind,
     timeout: Duration,
 ) -> Result<ChangeStep, AdminError> {
-    let identity = identify(address, timeout)
-        .map_err(|error| explain_not_joinable(current, address, timeout).unwrap_or(error))?;
+    let identity = identify_with(connector, address, timeout).map_err(|error| {
+        explain_not_joinable(connector, current, address, timeout).unwrap_or(error)
+    })?;
     let member = identity.members().values().next();
     let Some((incarnation, member)) = member.and_then(|it| Some((it.incarnation?, it))) else {
         return Err(AdminError::Refused(format!("{address} is not waiting to be added")));
@@ -97,11 +109,12 @@ fn find_remote_member(members: &Membership) -> Option<(NodeId, &str)> {
 
 /// Explains why the running node at `address` cannot be added, if its status shows the reason.
 fn explain_not_joinable(
+    connector: &Connector,
     current: &Membership,
     address: &str,
     timeout: Duration,
 ) -> Option<AdminError> {
-    let status = transport::query_status(address, timeout.min(NODE_TIMEOUT)).ok()?;
+    let status = transport::query_status(connector, address, timeout.min(NODE_TIMEOUT)).ok()?;
     if status.membership.cluster().is_some() {
         return None;
     }
@@ -149,6 +162,15 @@ pub fn check_retry(
     id: ChangeId,
     intents: &[ChangeIntent],
 ) -> Result<(), AdminError> {
+    check_retry_with(&Connector::default(), current, id, intents)
+}
+
+pub(super) fn check_retry_with(
+    connector: &Connector,
+    current: &Membership,
+    id: ChangeId,
+    intents: &[ChangeIntent],
+) -> Result<(), AdminError> {
     let record = current.changes().recent.iter().find(|record| record.id == id);
     let Some(record) = record.filter(|record| record.outcome != ChangeOutcome::Cancelled) else {
         return Ok(());
@@ -160,7 +182,7 @@ pub fn check_retry(
     let find_added = |address: &str| {
         let first_new_id = record.added?;
         let members = final_members.members().range(first_new_id..).map(|(_, member)| member);
-        find_member_at(members, address)
+        find_member_at(connector, members, address)
     };
     let is_fulfilled = |intent: &ChangeIntent| match intent {
         ChangeIntent::Add(address, kind) => {
@@ -194,15 +216,23 @@ pub fn check_retry(
 
 /// The member that serves clients at `address`, which may be another name for its recorded address.
 fn find_member_at<'a>(
+    connector: &Connector,
     mut members: impl Iterator<Item = &'a Member> + Clone,
     address: &str,
 ) -> Option<&'a Member> {
     if let Some(member) = members.clone().find(|member| member.client_addr() == address) {
         return Some(member);
     }
-    let incarnation = match transport::query_status(address, NODE_TIMEOUT) {
+    let incarnation = match transport::query_status(connector, address, NODE_TIMEOUT) {
         Ok(status) => status.incarnation,
-        Err(_) => identify(address, NODE_TIMEOUT).ok()?.members().values().next()?.incarnation?,
+        Err(_) => {
+            identify_with(connector, address, NODE_TIMEOUT)
+                .ok()?
+                .members()
+                .values()
+                .next()?
+                .incarnation?
+        }
     };
     members.find(|member| member.incarnation == Some(incarnation))
 }

@@ -14,11 +14,14 @@ mod client;
 pub(crate) mod connectivity;
 mod error;
 mod intent;
+mod new_node;
 pub(crate) mod transport;
 
-pub use client::{AdminClient, identify};
+pub use client::AdminClient;
 pub use error::AdminError;
 pub use intent::{ChangeIntent, check_retry, explain_refusal, plan_change};
+pub use new_node::identify;
+pub(crate) use new_node::identify_with;
 pub(crate) use transport::describe_cause;
 
 #[doc(hidden)]

@@ -1,8 +1,8 @@
 //! Single requests to one node, each on a connection of its own.
 
-use crate::net::request_once;
 use std::io;
 use std::time::Duration;
+use zabkeeper_client::parts::Connector;
 use zabkeeper_client::{Client, ClientError, Operations, Options};
 use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
 use zabkeeper_core::zab::Status;
@@ -13,26 +13,38 @@ pub(crate) const UNKNOWN_REQUEST_ERROR: &str = "request.op is missing";
 pub(super) const UNKNOWN_ADMIN_REQUEST_ERROR: &str =
     "request.admin has a value that it cannot have";
 
+/// A longer timeout could exceed the range of `Instant`.
+pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The pause between two attempts to send a request.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum time to wait for an answer from one node.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queries the status of the node at `endpoint`. The error does not name the endpoint.
-pub(crate) fn query_status(endpoint: &str, timeout: Duration) -> Result<Status, String> {
-    request_status(endpoint, timeout).map_err(|error| describe_cause(&error))
+pub(crate) fn query_status(
+    connector: &Connector,
+    endpoint: &str,
+    timeout: Duration,
+) -> Result<Status, String> {
+    request_status(connector, endpoint, timeout).map_err(|error| describe_cause(&error))
 }
 
 /// Like [`query_status`], with the error of the client library.
-pub(crate) fn request_status(endpoint: &str, timeout: Duration) -> Result<Status, ClientError> {
+pub(crate) fn request_status(
+    connector: &Connector,
+    endpoint: &str,
+    timeout: Duration,
+) -> Result<Status, ClientError> {
     let options = Options::from_endpoints(vec![endpoint.to_owned()]).timeout(timeout).fail_fast();
-    Client::open(options)?.status()
+    Client::open(options.connector(connector.clone()))?.status()
 }
 
 /// The cause of a failed request to one node, without the client library's advice.
 pub(crate) fn describe_cause(error: &ClientError) -> String {
     match error {
-        ClientError::Unreachable(failures) | ClientError::Timeout(_, failures) => {
+        ClientError::Unreachable(failures)
+        | ClientError::Timeout(_, failures)
+        | ClientError::Tls(failures) => {
             failures.0.last().map_or("no answer".to_owned(), |(_, reason)| reason.clone())
         }
         error => error.to_string(),
@@ -41,9 +53,10 @@ pub(crate) fn describe_cause(error: &ClientError) -> String {
 
 /// Never repeats the request: after an error, it may have been executed.
 pub(crate) fn send_operator_request(
+    connector: &Connector,
     address: &str,
     request: OperatorRequest,
     timeout: Duration,
 ) -> io::Result<RequestResult<Response>> {
-    request_once(address, Op::Operator(Box::new(request)), timeout)
+    connector.request_once(address, Op::Operator(Box::new(request)), timeout)
 }

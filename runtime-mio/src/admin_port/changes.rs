@@ -60,7 +60,9 @@ impl From<AdminError> for HttpError {
             AdminError::NoLeader(_) | AdminError::Unknown(_) => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, error)
             }
-            AdminError::Refused(_) => Self::new(StatusCode::CONFLICT, error),
+            AdminError::Refused(_)
+            | AdminError::PermissionDenied(_)
+            | AdminError::Unauthenticated(_) => Self::new(StatusCode::CONFLICT, error),
         }
     }
 }

@@ -31,7 +31,12 @@ pub(super) async fn get_safe_to_stop(
     let starting = || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting");
     let handle = &state.node.attached_node().ok_or_else(starting)?.handle;
     let address = handle.local_request_addr().to_string();
-    let view = ClusterView { node: handle.node(), address, leader_status: leader };
+    let view = ClusterView {
+        node: handle.node(),
+        address,
+        leader_status: leader,
+        connector: Default::default(),
+    };
     let reason = run_blocking(move || Ok(unsafe_to_stop_reason(&view, &stopped))).await?;
     Ok(json!({"safe": reason.is_none(), "reason": reason}))
 }
@@ -95,7 +100,7 @@ fn check_voter(view: &ClusterView, node: NodeId) -> Result<(), String> {
     if let Some(problem) = find_storage_problem(&status) {
         return Err(problem);
     }
-    probe(node, address, DiagnosticTarget::Disk).into_failure().map_or(Ok(()), Err)
+    probe(&view.connector, node, address, DiagnosticTarget::Disk).into_failure().map_or(Ok(()), Err)
 }
 
 fn find_storage_problem(status: &Status) -> Option<String> {

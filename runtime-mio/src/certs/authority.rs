@@ -9,7 +9,7 @@ use super::error::CertsError;
 use super::files::{
     CA_KEY_FILE, CERTIFICATE_TAG, StagedFile, certificate_pem, create_private_dir, read_pem,
 };
-use super::subject::{DOMAIN, Subject};
+use super::subject::Subject;
 use super::validity::Validity;
 use pem::Pem;
 use rcgen::{
@@ -20,6 +20,7 @@ use rustls::pki_types::CertificateDer;
 use std::fmt;
 use std::path::Path;
 use x509_parser::parse_x509_certificate;
+use zabkeeper_client::parts::tls::{CertificateInfo, authority_name};
 use zabkeeper_core::api::AccessName;
 
 /// The CA of an ensemble, with its private key. All keys are on the curve P-256.
@@ -91,10 +92,10 @@ impl Authority {
         if parsed.public_key().subject_public_key.as_ref() != key.public_key_raw() {
             return None;
         }
-        let common_name = parsed.subject().iter_common_name().next()?.as_str().ok()?;
+        let info = CertificateInfo::parse(&root)?;
         Some(Self {
-            ensemble: common_name.strip_suffix(DOMAIN)?.strip_suffix('.')?.to_owned(),
-            validity: Validity::of(&parsed),
+            ensemble: info.ensemble()?,
+            validity: Validity::of(&info),
             key,
             root,
             cross_certificate: certificates.next(),
@@ -218,7 +219,7 @@ fn root_params(ensemble: &str) -> CertificateParams {
     let unit = format!("CA {:08x}", rand::random::<u32>());
     params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
     // Clients with a token learn the name of the ensemble from this name.
-    params.distinguished_name.push(DnType::CommonName, format!("{ensemble}.{DOMAIN}"));
+    params.distinguished_name.push(DnType::CommonName, authority_name(ensemble));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

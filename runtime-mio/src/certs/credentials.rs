@@ -6,6 +6,7 @@ use super::subject::Subject;
 use super::validity::Validity;
 use std::fmt;
 use std::path::Path;
+use zabkeeper_client::parts::tls::CertificateInfo;
 
 /// A new certificate with its private key, and the CAs that its owner should trust.
 #[derive(Clone)]
@@ -53,8 +54,6 @@ impl fmt::Debug for Credentials {
 pub struct IssuedCertificate {
     /// The node or user that the certificate is for.
     pub subject: Subject,
-    /// The name of the ensemble.
-    pub ensemble: String,
     /// The period in which the certificate is valid.
     pub validity: Validity,
     pub(super) der: Vec<u8>,
@@ -70,9 +69,7 @@ impl IssuedCertificate {
     }
 
     fn parse(der: Vec<u8>) -> Option<Self> {
-        let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
-        let (subject, ensemble) = Subject::of(&certificate)?;
-        let validity = Validity::of(&certificate);
-        Some(Self { subject, ensemble, validity, der })
+        let info = CertificateInfo::parse(&der)?;
+        Some(Self { subject: Subject::of(&info)?, validity: Validity::of(&info), der })
     }
 }

@@ -51,6 +51,12 @@ impl StagedFile {
         Ok(Self { file, target: target.to_owned() })
     }
 
+    /// Chooses another target in the same directory. The file keeps its owner.
+    #[must_use]
+    pub fn with_target(self, target: &Path) -> Self {
+        Self { target: target.to_owned(), ..self }
+    }
+
     /// Replaces the target.
     pub fn commit(self) -> Result<(), CertsError> {
         Self::commit_all([self])

@@ -3,13 +3,13 @@
 use super::error::CertsError;
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose};
 use rustls::pki_types::ServerName;
-use std::net::IpAddr;
-use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
+use zabkeeper_client::parts::tls::{
+    CertificateInfo, EnsembleName, NameHolder, node_name, user_name,
+};
 use zabkeeper_core::api::AccessName;
 
 /// All names that have a meaning for Zabkeeper end with this domain.
-pub(super) const DOMAIN: &str = "zabkeeper.internal";
+const DOMAIN: &str = "zabkeeper.internal";
 
 /// The node or user that a certificate is for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ impl Subject {
                 usages.push(ExtendedKeyUsagePurpose::ServerAuth);
                 ("Zabkeeper node", [&[node_name(ensemble)], hosts.as_slice()].concat())
             }
-            Self::Client(user) => (user.as_str(), vec![format!("{user}{}", user_suffix(ensemble))]),
+            Self::Client(user) => (user.as_str(), vec![user_name(user.as_str(), ensemble)]),
         };
         let mut params = CertificateParams::new(names).map_err(CertsError::signing)?;
         params.distinguished_name = DistinguishedName::new();
@@ -57,40 +57,15 @@ impl Subject {
         Ok(params)
     }
 
-    /// The reverse of [`Self::params`]. Also returns the name of the ensemble.
-    pub(super) fn of(certificate: &X509Certificate<'_>) -> Option<(Self, String)> {
-        let extension = certificate.subject_alternative_name().ok()??;
-        let names = extension.value.general_names.iter().map(name_text);
-        let names: Vec<String> = names.collect::<Option<_>>()?;
-        let (first, hosts) = names.split_first()?;
-        let labels: Vec<_> = first.strip_suffix(DOMAIN)?.split('.').collect();
-        match labels[..] {
-            ["node", ensemble, ""] => Some((Self::Node(hosts.to_vec()), ensemble.to_owned())),
-            [user, "user", ensemble, ""] => {
-                Some((Self::Client(user.parse().ok()?), ensemble.to_owned()))
-            }
-            _ => None,
+    /// The reverse of [`Self::params`].
+    pub(super) fn of(certificate: &CertificateInfo) -> Option<Self> {
+        let (first, hosts) = certificate.dns_names.split_first()?;
+        let addresses = certificate.ip_addresses.iter().map(ToString::to_string);
+        match EnsembleName::parse(first)?.holder {
+            NameHolder::Node => Some(Self::Node(hosts.iter().cloned().chain(addresses).collect())),
+            NameHolder::User(user) => Some(Self::Client(user)),
+            NameHolder::Authority => None,
         }
-    }
-}
-
-fn node_name(ensemble: &str) -> String {
-    format!("node.{ensemble}.{DOMAIN}")
-}
-
-fn user_suffix(ensemble: &str) -> String {
-    format!(".user.{ensemble}.{DOMAIN}")
-}
-
-fn name_text(name: &GeneralName<'_>) -> Option<String> {
-    match *name {
-        GeneralName::DNSName(name) => Some(name.to_owned()),
-        GeneralName::IPAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
-            Some(address.ok()?.to_string())
-        }
-        _ => None,
     }
 }
 

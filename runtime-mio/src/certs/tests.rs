@@ -5,8 +5,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use zabkeeper_client::parts::tls::provider;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -17,9 +17,7 @@ fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
 fn is_trusted_at(ca_pem: &str, credentials: &Credentials, time: SystemTime) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(ca_pem));
-    #[allow(deprecated, reason = "only its signature algorithms are used")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
     let chain = certificates(&credentials.chain_pem);
     let time = UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap());
     verifier.build().unwrap().verify_client_cert(&chain[0], &chain[1..], time).is_ok()
@@ -57,7 +55,7 @@ fn subjects_are_read_back() {
     let client = authority.issue_client("node", Validity::client()).unwrap();
     for credentials in [node, client] {
         let issued = write_and_read(&credentials);
-        assert_eq!((&issued.subject, issued.ensemble.as_str()), (&credentials.subject, "user"));
+        assert_eq!(issued.subject, credentials.subject);
         assert_eq!(authority.signer_of(&issued), Some(Signer::Current));
         assert_eq!(Authority::create("user").unwrap().signer_of(&issued), None);
     }

@@ -3,6 +3,7 @@
 use super::error::CertsError;
 use rcgen::CertificateParams;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use zabkeeper_client::parts::tls::CertificateInfo;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// A machine whose clock is this far behind still accepts a new certificate.
@@ -55,10 +56,9 @@ impl Validity {
         self.start.checked_add(self.length).unwrap_or(UNIX_EPOCH + MAX_UNIX_TIME)
     }
 
-    pub(super) fn of(certificate: &x509_parser::certificate::X509Certificate<'_>) -> Self {
+    pub(super) fn of(certificate: &CertificateInfo) -> Self {
         let time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.max(0).unsigned_abs());
-        let validity = certificate.validity();
-        Self::between(time(validity.not_before.timestamp()), time(validity.not_after.timestamp()))
+        Self::between(time(certificate.not_before), time(certificate.not_after))
     }
 
     pub(super) fn apply(self, params: &mut CertificateParams) -> Result<(), CertsError> {

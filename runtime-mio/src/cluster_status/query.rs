@@ -162,7 +162,7 @@ fn query_all(addrs: &[String], timeout: Duration) -> Vec<NodeReport> {
 }
 
 fn query_node(addr: &str, timeout: Duration) -> Result<Status, String> {
-    request_status(addr, timeout).map_err(|error| {
+    request_status(&Default::default(), addr, timeout).map_err(|error| {
         let reason = summarize_client_error(&error);
         // A node that waits to be added to an ensemble refuses all client requests with `NoLeader`.
         let refusal = ClientError::Refused(RefuseReason::NoLeader).to_string();

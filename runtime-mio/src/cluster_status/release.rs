@@ -52,7 +52,14 @@ fn query_release(address: &str, timeout: Duration) -> Option<(Incarnation, Strin
         return Some((incarnation, release));
     }
     // The first two releases do not name themselves, but only the second knows operators' requests.
-    let release = match send_operator_request(address, OperatorRequest::Identify, timeout).ok()? {
+    let release = match send_operator_request(
+        &Default::default(),
+        address,
+        OperatorRequest::Identify,
+        timeout,
+    )
+    .ok()?
+    {
         RequestResult::Invalid(reason) if reason == UNKNOWN_REQUEST_ERROR => FIRST_RELEASE,
         _ => SECOND_RELEASE,
     };

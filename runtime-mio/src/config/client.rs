@@ -3,10 +3,10 @@
 use super::address::take_address;
 use super::error::{ConfigError, ConfigErrorKind};
 use super::fields::HOST_FIELDS;
-use super::file::{parse_root, read_config};
-use super::json::ObjectFields;
+use super::file::{parse_root, read_config, resolve_path_field};
+use super::json::{JsonValue, ObjectFields};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The configuration of a client: the addresses of the nodes, in the order of the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,6 +23,31 @@ impl ClientConfig {
     /// server's file is accepted, too.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         Self::parse(&path.display().to_string(), &read_config(path)?)
+    }
+
+    /// The directory with the certificate of the node whose configuration file is at `path`, if
+    /// that node requires its clients to use TLS. A client on its machine can then act as a node.
+    pub fn load_tls_dir(path: &Path) -> Result<Option<PathBuf>, ConfigError> {
+        let file = path.display().to_string();
+        let mut root = parse_root(&file, &read_config(path)?)?;
+        let Some(JsonValue::Object(fields)) = root.take("Tls") else { return Ok(None) };
+        let text = |name: &str| match fields.iter().find(|it| it.0.eq_ignore_ascii_case(name)) {
+            Some((_, JsonValue::Text(text))) => Some(text.as_str()),
+            _ => None,
+        };
+        if text("Mode").is_some_and(|mode| !mode.eq_ignore_ascii_case("require")) {
+            return Ok(None);
+        }
+        let [ca, cert, key] = ["Ca", "Cert", "Key"].map(|it| Path::new(text(it).unwrap_or("")));
+        let has_usual_names = ca.ends_with("ca.crt")
+            && ["node.crt", "tls.crt"].iter().any(|name| cert == ca.with_file_name(name))
+            && (key == cert || key == cert.with_extension("key"));
+        if !has_usual_names {
+            let message = "a client can use these files only as ca.crt, node.crt and node.key in \
+                           one directory; name a client's directory with --tls";
+            return Err(root.contradiction("Tls", message));
+        }
+        Ok(resolve_path_field(path, "Tls.Ca", ca)?.parent().map(Path::to_owned))
     }
 
     /// Parses the text of a client's configuration file. `file` is its name in error messages. A

@@ -55,7 +55,7 @@ impl LocalEnsemble {
 
     /// The addresses of the ZooKeeper ports of the running nodes.
     pub(super) fn zookeeper_hosts(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.spec.zookeeper_addr.clone()).collect()
+        self.nodes.iter().filter_map(|node| node.spec.zookeeper_addr.clone()).collect()
     }
 
     /// Kills `count` nodes, which stay down for the rest of the measurement.
@@ -81,7 +81,9 @@ impl LocalEnsemble {
 
     fn wait_for_first_write(&mut self, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
         let (sender, events) = mpsc::channel();
-        spawn_write_probe(self.endpoints(), move |result| sender.send(result).is_ok())?;
+        spawn_write_probe(self.endpoints(), self.layout.tls(), move |result| {
+            sender.send(result).is_ok()
+        })?;
         let started_at = Instant::now();
         let mut last_error = "no node answers".to_owned();
         while started_at.elapsed() < STARTUP_TIMEOUT {

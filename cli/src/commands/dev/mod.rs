@@ -4,7 +4,7 @@ mod output;
 
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::local_ensemble::child::{NodeProcess, ProcessEvent, describe_exit};
-use crate::local_ensemble::layout::{EnsembleLayout, NodeSpec};
+use crate::local_ensemble::layout::{EnsembleLayout, LayoutOptions, NodeSpec};
 use crate::local_ensemble::probe::{ProbeResult, spawn_write_probe};
 use crate::local_ensemble::setting::{Setting, parse_setting};
 use crate::output::OutputFormat;
@@ -37,8 +37,10 @@ Examples:
   zabkeeper dev                            # three nodes; their data is removed at the end
   zabkeeper dev --nodes 5
   zabkeeper dev --data-dir ./ensemble      # keep data and ports; start again where it stopped
+  zabkeeper dev --tls                      # with certificates, to try users and roles
 
-ZooKeeper's clients can connect to every node, and to the first one at port 2181 if that is free.
+Without --tls, ZooKeeper's clients can connect to every node, and to the first one at port 2181 if
+that is free.
 
 Each node is a separate process with its own files. To try a failure, kill one with kill -9 PID:
 the others continue, and `dev` prints the command that restarts it.")]
@@ -57,6 +59,9 @@ pub(crate) struct DevArgs {
     /// be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting)]
     pub(crate) set: Vec<Setting>,
+    /// Require TLS, with a new CA and a certificate for admin. The data directory remembers this
+    #[arg(long)]
+    pub(crate) tls: bool,
     /// Stop when stdin ends or receives a line
     #[arg(long)]
     pub(crate) watch_stdin: bool,
@@ -87,9 +92,14 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
         .map_err(|error| {
             Failure::new(OTHER_FAILURE, format_args!("cannot watch for signals: {error}"))
         })?;
-    let dir = args.data_dir.as_deref();
-    let layout =
-        EnsembleLayout::prepare_for_default_clients(args.nodes, dir, args.base_port, &args.set)?;
+    let layout = EnsembleLayout::open(&LayoutOptions {
+        nodes: args.nodes,
+        data_dir: args.data_dir.as_deref(),
+        base_port: args.base_port,
+        settings: &args.set,
+        tls: args.tls,
+        wants_default_zookeeper_port: true,
+    })?;
 
     let mut supervisor = Supervisor {
         output: DevOutput::new(args.output).map_err(|error| {
@@ -142,7 +152,7 @@ impl Supervisor {
         self.output.report_started(layout, &self.nodes);
         let sender = self.sender.clone();
         let endpoints = layout.specs.iter().map(|spec| spec.endpoint.clone()).collect();
-        spawn_write_probe(endpoints, move |result| {
+        spawn_write_probe(endpoints, layout.tls(), move |result| {
             sender.send(SupervisorEvent::Probe(result)).is_ok()
         })
     }

@@ -1,14 +1,17 @@
 //! Output of `zabkeeper dev`: text for people, or one JSON object per line.
 
+use crate::certs_dir::CertsDir;
 use crate::local_ensemble::child::NodeProcess;
-use crate::local_ensemble::layout::EnsembleLayout;
+use crate::local_ensemble::layout::{EnsembleLayout, NodeSpec};
+use crate::local_ensemble::tls::TlsDirs;
 use crate::nonblocking_writer::NonblockingWriter;
-use crate::output::{OutputFormat, pluralize};
+use crate::output::{OutputFormat, pluralize, shell_quote};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
+use zabkeeper_runtime_mio::certs::CA_FILE;
 
 /// Time limit for writing the remaining output before the process ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,12 +59,13 @@ impl DevOutput {
             layout.dir.display()
         ));
         for node in nodes {
+            let zookeeper = node.spec.zookeeper_addr.as_ref();
             self.print_text(&format!(
-                "  {}  pid {:<8} clients {:<16} ZooKeeper {:<16} log {}",
+                "  {}  pid {:<8} clients {:<16} {}log {}",
                 node.spec.name,
                 node.pid,
                 node.spec.endpoint,
-                node.spec.zookeeper_addr,
+                zookeeper.map(|addr| format!("ZooKeeper {addr:<16} ")).unwrap_or_default(),
                 node.spec.log_file.display()
             ));
         }
@@ -86,20 +90,24 @@ impl DevOutput {
                     "pid": node.pid,
                     "endpoint": node.spec.endpoint,
                     "zookeeper": node.spec.zookeeper_addr,
-                    "admin": format!("http://{}/", node.spec.admin_addr),
+                    "admin": admin_url(layout, &node.spec),
                     "config": path_text(&node.spec.config_file),
                     "log": path_text(&node.spec.log_file),
                 })
             })
             .collect();
-        self.print_json(&json!({
+        let mut event = json!({
             "event": "ready",
             "endpoints": layout.endpoints(),
             "zookeeper": layout.zookeeper_hosts(),
             "data_dir": path_text(&layout.dir),
             "leader": leader_name,
             "nodes": node_objects,
-        }));
+        });
+        if let Some(dirs) = &layout.tls_dirs {
+            event["tls"] = path_text(&dirs.admin).into();
+        }
+        self.print_json(&event);
         self.print_text(&format!(
             "A write works after {:.1} s{}.",
             elapsed.as_secs_f64(),
@@ -110,6 +118,9 @@ impl DevOutput {
 
     fn print_next_steps(&self, layout: &EnsembleLayout) {
         self.print_text("\nTry in another terminal:");
+        if let Some(dirs) = &layout.tls_dirs {
+            self.print_text(&format!("  export ZABKEEPER_TLS={}", quoted_path(&dirs.admin)));
+        }
         let program = program_name();
         let endpoints = layout.endpoints();
         let options = format!("--endpoints {endpoints}");
@@ -122,19 +133,41 @@ impl DevOutput {
                  run:\n  export ZABKEEPER_ENDPOINTS={endpoints}"
             ));
         }
+        if let Some(hosts) = layout.zookeeper_hosts() {
+            self.print_text(&format!("\nConnect string for ZooKeeper's clients:\n  {hosts}"));
+        }
+        let node_tls =
+            layout.tls_dirs.as_ref().map(|it| format!(" --tls {}", quoted_path(&it.node)));
         self.print_text(&format!(
-            "\nConnect string for ZooKeeper's clients:\n  {}",
-            layout.zookeeper_hosts()
-        ));
-        self.print_text(&format!(
-            "\nAdd another node:\n  {program} server --join {0} --address {EXAMPLE_NODE_ADDR} --data-dir new-node\n  \
+            "\nAdd another node:\n  {program} server --join {endpoints} --address {EXAMPLE_NODE_ADDR} --data-dir new-node{}\n  \
              {program} member add {EXAMPLE_NODE_ADDR} {options}",
-            layout.endpoints()
+            node_tls.unwrap_or_default()
         ));
-        if let Some(spec) = layout.specs.first() {
-            self.print_text(&format!("\nSee all nodes in a browser: http://{}/", spec.admin_addr));
+        if let Some(dirs) = &layout.tls_dirs {
+            self.print_tls_steps(layout, dirs);
+        } else if let Some(spec) = layout.specs.first() {
+            self.print_text(&format!("\nSee all nodes in a browser: {}", admin_url(layout, spec)));
         }
         self.print_text("\nCtrl-C stops all nodes.");
+    }
+
+    fn print_tls_steps(&self, layout: &EnsembleLayout, dirs: &TlsDirs) {
+        self.print_text(&format!(
+            "\nZABKEEPER_TLS makes you admin. The CA is in {}. Issue another certificate:\n  \
+             {} certs client alice --dir {}",
+            CertsDir::new(&layout.dir).authority_dir().display(),
+            program_name(),
+            quoted_path(&layout.dir)
+        ));
+        if let Some(spec) = layout.specs.first() {
+            self.print_text(&format!(
+                "\nSee all nodes in a browser, with a token from `{} user add NAME`: {}\n\
+                 The browser must trust {}.",
+                program_name(),
+                admin_url(layout, spec),
+                dirs.admin.join(CA_FILE).display()
+            ));
+        }
     }
 
     /// Reports a node that ended. If `can_restart` is true, also prints the command that starts it
@@ -157,13 +190,14 @@ impl DevOutput {
         if !can_restart {
             return;
         }
+        let zookeeper = spec.zookeeper_addr.as_ref();
         self.print_text(&format!(
-            "Start it again with:\n  {} server --config {} --data-dir {} --admin-addr {} --zookeeper-addr {}",
+            "Start it again with:\n  {} server --config {} --data-dir {} --admin-addr {}{}",
             program_name(),
-            shell_quote(&path_text(&spec.config_file)),
-            shell_quote(&path_text(&spec.data_dir)),
+            quoted_path(&spec.config_file),
+            quoted_path(&spec.data_dir),
             spec.admin_addr,
-            spec.zookeeper_addr
+            zookeeper.map(|addr| format!(" --zookeeper-addr {addr}")).unwrap_or_default()
         ));
     }
 
@@ -186,8 +220,13 @@ fn program_name() -> String {
     shell_quote(&name.unwrap_or_else(|| "zabkeeper".into()).to_string_lossy())
 }
 
-fn shell_quote(word: &str) -> String {
-    shlex::try_quote(word).map_or_else(|_| word.to_owned(), Into::into)
+fn quoted_path(path: &Path) -> String {
+    shell_quote(&path_text(path))
+}
+
+fn admin_url(layout: &EnsembleLayout, spec: &NodeSpec) -> String {
+    let scheme = if layout.tls_dirs.is_some() { "https" } else { "http" };
+    format!("{scheme}://{}/", spec.admin_addr)
 }
 
 impl Drop for DevOutput {

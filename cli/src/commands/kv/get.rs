@@ -2,7 +2,7 @@
 
 use crate::duration;
 use crate::exit::Failure;
-use crate::keys::{not_found, parse_path_or_root};
+use crate::keys::{key_failure, not_found, parse_path_or_root};
 use crate::options::{ConnectOptions, read_level};
 use crate::output::{self, OutputFormat};
 use clap::Args;
@@ -39,7 +39,8 @@ pub(crate) struct GetArgs {
 pub(crate) fn run(args: &GetArgs) -> Result<(), Failure> {
     let path = parse_path_or_root(&args.key)?;
     let mut client = args.connect.client()?;
-    let read = client.get(&path, read_level(args.local, args.max_age))?;
+    let read = client.get(&path, read_level(args.local, args.max_age));
+    let read = read.map_err(|error| key_failure(&path, error))?;
     let output = args.connect.output;
     let age = if args.local && output == OutputFormat::Json { client.status()?.led } else { None };
     print_read(read, &path, age, output, !args.no_newline)

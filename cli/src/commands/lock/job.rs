@@ -40,6 +40,7 @@ const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(10);
 pub(super) struct Job {
     command: Vec<OsString>,
     keep_background: bool,
+    tls_variables: Vec<(&'static str, String)>,
     /// True if the command gets its own process group.
     has_own_group: bool,
     /// The latest run of the command.
@@ -130,8 +131,17 @@ impl Job {
             forward_signal(&shared, has_own_group, signal, from_terminal)
         };
         signals::spawn_forwarder(&[], handle).map_err(setup_failure)?;
-        let command = args.command.clone();
-        Ok(Self { command, keep_background: args.keep_background, has_own_group, current_run: run })
+        // The credentials are passed on only with the endpoints of their ensemble.
+        let connect = &args.connect;
+        let tls_variables =
+            if connect.overrides_endpoints_var() { Vec::new() } else { connect.tls_variables()? };
+        Ok(Self {
+            command: args.command.clone(),
+            keep_background: args.keep_background,
+            tls_variables,
+            has_own_group,
+            current_run: run,
+        })
     }
 
     /// Starts the command. Its environment variables contain the endpoints and the key. With a
@@ -148,6 +158,7 @@ impl Job {
         if std::env::var_os(ENDPOINTS_ENV_VAR).is_none() {
             variables.push((ENDPOINTS_ENV_VAR, endpoints.join(",")));
         }
+        variables.extend(self.tls_variables.clone());
         if let Some(lock) = lock {
             variables.push(("ZABKEEPER_TOKEN", lock.token().to_string()));
         }

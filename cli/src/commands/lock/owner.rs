@@ -1,6 +1,6 @@
 //! Acquires a key, supervises the command while it owns the key, and releases it.
 
-use super::args::LockArgs;
+use super::args::{LockArgs, ProgramArgs};
 use super::guard::uptime;
 use super::job::Job;
 use super::lease::{KillDeadline, lease_end};
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use zabkeeper_core::api::{Owner, Path};
 use zabkeeper_core::types::{Payload, ReadLevel};
 use zabkeeper_runtime_mio::client::{
-    BlockReason, Client, ClientError, ClientOptions, Lock, MemberCache, Operations, SessionOptions,
+    BlockReason, Client, ClientError, Lock, MemberCache, Operations, Options, SessionOptions,
 };
 
 /// Interval at which the command and the lock are checked.
@@ -38,11 +38,14 @@ pub(super) struct JobOutcome {
 pub(super) struct KeyOwner {
     pub(super) path: Path,
     pub(super) value: Payload,
-    pub(super) options: ClientOptions,
+    endpoints: Vec<String>,
+    /// The options without the session.
+    options: Options,
+    session: SessionOptions,
     /// Keeps the addresses of new nodes from one attempt to the next.
-    pub(super) member_cache: MemberCache,
+    member_cache: MemberCache,
     /// Time limit for each attempt to reach the ensemble. See [`Self::acquire_while`].
-    pub(super) probe_timeout: Duration,
+    probe_timeout: Duration,
     pub(super) session_timeout: Duration,
     /// Time limit for releasing the key.
     pub(super) release_timeout: Duration,
@@ -54,28 +57,37 @@ impl KeyOwner {
             Some(value) => value.as_bytes().to_vec(),
             None => default_holder_name().into_bytes(),
         };
-        let path = parse_path(&args.key)?;
-        let options = with_session(args.program.connect.client_options()?, args.program.session);
         // If `--wait` limits the time to wait for the key, each attempt to reach the ensemble gets
         // only a part of this time, so that a failed attempt can be repeated.
         let wait_share = args.wait.map(|wait| (wait / 4).max(Duration::from_secs(1)));
-        let probe_timeout =
-            wait_share.map_or(options.timeout, |wait_share| wait_share.min(options.timeout));
+        Self::for_key(&args.key, value, &args.program, wait_share.unwrap_or(Duration::MAX))
+    }
+
+    pub(super) fn for_key(
+        key: &str,
+        value: Vec<u8>,
+        program: &ProgramArgs,
+        max_probe_timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let path = parse_path(key)?;
+        let endpoints = program.connect.endpoints()?;
         Ok(Self {
             path,
             value: value.into(),
-            options,
+            options: program.connect.quiet_options_for(endpoints.clone())?,
+            endpoints,
+            session: SessionOptions::new(program.session),
             member_cache: MemberCache::new(),
-            probe_timeout,
-            session_timeout: args.program.session,
-            release_timeout: args.program.connect.timeout,
+            probe_timeout: program.connect.timeout.min(max_probe_timeout),
+            session_timeout: program.session,
+            release_timeout: program.connect.timeout,
         })
     }
 
     /// The endpoints for the command. They include new members, because all original nodes may have
     /// been replaced while this program waited for the key.
     pub(super) fn endpoints(&self) -> Vec<String> {
-        let original = &self.options.endpoints;
+        let original = &self.endpoints;
         [original.clone(), self.member_cache.new_members(original)].concat()
     }
 
@@ -87,8 +99,7 @@ impl KeyOwner {
         &self,
         mut keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Lock>, ClientError> {
-        let options =
-            ClientOptions { session: None, timeout: self.probe_timeout, ..self.options.clone() };
+        let options = self.options.clone().timeout(self.probe_timeout);
         loop {
             let read = Client::connect_with(options.clone(), &self.member_cache)
                 .and_then(|mut client| client.get(&self.path, ReadLevel::Linearizable));
@@ -108,7 +119,7 @@ impl KeyOwner {
                 should_probe = continues && matches!(blocked, BlockReason::Failed(_));
                 continues && !should_probe
             };
-            let options = self.options.clone();
+            let options = self.options.clone().session(self.session.clone());
             let value = self.value.clone();
             let lock =
                 Lock::acquire_with(options, &self.path, value, &self.member_cache, keep_waiting);
@@ -212,10 +223,6 @@ impl KeyOwner {
     pub(super) fn key_lost_error(&self, message: fmt::Arguments<'_>) -> Failure {
         Failure::new(OUTCOME_UNKNOWN, format_args!("{}: {message}", printable_path(&self.path)))
     }
-}
-
-pub(super) fn with_session(options: ClientOptions, session_timeout: Duration) -> ClientOptions {
-    ClientOptions { session: Some(SessionOptions::new(session_timeout)), notice: None, ..options }
 }
 
 /// Releases a key in the background, so that the next attempt to get it need not wait until the

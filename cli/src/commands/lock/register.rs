@@ -3,11 +3,9 @@
 use super::args::ProgramArgs;
 use super::job::Job;
 use super::notice::BlockedNotice;
-use super::owner::{
-    KeyOwner, POLL_INTERVAL, propagate_exit_status, release_in_background, with_session,
-};
+use super::owner::{KeyOwner, POLL_INTERVAL, propagate_exit_status, release_in_background};
 use crate::exit::Failure;
-use crate::keys::{key_failure, parse_path, printable_path};
+use crate::keys::{key_failure, printable_path};
 use crate::output;
 use clap::Args;
 use rustix::process::Signal;
@@ -15,7 +13,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::client::{BlockReason, Lock, MemberCache};
+use zabkeeper_runtime_mio::client::{BlockReason, Lock};
 
 /// The pause after a failed attempt to register a service again.
 const REGISTER_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -45,16 +43,8 @@ pub(crate) struct RegisterArgs {
 }
 
 pub(crate) fn run(args: &RegisterArgs) -> Result<(), Failure> {
-    let options = with_session(args.program.connect.client_options()?, args.program.session);
-    let owner = KeyOwner {
-        path: parse_path(&args.key)?,
-        value: args.value.as_bytes().to_vec().into(),
-        probe_timeout: options.timeout.min(REGISTER_PROBE_TIMEOUT),
-        options,
-        member_cache: MemberCache::new(),
-        session_timeout: args.program.session,
-        release_timeout: args.program.connect.timeout,
-    };
+    let value = args.value.as_bytes().to_vec();
+    let owner = KeyOwner::for_key(&args.key, value, &args.program, REGISTER_PROBE_TIMEOUT)?;
     let job = Job::new(&args.program)?;
     // Try once before the service starts, so that it usually finds its key. The loop below repeats
     // a failed attempt, and reports the reason.

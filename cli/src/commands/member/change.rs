@@ -12,9 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ChangeId, NodeId};
 use zabkeeper_core::zab::{AdminRequest, ChangeOutcome, ChangeRequest, ChangeStage, Membership};
-use zabkeeper_runtime_mio::admin_client::{
-    AdminClient, AdminError, ChangeIntent, check_retry, explain_refusal, plan_change,
-};
+use zabkeeper_runtime_mio::admin_client::{AdminClient, AdminError, ChangeIntent, explain_refusal};
 use zabkeeper_runtime_mio::cluster_status;
 
 /// Interval at which the progress is reported to the user.
@@ -51,10 +49,10 @@ pub(super) fn apply_change(change: &ChangeArgs, intents: &[ChangeIntent]) -> Res
     let id = ChangeId::new(change.change_id.unwrap_or_else(|| rand::random::<u64>() >> 16));
     if !matches!(change_state(membership, id), ChangeState::NotFound) {
         // Do not plan the steps again, because the change may already have taken effect.
-        check_retry(membership, id, intents)?;
+        admin.check_retry(membership, id, intents)?;
         return wait_for_change(&mut admin, connect, id, None);
     }
-    let steps = plan_change(membership, intents, connect.timeout)?;
+    let steps = admin.plan_change(membership, intents)?;
     let request = ChangeRequest { id, base: membership.version(), steps: steps.clone() };
     let refusal =
         |reason: String| Failure::new(REFUSED, explain_refusal(reason, membership, &steps));

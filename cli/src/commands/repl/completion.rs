@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 use zabkeeper_core::api::Path;
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::{Client, ClientOptions, Listing, Operations};
+use zabkeeper_runtime_mio::client::{Client, Listing, Operations, Options};
 
 /// Maximum number of keys that a completion offers.
 const MAX_CANDIDATES: u32 = 200;
@@ -38,13 +38,13 @@ pub(crate) struct ReplHelper {
 }
 
 impl ReplHelper {
-    pub(crate) fn new(options: ClientOptions, program: &Command) -> Self {
-        let options = ClientOptions { timeout: COMPLETION_TIMEOUT, ..options };
+    pub(crate) fn new(options: Options, program: &Command) -> Self {
+        let options = options.timeout(COMPLETION_TIMEOUT);
         let builtin = BUILTIN_COMMANDS.iter().map(|(name, _)| (*name).to_owned());
         let mut commands: Vec<String> = builtin.chain(external_commands(program)).collect();
         commands.sort_unstable();
         commands.dedup();
-        Self { client: RefCell::new(Client::connect(options).ok()), commands }
+        Self { client: RefCell::new(Client::open(options).ok()), commands }
     }
 
     /// Returns the keys that begin with the typed text. If `append_slash` is true, appends a slash
@@ -152,8 +152,10 @@ mod tests {
 
     #[test]
     fn commands_are_completed_and_their_arguments_shown() {
-        let helper =
-            ReplHelper::new(ClientOptions::new(vec!["127.0.0.1:1".to_owned()]), &Cli::command());
+        let helper = ReplHelper::new(
+            Options::from_endpoints(vec!["127.0.0.1:1".to_owned()]),
+            &Cli::command(),
+        );
         let history = DefaultHistory::new();
         let context = Context::new(&history);
         let candidates = |line: &str| -> Vec<String> {

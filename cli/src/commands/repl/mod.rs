@@ -4,6 +4,7 @@ mod completion;
 mod input;
 mod request;
 pub(crate) mod split;
+mod syntax;
 
 use super::kv::{get, list};
 use super::status;
@@ -16,17 +17,15 @@ use completion::ReplHelper;
 use input::{InputLine, LineReader};
 use request::{RepeatedRequest, parse_repetitions};
 use signal_hook::consts::SIGINT;
-use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{self, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+pub(crate) use syntax::ProgramSyntax;
 use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{
-    Client, ClientError, ClientOptions, Listing, Operations, Written,
-};
+use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations, Options, Written};
 use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
 
 const PROMPT: &str = "zabkeeper> ";
@@ -81,18 +80,14 @@ enum ReplAction {
     Quit,
 }
 
-/// The command line of the whole program, whose subcommands the user can type, too.
-pub(crate) struct ProgramSyntax {
-    pub(crate) command: clap::Command,
-    /// Returns true for a valid command line, which begins with the program's name.
-    pub(crate) is_valid_command_line: fn(Vec<OsString>) -> bool,
-}
-
 /// Runs the commands until the end of the input.
 pub(crate) fn run(args: &ClientArgs, syntax: ProgramSyntax) -> Result<(), Failure> {
-    let mut options = args.connect.client_options()?;
+    let mut endpoints = args.connect.endpoints()?;
+    // Unusable files are reported before the first prompt.
+    args.connect.tls()?;
     let mut reader = LineReader::new();
-    let first_line = choose_host(&mut reader, &mut options)?;
+    let first_line = choose_host(&mut reader, &mut endpoints)?;
+    let options = args.connect.options_for(endpoints.clone())?;
     reader.set_helper(|| ReplHelper::new(options.clone(), &syntax.command));
     if reader.is_terminal() {
         writeln!(
@@ -101,8 +96,9 @@ pub(crate) fn run(args: &ClientArgs, syntax: ProgramSyntax) -> Result<(), Failur
         )?;
     }
     let mut repl = Repl {
-        client: Client::connect(options.clone())?,
+        client: Client::open(options.clone())?,
         options,
+        endpoints,
         prompts_for_args: reader.is_terminal() || args.prompts,
         connect: args.connect.clone(),
         reader,
@@ -125,9 +121,9 @@ pub(crate) fn run(args: &ClientArgs, syntax: ProgramSyntax) -> Result<(), Failur
 /// choice, returns this command, and leaves all hosts available.
 fn choose_host(
     reader: &mut LineReader,
-    options: &mut ClientOptions,
+    endpoints: &mut Vec<String>,
 ) -> Result<Option<InputLine>, Failure> {
-    let hosts = options.endpoints.clone();
+    let hosts = endpoints.clone();
     if hosts.len() < 2 {
         return Ok(None);
     }
@@ -149,7 +145,7 @@ fn choose_host(
             Ok(("", _)) => return Ok(None),
             Ok((text, Ok(index))) => match hosts.get(index) {
                 Some(host) => {
-                    options.endpoints = vec![host.clone()];
+                    *endpoints = vec![host.clone()];
                     return Ok(None);
                 }
                 None => format!("'{text}' is not a number from 0 to {}", hosts.len() - 1),
@@ -167,7 +163,8 @@ fn choose_host(
 
 struct Repl {
     client: Client,
-    options: ClientOptions,
+    options: Options,
+    endpoints: Vec<String>,
     connect: ConnectOptions,
     reader: LineReader,
     syntax: ProgramSyntax,
@@ -231,7 +228,7 @@ impl Repl {
             "list" | "ls" => self.list(words)?,
             "status" if !words.is_empty() => self.run_subcommand("status", &words)?,
             "status" => {
-                let status = ClusterStatus::query(&self.options)?;
+                let status = ClusterStatus::query(&self.options.clone().into())?;
                 status::print(&status, self.connect.output, &mut io::stdout().lock())?;
                 if status.leader().is_none() {
                     return Err(Failure::new(NOT_EXECUTED, status.no_leader_reason()));
@@ -260,8 +257,8 @@ impl Repl {
         completion::external_commands(&self.syntax.command)
     }
 
-    /// Runs a subcommand of `zabkeeper` as a separate process, with the same endpoints, time limit
-    /// and output format.
+    /// Runs a subcommand of `zabkeeper` as a separate process, with the same endpoints, TLS
+    /// settings, time limit and output format.
     fn run_subcommand(&self, name: &str, words: &[String]) -> Result<(), Failure> {
         let spawn_failure =
             |error| Failure::new(OTHER_FAILURE, format_args!("cannot run {name}: {error}"));
@@ -281,9 +278,10 @@ impl Repl {
         command.arg0("zabkeeper").arg(name);
         match self.connect.output {
             OutputFormat::Text => command.args(words),
-            OutputFormat::Json => command.args(with_json_output(&self.syntax, name, words)),
+            OutputFormat::Json => command.args(self.syntax.with_json_output(name, words)),
         };
-        command.env(ENDPOINTS_ENV_VAR, self.options.endpoints.join(","));
+        command.env(ENDPOINTS_ENV_VAR, self.endpoints.join(","));
+        command.envs(self.connect.tls_variables()?);
         command.env(TIMEOUT_ENV_VAR, format!("{}ms", self.connect.timeout.as_millis()));
         // In a script, stdin contains the next commands, which the subcommand must not read.
         if !self.reader.is_terminal() {
@@ -466,23 +464,6 @@ fn prompt_input(line: InputLine) -> Result<String, Failure> {
         InputLine::Eof => {
             Err(Failure::new(USAGE_ERROR, "the input ended in the middle of a command"))
         }
-    }
-}
-
-/// Adds `--output json` to the arguments of a subcommand, if it accepts this option and the user
-/// has not typed it.
-fn with_json_output(syntax: &ProgramSyntax, name: &str, words: &[String]) -> Vec<String> {
-    // The option belongs to the innermost command, such as `list` in `member list`.
-    let inner =
-        words.first().and_then(|word| syntax.command.find_subcommand(name)?.find_subcommand(word));
-    let (commands, rest) = words.split_at(usize::from(inner.is_some()));
-    let option = ["--output", "json"].map(str::to_owned);
-    let all: Vec<String> = [commands, &option, rest].concat();
-    let line = ["zabkeeper", name].into_iter().chain(all.iter().map(String::as_str));
-    if (syntax.is_valid_command_line)(line.map(OsString::from).collect()) {
-        all
-    } else {
-        words.to_vec()
     }
 }
 

@@ -77,11 +77,7 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
         _ => WatchScope::Subtree,
     };
     let watch = Watch { path: path.clone(), reach: scope, values: true };
-    let options = args.connect.client_options()?;
-    let mut stream = match args.from {
-        Some(position) => WatchStream::resume(options, watch, position)?,
-        None => WatchStream::new(options, watch, None)?,
-    };
+    let mut stream = WatchStream::open(args.connect.options()?, watch, args.from)?;
     let mut handler = WatchHandler::new(args)?;
     let mut is_established = false;
     let mut has_warned = false;

@@ -76,8 +76,12 @@ impl MembershipChangeGate {
             self.probed_group_since = now;
         }
         let is_overdue = now.since(self.probed_group_since) >= ABSENCE_GRACE_PERIOD;
-        let view =
-            ClusterView { node: leader.node, address: address.to_string(), leader_status: leader };
+        let view = ClusterView {
+            node: leader.node,
+            address: address.to_string(),
+            leader_status: leader,
+            connector: Default::default(),
+        };
         let (sender, receiver) = channel();
         let round = move || {
             let mut result = view.probe_connectivity(&group);
@@ -110,7 +114,7 @@ fn probe_absent_new_voters(view: &ClusterView) -> Vec<String> {
         Some(DiagnosticTarget::Ports(node, member.addresses.clone()))
     };
     let targets = view.leader_status.absent_members().into_iter().filter_map(target).collect();
-    let verdicts = probe_all(view.node, &view.address, targets);
+    let verdicts = probe_all(&view.connector, view.node, &view.address, targets);
     verdicts.into_iter().filter_map(ProbeVerdict::into_failure).collect()
 }
 

@@ -1,0 +1,166 @@
+//! `access`: shows or sets the access mode, and explains permissions.
+
+use super::grants::{format_grants, parse_permission, role_json};
+use super::requests::{AccessClient, list_cell};
+use crate::exit::{Failure, REFUSED, ignore_broken_pipe};
+use crate::keys::{parse_path, printable_path};
+use crate::options::ConnectOptions;
+use crate::output::OutputFormat;
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::io::{self, Write};
+use zabkeeper_core::api::{
+    AccessCommand, AccessMode, AccessName, Authentication, Caller, Explanation, Path, Permission,
+};
+use zabkeeper_runtime_mio::client::{AccessOperations, Client};
+
+#[derive(Args, Debug)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
+Examples:
+  zabkeeper access                         # the mode, and who you are
+  zabkeeper access log-only                # the nodes log what they would refuse
+  zabkeeper access explain billing write /billing/invoices
+  zabkeeper access on"
+)]
+pub(crate) struct AccessArgs {
+    #[command(subcommand)]
+    command: Option<AccessSubcommand>,
+    #[command(flatten)]
+    connect: ConnectOptions,
+}
+
+#[derive(Debug, Subcommand)]
+enum AccessSubcommand {
+    /// Check no permissions. Managing users, roles and the mode still needs admin
+    Off(ConnectOptions),
+    /// Log requests that lack a permission, but execute them
+    LogOnly(ConnectOptions),
+    /// Log and refuse requests that lack a permission; needs an admin with a certificate
+    On(ConnectOptions),
+    /// Show which grant gives a user a permission; the exit code is 1 if none does
+    #[command(after_help = "Example:\n  zabkeeper access explain billing write /billing/invoices")]
+    Explain(ExplainArgs),
+}
+
+#[derive(Args, Debug)]
+struct ExplainArgs {
+    /// The name of the user. Only an admin can name another user
+    user: AccessName,
+    /// read, write, watch or admin
+    #[arg(value_parser = parse_permission)]
+    permission: Permission,
+    /// The key, which need not exist
+    key: String,
+    #[command(flatten)]
+    connect: ConnectOptions,
+}
+
+pub(crate) fn run(args: &AccessArgs) -> Result<(), Failure> {
+    match &args.command {
+        None => show(&args.connect),
+        Some(AccessSubcommand::Off(connect)) => set_mode(connect, AccessMode::Off),
+        Some(AccessSubcommand::LogOnly(connect)) => set_mode(connect, AccessMode::LogOnly),
+        Some(AccessSubcommand::On(connect)) => set_mode(connect, AccessMode::On),
+        Some(AccessSubcommand::Explain(args)) => explain(args),
+    }
+}
+
+fn set_mode(connect: &ConnectOptions, mode: AccessMode) -> Result<(), Failure> {
+    let mut client = AccessClient::open(connect, format!("access {mode}"))?;
+    client.change_and_print(AccessCommand::SetMode(mode), json!({"mode": mode.to_string()}))
+}
+
+fn show(connect: &ConnectOptions) -> Result<(), Failure> {
+    let authentication = AccessClient::open(connect, "access".to_owned())?.call(Client::whoami)?;
+    let mut out = io::stdout().lock();
+    let Authentication { caller, name, is_admin, mode, .. } = &authentication;
+    if connect.output == OutputFormat::Json {
+        let kind = match caller {
+            Caller::Admin => "admin",
+            Caller::User(_) => "user",
+            Caller::Node => "node",
+            _ => "anonymous",
+        };
+        let name = name.as_ref().map(AccessName::as_str);
+        let fields =
+            json!({"mode": mode.to_string(), "caller": kind, "user": name, "admin": is_admin});
+        return Ok(writeln!(out, "{fields}")?);
+    }
+    writeln!(out, "{}", describe_mode(*mode))?;
+    Ok(writeln!(out, "you are {}", describe_caller(&authentication))?)
+}
+
+fn describe_mode(mode: AccessMode) -> String {
+    let meaning = match mode {
+        AccessMode::Off => "permissions are not checked",
+        AccessMode::LogOnly => "requests without permission are logged, but executed",
+        _ => "requests without permission are refused",
+    };
+    format!("access is {mode}: {meaning}")
+}
+
+fn describe_caller(authentication: &Authentication) -> String {
+    match (authentication.caller, &authentication.name) {
+        (Caller::Admin, _) => "admin, with all permissions".to_owned(),
+        (Caller::Node, _) => "a node, with no permissions on keys".to_owned(),
+        (Caller::User(_), Some(name)) if authentication.is_admin => {
+            format!("{name}, with all permissions")
+        }
+        (Caller::User(_), Some(name)) => name.to_string(),
+        (_, Some(name)) => format!(
+            "{name}, with no permissions until an admin runs `zabkeeper user add {name} --no-token \
+             --role ROLE`"
+        ),
+        (_, None) => "anonymous, with no permissions".to_owned(),
+    }
+}
+
+fn explain(args: &ExplainArgs) -> Result<(), Failure> {
+    let path = parse_path(&args.key)?;
+    let mut client = AccessClient::open(&args.connect, format!("user {}", args.user))?;
+    let explanation =
+        client.call(|client| client.explain_access(&args.user, args.permission, &path))?;
+    ignore_broken_pipe(print_explanation(args, &path, &explanation).map_err(Failure::from))?;
+    if explanation.is_allowed { Ok(()) } else { Err(Failure::new(REFUSED, "")) }
+}
+
+fn print_explanation(args: &ExplainArgs, path: &Path, explanation: &Explanation) -> io::Result<()> {
+    let ExplainArgs { user, permission, .. } = args;
+    let mut out = io::stdout().lock();
+    if args.connect.output == OutputFormat::Json {
+        let fields = json!({
+            "user": user.as_str(),
+            "permission": permission.to_string(),
+            "key": path.to_string(),
+            "allowed": explanation.is_allowed,
+            "mode": explanation.mode.to_string(),
+            "roles": explanation.roles.iter().map(role_json).collect::<Vec<_>>(),
+        });
+        return writeln!(out, "{fields}");
+    }
+    let key = printable_path(path);
+    let (verdict, verb) = if explanation.is_allowed { ("yes", "has") } else { ("no", "lacks") };
+    writeln!(out, "{verdict}: {user} {verb} the permission {permission} on {key}")?;
+    for role in &explanation.roles {
+        match format_grants(&role.grants) {
+            grants if grants.is_empty() => {
+                writeln!(out, "  role {}: no grant covers this key", role.name)?;
+            }
+            grants => writeln!(out, "  role {}: {}", role.name, list_cell(grants))?,
+        }
+    }
+    match (explanation.roles.is_empty(), explanation.is_allowed) {
+        (true, true) => writeln!(out, "  {user} has all permissions")?,
+        (true, false) => writeln!(out, "  {user} has no roles; see `zabkeeper user grant --help`")?,
+        (false, false) if *permission == Permission::Watch => {
+            writeln!(out, "  a watch needs both read and watch")?;
+        }
+        (false, _) => {}
+    }
+    if explanation.mode != AccessMode::On {
+        writeln!(out, "{}", describe_mode(explanation.mode))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,33 @@
+//! The subcommands of the program, as the interactive client runs them.
+
+use std::ffi::OsString;
+
+/// The command line of the whole program, whose subcommands the user can type, too.
+pub(crate) struct ProgramSyntax {
+    pub(crate) command: clap::Command,
+    /// Returns true for a valid command line, which begins with the program's name.
+    pub(crate) is_valid_command_line: fn(Vec<OsString>) -> bool,
+}
+
+impl ProgramSyntax {
+    /// Adds `--output json` to the arguments of a subcommand, if it accepts this option and the
+    /// user has not typed it.
+    pub(super) fn with_json_output(&self, name: &str, words: &[String]) -> Vec<String> {
+        // The option belongs to the innermost command, such as `add` in `user token add`.
+        let mut command = self.command.find_subcommand(name);
+        let mut depth = 0;
+        while let Some(inner) = words.get(depth).and_then(|word| command?.find_subcommand(word)) {
+            command = Some(inner);
+            depth += 1;
+        }
+        let (commands, rest) = words.split_at(depth);
+        let option = ["--output", "json"].map(str::to_owned);
+        let all: Vec<String> = [commands, &option, rest].concat();
+        let line = ["zabkeeper", name].into_iter().chain(all.iter().map(String::as_str));
+        if (self.is_valid_command_line)(line.map(OsString::from).collect()) {
+            all
+        } else {
+            words.to_vec()
+        }
+    }
+}
