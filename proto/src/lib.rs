@@ -48,6 +48,7 @@ pub mod peer;
 pub mod probe;
 pub mod record;
 mod status;
+mod status_details;
 #[cfg(any(test, feature = "test-util"))]
 pub mod strategies;
 #[cfg(test)]
@@ -61,7 +62,9 @@ pub use datagram::{
 };
 pub use error::{DecodeError, FrameError};
 pub use fast_path::watch_events::ReplyEncoder;
-pub use status::{decode_release, encode_status};
+pub use status_details::{
+    StatusDetails, TlsMode, TlsStatus, decode_release, decode_status_details, encode_status,
+};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::root::*;

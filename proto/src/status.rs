@@ -8,29 +8,9 @@
 
 use crate::convert::{decode_node_id, decode_repeated, decode_required};
 use crate::error::DecodeError;
-use crate::frame::{self, Frame, Kind};
 use crate::wire;
-use prost::Message as _;
 use zabkeeper_core::types::{Digest, Epoch, Incarnation, Micros, NodeId, Revision, Round};
 use zabkeeper_core::zab::{FollowerStatus, HealthIssue, MisaddressedVotes, RoleStatus, Status};
-
-/// Appends the reply to the status request `id` to `out`, with the release of the node.
-pub fn encode_status(id: u64, status: &Status, release: &str, out: &mut Vec<u8>) {
-    let status = wire::Status { release: release.to_owned(), ..status.into() };
-    let result = Some(wire::client_reply::Result::Status(status));
-    frame::write(out, Kind::Reply, &wire::ClientReply { id, permission_denied_at: None, result });
-}
-
-/// The data directory and the release of the node that has sent this status. The release is empty
-/// before 0.3.0.
-pub fn decode_release(frame: &Frame<'_>) -> Option<(Incarnation, String)> {
-    match wire::ClientReply::decode(frame.body()).ok()?.result? {
-        wire::client_reply::Result::Status(status) => {
-            Some((Incarnation::new(status.incarnation), status.release))
-        }
-        _ => None,
-    }
-}
 
 impl From<&Status> for wire::Status {
     fn from(status: &Status) -> Self {
@@ -58,6 +38,8 @@ impl From<&Status> for wire::Status {
             followers: status.followers.iter().map(wire::FollowerStatus::from).collect(),
             obstacles: status.obstacles.iter().map(wire::Obstacle::from).collect(),
             release: String::new(),
+            tls: None,
+            access_mode: 0,
         }
     }
 }

@@ -29,6 +29,7 @@ mod net;
 pub mod server;
 pub mod storage;
 pub mod text;
+pub mod tls;
 mod v0_1;
 
 #[doc(no_inline)]

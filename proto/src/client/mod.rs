@@ -10,6 +10,7 @@ mod sessions;
 mod txn;
 pub(crate) mod watches;
 
+pub(crate) use access::values::{mode_from_wire, mode_to_wire};
 pub use reply::ClientReply;
 pub use reply_kind::ReplyKind;
 pub use request::ClientRequest;

@@ -2088,6 +2088,12 @@ pub struct Status {
     /// The version of the node's program, such as "0.3.0". Empty before 0.3.0.
     #[prost(string, tag = "40")]
     pub release: ::prost::alloc::string::String,
+    /// Absent if the node has no TLS.
+    #[prost(message, optional, tag = "33")]
+    pub tls: ::core::option::Option<TlsStatus>,
+    /// Unspecified while access is off.
+    #[prost(enumeration = "AccessMode", tag = "34")]
+    pub access_mode: i32,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }
@@ -2104,6 +2110,30 @@ pub mod status {
         #[prost(message, tag = "6")]
         Halted(super::Empty),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TlsStatus {
+    #[prost(enumeration = "TlsMode", tag = "1")]
+    pub mode: i32,
+    /// The end of the node's certificate, in seconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub certificate_expires_at: u64,
+    /// The end of the CA of that certificate, in seconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub ca_expires_at: u64,
+    /// Set in the last 30 days of either, or in the last quarter of a shorter lifetime.
+    #[prost(bool, tag = "4")]
+    pub expiry_near: bool,
+    /// The members that the node reaches in plain text.
+    #[prost(uint32, repeated, tag = "5")]
+    pub plain_text_members: ::prost::alloc::vec::Vec<u32>,
+    /// The number of open client connections without TLS, and some of their IP addresses.
+    #[prost(uint64, tag = "6")]
+    pub plain_text_clients: u64,
+    #[prost(string, repeated, tag = "7")]
+    pub plain_text_client_addrs: ::prost::alloc::vec::Vec<
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Stray {
@@ -2403,6 +2433,38 @@ impl CommandError {
             "COMMAND_ERROR_TOO_LONG" => Some(Self::TooLong),
             "COMMAND_ERROR_OTHER" => Some(Self::Other),
             "COMMAND_ERROR_PERMISSION_DENIED" => Some(Self::PermissionDenied),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TlsMode {
+    Unspecified = 0,
+    Allow = 1,
+    RequireInternode = 2,
+    Require = 3,
+}
+impl TlsMode {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TLS_MODE_UNSPECIFIED",
+            Self::Allow => "TLS_MODE_ALLOW",
+            Self::RequireInternode => "TLS_MODE_REQUIRE_INTERNODE",
+            Self::Require => "TLS_MODE_REQUIRE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TLS_MODE_UNSPECIFIED" => Some(Self::Unspecified),
+            "TLS_MODE_ALLOW" => Some(Self::Allow),
+            "TLS_MODE_REQUIRE_INTERNODE" => Some(Self::RequireInternode),
+            "TLS_MODE_REQUIRE" => Some(Self::Require),
             _ => None,
         }
     }

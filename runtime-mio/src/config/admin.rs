@@ -3,7 +3,9 @@
 use super::error::{ConfigError, ConfigErrorKind};
 use super::file::{parse_root, read_config, resolve_path_field};
 use super::json::{JsonValue, ObjectFields};
+use super::tls::take_tls;
 use crate::text;
+use crate::tls::TlsConfig;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -20,12 +22,14 @@ pub struct AdminConfig {
     /// The file with the token for requests that change the ensemble. Without such a file, the port
     /// refuses these requests.
     pub token_file: Option<PathBuf>,
+    /// The TLS configuration of the node, with which the port serves HTTPS.
+    pub tls: Option<TlsConfig>,
 }
 
 impl AdminConfig {
     /// Creates a configuration without a token file, so the port refuses to change the ensemble.
     pub fn new(addr: impl Into<String>) -> Self {
-        Self { addr: addr.into(), token_file: None }
+        Self { addr: addr.into(), token_file: None, tls: None }
     }
 
     /// Reads the admin port's configuration from a server's configuration file. Returns `None` if
@@ -40,7 +44,9 @@ impl AdminConfig {
         addr: Option<&str>,
     ) -> Result<Option<Self>, ConfigError> {
         let file = path.display().to_string();
-        let mut config = Self::from_fields(&mut parse_root(&file, &read_config(path)?)?, addr)?;
+        let mut root = parse_root(&file, &read_config(path)?)?;
+        let tls = take_tls(&mut root, Some(path))?;
+        let mut config = Self::from_fields(&mut root, addr, tls)?;
         if let Some(config) = &mut config {
             config.resolve_token_file(path)?;
         }
@@ -68,12 +74,15 @@ impl AdminConfig {
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Option<Self>, ConfigError> {
-        Self::from_fields(&mut parse_root(file, text)?, None)
+        let mut root = parse_root(file, text)?;
+        let tls = take_tls(&mut root, None)?;
+        Self::from_fields(&mut root, None, tls)
     }
 
     pub(super) fn from_fields(
         root: &mut ObjectFields<'_>,
         default_addr: Option<&str>,
+        tls: Option<TlsConfig>,
     ) -> Result<Option<Self>, ConfigError> {
         let token_file = root.take_string("AdminTokenFile")?.map(PathBuf::from);
         let addr = match (take_listen_address(root, "AdminAddr")?, default_addr) {
@@ -87,7 +96,7 @@ impl AdminConfig {
             }
             return Ok(None);
         };
-        Ok(Some(Self { addr, token_file }))
+        Ok(Some(Self { addr, token_file, tls }))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The names of the fields of a configuration file.
 
-pub(super) const ROOT_FIELDS: [&str; 10] = [
+pub(super) const ROOT_FIELDS: [&str; 11] = [
     "Host",
     "Peer",
     "Join",
@@ -9,6 +9,7 @@ pub(super) const ROOT_FIELDS: [&str; 10] = [
     "AdminTokenFile",
     "ZooKeeperAddr",
     "ZooKeeper",
+    "Tls",
     "Timeouts",
     "Limits",
 ];

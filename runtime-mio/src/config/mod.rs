@@ -19,6 +19,7 @@
 //!   of the configuration file.
 //! - `AdminAddr` and `AdminTokenFile`: the [admin port](crate::admin_port).
 //! - `ZooKeeperAddr` and `ZooKeeper`: see [`ZooKeeperConfig`].
+//! - `Tls`: see [`TlsConfig`].
 //! - `Timeouts` and `Limits`: see [`ServerConfig::parse`].
 //! - `Join`, in place of `Peer`: addresses at which nodes of a running ensemble serve clients. The
 //!   node waits until it is added to this ensemble.
@@ -39,8 +40,11 @@ mod options;
 mod server;
 mod settings;
 mod syntax;
+mod tls;
 mod zookeeper;
 
+#[doc(no_inline)]
+pub use crate::tls::{TlsConfig, TlsMode};
 pub use admin::{AdminConfig, parse_listen_address};
 pub use client::ClientConfig;
 pub use error::{ConfigError, ConfigErrorKind};

@@ -4,14 +4,16 @@ use super::admin::AdminConfig;
 use super::error::ConfigError;
 use super::file::{parse_root, read_config};
 use super::server::{JoinConfig, ServerConfig};
+use super::tls::take_tls;
 use super::zookeeper::ZooKeeperConfig;
+use crate::tls::{TlsConfig, ZOOKEEPER_PORT_CONFLICT};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Membership;
 
-/// The options of a server: the settings of its node, the ensemble that it joins, its admin port
-/// and its ZooKeeper port.
+/// The options of a server: the settings of its node, the ensemble that it joins, its admin port,
+/// its ZooKeeper port and its TLS.
 ///
 /// ```no_run
 /// use zabkeeper_runtime_mio::admin_port::AdminPort;
@@ -35,6 +37,7 @@ pub struct ServerOptions {
     is_learner: bool,
     admin: Option<AdminConfig>,
     zookeeper: Option<ZooKeeperConfig>,
+    tls: Option<TlsConfig>,
 }
 
 /// Settings that take precedence over a configuration file, such as those of a command line.
@@ -75,7 +78,8 @@ impl ServerOptions {
         overrides: &ConfigOverrides,
     ) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let mut options = Self::parse_with_overrides(&file, &read_config(path)?, overrides)?;
+        let text = read_config(path)?;
+        let mut options = Self::parse_with_overrides(&file, &text, Some(path), overrides)?;
         options.node.resolve_data_dir(path, overrides.data_dir.as_deref())?;
         if let Some(admin) = &mut options.admin {
             admin.resolve_token_file(path)?;
@@ -88,18 +92,21 @@ impl ServerOptions {
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
-        Self::parse_with_overrides(file, text, &ConfigOverrides::default())
+        Self::parse_with_overrides(file, text, None, &ConfigOverrides::default())
     }
 
     fn parse_with_overrides(
         file: &str,
         text: &str,
+        path: Option<&Path>,
         overrides: &ConfigOverrides,
     ) -> Result<Self, ConfigError> {
         let mut root = parse_root(file, text)?;
         let mut options = Self::from(JoinConfig::from_fields(&mut root, overrides.is_learner)?);
         options.is_learner = overrides.is_learner;
-        options.admin = AdminConfig::from_fields(&mut root, overrides.admin_addr.as_deref())?;
+        options.tls = take_tls(&mut root, path)?;
+        let admin_addr = overrides.admin_addr.as_deref();
+        options.admin = AdminConfig::from_fields(&mut root, admin_addr, options.tls.clone())?;
         if let (Some(admin), Some(addr)) = (&mut options.admin, &overrides.admin_addr) {
             admin.addr.clone_from(addr);
         }
@@ -110,6 +117,10 @@ impl ServerOptions {
         {
             let message = format!("{other} uses the port of {}; choose another", zookeeper.addr);
             return Err(root.contradiction("ZooKeeperAddr", &message));
+        }
+        let is_tls_required = options.tls().is_some_and(|tls| tls.mode().requires_client_tls());
+        if is_tls_required && options.zookeeper.is_some() {
+            return Err(root.contradiction("Tls.Mode", ZOOKEEPER_PORT_CONFLICT));
         }
         Ok(options)
     }
@@ -163,11 +174,32 @@ impl ServerOptions {
     pub fn with_zookeeper(self, zookeeper: ZooKeeperConfig) -> Self {
         Self { zookeeper: Some(zookeeper), ..self }
     }
+
+    /// The TLS configuration, if the node has one.
+    pub const fn tls(&self) -> Option<&TlsConfig> {
+        self.tls.as_ref()
+    }
+
+    /// Makes the node use TLS on all its ports, including the one of [`Self::admin`].
+    #[must_use]
+    pub fn with_tls(mut self, tls: TlsConfig) -> Self {
+        if let Some(admin) = &mut self.admin {
+            admin.tls = Some(tls.clone());
+        }
+        Self { tls: Some(tls), ..self }
+    }
 }
 
 impl From<ServerConfig> for ServerOptions {
     fn from(node: ServerConfig) -> Self {
-        Self { node, join_endpoints: Vec::new(), is_learner: false, admin: None, zookeeper: None }
+        Self {
+            node,
+            join_endpoints: Vec::new(),
+            is_learner: false,
+            admin: None,
+            zookeeper: None,
+            tls: None,
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use super::file::{parse_root, read_config, resolve_path_field};
 use super::json::{JsonValue, ObjectFields};
 use super::nodes::{NodeEntry, build_membership};
 use super::settings::{NetLimits, parse_limits, parse_timeouts};
+use super::tls::refuse_tls;
 use crate::storage;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -36,7 +37,8 @@ pub struct ServerConfig {
 
 impl ServerConfig {
     /// Reads a server's configuration file, and makes the data directory absolute.
-    /// [`ServerConfig::parse`] describes the format.
+    /// [`ServerConfig::parse`] describes the format. A file with `Tls` is refused, because only
+    /// [`ServerOptions`](super::ServerOptions) has these settings.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let mut config = Self::parse(&path.display().to_string(), &read_config(path)?)?;
         config.resolve_data_dir(path, None)?;
@@ -145,15 +147,20 @@ impl JoinConfig {
         is_learner: bool,
     ) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let mut config =
-            Self::from_fields(&mut parse_root(&file, &read_config(path)?)?, is_learner)?;
+        let mut config = Self::parse_for_role(&file, &read_config(path)?, is_learner)?;
         config.server.resolve_data_dir(path, data_dir)?;
         Ok(config)
     }
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
-        Self::from_fields(&mut parse_root(file, text)?, false)
+        Self::parse_for_role(file, text, false)
+    }
+
+    fn parse_for_role(file: &str, text: &str, is_learner: bool) -> Result<Self, ConfigError> {
+        let mut root = parse_root(file, text)?;
+        refuse_tls(&mut root)?;
+        Self::from_fields(&mut root, is_learner)
     }
 
     /// Like [`JoinConfig::load`], for a learner. If the file has no `Join`, the learner joins the

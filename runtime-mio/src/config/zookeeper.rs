@@ -9,13 +9,14 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use zabkeeper_core::api::AccessName;
 use zabkeeper_core::service::Limits;
 use zabkeeper_core::zab::Member;
 use zabkeeper_zookeeper::CodecConfig;
 use zabkeeper_zookeeper::words::Whitelist;
 
-const KNOWN_FIELDS: [&str; 5] =
-    ["MinSessionMs", "MaxSessionMs", "Words", "WatchBytes", "SuperDigestFile"];
+const KNOWN_FIELDS: [&str; 6] =
+    ["MinSessionMs", "MaxSessionMs", "Words", "WatchBytes", "SuperDigestFile", "User"];
 /// The timeouts that the store allows for a session.
 const SESSION_TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=86_400_000;
 pub(crate) const MIN_WATCH_BYTES: usize = 1 << 20;
@@ -48,6 +49,9 @@ pub struct ZooKeeperConfig {
     pub watch_bytes: usize,
     /// The file with the digest of the user who passes all ACLs, as `name:hash`.
     pub super_digest_file: Option<PathBuf>,
+    /// The user whose roles apply to all clients of the port. Without one, the port serves no
+    /// clients while access is `on`. It cannot be `admin`.
+    pub user: Option<AccessName>,
 }
 
 impl ZooKeeperConfig {
@@ -61,6 +65,7 @@ impl ZooKeeperConfig {
             words: Whitelist::default(),
             watch_bytes: Limits::default().zookeeper_watch_bytes,
             super_digest_file: None,
+            user: None,
         }
     }
 
@@ -77,11 +82,19 @@ impl ZooKeeperConfig {
     /// The settings for the codecs of all connections, or the reason why they are invalid.
     pub(crate) fn codec_config(&self) -> Result<CodecConfig, String> {
         self.check_session_timeouts()?;
+        self.check_user()?;
         let mut codec = CodecConfig::default();
         codec.min_session_millis = self.min_session_millis;
         codec.max_session_millis = self.max_session_millis;
         codec.super_digest = self.read_super_digest().map_err(|error| error.to_string())?;
         Ok(codec)
+    }
+
+    fn check_user(&self) -> Result<(), &'static str> {
+        if self.user.as_ref().is_some_and(|user| user.as_str() == AccessName::ADMIN) {
+            return Err("the user admin needs a certificate; create a user for this port");
+        }
+        Ok(())
     }
 
     fn check_session_timeouts(&self) -> Result<(), String> {
@@ -140,7 +153,9 @@ impl ZooKeeperConfig {
             self.words = words;
         }
         self.super_digest_file = fields.take_string("SuperDigestFile")?.map(PathBuf::from);
-        Ok(())
+        let user = fields.take_string("User")?.map(|text| AccessName::parse(&text)).transpose();
+        self.user = user.map_err(|error| fields.contradiction("User", &error.to_string()))?;
+        self.check_user().map_err(|why| fields.contradiction("User", why))
     }
 
     pub(super) fn resolve_digest_file(&mut self, config_file: &Path) -> Result<(), ConfigError> {

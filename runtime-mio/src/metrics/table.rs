@@ -181,6 +181,13 @@ table! {
         ZooKeeperCloseRefused "zookeeper_close.refused" Times "A request was refused."
         ZooKeeperCloseUnknownResult "zookeeper_close.unknown_result" Times "The result of a write was unknown."
         ZooKeeperCloseWatchMemory "zookeeper_close.watch_memory" Times "Watches exceeded their memory, and this client used the most."
+
+        TlsHandshakes "tls.handshakes" Times "Completed TLS handshakes on the client port and between nodes."
+        TlsHandshakeDropped "tls.handshake_dropped" Times "TLS handshakes that took too long, gave way to others, or were abandoned by the other side."
+        TlsRefusedCertificate "tls.refused_certificate" Times "TLS handshakes in which either side refused the other's certificate."
+        TlsRefusedProtocol "tls.refused_protocol" Times "Connections refused because of their TLS version or messages, or because the node has no TLS."
+        TlsClientClosed "tls.client_closed" Times "Client connections closed because their certificates expired or lost their CA."
+        TlsReloadFailed "tls.reload_failed" Times "Reloads that kept the previous certificates or TLS settings because of an error."
     }
 }
 
@@ -216,5 +223,9 @@ table! {
         ZooKeeperConnections "zookeeper.connections" Times "Open connections on the ZooKeeper port."
         ZooKeeperWatches "zookeeper.watches" Times "Watches on the ZooKeeper port."
         ZooKeeperWatchMemory "zookeeper.watch_memory" Bytes "Memory of the watches and unsent events on the ZooKeeper port."
+        TlsCertificateExpiry "tls.certificate_expiry" Seconds "The Unix time at which the node's certificate expires."
+        TlsCaExpiry "tls.ca_expiry" Seconds "The Unix time at which the CA of the node's certificate expires."
+        TlsPlainTextMembers "tls.plain_text_members" Times "Members that the node reaches in plain text."
+        TlsPlainTextClients "tls.plain_text_clients" Times "Open client connections without TLS."
     }
 }

@@ -4,14 +4,15 @@ use super::diagnostics::Diagnostics;
 use super::monitoring::telemetry::Telemetry;
 use super::shared::ServerShared;
 use crate::net::NameCache;
+use crate::tls::{Handshakes, NodeTls};
 use mio::{Poll, Registry};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::NodeBacklog;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{NodeId, Now};
+use zabkeeper_core::types::{ConnId, NodeId, Now};
 use zabkeeper_core::zab::{Event, Member, Membership, Note, Status};
 
 /// The data that every [`PortHandler`](super::port_handler::PortHandler) can use besides its own
@@ -30,11 +31,24 @@ pub(super) struct Context {
     /// Events that the node has not processed yet, in order.
     pub(super) pending_events: VecDeque<Event>,
     pub(super) shared: Arc<ServerShared>,
+    pub(super) tls: Option<NodeTls>,
+    /// Present if `tls` is.
+    pub(super) handshakes: Option<Handshakes>,
+    /// The members that this node reaches in plain text, although it has TLS.
+    pub(super) plain_text_members: BTreeSet<NodeId>,
 }
 
 impl Context {
     pub(super) fn registry(&self) -> &Registry {
         self.poll.registry()
+    }
+
+    /// Connects to a message port with TLS, which the node must have. The handler of that port
+    /// receives the result with `id`.
+    pub(super) fn dial_tls(&self, id: ConnId, addr: SocketAddr) {
+        if let Some(handshakes) = &self.handshakes {
+            handshakes.dial(id, addr);
+        }
     }
 
     /// The latest membership known to this node.

@@ -25,17 +25,19 @@ use super::context::Context;
 use super::disk::DiskQueue;
 use super::election::handler::ElectionHandler;
 use super::exit_reason::ExitReason;
+use super::gauges;
 use super::handle::LoopRequest;
 use super::listeners::{AcceptResult, Listeners};
 use super::monitoring::loop_timing::LoopPhase;
-use super::monitoring::observation::Observation;
+use super::node_tls::{self, TlsWatcher};
 use super::peer::handler::PeerHandler;
 use super::port_handler::PortHandler;
 use super::ports::{self, PORT_SPECS, Port, PortClass, PortSpec, handler_specs};
 use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage};
 use crate::event_log::halt_level;
-use crate::metrics::{Counter, Gauge};
+use crate::metrics::Counter;
 use crate::storage::StorageCommand;
+use crate::tls::Handshakes;
 use mio::Events;
 use std::io::{self, ErrorKind};
 use std::mem;
@@ -43,7 +45,6 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::api::{Refusal, RequestResult};
-use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
 use zabkeeper_core::service::NodeBacklog;
 use zabkeeper_core::store::Store;
@@ -85,6 +86,7 @@ pub(super) struct EventLoop {
     outputs: Outputs<Store>,
     inbox: Receiver<LoopRequest>,
     backup: BackupTracker,
+    tls_watcher: TlsWatcher,
     next_sweep_at: Option<Instant>,
     shutdown: ShutdownStage,
     exit_reason: Option<ExitReason>,
@@ -111,6 +113,7 @@ impl EventLoop {
             outputs,
             inbox,
             backup: BackupTracker::default(),
+            tls_watcher: TlsWatcher::default(),
             next_sweep_at: None,
             shutdown: ShutdownStage::NotRequested,
             exit_reason: None,
@@ -123,6 +126,7 @@ impl EventLoop {
         self.refresh_clock();
         self.process_outputs();
         self.drain_events();
+        self.check_tls();
         self.refresh_clock();
         let reason = loop {
             if let Some(reason) = self.exit_reason.take() {
@@ -133,10 +137,10 @@ impl EventLoop {
             }
         };
         self.flush_final_replies();
-        let Self { cx, listeners, handlers, disk, inbox, .. } = self;
+        let Self { mut cx, listeners, handlers, disk, inbox, .. } = self;
         // Close the connections first, because the storage threads may take minutes to finish on a
         // slow disk.
-        drop((listeners, handlers, inbox));
+        drop((listeners, handlers, inbox, cx.handshakes.take()));
         if matches!(reason, ExitReason::Halted(HaltReason::StateStoreStalled)) {
             // The storage thread hangs, so do not wait for it.
             return reason;
@@ -153,7 +157,11 @@ impl EventLoop {
         self.cx.telemetry.begin_iteration(self.cx.now);
         if self.dispatch_events(events) {
             self.cx.name_cache.process_results(self.cx.now.at);
+            self.check_tls();
             self.process_inbox();
+        }
+        if self.cx.handshakes.is_some() {
+            self.process_handshakes();
         }
         self.read_ports(PortClass::Nodes);
         // Submit disk writes now only if no messages to peers are waiting. Such messages are sent
@@ -221,6 +229,7 @@ impl EventLoop {
         let timeout = if is_busy
             || self.listeners.has_pending_accepts()
             || self.disk.has_pending_commands()
+            || self.cx.handshakes.as_ref().is_some_and(Handshakes::has_outcomes)
         {
             Some(Duration::ZERO)
         } else {
@@ -277,6 +286,10 @@ impl EventLoop {
         for _ in 0..spec.max_accepts_per_iteration {
             match self.listeners.accept(&mut self.cx, spec.port) {
                 AcceptResult::Connection(stream, from) => {
+                    if let (Some(handshakes), Some(lane)) = (&self.cx.handshakes, spec.tls_lane) {
+                        handshakes.accept(lane, stream, from);
+                        continue;
+                    }
                     self.handlers.for_port(spec.port).accept(&mut self.cx, spec.port, stream, from);
                     self.drain_events();
                 }
@@ -289,6 +302,29 @@ impl EventLoop {
                     }
                     return;
                 }
+            }
+        }
+    }
+
+    /// Passes on the connections that the handshake thread returns, as many as a port would accept.
+    fn process_handshakes(&mut self) {
+        for spec in handler_specs() {
+            for _ in 0..spec.max_accepts_per_iteration {
+                if !node_tls::deliver_outcome(&mut self.cx, spec, self.handlers.for_port(spec.port))
+                {
+                    break;
+                }
+                self.drain_events();
+            }
+        }
+        self.listeners.resume_after_handshakes(&self.cx);
+    }
+
+    fn check_tls(&mut self) {
+        if self.tls_watcher.is_check_due(&self.cx) {
+            for spec in handler_specs() {
+                self.handlers.for_port(spec.port).on_tls_check(&mut self.cx);
+                self.drain_events();
             }
         }
     }
@@ -462,7 +498,8 @@ impl EventLoop {
                     self.backup.handle_request(&mut self.cx.replica, request)
                 }
                 LoopRequest::Observe(reply_sender) => {
-                    let _ = reply_sender.try_send(self.observe());
+                    let _ =
+                        reply_sender.try_send(gauges::observe(&self.cx, &self.handlers.clients));
                 }
                 LoopRequest::ProbeResults(results) => {
                     self.cx.replica.handle_probes(self.cx.now, &results, &mut self.outputs);
@@ -482,31 +519,6 @@ impl EventLoop {
                 }
             }
         }
-    }
-
-    fn observe(&self) -> Observation {
-        let status = self.cx.status();
-        let clients = self.handlers.clients.usage();
-        let tree = self.cx.replica.app();
-        let gauge_value = |gauge| match gauge {
-            Gauge::ClientConnections => clients.connections,
-            Gauge::ClientWatches => clients.watches,
-            Gauge::ClientMemory => clients.memory_bytes,
-            Gauge::ClientUnread => self.handlers.clients.connections_with_unread_requests(),
-            Gauge::RequestWaiting => status.waiting,
-            Gauge::RequestMemory => self.cx.backlog.pending_write_bytes,
-            Gauge::DiskQueue => self.cx.backlog.disk_bytes,
-            Gauge::LogMemory => status.log_bytes,
-            Gauge::StateKeys => tree.len(),
-            Gauge::StateSessions => tree.session_count(),
-            Gauge::StateMemory => tree.memory_bytes(),
-            Gauge::StateMemoryLimit => self.cx.shared.max_state_bytes,
-            Gauge::ZooKeeperConnections => clients.zookeeper_connections,
-            Gauge::ZooKeeperWatches => clients.zookeeper_watches.watches,
-            Gauge::ZooKeeperWatchMemory => clients.zookeeper_watches.bytes,
-        };
-        let gauges = Gauge::ALL.iter().map(|gauge| (*gauge, gauge_value(*gauge) as u64)).collect();
-        Observation { gauges, log: self.cx.telemetry.recent_lines(), disk: None, status }
     }
 
     /// Sends the replies that are left when the loop ends, as far as the sockets accept them.

@@ -6,6 +6,7 @@ use super::monitoring::disk_space::disk_space;
 use super::monitoring::observation::Observation;
 use super::shared::ServerShared;
 use crate::metrics::Metrics;
+use crate::tls::NodeTls;
 use mio::Waker;
 use std::fmt;
 use std::net::SocketAddr;
@@ -84,6 +85,11 @@ impl Handle {
     /// The address of the node's ZooKeeper port, if it has one.
     pub fn zookeeper_addr(&self) -> Option<SocketAddr> {
         self.shared.zookeeper_addr
+    }
+
+    /// The node's TLS, if it has any, for example to change the mode.
+    pub fn tls(&self) -> Option<&NodeTls> {
+        self.shared.tls.as_ref()
     }
 
     /// Executes `op` on the node. If there is no leader, waits for one. Returns after about

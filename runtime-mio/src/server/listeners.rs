@@ -29,6 +29,8 @@ enum AcceptState {
     /// A connection could not be accepted. The node tries again at the next regular check of the
     /// connections.
     Paused,
+    /// Connections may be waiting, but the handshake thread cannot take more now.
+    Throttled,
 }
 
 pub(super) enum AcceptResult {
@@ -69,6 +71,10 @@ impl Listeners {
         let Some(listener) = self.listeners.iter_mut().find(is_ready) else {
             return AcceptResult::Nothing;
         };
+        if !has_handshake_capacity(cx, port) {
+            listener.state = AcceptState::Throttled;
+            return AcceptResult::Nothing;
+        }
         let error = match listener.socket.accept() {
             Ok((stream, from)) => return AcceptResult::Connection(stream, canonical_addr(from)),
             Err(error) => error,
@@ -99,6 +105,16 @@ impl Listeners {
         self.listeners.iter().any(|it| it.state == AcceptState::Paused)
     }
 
+    /// Lets throttled ports accept again if the handshake thread has caught up.
+    pub(super) fn resume_after_handshakes(&mut self, cx: &Context) {
+        for listener in &mut self.listeners {
+            if listener.state == AcceptState::Throttled && has_handshake_capacity(cx, listener.port)
+            {
+                listener.state = AcceptState::Ready;
+            }
+        }
+    }
+
     /// Lets ports that could not accept a connection try again.
     pub(super) fn resume(&mut self) {
         for listener in
@@ -106,5 +122,12 @@ impl Listeners {
         {
             listener.state = AcceptState::Ready;
         }
+    }
+}
+
+fn has_handshake_capacity(cx: &Context, port: Port) -> bool {
+    match (&cx.handshakes, port.spec().tls_lane) {
+        (Some(handshakes), Some(lane)) => handshakes.has_capacity(lane),
+        _ => true,
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! - `event_loop`: the order of work in an iteration, and the execution of the node's actions
 //! - `ports`: the table of ports, whose handlers are in `election`, `peer` and `client`
+//! - `node_tls`: the interface to the threads for TLS handshakes and reloads
 //! - `disk`: the interface to the storage threads
 //! - `monitoring`: log lines, metrics and status for the operator
 //! - `context`: the context that all parts share
@@ -21,10 +22,12 @@ mod disk;
 mod election;
 mod event_loop;
 mod exit_reason;
+mod gauges;
 mod handle;
 mod join;
 mod listeners;
 mod monitoring;
+mod node_tls;
 mod peer;
 mod port_handler;
 mod ports;
@@ -72,6 +75,9 @@ impl Server {
     /// node runs, even if there is no leader yet. A node that joins an ensemble first waits,
     /// without a time limit, until it has been added.
     pub fn start_with_options(mut options: ServerOptions) -> Result<Self, StartError> {
+        if let Some(tls) = options.tls() {
+            tls.open()?.check_zookeeper_port(options.zookeeper().is_some())?;
+        }
         let endpoints = options.join_endpoints().to_vec();
         if !endpoints.is_empty()
             && let Ok(joining) = JoiningNode::prepare(options.node().clone(), endpoints)?
@@ -79,6 +85,10 @@ impl Server {
             if let Some(zookeeper) = options.zookeeper() {
                 Sockets::check_zookeeper(zookeeper)?;
             }
+            let joining = match options.tls() {
+                Some(tls) => joining.with_tls(tls)?,
+                None => joining,
+            };
             let joining = if options.is_learner() { joining.as_learner() } else { joining };
             let (config, sockets) = joining.wait()?;
             *options.node_mut() = config;
@@ -107,12 +117,15 @@ impl Server {
     /// Like [`Server::start_with_options`], but with sockets that are already bound. It does not
     /// wait to be added, so a joining node must come from [`JoiningNode::wait`], or have data.
     pub fn start_bound(options: ServerOptions, sockets: Sockets) -> Result<Self, StartError> {
-        let sockets = match options.zookeeper() {
+        let mut sockets = match options.zookeeper() {
             Some(config) if sockets.zookeeper.is_none() => {
                 sockets.with_zookeeper(config.clone())?
             }
             _ => sockets,
         };
+        if let Some(tls) = options.tls() {
+            sockets.tls = Some(tls.open()?);
+        }
         let endpoints = options.join_endpoints().to_vec();
         let config = JoinConfig { server: options.node().clone(), endpoints };
         let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);

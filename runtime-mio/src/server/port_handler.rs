@@ -2,6 +2,7 @@
 
 use super::context::Context;
 use super::ports::Port;
+use crate::tls::{DialError, Established};
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
@@ -11,8 +12,18 @@ use zabkeeper_core::types::{ConnId, Instant};
 /// the node to [`Context::pending_events`], and the event loop passes them to the node after each
 /// call.
 pub(super) trait PortHandler {
-    /// Takes over a new connection to `port`.
+    /// Takes over a new plain-text connection to `port`, whatever the TLS mode is.
     fn accept(&mut self, cx: &mut Context, port: Port, stream: TcpStream, from: SocketAddr);
+
+    /// Takes over a new connection whose TLS handshake is complete.
+    fn accept_tls(&mut self, _: &mut Context, _: Established) {}
+
+    /// Receives the result of [`Context::dial_tls`].
+    fn on_dialed(&mut self, _: &mut Context, _: ConnId, _: Result<Established, DialError>) {}
+
+    /// Applies the current TLS mode and certificates to open connections. Called at the start, after
+    /// each change, and once per reload interval, because certificates expire.
+    fn on_tls_check(&mut self, _: &mut Context) {}
 
     /// Handles an event of a connection or, for UDP, of the port itself.
     fn on_ready(&mut self, cx: &mut Context, conn: ConnId, event: &PollEvent);

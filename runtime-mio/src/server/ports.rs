@@ -2,6 +2,7 @@
 //! configuration, and a handler in the event loop's `PortHandlers`.
 
 use crate::config::ServerConfig;
+use crate::tls::Lane;
 use mio::Token;
 use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::Member;
@@ -16,6 +17,7 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: true,
         class: PortClass::Nodes,
         max_accepts_per_iteration: 0,
+        tls_lane: None,
     },
     PortSpec {
         port: Port::Messages,
@@ -28,6 +30,7 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         // displaces an older one. Accept only a quarter of the limit per loop iteration, so that a
         // new peer has several loop iterations to identify itself.
         max_accepts_per_iteration: 16,
+        tls_lane: Some(Lane::Nodes),
     },
     PortSpec {
         port: Port::Requests,
@@ -37,6 +40,7 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: true,
         class: PortClass::Clients,
         max_accepts_per_iteration: 64,
+        tls_lane: Some(Lane::Clients),
     },
     PortSpec {
         port: Port::ZooKeeper,
@@ -46,6 +50,7 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: false,
         class: PortClass::Clients,
         max_accepts_per_iteration: 64,
+        tls_lane: None,
     },
 ];
 
@@ -87,6 +92,8 @@ pub(super) struct PortSpec {
     /// Maximum number of connections accepted per loop iteration. 0 for UDP, which has no
     /// connections.
     pub(super) max_accepts_per_iteration: usize,
+    /// The port's queue in the handshake thread. `None` if the port never speaks TLS.
+    pub(super) tls_lane: Option<Lane>,
 }
 
 /// The connection id that stands for the port itself.

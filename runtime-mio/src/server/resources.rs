@@ -2,6 +2,7 @@
 
 use crate::config::{MIN_CLIENT_MEMORY_BYTES, MIN_WATCH_BYTES, ServerConfig};
 use crate::storage;
+use crate::tls::HANDSHAKE_RESERVED_FDS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs;
 use std::path::Path;
@@ -18,6 +19,9 @@ const DISK_SIZE_DIVISOR: u64 = 64;
 /// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this
 /// number of bytes.
 const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
+/// Limits for the number of clients that may wait for a TLS handshake.
+const MAX_WAITING_HANDSHAKES: usize = 8192;
+const MIN_WAITING_HANDSHAKES: usize = 16;
 
 /// Adapts the configuration to the descriptors, memory and disk space available to this process.
 pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
@@ -58,6 +62,25 @@ pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
         net.clients_memory
     );
     config
+}
+
+/// Returns the number of clients that may wait for a TLS handshake. If descriptors are scarce, these
+/// get up to half of those of the connected clients.
+pub(super) fn fit_handshakes_to_host(config: &mut ServerConfig) -> usize {
+    let available = max_clients(usize::MAX, raise_fd_limit());
+    let spare = available.saturating_sub(config.net.clients).max(available / 2);
+    let descriptors = spare.min(MAX_WAITING_HANDSHAKES + HANDSHAKE_RESERVED_FDS);
+    let clients = available - descriptors;
+    if clients < config.net.clients {
+        log::warn!(
+            "{}: {clients} clients may connect, not {}: TLS handshakes need the other descriptors; \
+             see `ulimit -Hn`, LimitNOFILE",
+            config.node,
+            config.net.clients
+        );
+        config.net.clients = clients;
+    }
+    descriptors.saturating_sub(HANDSHAKE_RESERVED_FDS).max(MIN_WAITING_HANDSHAKES)
 }
 
 /// Adapts the memory for the watches of ZooKeeper's clients to the memory of this process.

@@ -4,6 +4,7 @@ use super::exit_reason::ExitReason;
 use super::monitoring::disk_space::DiskSpaceMonitor;
 use crate::config::ServerConfig;
 use crate::metrics::Metrics;
+use crate::tls::NodeTls;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -20,6 +21,7 @@ pub(super) struct ServerShared {
     /// The address at which this process can always reach the node's client port.
     pub(super) local_request_addr: SocketAddr,
     pub(super) zookeeper_addr: Option<SocketAddr>,
+    pub(super) tls: Option<NodeTls>,
     pub(super) exit_reason: Mutex<Option<ExitReason>>,
 }
 
@@ -28,6 +30,7 @@ impl ServerShared {
         config: &ServerConfig,
         local_request_addr: SocketAddr,
         zookeeper_addr: Option<SocketAddr>,
+        tls: Option<NodeTls>,
     ) -> Self {
         Self {
             node: config.node,
@@ -38,6 +41,7 @@ impl ServerShared {
             disk_space: Arc::default(),
             local_request_addr,
             zookeeper_addr,
+            tls,
             exit_reason: Mutex::new(None),
         }
     }

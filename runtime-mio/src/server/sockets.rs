@@ -5,6 +5,7 @@ use super::ports::{LISTENER_CONN_ID, PORT_SPECS, Port, PortSpec};
 use super::start_error::StartError;
 use crate::config::{ServerConfig, ZooKeeperConfig};
 use crate::net::{canonical_addr, resolve_blocking};
+use crate::tls::NodeTls;
 use mio::{Interest, Registry};
 use socket2::SockRef;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -28,6 +29,7 @@ pub struct Sockets {
     pub(super) configured_member: Option<Member>,
     /// The configuration of the ZooKeeper port, if that is bound.
     pub(super) zookeeper: Option<ZooKeeperConfig>,
+    pub(super) tls: Option<NodeTls>,
 }
 
 impl Sockets {
@@ -85,7 +87,13 @@ impl Sockets {
         };
         let required = others.iter().filter(|spec| spec.configured_addr.is_some());
         let listeners = required.map(listen).collect::<Result<_, E>>()?;
-        Ok(Self { election: election_socket, listeners, configured_member: None, zookeeper: None })
+        Ok(Self {
+            election: election_socket,
+            listeners,
+            configured_member: None,
+            zookeeper: None,
+            tls: None,
+        })
     }
 
     /// The address to which votes are sent, over UDP.

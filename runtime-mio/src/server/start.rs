@@ -22,9 +22,10 @@ use crate::config::{JoinConfig, ServerConfig, ZooKeeperConfig};
 use crate::event_log::format_members;
 use crate::net::NameCache;
 use crate::storage::{self, BootstrapConfig, OpenedStorage, StorageThread};
+use crate::tls::Handshakes;
 use mio::net::UdpSocket;
 use mio::{Poll, Waker};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,9 +57,9 @@ pub(super) fn prepare(
 ) -> Result<PreparedServer, StartError> {
     let clock = Clock::start();
     // Report a wrong setting before the data directory is changed.
-    let codec_config = sockets.zookeeper.as_ref().map(ZooKeeperConfig::codec_config);
-    let codec_config = codec_config.transpose().map_err(StartError::ZooKeeperConfig)?;
+    let codec_config = check_zookeeper_port(&sockets)?;
     let mut config = resources::fit_limits_to_host(config);
+    let max_waiting = sockets.tls.as_ref().map(|_| resources::fit_handshakes_to_host(&mut config));
     config.data_dir = storage::absolute_path(config.data_dir);
     let (mut prober, invitations) = ClusterProber::new(&config, &endpoints);
     let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
@@ -75,6 +76,7 @@ pub(super) fn prepare(
         move || drop(waker.wake())
     };
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
+    let handshakes = start_tls(&shared, max_waiting, &waker)?;
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
     let diagnostics =
         Diagnostics::new(Arc::clone(&shared), probe_socket, name_cache.resolver(), &mut replica);
@@ -93,10 +95,37 @@ pub(super) fn prepare(
         replica,
         pending_events: VecDeque::new(),
         shared: Arc::clone(&shared),
+        tls: shared.tls.clone(),
+        handshakes,
+        plain_text_members: BTreeSet::new(),
     };
     let disk = DiskQueue::new(storage);
     let event_loop = EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox);
     Ok(PreparedServer { event_loop, waker, shared, address_change, prober })
+}
+
+fn check_zookeeper_port(sockets: &Sockets) -> Result<Option<CodecConfig>, StartError> {
+    if let Some(tls) = &sockets.tls {
+        tls.check_zookeeper_port(sockets.zookeeper.is_some())?;
+    }
+    let codec_config = sockets.zookeeper.as_ref().map(ZooKeeperConfig::codec_config);
+    codec_config.transpose().map_err(StartError::ZooKeeperConfig)
+}
+
+/// Starts the handshake thread, if the node has TLS.
+fn start_tls(
+    shared: &ServerShared,
+    max_waiting_clients: Option<usize>,
+    waker: &Arc<Waker>,
+) -> Result<Option<Handshakes>, StartError> {
+    let (Some(tls), Some(max_clients)) = (&shared.tls, max_waiting_clients) else {
+        return Ok(None);
+    };
+    tls.subscribe(waker, shared.zookeeper_addr.is_some())?;
+    log::info!("{}: TLS mode {}; {}", shared.node, tls.mode(), tls.certificate());
+    let waker = Arc::clone(waker);
+    let handshakes = Handshakes::spawn(tls.clone(), max_clients, move || drop(waker.wake()));
+    handshakes.map(Some).map_err(StartError::spawn_failed)
 }
 
 /// A node with the state from its data directory.
@@ -186,7 +215,8 @@ fn register_sockets(sockets: Sockets) -> io::Result<PolledSockets> {
 
 fn build_shared(config: &ServerConfig, sockets: &Sockets) -> io::Result<Arc<ServerShared>> {
     let local_request_addr = sockets.local_request_addr()?;
-    Ok(Arc::new(ServerShared::new(config, local_request_addr, sockets.zookeeper_addr()?)))
+    let (zookeeper_addr, tls) = (sockets.zookeeper_addr()?, sockets.tls.clone());
+    Ok(Arc::new(ServerShared::new(config, local_request_addr, zookeeper_addr, tls)))
 }
 
 /// `codec_config` is present if `sockets` has a ZooKeeper port.

@@ -3,6 +3,7 @@
 use super::ports::Port;
 use crate::exit_code;
 use crate::storage::OpenError;
+use crate::tls::TlsError;
 use std::path::PathBuf;
 use std::{fmt, io};
 use zabkeeper_core::replica::LoadError;
@@ -32,6 +33,8 @@ pub enum StartError {
     },
     /// The settings of the ZooKeeper port are invalid, or its super digest cannot be read.
     ZooKeeperConfig(String),
+    /// The TLS settings or files cannot be used.
+    Tls(TlsError),
     /// The data directory cannot be opened.
     Storage(OpenError),
     /// The stored state of the application cannot be loaded.
@@ -90,7 +93,8 @@ impl StartError {
             Self::NotMember(_)
             | Self::Joining(_)
             | Self::AmbiguousJoin(_)
-            | Self::ZooKeeperConfig(_) => exit_code::USAGE_ERROR,
+            | Self::ZooKeeperConfig(_)
+            | Self::Tls(_) => exit_code::USAGE_ERROR,
             // A later attempt may succeed, because addresses and names may not be available right
             // after a boot.
             Self::Bind { .. } | Self::Resolve { .. } => exit_code::OTHER_FAILURE,
@@ -140,6 +144,7 @@ impl fmt::Display for StartError {
                 "cannot listen on {addr} ({field}): the name cannot be resolved now: {error}"
             ),
             Self::ZooKeeperConfig(reason) => write!(f, "cannot open the ZooKeeper port: {reason}"),
+            Self::Tls(error) => write!(f, "{error}"),
             Self::Storage(error) => write!(f, "{error}"),
             Self::State { error: error @ LoadError::Unsupported(_), .. } => {
                 write!(f, "{error}; {newer_hint}")
@@ -179,6 +184,12 @@ fn bind_hint(field: &str, error: &io::Error) -> Option<&'static str> {
 }
 
 impl std::error::Error for StartError {}
+
+impl From<TlsError> for StartError {
+    fn from(error: TlsError) -> Self {
+        Self::Tls(error)
+    }
+}
 
 impl From<OpenError> for StartError {
     fn from(error: OpenError) -> Self {

@@ -10,7 +10,7 @@ use serde_json::json;
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use zabkeeper_runtime_mio::backup::{EnsembleRecovery, RecoveryError, RestoreFailure, StoppedNode};
-use zabkeeper_runtime_mio::config::JoinConfig;
+use zabkeeper_runtime_mio::config::ServerOptions;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
         OutputFormat::Json => print_comparison_json(&recovery),
     })?;
     let Some(file) = &args.config else { return Ok(()) };
-    let config = JoinConfig::load(file, None).map_err(Failure::usage)?.server;
+    let config = ServerOptions::load(file).map_err(Failure::usage)?.node().clone();
     recovery.check_preconditions(&config).map_err(recovery_failure)?;
     if !args.yes {
         confirm_recovery()?;

@@ -6,7 +6,7 @@ use crate::output::{self, pluralize};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use zabkeeper_runtime_mio::backup::{RestoreFailure, RestoredEnsemble, restore};
-use zabkeeper_runtime_mio::config::JoinConfig;
+use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -28,9 +28,10 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
-    let config =
-        JoinConfig::load(&args.config, args.data_dir.as_deref()).map_err(Failure::usage)?;
-    let config = config.server;
+    let mut overrides = ConfigOverrides::default();
+    overrides.data_dir.clone_from(&args.data_dir);
+    let options = ServerOptions::load_with_overrides(&args.config, &overrides);
+    let config = options.map_err(Failure::usage)?.node().clone();
     if is_stream(&args.file) {
         return Err(Failure::usage(format_args!(
             "{} is not a regular file, but a backup is read twice: save it to a file first",

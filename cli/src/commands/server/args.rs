@@ -47,6 +47,10 @@ pub(crate) struct ServerArgs {
     /// network of the ensemble, with port 5003]
     #[arg(long, value_name = "HOST:PORT", requires = "join")]
     pub(crate) address: Option<String>,
+    /// With --join: the directory with ca.crt, node.crt and node.key, from `certs node`. The node
+    /// then requires TLS on all ports [env: ZABKEEPER_TLS]
+    #[arg(long, value_name = "DIR", requires = "join", conflicts_with = "config")]
+    pub(crate) tls: Option<PathBuf>,
     /// Take part as a learner, which serves reads but does not vote. The ensemble adds it
     /// automatically. With --config, the file must contain Join, or list the voters as Peer
     #[arg(long)]

@@ -9,10 +9,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 use zabkeeper_core::zab::MAX_VOTERS;
-use zabkeeper_runtime_mio::config::{ServerConfig, ZooKeeperConfig};
+use zabkeeper_runtime_mio::config::{ServerConfig, TlsConfig, ZooKeeperConfig};
 
-/// Describes the configuration. Problems that depend on the machine or the user are not errors,
-/// because the node may run elsewhere.
+/// Describes the configuration. Apart from the files for TLS, problems that depend on the machine or
+/// the user are not errors, because the node may run elsewhere.
 pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
     let options = load_config(args, Duration::ZERO).map_err(|failure| failure.message)?;
     let config = options.node();
@@ -63,6 +63,9 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
             warnings.push(format!("{error}; the node will not start"));
         }
     }
+    if let Some(tls) = options.tls() {
+        text += &describe_tls(tls, &mut warnings)?;
+    }
     let state = data_dir_state(&config.data_dir);
     let is_ok = warnings.is_empty() && state.is_ok();
     let (Ok(state) | Err(state)) = state;
@@ -72,6 +75,12 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
     }
     let verdict = if is_ok { "in order" } else { "valid, but see the problems below" };
     Ok(format!("{}: {verdict}\n{text}", file.display()))
+}
+
+fn describe_tls(tls: &TlsConfig, warnings: &mut Vec<String>) -> Result<String, String> {
+    let certificate = tls.check().map_err(|error| error.to_string())?;
+    warnings.extend(certificate.expiry_warning());
+    Ok(format!("TLS mode {}; {certificate}\n", tls.mode()))
 }
 
 fn describe_zookeeper_port(port: &ZooKeeperConfig) -> String {

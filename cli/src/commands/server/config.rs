@@ -3,10 +3,10 @@
 use super::address::find_own_address;
 use super::args::ServerArgs;
 use crate::exit::{Failure, OTHER_FAILURE};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zabkeeper_runtime_mio::client::endpoint_list;
-use zabkeeper_runtime_mio::config::{AdminConfig, ConfigOverrides, ServerOptions};
+use zabkeeper_runtime_mio::config::{AdminConfig, ConfigOverrides, ServerOptions, TlsConfig};
 
 /// Loads the configuration. `timeout` is the maximum time to find this machine's address, if the
 /// command line does not contain it.
@@ -30,7 +30,37 @@ pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<Server
             .map_err(|text| Failure::new(OTHER_FAILURE, text))?,
     };
     let options = config_from_flags(args, &endpoints, &address, dir).map_err(Failure::usage)?;
-    Ok(options.with_learner(args.learner))
+    let options = options.with_learner(args.learner);
+    match tls_dir(args) {
+        Some(dir) => with_tls_dir(options, &dir).map_err(Failure::usage),
+        None => Ok(options),
+    }
+}
+
+fn tls_dir(args: &ServerArgs) -> Option<PathBuf> {
+    let from_environment = std::env::var_os("ZABKEEPER_TLS").filter(|dir| !dir.is_empty());
+    args.tls.clone().or(from_environment.map(PathBuf::from))
+}
+
+fn with_tls_dir(options: ServerOptions, dir: &Path) -> Result<ServerOptions, String> {
+    if options.zookeeper().is_some() {
+        return Err("--zookeeper-addr opens a port without TLS, which --tls and ZABKEEPER_TLS \
+                    exclude; use a configuration file with the Tls.Mode require-internode"
+            .to_owned());
+    }
+    if dir.join("node.crt").exists() {
+        return Ok(options.with_tls(TlsConfig::from_dir(dir)));
+    }
+    // Kubernetes mounts a certificate with these names.
+    if dir.join("tls.crt").exists() {
+        let [ca, cert, key] = ["ca.crt", "tls.crt", "tls.key"].map(|name| dir.join(name));
+        return Ok(options.with_tls(TlsConfig::new(ca, cert, key)));
+    }
+    Err(format!(
+        "{} (--tls or ZABKEEPER_TLS) has no node.crt; a node needs a directory from `zabkeeper \
+         certs node`, not a client's",
+        dir.display()
+    ))
 }
 
 /// The configuration of a node that joins an ensemble and has no configuration file.

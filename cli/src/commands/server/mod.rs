@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use systemd::{notify, start_watchdog};
 use zabkeeper_runtime_mio::admin_port::AdminPort;
-use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
+use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, TlsConfig};
 use zabkeeper_runtime_mio::server::{Handle, JoiningNode, Server, Sockets, StartError};
 
 /// Time limit for writing the remaining log lines before the process ends.
@@ -103,11 +103,14 @@ fn run_node(
     for warning in check::config_warnings(config) {
         warn!("{warning}");
     }
+    // Report bad files before any port is opened.
+    options.tls().map(TlsConfig::open).transpose().map_err(Failure::usage)?;
     let admin_port = start_admin_port(args, &options)?;
     let request_addr = config.request_addr.clone();
     let mut addresses = format_addresses(config);
     if let Some(port) = &admin_port {
-        info!("admin port: http://{}/", port.addr());
+        let scheme = if options.tls().is_some() { "https" } else { "http" };
+        info!("admin port: {scheme}://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
     let server = start_server(options).map_err(|error| Failure::new(error.exit_code(), error))?;
@@ -242,6 +245,10 @@ fn bind_node(options: &ServerOptions) -> Result<BoundNode, StartError> {
         if let Some(zookeeper) = options.zookeeper() {
             Sockets::check_zookeeper(zookeeper)?;
         }
+        let joining = match options.tls() {
+            Some(tls) => joining.with_tls(tls)?,
+            None => joining,
+        };
         return Ok(BoundNode::Joining(Box::new(joining)));
     }
     let mut sockets = Sockets::bind(config)?;

@@ -2,4 +2,4 @@
 
 pub(super) mod requests;
 pub(super) mod responses;
-mod values;
+pub(super) mod values;

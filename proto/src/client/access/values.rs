@@ -42,7 +42,7 @@ pub(super) fn permission_from_wire(value: i32) -> Result<Permission, DecodeError
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
-pub(super) fn mode_to_wire(mode: AccessMode) -> i32 {
+pub(crate) fn mode_to_wire(mode: AccessMode) -> i32 {
     use wire::AccessMode as Wire;
     i32::from(match mode {
         AccessMode::Off => Wire::Off,
@@ -52,7 +52,7 @@ pub(super) fn mode_to_wire(mode: AccessMode) -> i32 {
     })
 }
 
-pub(super) fn mode_from_wire(value: i32) -> Result<AccessMode, DecodeError> {
+pub(crate) fn mode_from_wire(value: i32) -> Result<AccessMode, DecodeError> {
     use wire::AccessMode as Wire;
     match Wire::try_from(value) {
         Ok(Wire::Off) => Ok(AccessMode::Off),

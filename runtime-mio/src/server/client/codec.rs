@@ -3,7 +3,7 @@
 use crate::metrics::Counter;
 use zabkeeper_core::api::{RequestResult, Response};
 use zabkeeper_core::service::{InboundRequest, Reply};
-use zabkeeper_proto::ReplyEncoder;
+use zabkeeper_proto::{ReplyEncoder, StatusDetails};
 
 /// Translates between the bytes of one connection and the service's requests and replies.
 ///
@@ -64,4 +64,6 @@ pub(super) struct InvalidInput {
 #[derive(Default)]
 pub(super) struct EncodingCache {
     pub(super) native: ReplyEncoder,
+    /// What accompanies the status. It is updated whenever the service requests a status.
+    pub(super) status_details: StatusDetails,
 }

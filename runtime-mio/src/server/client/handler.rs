@@ -2,6 +2,7 @@
 //! when. See [`zabkeeper_core::service`].
 
 use super::codec::ClientCodec;
+use super::credentials::CertificateChecker;
 use super::local_requests::LocalRequests;
 use super::native_codec::NativeCodec;
 use super::sockets::ClientSockets;
@@ -12,6 +13,7 @@ use crate::metrics::Counter;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
 use crate::server::ports::Port;
+use crate::tls::{Established, TlsSession, unix_time};
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
@@ -19,21 +21,28 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+use zabkeeper_client::parts::Clock;
 use zabkeeper_core::api::{Effect, Op, Query, RequestResult, Response, ZkWatchCounts};
 use zabkeeper_core::replica::ClientRequest;
 use zabkeeper_core::service::{InboundRequest, Service};
 use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, SessionId};
+use zabkeeper_proto::StatusDetails;
 
 /// Time for which requests from a client may remain unread before a warning is logged.
 const OVERLOAD_WARNING_DELAY: Micros = Micros::millis(1_000);
 /// If more than this number of clients have unread requests, the event loop sends the messages to
 /// peers first, because reading the requests may take long.
 const READ_BACKLOG_CLIENT_THRESHOLD: usize = 32;
+/// Maximum time per sweep for verifying the certificates of open connections.
+const CERTIFICATE_CHECK_BUDGET: Duration = Duration::from_millis(10);
 
 pub(crate) struct ClientHandler {
     service: Service,
     sockets: ClientSockets,
     local_requests: LocalRequests,
+    /// Connections whose certificates must be verified again.
+    unchecked_conns: Vec<ConnId>,
 }
 
 pub(crate) struct ClientUsage {
@@ -46,34 +55,21 @@ pub(crate) struct ClientUsage {
 
 impl PortHandler for ClientHandler {
     fn accept(&mut self, cx: &mut Context, port: Port, stream: TcpStream, from: SocketAddr) {
-        if self.service.is_stopping() {
-            return;
-        }
-        cx.telemetry.metrics().increment(Counter::ClientAccepted);
-        let (id, has_slot) = self.service.on_opened(cx.now.at, from.ip());
-        if port == Port::ZooKeeper {
-            cx.telemetry.metrics().increment(Counter::ZooKeeperAccepted);
-            self.service.mark_zookeeper(id);
-        }
-        let codec = self.new_codec(cx, port, from);
-        if let Err(error) = codec.and_then(|codec| self.sockets.open(cx, id, stream, from, codec)) {
-            self.service.on_closed(id);
-            let text = format!("cannot accept the connection of the client {from}: {error}");
-            cx.telemetry.log_and_count(Counter::ClientBroken, Level::Warn, cx.now, &text);
-        } else if !has_slot {
-            // There are too many clients, so this one can only ask for the node's status, and may
-            // soon be disconnected. Read from its connection without waiting for an event, so that
-            // a request that has already arrived is still answered.
-            self.service.on_readable(cx.now.at, id);
-            let text = format!(
-                "too many clients; {from} is redirected to another node. This node serves {} \
-                 (Limits.Clients), and {} from one address (Limits.ClientsPerAddress): raise the \
-                 limit, or close connections",
-                self.service.limits().max_clients,
-                self.service.max_clients_per_addr(),
-            );
-            cx.telemetry.log_and_count(Counter::ClientTooMany, Level::Warn, cx.now, &text);
-        }
+        self.open(cx, port, stream, from, None);
+    }
+
+    fn accept_tls(&mut self, cx: &mut Context, Established { stream, addr, session }: Established) {
+        self.open(cx, Port::Requests, stream, addr, Some(session));
+    }
+
+    fn on_tls_check(&mut self, cx: &mut Context) {
+        let Some(tls) = &cx.tls else { return };
+        // SET_REQUIRES
+        let (generation, now) = (tls.generation(), unix_time());
+        let unchecked = self.sockets.iter().filter(|socket| {
+            socket.certificate.as_ref().is_some_and(|it| it.needs_check(generation, now))
+        });
+        self.unchecked_conns = unchecked.map(|socket| socket.id).collect();
     }
 
     fn on_ready(&mut self, cx: &mut Context, id: ConnId, event: &PollEvent) {
@@ -115,6 +111,7 @@ impl PortHandler for ClientHandler {
         let now = cx.now.at;
         self.service.sweep(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.report_overload(cx);
+        self.check_certificates(cx);
         if let Some(port) = &mut self.sockets.zookeeper_port {
             port.check_feature_level(cx);
         }
@@ -123,7 +120,9 @@ impl PortHandler for ClientHandler {
     fn next_sweep_at(&self, next_regular: Instant) -> Option<Instant> {
         let port = self.sockets.zookeeper_port.as_ref();
         let level_check_at = port.and_then(|port| port.next_level_check_at);
-        Instant::earliest([self.service.next_sweep_at(next_regular), level_check_at])
+        let certificate_check_at = (!self.unchecked_conns.is_empty()).then_some(next_regular);
+        let service_sweep_at = self.service.next_sweep_at(next_regular);
+        Instant::earliest([service_sweep_at, level_check_at, certificate_check_at])
     }
 }
 
@@ -133,7 +132,78 @@ impl ClientHandler {
             service,
             sockets: ClientSockets::new(zookeeper_port),
             local_requests: LocalRequests::default(),
+            unchecked_conns: Vec::new(),
         }
+    }
+
+    fn open(
+        &mut self,
+        cx: &mut Context,
+        port: Port,
+        stream: TcpStream,
+        from: SocketAddr,
+        session: Option<Box<TlsSession>>,
+    ) {
+        if self.service.is_stopping() {
+            return;
+        }
+        cx.telemetry.metrics().increment(Counter::ClientAccepted);
+        let (id, has_slot) = self.service.on_opened(cx.now.at, from.ip());
+        if port == Port::ZooKeeper {
+            cx.telemetry.metrics().increment(Counter::ZooKeeperAccepted);
+            self.service.mark_zookeeper(id);
+        }
+        if let Some(session) = &session {
+            // SET_IDENTITY
+            // The first request may have been read with the end of the handshake.
+            self.service.on_readable(cx.now.at, id);
+        }
+        let opened = self
+            .new_codec(cx, port, from)
+            .and_then(|codec| self.sockets.open(cx, id, stream, from, codec, session));
+        if let Err(error) = opened {
+            self.service.on_closed(id);
+            let text = format!("cannot accept the connection of the client {from}: {error}");
+            cx.telemetry.log_and_count(Counter::ClientBroken, Level::Warn, cx.now, &text);
+        } else if !has_slot {
+            // There are too many clients, so this one can only ask for the node's status, and may
+            // soon be disconnected. Read from its connection without waiting for an event, so that
+            // a request that has already arrived is still answered.
+            self.service.on_readable(cx.now.at, id);
+            let text = format!(
+                "too many clients; {from} is redirected to another node. This node serves {} \
+                 (Limits.Clients), and {} from one address (Limits.ClientsPerAddress): raise the \
+                 limit, or close connections",
+                self.service.limits().max_clients,
+                self.service.max_clients_per_addr(),
+            );
+            cx.telemetry.log_and_count(Counter::ClientTooMany, Level::Warn, cx.now, &text);
+        }
+    }
+
+    /// Closes connections whose certificates have expired, or are no longer trusted.
+    fn check_certificates(&mut self, cx: &mut Context) {
+        let Some(mut checker) = cx.tls.clone().map(CertificateChecker::new) else { return };
+        let deadline = Clock::coarse_now() + CERTIFICATE_CHECK_BUDGET;
+        while Clock::coarse_now() < deadline
+            && let Some(id) = self.unchecked_conns.pop()
+        {
+            let Some(socket) = self.sockets.get_mut(id) else { continue };
+            let Some(certificate) = &mut socket.certificate else { continue };
+            let chain = socket.conn.tls().and_then(|tls| tls.peer_certificates());
+            if let Err(reason) = checker.check(certificate, chain.unwrap_or_default()) {
+                let text =
+                    format!("audit: disconnected the client {}: {reason}", socket.conn.peer());
+                cx.telemetry.log_and_count(Counter::TlsClientClosed, Level::Warn, cx.now, &text);
+                socket.conn.deregister(cx.registry());
+                self.sockets.remove(id);
+                self.service.on_closed(id);
+            }
+        }
+    }
+
+    pub(crate) fn status_details(&self, cx: &Context) -> StatusDetails {
+        self.sockets.status_details(cx)
     }
 
     fn new_codec(

@@ -1,8 +1,9 @@
 //! The codec for Zabkeeper's own client protocol.
 
 use super::codec::{ClientCodec, DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
-use crate::build_info;
+use crate::metrics::Counter;
 use crate::server::protocol_error::ProtocolError;
+use crate::tls::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
 use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
 use zabkeeper_core::service::{InboundRequest, Reply};
 use zabkeeper_core::store::request_cost;
@@ -41,7 +42,7 @@ impl ClientCodec for NativeCodec {
             // The client must send the rest in time, but no memory is needed for it.
             partial_request(1)
         } else {
-            self.decode_first_frame(input).map_err(invalid_input)?
+            self.decode_first_frame(input).map_err(|error| invalid_input(&error, input))?
         };
         decoded.consumed_bytes += skipped.len();
         Ok(decoded)
@@ -50,7 +51,7 @@ impl ClientCodec for NativeCodec {
     fn encode_reply(&mut self, reply: Reply<'_>, cache: &mut EncodingCache, output: &mut Vec<u8>) {
         match reply.result {
             RequestResult::Done { response: Response::Status(status), .. } => {
-                encode_status(reply.id, status, build_info::VERSION, output);
+                encode_status(reply.id, status, &cache.status_details, output);
             }
             result => cache.native.encode_result(reply.id, result, output),
         }
@@ -162,9 +163,13 @@ fn rejected_request(id: u64, result: RequestResult<Response>) -> InboundRequest 
 
 /// A client with an unsupported protocol version gets a reply that lists the supported ones.
 #[cold]
-fn invalid_input(error: ProtocolError) -> InvalidInput {
+fn invalid_input(error: &ProtocolError, input: &[u8]) -> InvalidInput {
     let mut final_reply = Vec::new();
-    if let ProtocolError::Body(DecodeError::Version { supported, .. }) = error {
+    if is_client_hello(input) == Some(true) {
+        let reason = UNEXPECTED_CLIENT_HELLO.to_owned();
+        return InvalidInput { counter: Counter::TlsRefusedProtocol, reason, final_reply };
+    }
+    if let ProtocolError::Body(DecodeError::Version { supported, .. }) = *error {
         frame::write_supported_versions(supported, frame::Kind::Reply, &mut final_reply);
     }
     InvalidInput { counter: error.client_counter(), reason: error.to_string(), final_reply }

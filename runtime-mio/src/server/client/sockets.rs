@@ -1,18 +1,22 @@
 //! The sockets of all clients, each with its codec.
 
 use super::codec::{ClientCodec, EncodingCache, InvalidInput, RequestProgress};
+use super::credentials::{ClientCertificate, PlainTextClients};
 use super::latency::LatencyTracker;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::{PortStats, SocketStats};
+use crate::build_info;
 use crate::net::Conn;
 use crate::server::context::Context;
 use crate::server::ports::Port;
+use crate::tls::TlsSession;
 use mio::net::TcpStream;
 use std::io;
 use std::net::SocketAddr;
 use zabkeeper_core::api::{RequestResult, Response};
 use zabkeeper_core::service::Reply;
 use zabkeeper_core::types::{ConnId, Txid, slot_index};
+use zabkeeper_proto::{StatusDetails, TlsStatus};
 
 /// Size in bytes up to which a reply needs no memory reservation.
 const SMALL_REPLY_BYTES: usize = 4 << 10;
@@ -25,15 +29,18 @@ pub(super) struct ClientSockets {
     announced_members_version: Txid,
     pub(super) zookeeper_port: Option<ZooKeeperPort>,
     pub(super) zookeeper_stats: PortStats,
+    /// Stays empty on a node without TLS.
+    plain_text_clients: PlainTextClients,
 }
 
 pub(super) struct ClientSocket {
-    id: ConnId,
+    pub(super) id: ConnId,
     pub(super) codec: Box<dyn ClientCodec>,
     pub(super) conn: Conn,
     pub(super) latency: LatencyTracker,
     /// `None` on the request port.
     pub(super) zookeeper_stats: Option<Box<SocketStats>>,
+    pub(super) certificate: Option<Box<ClientCertificate>>,
 }
 
 impl ClientSocket {
@@ -55,6 +62,7 @@ impl ClientSockets {
             announced_members_version: Txid::default(),
             zookeeper_port,
             zookeeper_stats: PortStats::default(),
+            plain_text_clients: PlainTextClients::default(),
         }
     }
 
@@ -66,9 +74,19 @@ impl ClientSockets {
         stream: TcpStream,
         addr: SocketAddr,
         codec: Box<dyn ClientCodec>,
+        session: Option<Box<TlsSession>>,
     ) -> io::Result<()> {
-        let conn = Conn::new(stream, addr, Port::Requests.token(id), cx.registry())?;
+        let mut conn = Conn::new(stream, addr, Port::Requests.token(id), cx.registry())?;
         conn.set_socket_options()?;
+        let mut certificate = None;
+        if let Some(session) = session {
+            let TlsSession { connection, identity, generation, expires_at } = *session;
+            conn.start_tls(connection);
+            certificate = expires_at
+                .map(|expires_at| Box::new(ClientCertificate { identity, generation, expires_at }));
+        } else if cx.tls.is_some() {
+            self.plain_text_clients.add(addr.ip());
+        }
         let index = slot_index(id);
         if self.slots.len() <= index {
             self.slots.resize_with(index + 1, || None);
@@ -77,7 +95,7 @@ impl ClientSockets {
             let zookeeper_stats =
                 codec.as_zookeeper().map(|_| self.zookeeper_stats.on_opened(cx.now.wall));
             let latency = LatencyTracker::default();
-            *slot = Some(ClientSocket { id, codec, conn, latency, zookeeper_stats });
+            *slot = Some(ClientSocket { id, codec, conn, latency, zookeeper_stats, certificate });
         }
         Ok(())
     }
@@ -103,7 +121,32 @@ impl ClientSockets {
         if let Some(stats) = &socket.zookeeper_stats {
             self.zookeeper_stats.on_closed(stats);
         }
+        if socket.conn.tls().is_none() {
+            self.plain_text_clients.remove(socket.conn.peer().ip());
+        }
         Some(socket)
+    }
+
+    pub(super) fn status_details(&self, cx: &Context) -> StatusDetails {
+        let mut details = StatusDetails::default();
+        build_info::VERSION.clone_into(&mut details.release);
+        details.access_mode = cx.replica.app().access().mode();
+        if let Some(tls) = &cx.tls {
+            let expiry = tls.expiry();
+            let status = details.tls.insert(TlsStatus::default());
+            status.mode = tls.mode();
+            status.certificate_expires_at = expiry.certificate_at;
+            status.ca_expires_at = expiry.ca_at;
+            status.is_expiry_near = expiry.is_near;
+            status.plain_text_members = cx.plain_text_members.iter().copied().collect();
+            status.plain_text_clients = self.plain_text_clients.total();
+            status.plain_text_client_addrs = self.plain_text_clients.some_addrs();
+        }
+        details
+    }
+
+    pub(super) fn update_status_details(&mut self, cx: &Context) {
+        self.encoding_cache.status_details = self.status_details(cx);
     }
 
     /// Appends a reply to the send buffer of a socket, and returns what [`Self::get_with_stats`]

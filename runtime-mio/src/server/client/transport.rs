@@ -163,6 +163,7 @@ impl Transport for ClientTransport<'_> {
     }
 
     fn status(&mut self) -> Status {
+        self.sockets.update_status_details(self.cx);
         self.cx.status()
     }
 

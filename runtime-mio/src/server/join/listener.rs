@@ -1,16 +1,30 @@
 //! The client port of a node that waits to be added. One thread serves all connections without
 //! blocking, so that idle ones do not delay an operator.
 
+use crate::event_log::LogRateLimiter;
+use crate::metrics::Counter;
+use crate::net::canonical_addr;
+use crate::tls::{
+    Established, Failure, Handshakes, Lane, NodeTls, Outcome, UNEXPECTED_CLIENT_HELLO,
+    is_client_hello,
+};
+use log::Level;
+use mio::net::TcpStream;
+use rustls::StreamOwned;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult, Response};
+use zabkeeper_client::parts::Clock;
+use zabkeeper_core::api::{
+    AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response,
+    VerifiedIdentity,
+};
 use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::Status;
-use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
+use zabkeeper_proto::client::{self, ClientReply};
 use zabkeeper_proto::frame;
 
 /// If more clients connect, the oldest connection is closed.
@@ -22,37 +36,117 @@ const IDLE_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after a round that has left connections in the listener's queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
 
-/// Answers requests for the node's identity with `status`, and refuses all others, until `is_done`
-/// is true. `listener` must not block.
-pub(super) fn serve(listener: &TcpListener, status: &Status, is_done: &AtomicBool) {
-    let mut connections: VecDeque<Connection> = VecDeque::new();
-    while !is_done.load(Ordering::Relaxed) {
-        let mut accepted = 0;
-        while accepted < MAX_ACCEPTS_PER_ROUND
-            && let Ok((stream, _)) = listener.accept()
-        {
-            accepted += 1;
-            if connections.len() == MAX_CONNECTIONS {
-                connections.pop_front();
+pub(super) struct JoinListener {
+    listener: TcpListener,
+    tls: Option<NodeTls>,
+    handshakes: Option<Handshakes>,
+    connections: VecDeque<Connection>,
+    clock: Clock,
+    rate_limiter: LogRateLimiter,
+}
+
+impl JoinListener {
+    pub(super) fn new(listener: &TcpListener, tls: Option<NodeTls>) -> io::Result<Self> {
+        let listener = listener.try_clone()?;
+        listener.set_nonblocking(true)?;
+        let handshakes = tls.clone().map(|tls| Handshakes::spawn(tls, MAX_CONNECTIONS, || ()));
+        Ok(Self {
+            listener,
+            tls,
+            handshakes: handshakes.transpose()?,
+            connections: VecDeque::new(),
+            clock: Clock::start(),
+            rate_limiter: LogRateLimiter::default(),
+        })
+    }
+
+    /// Answers requests for the node's identity with `status`, and refuses all others, until
+    /// `is_done` is true.
+    pub(super) fn serve(mut self, status: &Status, is_done: &AtomicBool) {
+        while !is_done.load(Ordering::Relaxed) {
+            let accepted = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.accept()).count();
+            let taken = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.take_outcome()).count();
+            let is_tls_required =
+                self.tls.as_ref().is_some_and(|it| it.mode().requires_client_tls());
+            for mut connection in std::mem::take(&mut self.connections) {
+                if connection.serve(status, is_tls_required).is_ok() {
+                    self.connections.push_back(connection);
+                } else if is_client_hello(&connection.input) == Some(true) {
+                    let text = format!("closed a client's connection: {UNEXPECTED_CLIENT_HELLO}");
+                    self.warn(Counter::TlsRefusedProtocol, &text);
+                }
             }
-            if stream.set_nonblocking(true).is_ok() {
-                connections.push_back(Connection { stream, input: Vec::new() });
-            }
+            let is_busy = accepted.max(taken) == MAX_ACCEPTS_PER_ROUND;
+            thread::sleep(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE });
         }
-        connections.retain_mut(|connection| connection.serve(status).is_ok());
-        thread::sleep(if accepted == MAX_ACCEPTS_PER_ROUND { BUSY_PAUSE } else { IDLE_PAUSE });
+    }
+
+    /// Returns false if no connection was accepted.
+    fn accept(&mut self) -> bool {
+        if self.handshakes.as_ref().is_some_and(|it| !it.has_capacity(Lane::Clients)) {
+            return false;
+        }
+        let Ok((stream, from)) = self.listener.accept() else { return false };
+        if stream.set_nonblocking(true).is_ok() {
+            self.open(TcpStream::from_std(stream), canonical_addr(from));
+        }
+        true
+    }
+
+    fn open(&mut self, stream: TcpStream, from: SocketAddr) {
+        match &self.handshakes {
+            Some(handshakes) => handshakes.accept(Lane::Clients, stream, from),
+            None => self.add(stream, Some(Refusal::TlsRequired)),
+        }
+    }
+
+    /// Returns false if the handshake thread has no outcome.
+    fn take_outcome(&mut self) -> bool {
+        match self.handshakes.as_ref().and_then(|it| it.take_outcome(Lane::Clients)) {
+            None => return false,
+            Some(Outcome::Plain(stream, _)) => self.add(stream, Some(Refusal::TlsRequired)),
+            Some(Outcome::Accepted(Established { stream, session, .. })) => {
+                // A token does not count, because the node does not have the users yet.
+                let is_anonymous = session.identity == VerifiedIdentity::Anonymous;
+                let refusal = is_anonymous.then_some(Refusal::AuthenticationRequired);
+                if let rustls::Connection::Server(connection) = session.connection {
+                    self.add(StreamOwned::new(connection, stream), refusal);
+                }
+            }
+            Some(Outcome::Failed(Failure { counter, text })) => self.warn(counter, &text),
+            Some(Outcome::Dialed(..)) => {}
+        }
+        true
+    }
+
+    fn add(&mut self, stream: impl Stream + 'static, refusal: Option<Refusal>) {
+        if self.connections.len() == MAX_CONNECTIONS {
+            self.connections.pop_front();
+        }
+        let stream = Box::new(stream);
+        self.connections.push_back(Connection { stream, input: Vec::new(), refusal });
+    }
+
+    fn warn(&mut self, counter: Counter, text: &str) {
+        self.rate_limiter.log(counter, Level::Warn, self.clock.monotonic(), text);
     }
 }
 
+trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
 struct Connection {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
     input: Vec<u8>,
+    /// The answer to all requests in the mode `require`, if the client has no certificate.
+    refusal: Option<Refusal>,
 }
 
 impl Connection {
     /// Reads once, and answers the complete requests. After an error, the connection must be
     /// closed. That includes a client that does not read its replies.
-    fn serve(&mut self, status: &Status) -> io::Result<()> {
+    fn serve(&mut self, status: &Status, is_tls_required: bool) -> io::Result<()> {
         let mut chunk = [0; MAX_REQUEST_BYTES];
         match self.stream.read(&mut chunk) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
@@ -64,25 +158,30 @@ impl Connection {
         while let Some(request) = frame::parse(&self.input, frame::Kind::Request, MAX_REQUEST_BYTES)
             .map_err(|_| ErrorKind::InvalidData)?
         {
-            client::encode_reply(&build_reply(&request, status), &mut output);
+            let result = match self.refusal {
+                Some(refusal) if is_tls_required => RequestResult::Refused(refusal),
+                _ => execute(&request, status),
+            };
+            let id = client::request_id(&request).unwrap_or_default();
+            client::encode_reply(&ClientReply { id, result }, &mut output);
             let consumed = request.encoded_len();
             self.input.drain(..consumed);
         }
-        self.stream.write_all(&output)
+        self.stream.write_all(&output)?;
+        self.stream.flush()
     }
 }
 
-fn build_reply(request: &frame::Frame<'_>, status: &Status) -> ClientReply {
-    if let Ok(ClientRequest { id, op: Op::Operator(operator), .. }) =
-        client::decode_request(request)
-        && *operator == OperatorRequest::Identify
-    {
-        let response = Response::Status(Box::new(status.clone()));
-        return ClientReply {
-            id,
-            result: RequestResult::Done { revision: Revision::ZERO, response },
-        };
-    }
-    let id = client::request_id(request).unwrap_or_default();
-    ClientReply { id, result: RequestResult::Refused(Refusal::NoLeader) }
+fn execute(request: &frame::Frame<'_>, status: &Status) -> RequestResult<Response> {
+    let response = match client::decode_request(request).map(|request| request.op) {
+        Ok(Op::Operator(operator)) if *operator == OperatorRequest::Identify => {
+            Response::Status(Box::new(status.clone()))
+        }
+        // The client stays anonymous, and may go on to its request.
+        Ok(Op::Authenticate(_)) => {
+            Response::Access(Box::new(AccessResponse::Authenticated(Authentication::default())))
+        }
+        _ => return RequestResult::Refused(Refusal::NoLeader),
+    };
+    RequestResult::Done { revision: Revision::ZERO, response }
 }

@@ -12,11 +12,12 @@ use super::sockets::Sockets;
 use super::start_error::StartError;
 use crate::admin_client::{AdminClient, AdminError, explain_refusal};
 use crate::config::ServerConfig;
+use crate::tls::TlsConfig;
 use crate::{net, storage};
 use identity::DirectoryIds;
+use listener::JoinListener;
 use polling::{JoinPoller, REQUEST_TIMEOUT};
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -74,6 +75,13 @@ impl JoiningNode {
         Self { is_learner: true, ..self }
     }
 
+    /// Makes the node use TLS, both while it waits and when it is started with the sockets from
+    /// [`Self::wait`].
+    pub fn with_tls(mut self, tls: &TlsConfig) -> Result<Self, StartError> {
+        self.sockets.tls = Some(tls.open()?);
+        Ok(self)
+    }
+
     /// The node's address for clients, at which `zabkeeper member add` finds the node.
     pub fn request_addr(&self) -> &str {
         &self.config.request_addr
@@ -84,14 +92,12 @@ impl JoiningNode {
     /// [`Server::start_with_sockets`]: super::Server::start_with_sockets
     pub fn wait(self) -> Result<(ServerConfig, Sockets), StartError> {
         let is_done = AtomicBool::new(false);
-        let listener = self.sockets.request_listener().map(TcpListener::try_clone);
+        let tls = self.sockets.tls.clone();
+        let listener = self.sockets.request_listener().map(|it| JoinListener::new(it, tls));
         let listener = listener.transpose().map_err(StartError::spawn_failed)?;
-        if let Some(listener) = &listener {
-            listener.set_nonblocking(true).map_err(StartError::spawn_failed)?;
-        }
         let admission = thread::scope(|scope| {
-            if let Some(listener) = &listener {
-                scope.spawn(|| listener::serve(listener, &self.identity_status(), &is_done));
+            if let Some(listener) = listener {
+                scope.spawn(|| listener.serve(&self.identity_status(), &is_done));
             }
             let admission = self.wait_for_admission();
             is_done.store(true, Ordering::Relaxed);

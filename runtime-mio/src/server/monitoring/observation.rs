@@ -5,6 +5,7 @@ use crate::metrics::Gauge;
 use log::Level;
 use zabkeeper_core::types::WallTime;
 use zabkeeper_core::zab::Status;
+use zabkeeper_proto::StatusDetails;
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
@@ -12,7 +13,9 @@ use zabkeeper_core::zab::Status;
 pub struct Observation {
     /// The role, log positions and members of the node.
     pub status: Status,
-    /// The current value of each gauge.
+    /// The release, the access mode and the state of TLS.
+    pub details: StatusDetails,
+    /// The current value of each gauge. A node without TLS omits those about TLS.
     pub gauges: Vec<(Gauge, u64)>,
     /// The latest lines that the node has logged, oldest first.
     pub log: Vec<LogLine>,

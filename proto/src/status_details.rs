@@ -1,0 +1,200 @@
+//! What a node reports beside its status, whose released type cannot grow.
+
+use crate::client::{mode_from_wire, mode_to_wire};
+use crate::frame::{self, Frame, Kind};
+use crate::wire;
+use prost::Message as _;
+use std::fmt;
+use zabkeeper_core::api::AccessMode;
+use zabkeeper_core::types::{Incarnation, NodeId};
+use zabkeeper_core::zab::Status;
+
+/// Which connections of a node must use TLS.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[non_exhaustive]
+pub enum TlsMode {
+    /// Nodes and clients may use plain text. This is only for migration.
+    Allow,
+    /// Only clients may use plain text.
+    RequireInternode,
+    /// All connections need TLS, and every client must authenticate.
+    #[default]
+    Require,
+}
+
+impl TlsMode {
+    /// All modes, from the weakest to the strictest.
+    pub const ALL: &[Self] = &[Self::Allow, Self::RequireInternode, Self::Require];
+
+    /// The name of the mode in a configuration file.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Allow => "allow",
+            Self::RequireInternode => "require-internode",
+            Self::Require => "require",
+        }
+    }
+
+    /// True if plain text from other nodes is refused.
+    pub const fn requires_node_tls(self) -> bool {
+        !matches!(self, Self::Allow)
+    }
+
+    /// True if clients must use TLS, and authenticate.
+    pub const fn requires_client_tls(self) -> bool {
+        matches!(self, Self::Require)
+    }
+}
+
+impl fmt::Display for TlsMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// The state of TLS on a node.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct TlsStatus {
+    /// The current mode.
+    pub mode: TlsMode,
+    /// The end of the node's certificate, in seconds since 1970.
+    pub certificate_expires_at: u64,
+    /// The end of the CA of the node's certificate, in seconds since 1970.
+    pub ca_expires_at: u64,
+    /// True in the last 30 days of either, or in the last quarter of a shorter lifetime.
+    pub is_expiry_near: bool,
+    /// The members that the node reaches in plain text.
+    pub plain_text_members: Vec<NodeId>,
+    /// The number of open client connections without TLS.
+    pub plain_text_clients: u64,
+    /// Some of the IP addresses of these connections.
+    pub plain_text_client_addrs: Vec<String>,
+}
+
+/// What a node reports beside its [`Status`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct StatusDetails {
+    /// The release of the node. Empty before 0.3.0.
+    pub release: String,
+    /// The access mode in the node's applied state.
+    pub access_mode: AccessMode,
+    /// `None` if the node has no TLS.
+    pub tls: Option<TlsStatus>,
+}
+
+/// Appends the reply to the status request `id` to `out`.
+pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mut Vec<u8>) {
+    let mut status = wire::Status::from(status);
+    status.release.clone_from(&details.release);
+    status.tls = details.tls.as_ref().map(tls_to_wire);
+    if details.access_mode != AccessMode::Off {
+        status.access_mode = mode_to_wire(details.access_mode);
+    }
+    let result = Some(wire::client_reply::Result::Status(status));
+    frame::write(out, Kind::Reply, &wire::ClientReply { id, permission_denied_at: None, result });
+}
+
+/// The data directory and the details of the node that has sent this status. An unknown mode of a
+/// later release is read as the strictest one.
+pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDetails)> {
+    let reply = wire::ClientReply::decode(frame.body()).ok()?;
+    let wire::client_reply::Result::Status(status) = reply.result? else { return None };
+    let access_mode = match status.access_mode {
+        0 => AccessMode::Off,
+        mode => mode_from_wire(mode).unwrap_or(AccessMode::On),
+    };
+    let tls = status.tls.map(tls_from_wire);
+    let details = StatusDetails { release: status.release, access_mode, tls };
+    Some((Incarnation::new(status.incarnation), details))
+}
+
+/// Like [`decode_status_details`], with only the release.
+pub fn decode_release(frame: &Frame<'_>) -> Option<(Incarnation, String)> {
+    decode_status_details(frame).map(|(incarnation, details)| (incarnation, details.release))
+}
+
+fn tls_to_wire(tls: &TlsStatus) -> wire::TlsStatus {
+    let mode = match tls.mode {
+        TlsMode::Allow => wire::TlsMode::Allow,
+        TlsMode::RequireInternode => wire::TlsMode::RequireInternode,
+        TlsMode::Require => wire::TlsMode::Require,
+    };
+    wire::TlsStatus {
+        mode: mode.into(),
+        certificate_expires_at: tls.certificate_expires_at,
+        ca_expires_at: tls.ca_expires_at,
+        expiry_near: tls.is_expiry_near,
+        plain_text_members: tls.plain_text_members.iter().map(|node| node.get()).collect(),
+        plain_text_clients: tls.plain_text_clients,
+        plain_text_client_addrs: tls.plain_text_client_addrs.clone(),
+    }
+}
+
+fn tls_from_wire(tls: wire::TlsStatus) -> TlsStatus {
+    let mode = match tls.mode() {
+        wire::TlsMode::Allow => TlsMode::Allow,
+        wire::TlsMode::RequireInternode => TlsMode::RequireInternode,
+        wire::TlsMode::Require | wire::TlsMode::Unspecified => TlsMode::Require,
+    };
+    TlsStatus {
+        mode,
+        certificate_expires_at: tls.certificate_expires_at,
+        ca_expires_at: tls.ca_expires_at,
+        is_expiry_near: tls.expiry_near,
+        plain_text_members: tls.plain_text_members.into_iter().map(NodeId::new).collect(),
+        plain_text_clients: tls.plain_text_clients,
+        plain_text_client_addrs: tls.plain_text_client_addrs,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::{ClientReply, encode_reply};
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+    use zabkeeper_core::api::{RequestResult, Response};
+    use zabkeeper_core::types::Revision;
+    use zabkeeper_core::zab::Membership;
+
+    const INCARNATION: Incarnation = Incarnation::new(7);
+
+    fn status() -> Status {
+        Status::initial(NodeId::new(1), INCARNATION, Arc::new(Membership::initial(BTreeMap::new())))
+    }
+
+    #[test]
+    fn details_round_trip() {
+        for (mode, access_mode) in
+            TlsMode::ALL.iter().zip([AccessMode::Off, AccessMode::LogOnly, AccessMode::On])
+        {
+            let tls = TlsStatus {
+                mode: *mode,
+                certificate_expires_at: 1,
+                ca_expires_at: 2,
+                is_expiry_near: true,
+                plain_text_members: vec![NodeId::new(3)],
+                plain_text_clients: 4,
+                plain_text_client_addrs: vec!["10.0.0.5".to_owned()],
+            };
+            let details =
+                StatusDetails { release: "1.2.3".to_owned(), access_mode, tls: Some(tls) };
+            let mut bytes = Vec::new();
+            encode_status(1, &status(), &details, &mut bytes);
+            let frame = frame::parse(&bytes, Kind::Reply, bytes.len()).unwrap().unwrap();
+            assert_eq!(decode_status_details(&frame), Some((INCARNATION, details)));
+        }
+    }
+
+    #[test]
+    fn default_details_add_no_bytes() {
+        let [mut with_details, mut without] = [Vec::new(), Vec::new()];
+        encode_status(1, &status(), &StatusDetails::default(), &mut with_details);
+        let response = Response::Status(Box::new(status()));
+        let result = RequestResult::Done { revision: Revision::ZERO, response };
+        encode_reply(&ClientReply { id: 1, result }, &mut without);
+        assert_eq!(with_details, without);
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds the client connections whose certificates no longer count, and keeps track of the clients
+//! without TLS.
+
+use crate::tls::{NodeTls, unix_time};
+use rustls::pki_types::CertificateDer;
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use zabkeeper_core::api::VerifiedIdentity;
+
+/// Maximum number of addresses of plain-text clients in the status.
+const MAX_REPORTED_ADDRS: usize = 8;
+
+/// What the handshake has verified about a client's certificate.
+pub(super) struct ClientCertificate {
+    pub(super) identity: VerifiedIdentity,
+    pub(super) generation: u64,
+    /// The Unix time after which the certificate is invalid.
+    pub(super) expires_at: u64,
+}
+
+impl ClientCertificate {
+    pub(super) fn needs_check(&self, generation: u64, unix_time: u64) -> bool {
+        self.generation != generation || self.expires_at < unix_time
+    }
+}
+
+/// Verifies the certificates of open connections, each distinct one only once.
+pub(super) struct CertificateChecker {
+    tls: NodeTls,
+    generation: u64,
+    identities: HashMap<Vec<CertificateDer<'static>>, VerifiedIdentity>,
+}
+
+impl CertificateChecker {
+    pub(super) fn new(tls: NodeTls) -> Self {
+        Self { generation: tls.generation(), tls, identities: HashMap::new() }
+    }
+
+    /// The error is the reason why the connection must be closed.
+    pub(super) fn check(
+        &mut self,
+        certificate: &mut ClientCertificate,
+        chain: &[CertificateDer<'static>],
+    ) -> Result<(), &'static str> {
+        let identity =
+            self.identities.entry(chain.to_vec()).or_insert_with(|| self.tls.identify(chain));
+        if *identity == certificate.identity {
+            certificate.generation = self.generation;
+            return Ok(());
+        }
+        if certificate.expires_at < unix_time() {
+            return Err("its certificate has expired; renew it");
+        }
+        Err("the reloaded CA or names no longer accept its certificate; issue a new one")
+    }
+}
+
+/// The number of open plain-text connections from each address.
+#[derive(Default)]
+pub(super) struct PlainTextClients {
+    counts: BTreeMap<IpAddr, u64>,
+    total: u64,
+}
+
+impl PlainTextClients {
+    pub(super) fn add(&mut self, addr: IpAddr) {
+        *self.counts.entry(addr).or_default() += 1;
+        self.total += 1;
+    }
+
+    pub(super) fn remove(&mut self, addr: IpAddr) {
+        let Some(count) = self.counts.get_mut(&addr) else { return };
+        *count -= 1;
+        self.total -= 1;
+        if *count == 0 {
+            self.counts.remove(&addr);
+        }
+    }
+
+    pub(super) const fn total(&self) -> u64 {
+        self.total
+    }
+
+    pub(super) fn some_addrs(&self) -> Vec<String> {
+        self.counts.keys().take(MAX_REPORTED_ADDRS).map(IpAddr::to_string).collect()
+    }
+}

@@ -1,0 +1,41 @@
+//! Collects the state of a running node for monitoring.
+
+use super::client::handler::ClientHandler;
+use super::context::Context;
+use super::monitoring::observation::Observation;
+use crate::metrics::Gauge;
+use zabkeeper_core::replica::application::Application;
+
+pub(super) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
+    let status = cx.status();
+    let details = handler.status_details(cx);
+    let tls = details.tls.as_ref();
+    let clients = handler.usage();
+    let tree = cx.replica.app();
+    let gauge_value = |gauge| {
+        let count = match gauge {
+            Gauge::ClientConnections => clients.connections,
+            Gauge::ClientWatches => clients.watches,
+            Gauge::ClientMemory => clients.memory_bytes,
+            Gauge::ClientUnread => handler.connections_with_unread_requests(),
+            Gauge::RequestWaiting => status.waiting,
+            Gauge::RequestMemory => cx.backlog.pending_write_bytes,
+            Gauge::DiskQueue => cx.backlog.disk_bytes,
+            Gauge::LogMemory => status.log_bytes,
+            Gauge::StateKeys => tree.len(),
+            Gauge::StateSessions => tree.session_count(),
+            Gauge::StateMemory => tree.memory_bytes(),
+            Gauge::StateMemoryLimit => cx.shared.max_state_bytes,
+            Gauge::ZooKeeperConnections => clients.zookeeper_connections,
+            Gauge::ZooKeeperWatches => clients.zookeeper_watches.watches,
+            Gauge::ZooKeeperWatchMemory => clients.zookeeper_watches.bytes,
+            Gauge::TlsPlainTextMembers => tls?.plain_text_members.len(),
+            Gauge::TlsPlainTextClients => return Some(tls?.plain_text_clients),
+            Gauge::TlsCertificateExpiry => return Some(tls?.certificate_expires_at),
+            Gauge::TlsCaExpiry => return Some(tls?.ca_expires_at),
+        };
+        Some(count as u64)
+    };
+    let gauges = Gauge::ALL.iter().filter_map(|it| Some((*it, gauge_value(*it)?))).collect();
+    Observation { gauges, log: cx.telemetry.recent_lines(), disk: None, status, details }
+}

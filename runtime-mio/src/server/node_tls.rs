@@ -1,0 +1,51 @@
+//! The event loop's side of TLS: passes connections to and from the handshake thread, and tells the
+//! handlers when the mode or the certificates may have changed.
+
+use super::context::Context;
+use super::port_handler::PortHandler;
+use super::ports::PortSpec;
+use crate::metrics::Counter;
+use crate::tls::{Failure, Outcome};
+use log::Level;
+
+/// Passes one result of the handshake thread to the handler of a port. Returns false if there is
+/// none.
+pub(super) fn deliver_outcome(
+    cx: &mut Context,
+    spec: &PortSpec,
+    handler: &mut dyn PortHandler,
+) -> bool {
+    let (Some(handshakes), Some(lane)) = (&cx.handshakes, spec.tls_lane) else { return false };
+    let Some(outcome) = handshakes.take_outcome(lane) else { return false };
+    if matches!(outcome, Outcome::Accepted(_) | Outcome::Dialed(_, Ok(_))) {
+        cx.telemetry.metrics().increment(Counter::TlsHandshakes);
+    }
+    match outcome {
+        Outcome::Plain(stream, from) => handler.accept(cx, spec.port, stream, from),
+        Outcome::Accepted(established) => handler.accept_tls(cx, established),
+        Outcome::Dialed(id, result) => handler.on_dialed(cx, id, result),
+        Outcome::Failed(Failure { counter, text }) => {
+            let text = format!("{text} ({})", spec.config_key);
+            cx.telemetry.log_and_count(counter, Level::Warn, cx.now, &text);
+        }
+    }
+    true
+}
+
+/// Remembers which changes of TLS the handlers have seen.
+#[derive(Default)]
+pub(super) struct TlsWatcher {
+    seen_check_count: Option<u64>,
+}
+
+impl TlsWatcher {
+    /// True once for each change, and at the first call, if the node has TLS.
+    pub(super) fn is_check_due(&mut self, cx: &Context) -> bool {
+        let Some(tls) = &cx.tls else { return false };
+        let count = tls.check_count();
+        let metrics = cx.telemetry.metrics();
+        let uncounted = tls.failed_reloads() - metrics.count(Counter::TlsReloadFailed);
+        metrics.add(Counter::TlsReloadFailed, uncounted);
+        self.seen_check_count.replace(count) != Some(count)
+    }
+}

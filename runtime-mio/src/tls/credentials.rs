@@ -1,0 +1,155 @@
+//! One generation of a node's certificate and CAs, with the configurations for rustls.
+
+use super::error::TlsError;
+use super::lifetime::{Lifetime, describe_remaining};
+use super::names::{NamePolicy, find_ensemble, normalize, quote};
+use super::settings::TlsSettings;
+use super::trust::{Trust, describe_refusal, unix_time};
+use super::verifiers::Verifier;
+use rustls::client::Resumption;
+use rustls::crypto::ring::Ticketer;
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
+use rustls::version::TLS13;
+use rustls::{ClientConfig, ServerConfig};
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use zabkeeper_client::parts::tls::{Identity, Roots, TlsFile, node_name, provider};
+
+const DEFAULT_ENSEMBLE: &str = "main";
+
+/// The contents of a node's files.
+#[derive(PartialEq, Eq)]
+pub(super) struct Files {
+    ca: TlsFile,
+    cert: TlsFile,
+    key: TlsFile,
+    client_ca: Option<TlsFile>,
+}
+
+impl Files {
+    pub(super) fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
+        let read = |field, path: &Path| TlsFile::read(path).map_err(|it| TlsError::new(field, it));
+        let client_ca = settings.client_ca.as_deref().map(|path| read("Tls.ClientCa", path));
+        Ok(Self {
+            ca: read("Tls.Ca", &settings.ca)?,
+            cert: read("Tls.Cert", &settings.cert)?,
+            key: read("Tls.Key", &settings.key)?,
+            client_ca: client_ca.transpose()?,
+        })
+    }
+
+    fn parse_identity(&self) -> Result<Identity, TlsError> {
+        self.key.private_key().map_err(|error| TlsError::new("Tls.Key", error))?;
+        let identity = Identity::parse(&self.cert, &self.key);
+        identity
+            .and_then(|identity| identity.check_node_usage().map(|()| identity))
+            .map_err(|error| TlsError::new("Tls.Cert", error))
+    }
+}
+
+/// A description of a node's certificate, for operators.
+#[derive(Clone, Debug)]
+pub struct CertificateSummary {
+    pub(super) ensemble: String,
+    pub(super) lifetime: Lifetime,
+    names: Vec<String>,
+}
+
+impl CertificateSummary {
+    /// A warning with its remedy, if the certificate or its CA expires soon.
+    pub fn expiry_warning(&self) -> Option<String> {
+        self.lifetime.warning(unix_time())
+    }
+}
+
+impl fmt::Display for CertificateSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let now = unix_time();
+        let when = describe_remaining(self.lifetime.expiry(now).certificate_at, now);
+        write!(f, "ensemble {}; the certificate for {} {when}", self.ensemble, quote(&self.names))
+    }
+}
+
+pub(super) struct Credentials {
+    pub(super) files: Files,
+    pub(super) summary: CertificateSummary,
+    pub(super) trust: Arc<Trust>,
+    /// Has new keys for session tickets, so that tickets do not outlive their CA.
+    pub(super) accept_clients: Arc<ServerConfig>,
+    pub(super) accept_nodes: Arc<ServerConfig>,
+    pub(super) dial: Arc<ClientConfig>,
+    pub(super) server_name: ServerName<'static>,
+}
+
+impl Credentials {
+    /// Fails unless other nodes with the same files and settings would accept this one.
+    /// `previous_ensemble` applies if the settings name none.
+    pub(super) fn new(
+        files: Files,
+        settings: &TlsSettings,
+        previous_ensemble: Option<&str>,
+    ) -> Result<Self, TlsError> {
+        let roots = Roots::parse(&files.ca).map_err(|error| TlsError::new("Tls.Ca", error))?;
+        let client_roots = files.client_ca.as_ref().map(Roots::parse).transpose();
+        let client_roots = client_roots.map_err(|error| TlsError::new("Tls.ClientCa", error))?;
+        let identity = files.parse_identity()?;
+        let names = normalize(&identity.info.names);
+        let ensemble = settings.ensemble.as_deref().or(previous_ensemble);
+        let ensemble = ensemble.or(find_ensemble(&names)).unwrap_or(DEFAULT_ENSEMBLE).to_owned();
+        let policy = NamePolicy::new(&ensemble, &settings.node_names, &settings.admins);
+        let client_store = client_roots.as_ref().map(|roots| &*roots.store);
+        let trust = Arc::new(Trust::new(&roots.store, client_store, policy)?);
+        let chain = &identity.certified_key.cert;
+        trust.identify_node(chain, UnixTime::now()).map_err(|error| {
+            let (cert, ca) = (settings.cert.display(), settings.ca.display());
+            let reason = describe_refusal(&error);
+            TlsError::new("Tls.Cert", format_args!("{cert} fails the check against {ca}: {reason}"))
+        })?;
+        let lifetime = Lifetime::new(chain, &roots, &trust.node_issuers);
+        let internal = |error| TlsError::new("Tls", error);
+        Ok(Self {
+            files,
+            accept_clients: accept_config(&trust, &identity, false).map_err(internal)?,
+            accept_nodes: accept_config(&trust, &identity, true).map_err(internal)?,
+            dial: dial_config(&trust, &identity).map_err(internal)?,
+            server_name: ServerName::try_from(node_name(&ensemble))
+                .map_err(|error| TlsError::new("Tls.Ensemble", error))?,
+            summary: CertificateSummary { ensemble, lifetime, names },
+            trust,
+        })
+    }
+}
+
+fn accept_config(
+    trust: &Arc<Trust>,
+    identity: &Identity,
+    requires_node: bool,
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(Arc::new(Verifier { trust: Arc::clone(trust), requires_node }))
+        .with_cert_resolver(identity.resolver());
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    if !requires_node {
+        config.ticketer = Ticketer::new()?;
+        config.send_tls13_tickets = 1;
+    }
+    Ok(Arc::new(config))
+}
+
+fn dial_config(
+    trust: &Arc<Trust>,
+    identity: &Identity,
+) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let verifier = Verifier { trust: Arc::clone(trust), requires_node: true };
+    let mut config = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_client_cert_resolver(identity.resolver());
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
+}

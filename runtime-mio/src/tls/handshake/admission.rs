@@ -1,0 +1,182 @@
+//! Decides which connections of a port may shake hands now, and which must give way.
+//!
+//! A connection that waits for its turn costs only a descriptor, so a crowd from one address waits
+//! and is not refused. Addresses take turns, so no crowd delays another address for long.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::Bound;
+
+/// Connections by address. Ids ascend with time.
+#[derive(Default)]
+struct AddressGroups {
+    groups: BTreeMap<IpAddr, BTreeSet<usize>>,
+    addresses_by_size: BTreeSet<(usize, IpAddr)>,
+    len: usize,
+}
+
+impl AddressGroups {
+    fn insert(&mut self, addr: IpAddr, id: usize) {
+        self.change(addr, |group| group.insert(id));
+    }
+
+    fn remove(&mut self, addr: IpAddr, id: usize) {
+        self.change(addr, |group| group.remove(&id));
+    }
+
+    fn change(&mut self, addr: IpAddr, change: impl FnOnce(&mut BTreeSet<usize>) -> bool) {
+        let group = self.groups.entry(addr).or_default();
+        let old_len = group.len();
+        change(group);
+        self.len = self.len + group.len() - old_len;
+        self.addresses_by_size.remove(&(old_len, addr));
+        if group.is_empty() {
+            self.groups.remove(&addr);
+        } else {
+            self.addresses_by_size.insert((group.len(), addr));
+        }
+    }
+
+    fn len_of(&self, addr: IpAddr) -> usize {
+        self.groups.get(&addr).map_or(0, BTreeSet::len)
+    }
+
+    fn largest(&self) -> Option<&BTreeSet<usize>> {
+        let (_, addr) = self.addresses_by_size.last()?;
+        self.groups.get(addr)
+    }
+}
+
+/// The connections of one port.
+pub(super) struct Admission {
+    max_connections: usize,
+    max_handshakes: usize,
+    all: AddressGroups,
+    /// Connections that have sent a ClientHello, and wait for their turn.
+    queued: AddressGroups,
+    active: AddressGroups,
+    last_served: Option<IpAddr>,
+}
+
+/// A connection whose handshake may start.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct Turn {
+    pub(super) id: usize,
+    /// The handshake that must be closed in return.
+    pub(super) evicted: Option<usize>,
+}
+
+impl Admission {
+    pub(super) fn new(max_connections: usize, max_handshakes: usize) -> Self {
+        let [all, queued, active] = Default::default();
+        Self { max_connections, max_handshakes, all, queued, active, last_served: None }
+    }
+
+    /// Adds a connection. If there are too many then, returns the one to close: the newest of the
+    /// address with the most. In a crowd, the older ones are about to finish.
+    pub(super) fn add(&mut self, addr: IpAddr, id: usize) -> Option<usize> {
+        self.all.insert(addr, id);
+        if self.all.len <= self.max_connections {
+            return None;
+        }
+        self.all.largest()?.last().copied()
+    }
+
+    pub(super) fn enqueue(&mut self, addr: IpAddr, id: usize) {
+        self.queued.insert(addr, id);
+    }
+
+    pub(super) fn remove(&mut self, addr: IpAddr, id: usize) {
+        for groups in [&mut self.all, &mut self.queued, &mut self.active] {
+            groups.remove(addr, id);
+        }
+    }
+
+    pub(super) const fn has_queued(&self) -> bool {
+        self.queued.len > 0
+    }
+
+    /// If all slots are taken, the address with the most handshakes loses its oldest one, provided
+    /// that this `is_stalled`, and that the waiting address has at least two fewer.
+    pub(super) fn next_turn(&mut self, is_stalled: impl Fn(usize) -> bool) -> Option<Turn> {
+        let mut evicted = None;
+        let mut share_limit = usize::MAX;
+        if self.active.len >= self.max_handshakes {
+            let largest = self.active.largest().filter(|group| group.len() > 1)?;
+            evicted = Some(largest.first().copied().filter(|id| is_stalled(*id))?);
+            share_limit = largest.len() - 1;
+        }
+        let after_last = self.last_served.map_or(Bound::Unbounded, Bound::Excluded);
+        let groups = &self.queued.groups;
+        let mut candidates = groups.range((after_last, Bound::Unbounded)).chain(groups);
+        let (addr, group) =
+            candidates.find(|(addr, _)| self.active.len_of(**addr) < share_limit)?;
+        let (addr, id) = (*addr, *group.first()?);
+        self.queued.remove(addr, id);
+        self.active.insert(addr, id);
+        self.last_served = Some(addr);
+        Some(Turn { id, evicted })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::Ipv4Addr;
+    use std::ops::Range;
+
+    const CROWD: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+    const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
+
+    fn enqueue(admission: &mut Admission, addr: IpAddr, ids: Range<usize>) {
+        for id in ids {
+            assert_eq!(admission.add(addr, id), None);
+            admission.enqueue(addr, id);
+        }
+    }
+
+    fn start_all(admission: &mut Admission) -> Vec<usize> {
+        std::iter::from_fn(|| admission.next_turn(|_| false)).map(|turn| turn.id).collect()
+    }
+
+    #[test]
+    fn crowd_from_one_address_is_served_in_order_without_evictions() {
+        let mut admission = Admission::new(4000, 4);
+        enqueue(&mut admission, CROWD, 0..4000);
+        for first in (0..4000).step_by(4) {
+            assert_eq!(start_all(&mut admission), Vec::from_iter(first..first + 4));
+            assert_eq!(admission.next_turn(|_| true), None);
+            (first..first + 4).for_each(|id| admission.remove(CROWD, id));
+        }
+        assert!(admission.all.groups.is_empty() && admission.all.addresses_by_size.is_empty());
+    }
+
+    #[test]
+    fn addresses_take_turns() {
+        let mut admission = Admission::new(100, 4);
+        enqueue(&mut admission, CROWD, 0..50);
+        enqueue(&mut admission, OTHER, 50..52);
+        assert_eq!(start_all(&mut admission), [0, 50, 1, 51]);
+    }
+
+    #[test]
+    fn stalled_handshakes_give_way_until_the_shares_are_equal() {
+        let mut admission = Admission::new(100, 4);
+        enqueue(&mut admission, CROWD, 0..50);
+        start_all(&mut admission);
+        enqueue(&mut admission, OTHER, 50..60);
+        assert_eq!(admission.next_turn(|_| false), None);
+        for (id, evicted) in [(50, 0), (51, 1)] {
+            assert_eq!(admission.next_turn(|_| true), Some(Turn { id, evicted: Some(evicted) }));
+            admission.remove(CROWD, evicted);
+        }
+        assert_eq!(admission.next_turn(|_| true), None);
+    }
+
+    #[test]
+    fn address_with_most_connections_loses_one_at_the_limit() {
+        let mut admission = Admission::new(10, 4);
+        enqueue(&mut admission, CROWD, 0..10);
+        assert_eq!(admission.add(OTHER, 10), Some(9));
+    }
+}

@@ -1,0 +1,70 @@
+//! What the handshake thread returns.
+
+use crate::metrics::Counter;
+use mio::net::TcpStream;
+use std::net::SocketAddr;
+use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_core::types::ConnId;
+
+/// The port of a connection. Each has its own queues and limits, so clients cannot delay nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Lane {
+    Nodes,
+    Clients,
+}
+
+/// One value for each [`Lane`].
+#[derive(Default)]
+pub(super) struct PerLane<T> {
+    pub(super) nodes: T,
+    pub(super) clients: T,
+}
+
+impl<T> PerLane<T> {
+    pub(super) const fn get_mut(&mut self, lane: Lane) -> &mut T {
+        match lane {
+            Lane::Nodes => &mut self.nodes,
+            Lane::Clients => &mut self.clients,
+        }
+    }
+}
+
+pub(crate) enum Outcome {
+    /// An accepted connection that has not begun a handshake. None of its bytes were read.
+    Plain(TcpStream, SocketAddr),
+    Accepted(Established),
+    Dialed(ConnId, Result<Established, DialError>),
+    Failed(Failure),
+}
+
+/// A connection whose handshake is complete. Its socket is not registered with any poll.
+pub(crate) struct Established {
+    pub(crate) stream: TcpStream,
+    pub(crate) addr: SocketAddr,
+    pub(crate) session: Box<TlsSession>,
+}
+
+pub(crate) struct TlsSession {
+    /// May already contain data that the other side has sent after the handshake.
+    pub(crate) connection: rustls::Connection,
+    pub(crate) identity: VerifiedIdentity,
+    /// The generation of the credentials with which the identity was verified, or an earlier one.
+    pub(crate) generation: u64,
+    /// The Unix time after which the other side's certificate is invalid.
+    pub(crate) expires_at: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum DialError {
+    /// Nothing listens at the address.
+    Refused,
+    /// The other side has closed the connection without sending a byte, as a node without TLS does.
+    NoTls,
+    Failed,
+}
+
+/// A handshake that has failed, to be counted and logged.
+pub(crate) struct Failure {
+    pub(crate) counter: Counter,
+    pub(crate) text: String,
+}

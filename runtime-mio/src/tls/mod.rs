@@ -1,0 +1,41 @@
+//! The TLS of a node: its certificate, whom it trusts, and its handshakes.
+//!
+//! ```no_run
+//! use zabkeeper_runtime_mio::config::ServerOptions;
+//! use zabkeeper_runtime_mio::server::Server;
+//! use zabkeeper_runtime_mio::tls::{TlsConfig, TlsMode};
+//!
+//! let tls = TlsConfig::from_dir("certs/node".as_ref()).with_mode(TlsMode::Allow);
+//! let options = ServerOptions::load("node.json".as_ref())?.with_tls(tls.clone());
+//! let server = Server::start_with_options(options)?;
+//! // Later, when all nodes and clients use TLS:
+//! tls.open()?.set_mode(TlsMode::Require)?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod config;
+mod credentials;
+mod error;
+mod handshake;
+mod lifetime;
+mod names;
+mod node;
+mod reload;
+mod settings;
+mod sniff;
+mod trust;
+mod verifiers;
+
+pub use config::TlsConfig;
+pub use credentials::CertificateSummary;
+pub use error::TlsError;
+pub use node::NodeTls;
+#[doc(no_inline)]
+pub use zabkeeper_proto::{TlsMode, TlsStatus};
+
+pub(crate) use handshake::{
+    DialError, Established, Failure, HANDSHAKE_RESERVED_FDS, Handshakes, Lane, Outcome, TlsSession,
+};
+pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
+pub(crate) use sniff::{SNIFF_BYTES, UNEXPECTED_CLIENT_HELLO, is_client_hello};
+pub(crate) use trust::{describe_refusal, unix_time};

@@ -1,0 +1,211 @@
+//! The current certificate and mode of a node, which all its threads share.
+
+use super::credentials::{CertificateSummary, Credentials};
+use super::error::TlsError;
+use super::lifetime::Expiry;
+use super::settings::ZOOKEEPER_PORT_CONFLICT;
+use super::trust::unix_time;
+use mio::Waker;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, ServerConfig};
+use std::fmt;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use zabkeeper_client::parts::Connector;
+use zabkeeper_client::parts::tls::DialConfig;
+use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_proto::TlsMode;
+
+/// The current certificate and mode of a node. [`TlsConfig::open`](super::TlsConfig::open) returns
+/// it.
+#[derive(Clone)]
+pub struct NodeTls(Arc<TlsShared>);
+
+/// Does not keep the reload thread running.
+pub(super) struct WeakNodeTls(Weak<TlsShared>);
+
+struct TlsShared {
+    /// Changes only while `locked` is locked.
+    mode: AtomicU8,
+    /// Changes only while `locked` is locked.
+    generation: AtomicU64,
+    check_count: AtomicU64,
+    failed_reloads: AtomicU64,
+    locked: Mutex<LockedState>,
+}
+
+struct LockedState {
+    credentials: Arc<Credentials>,
+    subscribers: Vec<Subscriber>,
+}
+
+/// The event loop of a node.
+struct Subscriber {
+    waker: Weak<Waker>,
+    has_zookeeper_port: bool,
+}
+
+impl NodeTls {
+    pub(super) fn new(credentials: Credentials, mode: TlsMode) -> Self {
+        let locked = LockedState { credentials: Arc::new(credentials), subscribers: Vec::new() };
+        Self(Arc::new(TlsShared {
+            mode: AtomicU8::new(mode as u8),
+            generation: AtomicU64::new(0),
+            check_count: AtomicU64::new(0),
+            failed_reloads: AtomicU64::new(0),
+            locked: Mutex::new(locked),
+        }))
+    }
+
+    /// The current mode.
+    pub fn mode(&self) -> TlsMode {
+        const ALLOW: u8 = TlsMode::Allow as u8;
+        const REQUIRE_INTERNODE: u8 = TlsMode::RequireInternode as u8;
+        match self.0.mode.load(Ordering::Acquire) {
+            ALLOW => TlsMode::Allow,
+            REQUIRE_INTERNODE => TlsMode::RequireInternode,
+            _ => TlsMode::Require,
+        }
+    }
+
+    /// Changes the mode of all ports, also for existing connections. It applies until the process
+    /// ends, or `Tls.Mode` in the configuration file changes. [`TlsMode::Require`] is refused while
+    /// the node has a ZooKeeper port.
+    pub fn set_mode(&self, mode: TlsMode) -> Result<(), TlsError> {
+        let mut locked = self.lock();
+        locked.subscribers.retain(|subscriber| subscriber.waker.strong_count() > 0);
+        check_mode(mode, locked.subscribers.iter().any(|it| it.has_zookeeper_port))?;
+        if self.0.mode.swap(mode as u8, Ordering::AcqRel) != mode as u8 {
+            log::info!("the TLS mode is now {mode}");
+        }
+        drop(locked);
+        self.request_check();
+        Ok(())
+    }
+
+    /// Describes the current certificate of the node.
+    pub fn certificate(&self) -> CertificateSummary {
+        self.credentials().summary.clone()
+    }
+
+    /// Wakes an event loop whenever [`Self::check_count`] changes.
+    pub(crate) fn subscribe(
+        &self,
+        waker: &Arc<Waker>,
+        has_zookeeper_port: bool,
+    ) -> Result<(), TlsError> {
+        let mut locked = self.lock();
+        self.check_zookeeper_port(has_zookeeper_port)?;
+        locked.subscribers.push(Subscriber { waker: Arc::downgrade(waker), has_zookeeper_port });
+        Ok(())
+    }
+
+    pub(crate) fn check_zookeeper_port(&self, has_port: bool) -> Result<(), TlsError> {
+        check_mode(self.mode(), has_port)
+    }
+
+    /// Changes whenever open connections must be checked again: with the mode, and after each
+    /// attempt to reload.
+    pub(crate) fn check_count(&self) -> u64 {
+        self.0.check_count.load(Ordering::Acquire)
+    }
+
+    pub(super) fn request_check(&self) {
+        self.0.check_count.fetch_add(1, Ordering::AcqRel);
+        for waker in self.lock().subscribers.iter().filter_map(|it| it.waker.upgrade()) {
+            // If this fails, the next reload wakes the loop.
+            let _ = waker.wake();
+        }
+    }
+
+    /// Changes with the certificates and names, but not with the mode.
+    pub(crate) fn generation(&self) -> u64 {
+        self.0.generation.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn failed_reloads(&self) -> u64 {
+        self.0.failed_reloads.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_failed_reload(&self) {
+        self.0.failed_reloads.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Accepts clients with or without a certificate.
+    pub(crate) fn accept_clients_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.credentials().accept_clients)
+    }
+
+    /// Accepts only the certificates of nodes.
+    pub(crate) fn accept_nodes_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.credentials().accept_nodes)
+    }
+
+    /// Accepts only the certificates of nodes.
+    pub(crate) fn dial_config(&self) -> (Arc<ClientConfig>, ServerName<'static>) {
+        let credentials = self.credentials();
+        (Arc::clone(&credentials.dial), credentials.server_name.clone())
+    }
+
+    /// Verifies a chain with the current CAs and time. An empty or refused one is anonymous.
+    pub(crate) fn identify(&self, chain: &[CertificateDer<'_>]) -> VerifiedIdentity {
+        self.credentials().trust.identify(chain, UnixTime::now()).unwrap_or_default()
+    }
+
+    /// True if a chain is a node's, with the current CAs and time.
+    pub(crate) fn still_trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
+        self.identify(chain) == VerifiedIdentity::Node
+    }
+
+    pub(crate) fn expiry(&self) -> Expiry {
+        self.credentials().summary.lifetime.expiry(unix_time())
+    }
+
+    /// Connects to other nodes with this node's certificate.
+    pub(crate) fn connector(&self) -> Connector {
+        let tls = self.clone();
+        Connector::from_fn(move |_| {
+            let (config, name) = tls.dial_config();
+            let mut dial = DialConfig::new(config, name);
+            dial.allows_plain_text = !tls.mode().requires_node_tls();
+            dial
+        })
+    }
+
+    pub(super) fn credentials(&self) -> Arc<Credentials> {
+        Arc::clone(&self.lock().credentials)
+    }
+
+    pub(super) fn replace_credentials(&self, credentials: Credentials) {
+        let mut locked = self.lock();
+        locked.credentials = Arc::new(credentials);
+        self.0.generation.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(super) fn downgrade(&self) -> WeakNodeTls {
+        WeakNodeTls(Arc::downgrade(&self.0))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LockedState> {
+        self.0.locked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl WeakNodeTls {
+    pub(super) fn upgrade(&self) -> Option<NodeTls> {
+        self.0.upgrade().map(NodeTls)
+    }
+}
+
+impl fmt::Debug for NodeTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeTls").field("mode", &self.mode()).finish_non_exhaustive()
+    }
+}
+
+fn check_mode(mode: TlsMode, has_zookeeper_port: bool) -> Result<(), TlsError> {
+    if mode.requires_client_tls() && has_zookeeper_port {
+        return Err(TlsError::new("Tls.Mode", ZOOKEEPER_PORT_CONFLICT));
+    }
+    Ok(())
+}

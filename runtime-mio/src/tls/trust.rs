@@ -1,0 +1,186 @@
+//! Verifies the certificate of the other side, and determines who that is.
+
+use super::error::TlsError;
+use super::names::{Eligibility, NamePolicy, normalize};
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{AlertDescription, CertificateError, Error, OtherError, RootCertStore};
+use std::fmt;
+use std::sync::Arc;
+use zabkeeper_client::parts::tls::{CertificateInfo, describe_error, provider};
+use zabkeeper_core::api::VerifiedIdentity;
+
+pub(super) type Verdict = Result<VerifiedIdentity, Error>;
+
+/// A set of CAs.
+#[derive(Debug)]
+pub(super) struct Issuers(Arc<dyn ClientCertVerifier>);
+
+impl Issuers {
+    /// `None` if `roots` is empty.
+    pub(super) fn new(roots: RootCertStore) -> Option<Self> {
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
+        builder.build().ok().map(Self)
+    }
+
+    /// Checks signatures, validity and the usage `clientAuth`, which nodes also need.
+    pub(super) fn verify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
+        let (holder, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        self.0.verify_client_cert(holder, intermediates, now).map(drop)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Trust {
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+    pub(super) node_issuers: Issuers,
+    /// The CAs that are only in `ClientCa`.
+    client_only_issuers: Option<Issuers>,
+    /// The CAs of `Ca` that also issue clients: all of them if there is no `ClientCa`.
+    shared_issuers: SharedIssuers,
+    names: NamePolicy,
+}
+
+#[derive(Debug)]
+enum SharedIssuers {
+    All,
+    Only(Option<Issuers>),
+}
+
+impl Trust {
+    pub(super) fn new(
+        ca: &RootCertStore,
+        client_ca: Option<&RootCertStore>,
+        names: NamePolicy,
+    ) -> Result<Self, TlsError> {
+        let client_roots = |is_shared: bool| {
+            let roots = client_ca?.roots.iter().filter(|it| ca.roots.contains(it) == is_shared);
+            Issuers::new(roots.cloned().collect())
+        };
+        Ok(Self {
+            algorithms: provider().signature_verification_algorithms,
+            node_issuers: Issuers::new(ca.clone())
+                .ok_or_else(|| TlsError::new("Tls.Ca", "the file contains no CA"))?,
+            client_only_issuers: client_roots(false),
+            shared_issuers: match client_ca {
+                None => SharedIssuers::All,
+                Some(_) => SharedIssuers::Only(client_roots(true)),
+            },
+            names,
+        })
+    }
+
+    /// Never returns [`VerifiedIdentity::Anonymous`].
+    pub(super) fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
+        let mut eligibility = self.verify_issuer(chain, now)?;
+        let holder = parse_holder(chain)?;
+        eligibility.may_be_node &= holder.allows_server_auth;
+        self.names.classify(normalize(&holder.names), eligibility).map_err(wrong_name)
+    }
+
+    /// Refuses all certificates except those of nodes.
+    pub(super) fn identify_node(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
+        let identity = self.identify(chain, now)?;
+        if identity == VerifiedIdentity::Node {
+            return Ok(identity);
+        }
+        let names = normalize(&parse_holder(chain)?.names);
+        Err(wrong_name(self.names.describe_missing_node_name(&names)))
+    }
+
+    fn verify_issuer(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Eligibility, Error> {
+        // `ClientCa` comes first, because it may be an intermediate CA below `Ca`.
+        let client_error = match self.client_only_issuers.as_ref().map(|it| it.verify(chain, now)) {
+            Some(Ok(())) => return Ok(Eligibility { may_be_node: false, has_client_issuer: true }),
+            Some(Err(error)) => Some(error),
+            None => None,
+        };
+        match (self.node_issuers.verify(chain, now), client_error) {
+            (Ok(()), _) => {}
+            (Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)), Some(error))
+            | (Err(error), _) => return Err(error),
+        }
+        let has_client_issuer = match &self.shared_issuers {
+            SharedIssuers::All => true,
+            SharedIssuers::Only(issuers) => {
+                issuers.as_ref().is_some_and(|issuers| issuers.verify(chain, now).is_ok())
+            }
+        };
+        Ok(Eligibility { may_be_node: true, has_client_issuer })
+    }
+}
+
+fn parse_holder(chain: &[CertificateDer<'_>]) -> Result<CertificateInfo, Error> {
+    let holder = chain.first().and_then(|der| CertificateInfo::parse(der));
+    holder.ok_or_else(|| CertificateError::BadEncoding.into())
+}
+
+/// The reason why a valid certificate is refused because of its names.
+struct WrongName(String);
+
+fn wrong_name(reason: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(WrongName(reason)))).into()
+}
+
+impl fmt::Display for WrongName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// rustls displays such errors with `Debug`.
+impl fmt::Debug for WrongName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for WrongName {}
+
+/// The cause of a failed handshake, and its remedy.
+pub(crate) fn describe_refusal(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(CertificateError::Other(other)) if other.0.is::<WrongName>() => {
+            other.0.to_string()
+        }
+        error => describe_error(error),
+    }
+}
+
+/// True if either side has refused the other's certificate.
+pub(super) const fn is_certificate_error(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::InvalidCertificate(_)
+            | Error::NoCertificatesPresented
+            | Error::AlertReceived(
+                AlertDescription::UnknownCA
+                    | AlertDescription::BadCertificate
+                    | AlertDescription::CertificateExpired
+                    | AlertDescription::CertificateUnknown
+                    | AlertDescription::UnsupportedCertificate
+                    | AlertDescription::DecryptError
+            )
+    )
+}
+
+/// The Unix time after which the next certificate of a verified chain is invalid. Those that have
+/// already expired were not needed. `None` for an empty chain.
+pub(super) fn chain_expires_at(chain: &[CertificateDer<'_>]) -> Option<u64> {
+    let end_of = |der: &CertificateDer<'_>| {
+        CertificateInfo::parse(der).and_then(|it| it.not_after.try_into().ok()).unwrap_or(0)
+    };
+    let (holder, intermediates) = chain.split_first()?;
+    let now = unix_time();
+    Some(intermediates.iter().map(end_of).filter(|end| *end >= now).fold(end_of(holder), u64::min))
+}
+
+pub(crate) fn unix_time() -> u64 {
+    UnixTime::now().as_secs()
+}
