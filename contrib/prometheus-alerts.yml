@@ -119,3 +119,24 @@ groups:
         annotations:
           summary: Votes arrive from unexpected addresses
           description: The command `zabkeeper status` names them.
+      - alert: ZabkeeperCertificateExpires
+        expr: zabkeeper_tls_certificate_expiry_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of a node expires within 14 days
+          description: Renew it, for example with `zabkeeper certs renew`. The node reads the new files without a restart.
+      - alert: ZabkeeperCaExpires
+        expr: zabkeeper_tls_ca_expiry_seconds - time() < 30 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The CA expires within 30 days
+          description: Replace it on all nodes and clients, for example with `zabkeeper certs replace-ca`.
+      - alert: ZabkeeperAdminPortRefuses
+        expr: increase(zabkeeper_admin_refused_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The admin port keeps refusing requests
+          description: "The lines with `audit:` in the log of the node name the address and the reason."

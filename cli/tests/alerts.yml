@@ -103,3 +103,46 @@ tests:
         values: '1+0x20'
     alert_rule_test:
       - {eval_time: 12m, alertname: ZabkeeperNoLeader}
+  # The certificate of n1 expires in 13 days, that of n2 in 15 days, and that of n3 is renewed. The CA of n2 has 29 days.
+  - interval: 1m
+    input_series:
+      - series: 'zabkeeper_tls_certificate_expiry_seconds{instance="n1"}'
+        values: '1123200+0x20'
+      - series: 'zabkeeper_tls_certificate_expiry_seconds{instance="n2"}'
+        values: '1296000+0x20'
+      - series: 'zabkeeper_tls_certificate_expiry_seconds{instance="n3"}'
+        values: '1123200+0x10 31536000+0x10'
+      - series: 'zabkeeper_tls_ca_expiry_seconds{instance="n1"}'
+        values: '2678400+0x20'
+      - series: 'zabkeeper_tls_ca_expiry_seconds{instance="n2"}'
+        values: '2505600+0x20'
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: ZabkeeperCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: The certificate of a node expires within 14 days
+              description: Renew it, for example with `zabkeeper certs renew`. The node reads the new files without a restart.
+      - eval_time: 12m
+        alertname: ZabkeeperCaExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n2}
+            exp_annotations:
+              summary: The CA expires within 30 days
+              description: Replace it on all nodes and clients, for example with `zabkeeper certs replace-ca`.
+  # A program keeps sending a revoked token to n1. Somebody opened the status page of n2, which then asked for a token.
+  - interval: 1m
+    input_series:
+      - series: 'zabkeeper_admin_refused_total{instance="n1"}'
+        values: '0+4x20'
+      - series: 'zabkeeper_admin_refused_total{instance="n2"}'
+        values: '0 2+0x20'
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: ZabkeeperAdminPortRefuses
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: The admin port keeps refusing requests
+              description: "The lines with `audit:` in the log of the node name the address and the reason."
