@@ -102,6 +102,12 @@ impl Options {
         self
     }
 
+    /// The connector with the TLS settings of these options.
+    #[doc(hidden)]
+    pub fn to_connector(&self) -> Connector {
+        self.connector.clone()
+    }
+
     /// Makes reads and status requests of a [`Client`](crate::Client) fail as soon as every
     /// endpoint has failed once, instead of at the time limit. Writes always continue until the
     /// time limit. No client then connects to members that are not among its endpoints.

@@ -110,11 +110,6 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
     Some((Incarnation::new(status.incarnation), details))
 }
 
-/// Like [`decode_status_details`], with only the release.
-pub fn decode_release(frame: &Frame<'_>) -> Option<(Incarnation, String)> {
-    decode_status_details(frame).map(|(incarnation, details)| (incarnation, details.release))
-}
-
 fn tls_to_wire(tls: &TlsStatus) -> wire::TlsStatus {
     let mode = match tls.mode {
         TlsMode::Allow => wire::TlsMode::Allow,

@@ -2,8 +2,8 @@
 //! other nodes.
 
 pub(crate) use zabkeeper_client::parts::{
-    Conn, NameCache, ReadStatus, ResolveFn, canonical_addr, request_once, request_release,
-    resolve_blocking, resolve_with_timeout,
+    Conn, NameCache, ReadStatus, ResolveFn, canonical_addr, request_once, resolve_blocking,
+    resolve_with_timeout,
 };
 
 use std::io;

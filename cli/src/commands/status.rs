@@ -5,9 +5,13 @@ use crate::exit::{Failure, NOT_EXECUTED, ignore_broken_pipe};
 use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::Args;
+use jiff::Timestamp;
 use std::io::{self, Write};
+use zabkeeper_core::api::AccessMode;
 use zabkeeper_core::types::Micros;
+use zabkeeper_core::zab::Status;
 use zabkeeper_runtime_mio::cluster_status::{self, ClusterStatus, NO_ADDRESS_ERROR};
+use zabkeeper_runtime_mio::tls::TlsStatus;
 
 /// `status` reports an event loop that was blocked for at least this time.
 const LOOP_STALL_THRESHOLD: Micros = Micros::millis(1_000);
@@ -24,15 +28,15 @@ with a majority, and 3 otherwise.
 Columns: epoch  the epoch whose history the node holds     last       the end of its log
          round  the election round                         committed  known to be committed
          lag    entries that the node still lacks          applied    visible to local reads
-         same   yes if its data equals that of the others at the same entry")]
+         same   yes if its data equals that of the others at the same entry
+         tls    its Tls.Mode, if any node uses TLS         expires    its certificate or CA")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) connect: ConnectOptions,
 }
 
 pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
-    let options = args.connect.options()?.into();
-    let cluster = ClusterStatus::query(&options)?;
+    let cluster = ClusterStatus::query_with_options(&args.connect.options()?)?;
     let print_result = print(&cluster, args.connect.output, &mut io::stdout().lock());
     ignore_broken_pipe(print_result.map_err(Failure::from))?;
     if let Some(problem) = cluster.split_brain_warning() {
@@ -53,6 +57,7 @@ pub(crate) fn print(
     match output {
         OutputFormat::Text => {
             print_table(cluster, out)?;
+            print_access_mode(cluster, out)?;
             print_warnings(cluster, out)
         }
         OutputFormat::Json => writeln!(out, "{}", cluster.to_json()),
@@ -75,7 +80,12 @@ fn print_table(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> 
         "reached",
         "release",
     ];
-    let mut rows = vec![TABLE_HEADER.map(str::to_owned).to_vec()];
+    let shows_tls = uses_tls(cluster);
+    let mut header = TABLE_HEADER.map(str::to_owned).to_vec();
+    if shows_tls {
+        header.extend(["tls", "expires"].map(str::to_owned));
+    }
+    let mut rows = vec![header];
     let unreachable_row = |node: &str, addr: &str, reason: &str| {
         let mut row = vec!["-".to_owned(); TABLE_HEADER.len() - 2];
         row.splice(..2, [node.to_owned(), addr.to_owned()]);
@@ -88,32 +98,64 @@ fn print_table(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> 
                 let node = cluster.node_at(&report.addr).map_or("-".to_owned(), |n| n.to_string());
                 unreachable_row(&node, &report.addr, reason)
             }
-            Ok(status) => vec![
-                status.node.to_string(),
-                report.addr.clone(),
-                cluster_status::role_name(status).to_owned(),
-                status.current.to_string(),
-                status.last.to_string(),
-                status.committed.to_string(),
-                status.applied.to_string(),
-                status.revision.to_string(),
-                status.round.to_string(),
-                cluster.lag(status).map_or("-".to_owned(), |lag| lag.to_string()),
-                match cluster.has_matching_digest(status) {
-                    None => "-",
-                    Some(true) => "yes",
-                    Some(false) => "NO",
+            Ok(status) => {
+                let mut row = status_row(cluster, &report.addr, status);
+                if shows_tls {
+                    row.extend(tls_cells(cluster.tls(status)));
                 }
-                .to_owned(),
-                "yes".to_owned(),
-                cluster.release(status).unwrap_or("-").to_owned(),
-            ],
+                row
+            }
         });
     }
     for node in cluster.missing_members() {
         rows.push(unreachable_row(&node.to_string(), "-", NO_ADDRESS_ERROR));
     }
     output::print_table(out, &rows)
+}
+
+fn status_row(cluster: &ClusterStatus, addr: &str, status: &Status) -> Vec<String> {
+    vec![
+        status.node.to_string(),
+        addr.to_owned(),
+        cluster_status::role_name(status).to_owned(),
+        status.current.to_string(),
+        status.last.to_string(),
+        status.committed.to_string(),
+        status.applied.to_string(),
+        status.revision.to_string(),
+        status.round.to_string(),
+        cluster.lag(status).map_or("-".to_owned(), |lag| lag.to_string()),
+        match cluster.has_matching_digest(status) {
+            None => "-",
+            Some(true) => "yes",
+            Some(false) => "NO",
+        }
+        .to_owned(),
+        "yes".to_owned(),
+        cluster.release(status).unwrap_or("-").to_owned(),
+    ]
+}
+
+fn uses_tls(cluster: &ClusterStatus) -> bool {
+    cluster.statuses().any(|status| cluster.tls(status).is_some())
+}
+
+/// The mode, and the day on which the certificate or its CA expires.
+fn tls_cells(tls: Option<&TlsStatus>) -> [String; 2] {
+    let Some(tls) = tls else { return ["off", "-"].map(str::to_owned) };
+    let expires_at = i64::try_from(tls.certificate_expires_at.min(tls.ca_expires_at)).ok();
+    let expires_at = expires_at.and_then(|secs| Timestamp::from_second(secs).ok());
+    let day = expires_at.map_or("-".to_owned(), |at| at.strftime("%Y-%m-%d").to_string());
+    [tls.mode.to_string(), day]
+}
+
+fn print_access_mode(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> {
+    match cluster.access_mode() {
+        Some(mode) if mode != AccessMode::Off || uses_tls(cluster) => {
+            writeln!(out, "access: {mode}")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Prints a running change, and everything else that needs the attention of an operator.
@@ -135,6 +177,9 @@ fn print_warnings(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<(
                 status.node,
                 cluster_status::describe_issue(issue, &status.membership)
             )?;
+        }
+        for problem in cluster.tls_warnings(status) {
+            writeln!(out, "{}: {}", status.node, output::escape_controls(&problem))?;
         }
         if status.longest_turn >= LOOP_STALL_THRESHOLD {
             let seconds = status.longest_turn.get() as f64 / 1e6;

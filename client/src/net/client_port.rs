@@ -14,8 +14,8 @@ use zabkeeper_core::api::{AccessResponse, Op, Refusal, RequestResult, Response, 
 use zabkeeper_core::types::Incarnation;
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
-use zabkeeper_proto::decode_release;
 use zabkeeper_proto::frame::{Frame, Kind};
+use zabkeeper_proto::{StatusDetails, decode_status_details};
 
 impl Connector {
     /// Sends one request to the node at `endpoint`, on a connection of its own. After an error, the
@@ -33,16 +33,16 @@ impl Connector {
         conn.exchange(&encode(op), Kind::Reply, timeout, decode_result)
     }
 
-    /// The id of a node's data directory, and the node's release. The release is empty before
+    /// The id of a node's data directory, and the details of its status. They are empty before
     /// 0.3.0.
-    pub fn request_release(
+    pub fn request_details(
         &self,
         endpoint: &str,
         timeout: Duration,
-    ) -> io::Result<(Incarnation, String)> {
+    ) -> io::Result<(Incarnation, StatusDetails)> {
         let (mut conn, token) = self.connect_with_token(endpoint, timeout)?;
         authenticate(&mut conn, token, timeout)?;
-        conn.exchange(&encode(Op::Status), Kind::Reply, timeout, decode_release)
+        conn.exchange(&encode(Op::Status), Kind::Reply, timeout, decode_status_details)
     }
 
     /// The status of the node at `addr`, which is an address of `endpoint`, if it arrives before
@@ -91,11 +91,6 @@ pub fn request_once(
     timeout: Duration,
 ) -> io::Result<RequestResult<Response>> {
     Connector::default().request_once(endpoint, op, timeout)
-}
-
-/// [`Connector::request_release`] in plain text.
-pub fn request_release(endpoint: &str, timeout: Duration) -> io::Result<(Incarnation, String)> {
-    Connector::default().request_release(endpoint, timeout)
 }
 
 fn encode(op: Op) -> Vec<u8> {

@@ -46,6 +46,12 @@ impl Connector {
         Self { dial_config: Some(Arc::new(dial_config)) }
     }
 
+    /// True if [`Connector::connect`] would fall back to plain text for a node without TLS.
+    #[cfg(feature = "tls")]
+    pub fn allows_plain_text(&self, endpoint: &str) -> bool {
+        self.dial_config.as_ref().is_some_and(|dial_config| dial_config(endpoint).allows_plain_text)
+    }
+
     /// Starts to connect to `addr`, which is an address of `endpoint`, like [`Conn::dial`].
     pub fn dial(
         &self,

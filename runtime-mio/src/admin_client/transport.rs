@@ -36,7 +36,22 @@ pub(crate) fn request_status(
     timeout: Duration,
 ) -> Result<Status, ClientError> {
     let options = Options::from_endpoints(vec![endpoint.to_owned()]).timeout(timeout).fail_fast();
-    Client::open(options.connector(connector.clone()))?.status()
+    let result = Client::open(options.connector(connector.clone()))?.status();
+    let has_failed_to_connect =
+        matches!(result, Err(ClientError::Tls(_) | ClientError::Unreachable(_)));
+    // The node may have no certificate yet, and a `Client` never falls back to plain text.
+    if has_failed_to_connect && connector.allows_plain_text(endpoint) {
+        match connector.request_once(endpoint, Op::Status, timeout) {
+            Ok(RequestResult::Done { response: Response::Status(status), .. }) => {
+                return Ok(*status);
+            }
+            Ok(RequestResult::Refused(refusal)) => {
+                return Err(ClientError::Refused(refusal.into()));
+            }
+            _ => {}
+        }
+    }
+    result
 }
 
 /// The cause of a failed request to one node, without the client library's advice.

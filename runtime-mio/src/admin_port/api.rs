@@ -1,11 +1,13 @@
 //! Read-only requests of the admin port's HTTP API.
 
+use super::access::{Operation, Permit};
 use super::health::{self, require_status};
 use super::leader;
 use super::node::NodeState;
 use super::response::HttpError;
 use super::state::AdminPortState;
 use crate::cluster_status::{self, ClusterStatus};
+use crate::server::LogLine;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -46,9 +48,10 @@ pub(super) async fn query_cluster_status(
     let running = state.node.attached_node().ok_or_else(unresponsive)?;
     let handle = running.handle.clone();
     let endpoint = running.endpoint.clone();
+    let connector = running.connector();
     let lookup = move || {
-        let status = handle.observe(LOCAL_STATUS_TIMEOUT).ok_or_else(unresponsive)?.status;
-        ClusterStatus::query_from_member(endpoint, status)
+        let observation = handle.observe(LOCAL_STATUS_TIMEOUT).ok_or_else(unresponsive)?;
+        ClusterStatus::query_from_member(endpoint, observation, &connector)
             .map_err(|error| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error))
     };
     state.cluster_status.run(lookup).await
@@ -89,11 +92,17 @@ pub(super) fn get_health(node_state: &NodeState) -> Value {
 }
 
 /// Rates and latencies of requests over the last ten minutes, and the latest log lines.
-pub(super) async fn get_history(state: &Arc<AdminPortState>) -> Result<Value, HttpError> {
+pub(super) async fn get_history(
+    state: &Arc<AdminPortState>,
+    permit: &Permit<'_>,
+) -> Result<Value, HttpError> {
     let NodeState::Running(observation) = state.node.current_state().await else {
         return Ok(json!({"samples": state.history.to_json(), "log": []}));
     };
-    let lines = observation.log.iter().map(|line| {
+    // Audit lines name keys and users, which this port never shows.
+    let is_visible =
+        |line: &&LogLine| permit.allows(Operation::ReadLog) && !line.text.contains("audit:");
+    let lines = observation.log.iter().filter(is_visible).map(|line| {
         json!({
             "at_ms": line.at.as_millis(),
             "level": line.level.as_str().to_lowercase(),

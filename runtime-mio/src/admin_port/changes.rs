@@ -1,9 +1,10 @@
 //! Requests of the admin port's HTTP API that change the members of the ensemble.
 
+use super::access::{Operation, Permit};
 use super::api::{QueryParams, long_poll, parse_node_id, run_blocking};
 use super::response::HttpError;
 use super::state::AdminPortState;
-use crate::admin_client::{AdminClient, AdminError, ChangeIntent, check_retry, plan_change};
+use crate::admin_client::{AdminClient, AdminError, ChangeIntent};
 use crate::cluster_status;
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -85,7 +86,7 @@ fn admin_client(state: &AdminPortState) -> Result<AdminClient, HttpError> {
             "the node is not a member of an ensemble yet",
         )
     })?;
-    Ok(AdminClient::new(vec![running.handle.local_request_addr().to_string()], REQUEST_TIMEOUT))
+    Ok(running.admin_client(REQUEST_TIMEOUT))
 }
 
 /// Begins the membership change that `body` describes. If a change with the same id already exists,
@@ -117,24 +118,28 @@ fn execute_change(
     let current = admin.members()?;
     let id = ChangeId::new(change.id);
     let intents = to_intents(change)?;
-    let respond_to_retry = |members: &Membership| match task_json(members, id) {
+    let respond_to_retry = |admin: &AdminClient, members: &Membership| match task_json(members, id)
+    {
         Some(task) if !change.dry_run => {
-            Some(check_retry(members, id, &intents).map(|()| json!({"task": task})))
+            Some(admin.check_retry(members, id, &intents).map(|()| json!({"task": task})))
         }
         _ => None,
     };
-    if let Some(response) = respond_to_retry(&current) {
+    if let Some(response) = respond_to_retry(admin, &current) {
         return Ok(response?);
     }
     if change.base_rev != current.version().to_string() {
         return Err(ChangeError::Stale(current.version()).into());
     }
     check_all_members_listed(&current, change)?;
-    let steps = match plan_change(&current, &intents, REQUEST_TIMEOUT) {
+    let steps = match admin.plan_change(&current, &intents) {
         Ok(steps) => steps,
         // Another attempt of the same request may have begun the change since the check above.
         // The plan then fails, because the new nodes are already members.
-        Err(error) => return Ok(respond_to_retry(&*admin.members()?).unwrap_or(Err(error))?),
+        Err(error) => {
+            let members = admin.members()?;
+            return Ok(respond_to_retry(admin, &members).unwrap_or(Err(error))?);
+        }
     };
     let request = ChangeRequest { id, base: current.version(), steps };
     let next = current.begin_change(current.version(), &request)?;
@@ -277,6 +282,7 @@ pub(super) async fn cancel_change(
 /// The latest changes, oldest first.
 pub(super) async fn get_tasks(
     state: &Arc<AdminPortState>,
+    permit: &Permit<'_>,
     query: &QueryParams,
 ) -> Result<Value, HttpError> {
     long_poll(query, || async {
@@ -284,7 +290,9 @@ pub(super) async fn get_tasks(
         let recent = members.changes().recent.iter();
         let mut tasks: Vec<Value> =
             recent.filter_map(|change| task_json(&members, change.id)).collect();
-        if let Some(catching_up) = tasks.iter_mut().find(|task| task["stage"] == "catching_up") {
+        if let Some(catching_up) = tasks.iter_mut().find(|task| task["stage"] == "catching_up")
+            && permit.allows(Operation::Diagnose)
+        {
             let mut admin = admin_client(state)?;
             catching_up["unreachable"] =
                 run_blocking(move || Ok(admin.unreachable_addresses())).await?.into();

@@ -1,6 +1,8 @@
-//! Serves one HTTP connection, and limits its duration.
+//! Serves one HTTP or HTTPS connection, and limits its duration.
 
-use super::response::HttpResponse;
+use super::access::HttpClient;
+use super::handshake::starts_with_handshake;
+use super::response::{self, HttpResponse};
 use super::routes;
 use super::socket::HttpSocket;
 use super::state::AdminPortState;
@@ -15,6 +17,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -66,47 +69,83 @@ pub(super) async fn serve(
 ) {
     let stream = Arc::new(stream);
     let socket = HttpSocket::new(Arc::clone(&stream), WRITE_TIMEOUT);
-    let service = service_fn(|request| respond(&state, &stream, &protection, request));
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
-        .max_buf_size(MAX_HEADER_BYTES);
-    // Tools such as `nc -N` close their sending side after the request.
-    http.half_close(true);
-    let mut connection = pin!(http.serve_connection(TokioIo::new(socket), service));
-    // Ignore errors: they affect only this client, which notices them itself.
-    if timeout(MAX_KEEPALIVE_AGE, connection.as_mut()).await.is_err() {
-        connection.as_mut().graceful_shutdown();
-        let _ = timeout(IN_FLIGHT_REQUEST_GRACE_PERIOD, connection).await;
+    let client = HttpClient { addr: protection.client_addr, certificates: None };
+    let mut connection = HttpConnection { state: &state, stream: &stream, protection, client };
+    let Some(handshakes) = &state.handshakes else {
+        return connection.serve_requests(socket).await;
+    };
+    match timeout(HEADER_TIMEOUT, starts_with_handshake(&stream)).await {
+        Ok(true) => match handshakes.accept(socket).await {
+            Ok(socket) => {
+                let chain = socket.get_ref().1.peer_certificates().unwrap_or_default();
+                connection.client.certificates = Some(chain.to_vec());
+                connection.serve_requests(socket).await;
+            }
+            Err(error) => {
+                state.access.audit_failed_handshake(&state.node, connection.client.addr, &error);
+            }
+        },
+        Ok(false) => connection.serve_requests(socket).await,
+        Err(_) => {}
     }
 }
 
-async fn respond(
-    state: &Arc<AdminPortState>,
-    stream: &TcpStream,
-    protection: &EvictionProtection,
-    request: Request<Incoming>,
-) -> io::Result<HttpResponse> {
-    // Clients that send many requests at once take turns with the others. They are not protected
-    // meanwhile, or they would be protected all the time.
-    yield_now().await;
-    let path = request.uri().path();
-    let is_backup = path == routes::BACKUP_PATH;
-    let is_read = request.method().is_safe();
-    protection.is_serving_probe.store(routes::PROBE_PATHS.contains(&path), Ordering::Relaxed);
-    let mut response = pin!(routes::route_request(state, protection.client_addr, request));
-    let reply = loop {
-        if let Ok(reply) = timeout(DISCONNECT_CHECK_INTERVAL, response.as_mut()).await {
-            break reply;
+struct HttpConnection<'a> {
+    state: &'a Arc<AdminPortState>,
+    stream: &'a TcpStream,
+    protection: EvictionProtection,
+    client: HttpClient,
+}
+
+impl HttpConnection<'_> {
+    async fn serve_requests(&self, socket: impl AsyncRead + AsyncWrite + Unpin) {
+        let service = service_fn(|request| self.respond(request));
+        let mut http = http1::Builder::new();
+        http.timer(TokioTimer::new())
+            .header_read_timeout(HEADER_TIMEOUT)
+            .max_buf_size(MAX_HEADER_BYTES);
+        // Tools such as `nc -N` close their sending side after the request.
+        http.half_close(true);
+        let mut connection = pin!(http.serve_connection(TokioIo::new(socket), service));
+        // Ignore errors: they affect only this client, which notices them itself.
+        if timeout(MAX_KEEPALIVE_AGE, connection.as_mut()).await.is_err() {
+            connection.as_mut().graceful_shutdown();
+            let _ = timeout(IN_FLIGHT_REQUEST_GRACE_PERIOD, connection).await;
         }
-        // A change must not begin long after its client has given up.
-        if !is_read && HttpSocket::is_closed_by_client(stream) {
-            return Err(io::ErrorKind::ConnectionAborted.into());
-        }
-    };
-    protection.is_serving_probe.store(false, Ordering::Relaxed);
-    if is_backup && reply.status().is_success() {
-        protection.protect_for_backup();
     }
-    Ok(reply)
+
+    async fn respond(&self, request: Request<Incoming>) -> io::Result<HttpResponse> {
+        // Clients that send many requests at once take turns with the others. They are not
+        // protected meanwhile, or they would be protected all the time.
+        yield_now().await;
+        let is_read = request.method().is_safe();
+        let mut response = pin!(self.authorize_and_route(request));
+        loop {
+            if let Ok(reply) = timeout(DISCONNECT_CHECK_INTERVAL, response.as_mut()).await {
+                return Ok(reply);
+            }
+            // A change must not begin long after its client has given up.
+            if !is_read && HttpSocket::is_closed_by_client(self.stream).await {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
+        }
+    }
+
+    async fn authorize_and_route(&self, request: Request<Incoming>) -> HttpResponse {
+        let (head, body) = request.into_parts();
+        let path = head.uri.path();
+        // The check of credentials can wait for a leader, so it must not protect the connection.
+        let permit = match routes::authorize(self.state, &self.client, &head).await {
+            Ok(permit) => permit,
+            Err(error) => return response::json(Err(error)),
+        };
+        let is_serving_probe = &self.protection.is_serving_probe;
+        is_serving_probe.store(routes::PROBE_PATHS.contains(&path), Ordering::Relaxed);
+        let reply = routes::route_request(self.state, &permit, &head, body).await;
+        is_serving_probe.store(false, Ordering::Relaxed);
+        if path == routes::BACKUP_PATH && reply.status().is_success() {
+            self.protection.protect_for_backup();
+        }
+        reply
+    }
 }

@@ -1,5 +1,6 @@
 //! Sends a backup to an HTTP client.
 
+use super::access::Permit;
 use super::health::{check_readiness, require_status};
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
@@ -37,8 +38,8 @@ impl From<CopyError> for HttpError {
     }
 }
 
-pub(super) async fn get_backup(state: &Arc<AdminPortState>) -> HttpResponse {
-    match begin_backup(state).await {
+pub(super) async fn get_backup(state: &Arc<AdminPortState>, permit: &Permit<'_>) -> HttpResponse {
+    match begin_backup(state, permit).await {
         Err(error) => response::json(Err(error)),
         Ok((copy, header)) => {
             let (sender, body) = Channel::new(MAX_BUFFERED_BACKUP_PARTS);
@@ -48,7 +49,10 @@ pub(super) async fn get_backup(state: &Arc<AdminPortState>) -> HttpResponse {
     }
 }
 
-async fn begin_backup(state: &Arc<AdminPortState>) -> Result<(StateCopy, BackupHeader), HttpError> {
+async fn begin_backup(
+    state: &Arc<AdminPortState>,
+    permit: &Permit<'_>,
+) -> Result<(StateCopy, BackupHeader), HttpError> {
     let node_state = state.node.current_state().await;
     let status = require_status(&node_state)?;
     let health = check_readiness(&node_state);
@@ -71,6 +75,8 @@ async fn begin_backup(state: &Arc<AdminPortState>) -> Result<(StateCopy, BackupH
         }
     })
     .await?;
+    // The entries that the node has just applied may have revoked the permission.
+    permit.confirm().await?;
     let header = BackupHeader::for_running_node(&copy, status);
     Ok((copy, header))
 }

@@ -3,7 +3,6 @@
 use super::node::{AttachedNode, NodeState};
 use super::response::HttpError;
 use super::state::AdminPortState;
-use crate::admin_client::AdminClient;
 use hyper::StatusCode;
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,8 +21,7 @@ pub(super) async fn query_members(state: &AdminPortState) -> Result<Arc<Membersh
     let Some(running) = state.node.attached_node() else {
         return Err(unavailable("the node is not a member of an ensemble yet"));
     };
-    let endpoint = running.handle.local_request_addr().to_string();
-    let mut admin = AdminClient::new(vec![endpoint], LEADER_TIMEOUT);
+    let mut admin = running.admin_client(LEADER_TIMEOUT);
     let mut lookup = pin!(state.leader_members.run(move || Ok(admin.members()?)));
     let deadline = Instant::now() + LEADER_TIMEOUT;
     while Instant::now() < deadline {

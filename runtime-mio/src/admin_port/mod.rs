@@ -1,9 +1,9 @@
 //! The admin port: metrics, health checks, a status page, and an API for cluster managers, over
-//! HTTP.
+//! HTTP. If the node has a certificate, the same port also serves HTTPS.
 //!
 //! The port has its own thread. Requests read a cached copy of the node's state, so even frequent
 //! requests do not delay the node. Requests that change the ensemble need the token in
-//! [`AdminConfig::token_file`].
+//! [`AdminConfig::token_file`], or the certificate or token of an admin.
 //!
 //! ```no_run
 //! use zabkeeper_runtime_mio::admin_port::AdminPort;
@@ -20,6 +20,7 @@ mod api;
 mod changes;
 mod connection;
 mod download;
+mod handshake;
 mod health;
 mod history;
 mod leader;
@@ -33,10 +34,11 @@ mod safe_to_stop;
 mod socket;
 mod state;
 
-use crate::config::AdminConfig;
+use crate::config::{AdminConfig, TlsConfig};
 use crate::server::Handle;
 use access::AccessControl;
 use api::MAX_WAITING_REQUESTS;
+use handshake::HandshakeThread;
 use history::RateHistory;
 use lookup::SharedLookup;
 use node::NodeMonitor;
@@ -55,7 +57,7 @@ const ACCEPT_BACKLOG: i32 = 1024;
 /// Health checks must never wait for a thread. So there is one for each waiting request, for a
 /// backup on each connection, for the observation of the node, and for each [`SharedLookup`].
 /// Threads are started only when they are needed.
-const MAX_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + listener::MAX_CONNECTIONS + 4;
+const MAX_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + listener::MAX_CONNECTIONS + 5;
 
 /// A running admin port. Dropping it closes the port.
 #[derive(Debug)]
@@ -70,6 +72,8 @@ impl AdminPort {
     /// Opens the port. Until [`Self::attach`] is called, the port reports that the node is
     /// starting.
     pub fn start(config: &AdminConfig) -> io::Result<Self> {
+        let tls = config.tls.as_ref().map(TlsConfig::open).transpose();
+        let tls = tls.map_err(|error| io::Error::other(error.to_string()))?;
         let listener = TcpListener::bind(&config.addr)?;
         listener.set_nonblocking(true)?;
         SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
@@ -77,7 +81,8 @@ impl AdminPort {
         let state = Arc::new(AdminPortState {
             node: NodeMonitor::default(),
             history: RateHistory::default(),
-            access: AccessControl::new(config.clone()),
+            access: AccessControl::new(config, tls.clone()),
+            handshakes: tls.map(HandshakeThread::start).transpose()?,
             cluster_status: SharedLookup::default(),
             leader_members: SharedLookup::default(),
         });

@@ -1,11 +1,14 @@
 //! The state of the node that the admin port reports on, as last observed.
 
+use crate::admin_client::AdminClient;
 use crate::metrics::Timer;
 use crate::server::{ExitReason, Handle, Observation};
+use crate::tls::NodeTls;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+use zabkeeper_client::parts::Connector;
 
 /// Time for which an observation is reused, so that frequent requests do not burden the node.
 const OBSERVATION_CACHE_TTL: Duration = Duration::from_millis(250);
@@ -24,6 +27,19 @@ pub(super) struct AttachedNode {
     /// The address at which the node serves clients.
     pub(super) endpoint: String,
     pub(super) attached_at: Instant,
+}
+
+impl AttachedNode {
+    /// Connects to the client ports of nodes, with this node's certificate if it has one.
+    pub(super) fn connector(&self) -> Connector {
+        self.handle.tls().map(NodeTls::connector).unwrap_or_default()
+    }
+
+    /// A client that finds the leader through this node.
+    pub(super) fn admin_client(&self, timeout: Duration) -> AdminClient {
+        let endpoint = self.handle.local_request_addr().to_string();
+        AdminClient::new(vec![endpoint], timeout).with_connector(self.connector())
+    }
 }
 
 /// The last attempt to observe the node.

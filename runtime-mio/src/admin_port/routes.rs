@@ -1,5 +1,6 @@
 //! The paths of the admin port.
 
+use super::access::{HttpClient, Operation, Permit};
 use super::api::{self, QueryParams};
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
@@ -7,8 +8,8 @@ use super::{changes, download, health, prometheus, safe_to_stop};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
-use hyper::{Method, Request, StatusCode};
-use std::net::SocketAddr;
+use hyper::{Method, StatusCode};
+use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -36,18 +37,40 @@ const KNOWN_PATHS: [&str; 13] = [
     BACKUP_PATH,
 ];
 
+/// Checks the sender of a request. Every request passes this check before it is routed.
+pub(super) async fn authorize<'a>(
+    state: &'a AdminPortState,
+    client: &'a HttpClient,
+    parts: &'a Parts,
+) -> Result<Permit<'a>, HttpError> {
+    state.access.authorize(&state.node, client, parts, operation_of(parts)).await
+}
+
+/// A request with the wrong method or path counts as a read, since it only gets an error.
+fn operation_of(parts: &Parts) -> Operation {
+    match (&parts.method, parts.uri.path()) {
+        (_, "/") => Operation::Page,
+        (_, "/livez" | "/readyz") => Operation::Probe,
+        (&Method::GET | &Method::HEAD, BACKUP_PATH) => Operation::Backup,
+        (&Method::GET | &Method::HEAD, "/v1/safe-to-stop") => Operation::Diagnose,
+        (&Method::POST, "/v1/changes") => Operation::Change,
+        (&Method::DELETE, path) if path.starts_with("/v1/tasks/") => Operation::Change,
+        _ => Operation::Read,
+    }
+}
+
 pub(super) async fn route_request(
     state: &Arc<AdminPortState>,
-    client_addr: SocketAddr,
-    request: Request<Incoming>,
+    permit: &Permit<'_>,
+    parts: &Parts,
+    body: Incoming,
 ) -> HttpResponse {
-    let (parts, body) = request.into_parts();
     let path = parts.uri.path();
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let query: QueryParams = form_urlencoded::parse(query).into_owned().collect();
     let task_id = path.strip_prefix("/v1/tasks/");
     if path == "/v1/changes" || task_id.is_some() {
-        return route_change(state, &parts, task_id, body).await;
+        return route_change(state, permit, parts, task_id, body).await;
     }
     let is_read = match parts.method {
         Method::GET | Method::HEAD => true,
@@ -68,18 +91,15 @@ pub(super) async fn route_request(
             }
             None => response::metrics(prometheus::render_starting()),
         },
-        "/livez" => health_response(&health::check_liveness(&node.current_state().await)),
-        "/readyz" => health_response(&health::check_readiness(&node.current_state().await)),
+        "/livez" => health_response(&health::check_liveness(&node.current_state().await), permit),
+        "/readyz" => health_response(&health::check_readiness(&node.current_state().await), permit),
         "/v1/openapi.json" => response::static_json(OPENAPI_JSON),
-        BACKUP_PATH => match state.access.require_token_or_local(client_addr, &parts).await {
-            Ok(()) => download::get_backup(state).await,
-            Err(error) => response::json(Err(error)),
-        },
+        BACKUP_PATH => download::get_backup(state, permit).await,
         "/v1/status" => response::json(api::get_status(state).await),
         "/v1/health" => response::json(Ok(api::get_health(&node.current_state().await))),
-        "/v1/history" => response::json(api::get_history(state).await),
+        "/v1/history" => response::json(api::get_history(state, permit).await),
         "/v1/topology" => response::json(api::get_topology(state, &query).await),
-        "/v1/tasks" => response::json(changes::get_tasks(state, &query).await),
+        "/v1/tasks" => response::json(changes::get_tasks(state, permit, &query).await),
         "/v1/safe-to-stop" => response::json(safe_to_stop::get_safe_to_stop(state, &query).await),
         _ => {
             let text = format!("no such path; there are {}", KNOWN_PATHS.join(", "));
@@ -91,6 +111,7 @@ pub(super) async fn route_request(
 /// Cancels the change `task_id`, or begins a change if there is no id.
 async fn route_change(
     state: &Arc<AdminPortState>,
+    permit: &Permit<'_>,
     parts: &Parts,
     task_id: Option<&str>,
     body: Incoming,
@@ -100,21 +121,32 @@ async fn route_change(
     if parts.method != allowed {
         return response::method_not_allowed(allowed_name);
     }
-    if let Err(error) = state.access.require_token(parts).await {
-        return response::json(Err(error));
-    }
-    response::json(match task_id {
-        Some(id) => changes::cancel_change(state, id).await,
-        None => match read_body(body).await {
-            Ok(body) => changes::begin_change(state, &body).await,
-            Err(error) => Err(error),
-        },
-    })
+    response::json(execute_change(state, permit, task_id, body).await)
 }
 
-fn health_response(health: &health::HealthCheck) -> HttpResponse {
+async fn execute_change(
+    state: &Arc<AdminPortState>,
+    permit: &Permit<'_>,
+    task_id: Option<&str>,
+    body: Incoming,
+) -> Result<Value, HttpError> {
+    if let Some(id) = task_id {
+        permit.confirm_with_leader().await?;
+        return changes::cancel_change(state, id).await;
+    }
+    let body = read_body(body).await?;
+    permit.confirm_with_leader().await?;
+    changes::begin_change(state, &body).await
+}
+
+fn health_response(health: &health::HealthCheck, permit: &Permit<'_>) -> HttpResponse {
     let status = if health.passed { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    response::plain_text(status, health.to_text())
+    let text = match health.passed {
+        _ if permit.allows(Operation::Read) => health.to_text(),
+        true => "ok\n".to_owned(),
+        false => "failed\n".to_owned(),
+    };
+    response::plain_text(status, text)
 }
 
 async fn read_body(body: Incoming) -> Result<Vec<u8>, HttpError> {
@@ -137,7 +169,6 @@ async fn read_body(body: Incoming) -> Result<Vec<u8>, HttpError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::Value;
 
     /// Checks the rules of OpenAPI 3.0 and of code generators that are easy to break.
     fn check_schemas(value: &Value) {

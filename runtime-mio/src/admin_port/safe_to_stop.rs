@@ -29,13 +29,14 @@ pub(super) async fn get_safe_to_stop(
         return Ok(json!({"safe": false, "reason": cluster.no_leader_reason()}));
     };
     let starting = || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting");
-    let handle = &state.node.attached_node().ok_or_else(starting)?.handle;
+    let running = state.node.attached_node().ok_or_else(starting)?;
+    let handle = &running.handle;
     let address = handle.local_request_addr().to_string();
     let view = ClusterView {
         node: handle.node(),
         address,
         leader_status: leader,
-        connector: Default::default(),
+        connector: running.connector(),
     };
     let reason = run_blocking(move || Ok(unsafe_to_stop_reason(&view, &stopped))).await?;
     Ok(json!({"safe": reason.is_none(), "reason": reason}))

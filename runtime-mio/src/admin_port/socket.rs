@@ -2,14 +2,13 @@
 
 use socket2::SockRef;
 use std::io;
-use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Sleep, sleep, timeout};
 
 #[derive(Debug)]
 pub(super) struct HttpSocket {
@@ -25,11 +24,13 @@ impl HttpSocket {
         Self { stream, write_timeout, stall_timer: None }
     }
 
-    /// True if the client has closed the connection, or only its sending side.
-    pub(super) fn is_closed_by_client(stream: &TcpStream) -> bool {
-        match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
-            Ok(count) => count == 0,
-            Err(error) => error.kind() != io::ErrorKind::WouldBlock,
+    /// True if the client has closed the connection, or only its sending side. Unread data, such as
+    /// the alert that ends a TLS connection, does not hide this.
+    pub(super) async fn is_closed_by_client(stream: &TcpStream) -> bool {
+        match timeout(Duration::ZERO, stream.ready(Interest::READABLE)).await {
+            Ok(Ok(readiness)) => readiness.is_read_closed(),
+            Ok(Err(_)) => true,
+            Err(_) => false,
         }
     }
 }
@@ -88,13 +89,33 @@ mod tests {
     use tokio::runtime;
 
     #[test]
+    fn a_close_is_noticed_behind_unread_data() {
+        let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let stream = listener.accept().await.unwrap().0;
+            io::Write::write_all(&mut client, b"alert").unwrap();
+            stream.readable().await.unwrap();
+            assert!(!HttpSocket::is_closed_by_client(&stream).await);
+            drop(client);
+            let noticed = async {
+                while !HttpSocket::is_closed_by_client(&stream).await {
+                    sleep(Duration::from_millis(1)).await;
+                }
+            };
+            timeout(Duration::from_secs(60), noticed).await.unwrap();
+        });
+    }
+
+    #[test]
     fn a_write_fails_if_the_client_reads_nothing() {
         let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let stream = Arc::new(listener.accept().await.unwrap().0);
-            assert!(!HttpSocket::is_closed_by_client(&stream));
+            assert!(!HttpSocket::is_closed_by_client(&stream).await);
             let mut socket = HttpSocket::new(stream, Duration::from_millis(50));
             let error = loop {
                 let write = poll_fn(|cx| Pin::new(&mut socket).poll_write(cx, &[0; 1 << 16]));

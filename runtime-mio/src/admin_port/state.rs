@@ -1,6 +1,7 @@
 //! The state of the admin port.
 
 use super::access::AccessControl;
+use super::handshake::HandshakeThread;
 use super::history::RateHistory;
 use super::lookup::SharedLookup;
 use super::node::NodeMonitor;
@@ -14,6 +15,8 @@ pub(super) struct AdminPortState {
     pub node: NodeMonitor,
     pub history: RateHistory,
     pub access: AccessControl,
+    /// `None` if the node has no certificate.
+    pub handshakes: Option<HandshakeThread>,
     pub cluster_status: SharedLookup<ClusterStatus>,
     pub leader_members: SharedLookup<Arc<Membership>>,
 }

@@ -1,7 +1,7 @@
 //! Lists the keys of a loaded state.
 
 use std::collections::BTreeMap;
-use zabkeeper_core::api::{Acl, KeyValue, Path, Query, Response};
+use zabkeeper_core::api::{AccessMode, Acl, KeyValue, Path, Query, Response};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::Digest;
@@ -16,6 +16,12 @@ pub struct StoredKeys {
     pub keys: Vec<KeyValue>,
     /// The ACLs other than the open one, by their id in [`Stat::access`](zabkeeper_core::api::Stat).
     pub acls: BTreeMap<u32, Acl>,
+    /// Whether the permissions of users are enforced.
+    pub access_mode: AccessMode,
+    /// The number of users, without the built-in `admin`.
+    pub user_count: usize,
+    /// The number of roles.
+    pub role_count: usize,
 }
 
 impl StoredKeys {
@@ -26,7 +32,15 @@ impl StoredKeys {
             acls.entry(key.stat.access.list)
                 .or_insert_with(|| tree.acl(&key.path).unwrap_or_default());
         }
-        Self { digest: tree.digest(), keys, acls }
+        let access = tree.access();
+        Self {
+            digest: tree.digest(),
+            keys,
+            acls,
+            access_mode: access.mode(),
+            user_count: access.user_count(),
+            role_count: access.role_count(),
+        }
     }
 }
 

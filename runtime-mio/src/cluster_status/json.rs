@@ -21,7 +21,8 @@ impl ClusterStatus {
         let split_brain = self.split_brain_warning();
         let leader = self.leader().filter(|_| split_brain.is_none());
         let leader = leader.map(|leader| leader.node.to_string());
-        json!({"leader": leader, "split_brain": split_brain, "nodes": nodes})
+        let access = self.access_mode().map(|mode| mode.to_string());
+        json!({"leader": leader, "split_brain": split_brain, "access": access, "nodes": nodes})
     }
 
     fn node_json(&self, report: &NodeReport) -> Value {
@@ -42,6 +43,7 @@ impl ClusterStatus {
             "address": report.addr,
             "reached": true,
             "release": self.release(status),
+            "tls": self.tls_json(status),
             "role": match status.role {
                 RoleStatus::Looking => "looking",
                 RoleStatus::Following { .. } => "following",

@@ -16,6 +16,7 @@ mod lost_data;
 mod query;
 mod release;
 mod reports;
+mod security;
 mod split_brain;
 mod summary;
 mod text;

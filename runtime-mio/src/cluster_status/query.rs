@@ -1,16 +1,18 @@
 //! Finds all nodes of an ensemble, and queries their status.
 
-use super::release::query_releases;
+use super::release::query_details;
 use super::reports::{
     NodeReport, absent_members, advertised_addresses, is_leader, newest_status,
     unreached_leader_address,
 };
 use super::summary::ClusterStatus;
-use crate::admin_client::identify;
+use crate::admin_client::identify_with;
 use crate::admin_client::transport::request_status;
+use crate::server::Observation;
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_client::{Client, ClientError, ClientOptions};
+use zabkeeper_client::parts::Connector;
+use zabkeeper_client::{Client, ClientError, ClientOptions, Options};
 use zabkeeper_core::types::{ClusterId, RefuseReason};
 use zabkeeper_core::zab::Status;
 
@@ -29,18 +31,33 @@ const NOT_JOINED_ERROR: &str = "it waits to be added to an ensemble";
 impl ClusterStatus {
     /// Queries every endpoint, and every node that the replies name.
     pub fn query(options: &ClientOptions) -> Result<Self, ClientError> {
-        Self::query_cluster(None, Vec::new(), options)
+        Self::query_cluster(None, Vec::new(), options, &Connector::default())
+    }
+
+    /// Like [`Self::query`], with options that can contain TLS settings.
+    pub fn query_with_options(options: &Options) -> Result<Self, ClientError> {
+        Self::query_cluster(None, Vec::new(), &options.clone().into(), &options.to_connector())
     }
 
     /// Queries the other members of a node whose status is known. `addr` is its client address.
-    pub(crate) fn query_from_member(addr: String, status: Status) -> Result<Self, ClientError> {
+    pub(crate) fn query_from_member(
+        addr: String,
+        observation: Observation,
+        connector: &Connector,
+    ) -> Result<Self, ClientError> {
+        let Observation { status, details, .. } = observation;
+        let incarnation = status.incarnation;
         let membership = status.membership.clone();
         let members = membership.members().values().map(|member| member.client_addr().to_owned());
         let mut endpoints: Vec<_> = members.chain([addr.clone()]).collect();
         let own_report = NodeReport { addr, said: Ok(status) };
         endpoints.extend(advertised_addresses(&own_report));
         endpoints.retain(|endpoint| !endpoint.is_empty());
-        Self::query_cluster(membership.cluster(), vec![own_report], &ClientOptions::new(endpoints))
+        let options = ClientOptions::new(endpoints);
+        let mut cluster =
+            Self::query_cluster(membership.cluster(), vec![own_report], &options, connector)?;
+        cluster.details.insert(incarnation, details);
+        Ok(cluster)
     }
 
     /// Like [`Self::query`]. The addresses in `reports` are not queried again.
@@ -48,31 +65,33 @@ impl ClusterStatus {
         cluster: Option<ClusterId>,
         reports: Vec<NodeReport>,
         options: &ClientOptions,
+        connector: &Connector,
     ) -> Result<Self, ClientError> {
         // Return an error if an endpoint is invalid. This call does not contact any node.
         Client::connect(options.clone())?;
         let timeout = options.timeout.min(MAX_NODE_TIMEOUT);
-        let mut discovery = NodeDiscovery { cluster, timeout, reports };
+        let mut discovery = NodeDiscovery { connector, cluster, timeout, reports };
         discovery.query_transitively(options.endpoints.clone());
         discovery.retry_until_leader_replies();
         discovery.query_absent_members();
         discovery.verify_leaders();
         let mut cluster_status = Self::from_reports(discovery.reports);
-        cluster_status.releases = query_releases(&cluster_status.reports, timeout);
+        cluster_status.details = query_details(connector, &cluster_status.reports, timeout);
         Ok(cluster_status)
     }
 }
 
-struct NodeDiscovery {
+struct NodeDiscovery<'a> {
+    connector: &'a Connector,
     /// If set, a reply from another ensemble counts as an error.
     cluster: Option<ClusterId>,
     timeout: Duration,
     reports: Vec<NodeReport>,
 }
 
-impl NodeDiscovery {
+impl NodeDiscovery<'_> {
     fn query(&self, addrs: &[String]) -> Vec<NodeReport> {
-        let mut reports = query_all(addrs, self.timeout);
+        let mut reports = query_all(self.connector, addrs, self.timeout);
         for report in &mut reports {
             if let Ok(status) = &report.said
                 && let Some(reported) = status.membership.cluster()
@@ -148,10 +167,12 @@ impl NodeDiscovery {
 }
 
 /// Queries all addresses at the same time.
-fn query_all(addrs: &[String], timeout: Duration) -> Vec<NodeReport> {
+fn query_all(connector: &Connector, addrs: &[String], timeout: Duration) -> Vec<NodeReport> {
     thread::scope(|scope| {
-        let threads: Vec<_> =
-            addrs.iter().map(|addr| scope.spawn(move || query_node(addr, timeout))).collect();
+        let threads: Vec<_> = addrs
+            .iter()
+            .map(|addr| scope.spawn(move || query_node(connector, addr, timeout)))
+            .collect();
         let results = threads.into_iter().map(|thread| {
             let panicked = |_| Err("asking it failed; this is a bug".to_owned());
             thread.join().unwrap_or_else(panicked)
@@ -161,12 +182,12 @@ fn query_all(addrs: &[String], timeout: Duration) -> Vec<NodeReport> {
     })
 }
 
-fn query_node(addr: &str, timeout: Duration) -> Result<Status, String> {
-    request_status(&Default::default(), addr, timeout).map_err(|error| {
+fn query_node(connector: &Connector, addr: &str, timeout: Duration) -> Result<Status, String> {
+    request_status(connector, addr, timeout).map_err(|error| {
         let reason = summarize_client_error(&error);
         // A node that waits to be added to an ensemble refuses all client requests with `NoLeader`.
         let refusal = ClientError::Refused(RefuseReason::NoLeader).to_string();
-        if refusal.ends_with(&reason) && identify(addr, timeout).is_ok() {
+        if refusal.ends_with(&reason) && identify_with(connector, addr, timeout).is_ok() {
             NOT_JOINED_ERROR.to_owned()
         } else {
             reason
@@ -177,7 +198,9 @@ fn query_node(addr: &str, timeout: Duration) -> Result<Status, String> {
 /// Describes an error briefly, to fit into a table.
 fn summarize_client_error(error: &ClientError) -> String {
     match error {
-        ClientError::Unreachable(failures) | ClientError::Timeout(_, failures)
+        ClientError::Unreachable(failures)
+        | ClientError::Timeout(_, failures)
+        | ClientError::Tls(failures)
             if failures.0.len() == 1 =>
         {
             failures.0.iter().map(|(_, reason)| reason.clone()).collect()

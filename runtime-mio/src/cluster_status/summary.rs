@@ -4,13 +4,14 @@ use super::reports::{NodeReport, absent_members, is_same_ensemble, newest_status
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::types::{Digest, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{HealthIssue, RoleStatus, Status};
+use zabkeeper_proto::StatusDetails;
 
 /// The result of querying all nodes of an ensemble.
 #[derive(Clone, Debug)]
 pub struct ClusterStatus {
     pub(super) reports: Vec<NodeReport>,
     pub(super) missing_members: Vec<NodeId>,
-    pub(super) releases: BTreeMap<Incarnation, String>,
+    pub(super) details: BTreeMap<Incarnation, StatusDetails>,
 }
 
 impl ClusterStatus {
@@ -32,7 +33,7 @@ impl ClusterStatus {
             (node.is_none(), node, report.addr.clone())
         });
         let missing = absent_members(&reports).into_iter().map(|(node, _)| node).collect();
-        Self { reports, missing_members: missing, releases: BTreeMap::new() }
+        Self { reports, missing_members: missing, details: BTreeMap::new() }
     }
 
     /// The status of each node that replied.

@@ -182,6 +182,10 @@ table! {
         ZooKeeperCloseUnknownResult "zookeeper_close.unknown_result" Times "The result of a write was unknown."
         ZooKeeperCloseWatchMemory "zookeeper_close.watch_memory" Times "Watches exceeded their memory, and this client used the most."
 
+        AdminRefused "admin.refused" Times "Requests that the admin port refused for lack of TLS, credentials or a permission."
+        AdminWouldRefuse "admin.would_refuse" Times "Requests that the admin port allowed only because access is `log-only`."
+        AdminHandshakeFailed "admin.handshake_failed" Times "TLS handshakes on the admin port that failed or took too long."
+
         TlsHandshakes "tls.handshakes" Times "Completed TLS handshakes on the client port and between nodes."
         TlsHandshakeDropped "tls.handshake_dropped" Times "TLS handshakes that took too long, gave way to others, or were abandoned by the other side."
         TlsRefusedCertificate "tls.refused_certificate" Times "TLS handshakes in which either side refused the other's certificate."

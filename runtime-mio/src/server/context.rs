@@ -39,6 +39,10 @@ pub(super) struct Context {
 }
 
 impl Context {
+    pub(super) fn publish_access_mode(&self) {
+        self.shared.access_mode.store(self.replica.app().access().mode());
+    }
+
     pub(super) fn registry(&self) -> &Registry {
         self.poll.registry()
     }

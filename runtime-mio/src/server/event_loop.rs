@@ -104,6 +104,7 @@ impl EventLoop {
         outputs: Outputs<Store>,
         inbox: Receiver<LoopRequest>,
     ) -> Self {
+        cx.publish_access_mode();
         Self {
             clock,
             cx,
@@ -190,6 +191,7 @@ impl EventLoop {
         // Write to peers before submitting to the disk. Otherwise, the storage thread may take the
         // processor immediately, and delay the messages to peers.
         self.disk.submit_pending(&self.cx);
+        self.cx.publish_access_mode();
         self.write_ports(PortClass::Clients);
         self.sweep_slow_connections_if_due();
         self.handlers.clients.complete_local_requests();
@@ -494,7 +496,13 @@ impl EventLoop {
                 LoopRequest::Status(reply_sender) => {
                     let _ = reply_sender.try_send(self.cx.status());
                 }
+                LoopRequest::Authenticate(identity, reply_sender) => {
+                    let _ =
+                        reply_sender.send(self.cx.replica.app().access().authenticate(&identity));
+                }
                 LoopRequest::Copy(request) => {
+                    // The admin port checks the mode again when it has received the copy.
+                    self.cx.publish_access_mode();
                     self.backup.handle_request(&mut self.cx.replica, request)
                 }
                 LoopRequest::Observe(reply_sender) => {

@@ -13,7 +13,10 @@ use std::net::SocketAddr;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
+use tokio::sync::oneshot;
+use zabkeeper_core::api::{
+    AccessError, AccessMode, Authentication, Op, Refusal, RequestResult, Response, VerifiedIdentity,
+};
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::{ProbeResult, Status};
 
@@ -38,6 +41,7 @@ pub(super) enum LoopRequest {
     Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
     Status(SyncSender<Status>),
     Observe(SyncSender<Observation>),
+    Authenticate(VerifiedIdentity, oneshot::Sender<Result<Authentication, AccessError>>),
     Copy(CopyRequest),
     ProbeResults(Vec<ProbeResult>),
     Stop,
@@ -144,6 +148,24 @@ impl Handle {
         let dir = self.shared.data_dir.clone();
         observation.disk = self.shared.disk_space.query(move || disk_space(&dir));
         Some(observation)
+    }
+
+    /// The access mode in the node's state, as of the last iteration of the event loop.
+    pub(crate) fn access_mode(&self) -> AccessMode {
+        self.shared.access_mode.load()
+    }
+
+    /// Looks up an identity in the node's state. Unlike a query, this never blocks the thread, and
+    /// is answered whatever the node's role. The channel closes if the node cannot take the request.
+    pub(crate) fn authenticate(
+        &self,
+        identity: VerifiedIdentity,
+    ) -> oneshot::Receiver<Result<Authentication, AccessError>> {
+        let (reply_sender, reply) = oneshot::channel();
+        if self.inbox_sender.try_send(LoopRequest::Authenticate(identity, reply_sender)).is_ok() {
+            let _ = self.waker.wake();
+        }
+        reply
     }
 
     /// True if the event loop has ended. The storage threads may still write to the disk.

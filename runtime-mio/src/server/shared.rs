@@ -1,6 +1,7 @@
 //! The data that the event loop shares with other threads.
 
 use super::exit_reason::ExitReason;
+use super::monitoring::access_mode::SharedAccessMode;
 use super::monitoring::disk_space::DiskSpaceMonitor;
 use crate::config::ServerConfig;
 use crate::metrics::Metrics;
@@ -22,6 +23,7 @@ pub(super) struct ServerShared {
     pub(super) local_request_addr: SocketAddr,
     pub(super) zookeeper_addr: Option<SocketAddr>,
     pub(super) tls: Option<NodeTls>,
+    pub(super) access_mode: SharedAccessMode,
     pub(super) exit_reason: Mutex<Option<ExitReason>>,
 }
 
@@ -42,6 +44,7 @@ impl ServerShared {
             local_request_addr,
             zookeeper_addr,
             tls,
+            access_mode: SharedAccessMode::default(),
             exit_reason: Mutex::new(None),
         }
     }

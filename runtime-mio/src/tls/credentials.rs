@@ -8,7 +8,7 @@ use super::trust::{Trust, describe_refusal, unix_time};
 use super::verifiers::Verifier;
 use rustls::client::Resumption;
 use rustls::crypto::ring::Ticketer;
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
@@ -74,6 +74,7 @@ impl fmt::Display for CertificateSummary {
 
 pub(super) struct Credentials {
     pub(super) files: Files,
+    pub(super) certificate: CertificateDer<'static>,
     pub(super) summary: CertificateSummary,
     pub(super) trust: Arc<Trust>,
     /// Has new keys for session tickets, so that tickets do not outlive their CA.
@@ -111,6 +112,12 @@ impl Credentials {
         let internal = |error| TlsError::new("Tls", error);
         Ok(Self {
             files,
+            certificate: identity
+                .certified_key
+                .end_entity_cert()
+                .map_err(internal)?
+                .clone()
+                .into_owned(),
             accept_clients: accept_config(&trust, &identity, false).map_err(internal)?,
             accept_nodes: accept_config(&trust, &identity, true).map_err(internal)?,
             dial: dial_config(&trust, &identity).map_err(internal)?,

@@ -6,7 +6,9 @@ use super::lifetime::Expiry;
 use super::settings::ZOOKEEPER_PORT_CONFLICT;
 use super::trust::unix_time;
 use mio::Waker;
+use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -142,7 +144,8 @@ impl NodeTls {
     }
 
     /// Accepts only the certificates of nodes.
-    pub(crate) fn dial_config(&self) -> (Arc<ClientConfig>, ServerName<'static>) {
+    #[doc(hidden)]
+    pub fn dial_config(&self) -> (Arc<ClientConfig>, ServerName<'static>) {
         let credentials = self.credentials();
         (Arc::clone(&credentials.dial), credentials.server_name.clone())
     }
@@ -155,6 +158,14 @@ impl NodeTls {
     /// True if a chain is a node's, with the current CAs and time.
     pub(crate) fn still_trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
         self.identify(chain) == VerifiedIdentity::Node
+    }
+
+    /// True if the node's certificate is valid for a host name.
+    pub(crate) fn has_host_name(&self, host: &str) -> bool {
+        let credentials = self.credentials();
+        let certificate = ParsedCertificate::try_from(&credentials.certificate).ok();
+        let pair = certificate.zip(ServerName::try_from(host).ok());
+        pair.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
     }
 
     pub(crate) fn expiry(&self) -> Expiry {

@@ -1,8 +1,10 @@
 //! Requests a backup from the admin port of a node.
 
+use super::https::TlsConnector;
 use crate::exit::{Failure, NOT_EXECUTED};
 use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
 use crate::output::excerpt;
+use crate::tls_options::TlsArgs;
 use crate::{duration, env};
 use clap::Args;
 use std::fs::File;
@@ -11,9 +13,13 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use ureq::http::{HeaderValue, StatusCode};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, BodyReader};
+use zabkeeper_runtime_mio::client::parts::tls::{DialConfig, TlsFailure, format_token};
 use zabkeeper_runtime_mio::config::{AdminConfig, parse_listen_address};
 use zabkeeper_runtime_mio::text;
+use zabkeeper_runtime_mio::tls::TlsConfig;
 
 /// The admin port of the first node of `zabkeeper dev`.
 const DEV_ADMIN_ADDR: &str = "127.0.0.1:4214";
@@ -30,7 +36,7 @@ pub(crate) struct BackupSourceArgs {
     /// dev`]
     #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_address_list)]
     admin: Option<AddressList>,
-    /// The configuration file of a node, from which AdminAddr and AdminTokenFile are read
+    /// The configuration file of a node, from which AdminAddr, AdminTokenFile and Tls are read
     #[arg(long, value_name = "FILE", conflicts_with = "admin")]
     config: Option<PathBuf>,
     /// The file with the token of the admin port
@@ -40,14 +46,20 @@ pub(crate) struct BackupSourceArgs {
     /// variable ZABKEEPER_TIMEOUT, or 10s to connect and 60s afterwards]
     #[arg(long, value_name = "TIME", value_parser = duration::parse_timeout)]
     timeout: Option<Duration>,
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 #[derive(Clone, Debug)]
-struct AddressList(Vec<String>);
+struct AddressList {
+    addresses: Vec<String>,
+    has_https_url: bool,
+}
 
 /// The admin ports from which a backup can be requested.
 pub(crate) struct BackupSource {
     addresses: Vec<String>,
+    scheme: &'static str,
     authorization: Option<HeaderValue>,
     agent: Agent,
 }
@@ -55,40 +67,36 @@ pub(crate) struct BackupSource {
 impl BackupSource {
     pub(crate) fn new(args: &BackupSourceArgs) -> Result<Self, Failure> {
         let mut token_file = args.token_file.clone();
+        let mut node_tls = None;
         let addresses = match (&args.admin, &args.config) {
-            (Some(list), _) => list.0.clone(),
+            (Some(list), _) => list.addresses.clone(),
             (None, Some(file)) => {
                 let config = AdminConfig::load(file).map_err(Failure::usage)?.ok_or_else(|| {
                     let remedy = "add it and restart the node, or name an admin port with --admin";
                     Failure::usage(format_args!("{} has no AdminAddr: {remedy}", file.display()))
                 })?;
                 token_file = token_file.or(config.token_file);
+                node_tls = config.tls;
                 vec![wildcard_to_loopback(config.addr)]
             }
             (None, None) => vec![default_address()?],
         };
-        let timeout = match args.timeout {
-            Some(timeout) => Some(timeout),
-            None => {
-                env::parse_var(TIMEOUT_ENV_VAR, duration::parse_timeout).map_err(Failure::usage)?
-            }
+        let tls = match args.tls.resolve()? {
+            Some(settings) => Some(settings.load()?.dial_config()),
+            None => node_tls.as_ref().map(node_dial_config).transpose()?,
         };
-        let connect_timeout = Some(timeout.unwrap_or(DEFAULT_TIMEOUT));
-        let read_timeout = Some(timeout.unwrap_or(DEFAULT_READ_TIMEOUT));
-        let config = Agent::config_builder()
-            // The token and the data must go nowhere else, whatever `http_proxy` says.
-            .proxy(None)
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .max_response_header_size(MAX_TEXT_BYTES)
-            .timeout_resolve(connect_timeout)
-            .timeout_connect(connect_timeout)
-            .timeout_send_request(read_timeout)
-            .timeout_recv_response(read_timeout)
-            .timeout_per_read(read_timeout)
-            .build();
-        let authorization = token_file.as_deref().map(read_auth_header).transpose()?;
-        Ok(Self { addresses, authorization, agent: config.into() })
+        if tls.is_none() && args.admin.as_ref().is_some_and(|list| list.has_https_url) {
+            return Err(Failure::usage(
+                "https:// needs the directory with ca.crt: add --tls DIR, or set ZABKEEPER_TLS",
+            ));
+        }
+        let authorization = match (&token_file, tls.as_ref().and_then(|tls| tls.token)) {
+            (Some(file), _) => Some(read_auth_header(file)?),
+            (None, Some(token)) => auth_header(&format_token(&token)),
+            (None, None) => None,
+        };
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        Ok(Self { addresses, scheme, authorization, agent: create_agent(args.timeout, tls)? })
     }
 
     /// Returns the backup of the first node that sends one.
@@ -107,7 +115,7 @@ impl BackupSource {
     }
 
     fn request(&self, address: &str) -> Result<BodyReader<'static>, String> {
-        let mut request = self.agent.get(format!("http://{address}/v1/backup"));
+        let mut request = self.agent.get(format!("{}://{address}/v1/backup", self.scheme));
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
@@ -124,6 +132,39 @@ impl BackupSource {
     }
 }
 
+fn create_agent(timeout: Option<Duration>, tls: Option<DialConfig>) -> Result<Agent, Failure> {
+    let timeout = match timeout {
+        Some(timeout) => Some(timeout),
+        None => env::parse_var(TIMEOUT_ENV_VAR, duration::parse_timeout).map_err(Failure::usage)?,
+    };
+    let connect_timeout = Some(timeout.unwrap_or(DEFAULT_TIMEOUT));
+    let read_timeout = Some(timeout.unwrap_or(DEFAULT_READ_TIMEOUT));
+    let config = Agent::config_builder()
+        // The token and the data must go nowhere else, whatever `http_proxy` says.
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .max_response_header_size(MAX_TEXT_BYTES)
+        .timeout_resolve(connect_timeout)
+        .timeout_connect(connect_timeout)
+        .timeout_send_request(read_timeout)
+        .timeout_recv_response(read_timeout)
+        .timeout_per_read(read_timeout)
+        .build();
+    let Some(tls) = tls else { return Ok(config.into()) };
+    let connector = Connector::<()>::chain(TcpConnector::default(), TlsConnector(tls));
+    Ok(Agent::with_parts(config, connector, DefaultResolver::default()))
+}
+
+/// Connects as the node of a configuration file does. That is no admin, so it needs a token too.
+fn node_dial_config(config: &TlsConfig) -> Result<DialConfig, Failure> {
+    let tls = config.open().map_err(|error| {
+        Failure::usage(format_args!("{error}. To use other files than the node's, add --tls DIR"))
+    })?;
+    let (config, server_name) = tls.dial_config();
+    Ok(DialConfig::new(config, server_name))
+}
+
 fn describe_http_error(error: ureq::Error) -> String {
     const ADMIN_PORT_HINT: &str =
         "--admin must name the admin port of a node, which AdminAddr enables";
@@ -132,6 +173,7 @@ fn describe_http_error(error: ureq::Error) -> String {
         ureq::Error::Protocol(_) | ureq::Error::LargeResponseHeader(..) => {
             format!("the answer is not HTTP; {ADMIN_PORT_HINT}")
         }
+        ureq::Error::Io(error) if TlsFailure::of(&error).is_some() => error.to_string(),
         ureq::Error::Io(error) => format!("{error}; {ADMIN_PORT_HINT}"),
         error => format!("{error}; {ADMIN_PORT_HINT}"),
     }
@@ -139,11 +181,11 @@ fn describe_http_error(error: ureq::Error) -> String {
 
 fn parse_address_list(text: &str) -> Result<AddressList, String> {
     let mut addresses = Vec::new();
+    let mut has_https_url = false;
     for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-        if item.starts_with("https://") {
-            return Err("the admin port does not support TLS; use http://".to_owned());
-        }
-        let host_port = item.strip_prefix("http://").unwrap_or(item);
+        has_https_url |= item.starts_with("https://");
+        let host_port =
+            item.strip_prefix("http://").or(item.strip_prefix("https://")).unwrap_or(item);
         let host_port = host_port.trim_end_matches("/v1/backup").trim_end_matches('/');
         // In a URL, these characters would change which host gets the request.
         if host_port.contains(['@', '?', '#']) {
@@ -154,7 +196,7 @@ fn parse_address_list(text: &str) -> Result<AddressList, String> {
     if addresses.is_empty() {
         Err("it is empty; write it as host:port".to_owned())
     } else {
-        Ok(AddressList(addresses))
+        Ok(AddressList { addresses, has_https_url })
     }
 }
 
@@ -197,8 +239,13 @@ fn read_auth_header(file: &Path) -> Result<HeaderValue, Failure> {
         .and_then(|file| file.take(MAX_TEXT_BYTES as u64).read_to_end(&mut bytes))
         .map_err(|error| invalid(error.to_string()))?;
     let token = text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
-    HeaderValue::from_bytes(format!("Bearer {}", token.trim()).as_bytes())
-        .map_err(|_| invalid("the token must be a single line of text".to_owned()))
+    auth_header(&token).ok_or_else(|| invalid("the token must be a single line of text".to_owned()))
+}
+
+fn auth_header(token: &str) -> Option<HeaderValue> {
+    let mut header = HeaderValue::from_bytes(format!("Bearer {}", token.trim()).as_bytes()).ok()?;
+    header.set_sensitive(true);
+    Some(header)
 }
 
 #[cfg(test)]
@@ -209,11 +256,14 @@ mod tests {
     fn admin_address_accepts_node_address_formats() {
         for text in ["5004", "127.0.0.1:5004", "http://127.0.0.1:5004/", "0.0.0.0:5004", " :5004,"]
         {
-            assert_eq!(parse_address_list(text).unwrap().0, ["127.0.0.1:5004"], "{text}");
+            assert_eq!(parse_address_list(text).unwrap().addresses, ["127.0.0.1:5004"], "{text}");
         }
         let list = parse_address_list("a:1, http://b:2/v1/backup,[::]:3").unwrap();
-        assert_eq!(list.0, ["a:1", "b:2", "[::1]:3"]);
-        for text in ["", "host", "a:0", "https://a:1", "http://a:1/x", "a@b:1", "a:1 b:2"] {
+        assert_eq!(list.addresses, ["a:1", "b:2", "[::1]:3"]);
+        assert!(
+            !list.has_https_url && parse_address_list("a:1,https://b:2").unwrap().has_https_url
+        );
+        for text in ["", "host", "a:0", "ftp://a:1", "http://a:1/x", "a@b:1", "a:1 b:2"] {
             assert!(parse_address_list(text).is_err(), "{text}");
         }
     }

@@ -5,9 +5,10 @@ use crate::exit::{Failure, OTHER_FAILURE, USAGE_ERROR, unreadable_file_error};
 use crate::output::{self, OutputFormat, printable};
 use clap::Args;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::{Acl, AclEntry, Permissions};
+use zabkeeper_core::api::{AccessMode, Acl, AclEntry, KeyValue, Permissions};
 use zabkeeper_runtime_mio::backup::{
     BackupHeader, StoppedNode, StoppedNodeError, StoredKeys, read_keys,
 };
@@ -34,13 +35,18 @@ pub(crate) struct InspectArgs {
 }
 
 pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
-    let (header, StoredKeys { keys: entries, acls, .. }) =
+    let (header, StoredKeys { keys: entries, acls, access_mode, user_count, role_count, .. }) =
         if args.file.is_dir() { read_data_dir(&args.file)? } else { read_backup(&args.file)? };
     let keys = entries.iter().filter(|entry| !entry.path.is_root()).count();
     let mut out = BufWriter::new(io::stdout().lock());
     match args.output {
         OutputFormat::Text => {
             writeln!(out, "revision {}, {}", header.revision, output::pluralize(keys, "key"))?;
+            if access_mode != AccessMode::Off || user_count + role_count > 0 {
+                let users = output::pluralize(user_count, "user");
+                let roles = output::pluralize(role_count, "role");
+                writeln!(out, "access {access_mode}, {users}, {roles}")?;
+            }
             writeln!(
                 out,
                 "saved by {} of {}",
@@ -54,16 +60,32 @@ pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
             }
         }
         OutputFormat::Json if !args.values => {
-            writeln!(out, "{}", json!({"head": header, "keys": keys}))?
+            let summary = json!({
+                "head": header,
+                "keys": keys,
+                "access": access_mode.to_string(),
+                "users": user_count,
+                "roles": role_count,
+            });
+            writeln!(out, "{summary}")?;
         }
         OutputFormat::Json => {}
     }
-    if !args.values {
-        return Ok(out.flush()?);
+    if args.values {
+        print_values(&entries, &acls, args.output, &mut out)?;
     }
-    for entry in &entries {
+    Ok(out.flush()?)
+}
+
+fn print_values(
+    entries: &[KeyValue],
+    acls: &BTreeMap<u32, Acl>,
+    format: OutputFormat,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    for entry in entries {
         let acl = acls.get(&entry.stat.access.list).map(describe_acl);
-        match args.output {
+        match format {
             OutputFormat::Json => {
                 let mut fields = output::key_json(entry);
                 if let Some(acl) = acl {
@@ -81,7 +103,7 @@ pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
             }
         }
     }
-    Ok(out.flush()?)
+    Ok(())
 }
 
 /// The entries in the notation of zkCli's `setAcl`, without the hashes of passwords.

@@ -4,6 +4,7 @@
 mod atomic_file;
 mod download;
 mod files;
+mod https;
 pub(crate) mod inspect;
 pub(crate) mod recover;
 pub(crate) mod restore;
@@ -28,9 +29,11 @@ Examples:
   zabkeeper backup today.zkb --admin 5004                # on the machine of the node
   zabkeeper backup today.zkb --config zabkeeper.json     # the same, with the node's configuration
   zabkeeper backup - --admin 10.0.0.1:5004 --token-file token | gzip > today.zkb.gz
+  zabkeeper backup today.zkb --admin 10.0.0.1:5004 --tls certs/admin
 
 You need the token if the node has an AdminTokenFile. Without this file, the node sends backups only
-to its own machine, at a loopback address. A node sends one backup at a time.
+to its own machine, at a loopback address. A node that requires TLS, or has access control on, needs
+the certificate or token of an admin in any case. A node sends one backup at a time.
 
 To restore a compressed backup, run `gunzip today.zkb.gz` first.")]
 pub(crate) struct BackupArgs {

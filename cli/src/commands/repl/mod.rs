@@ -228,7 +228,7 @@ impl Repl {
             "list" | "ls" => self.list(words)?,
             "status" if !words.is_empty() => self.run_subcommand("status", &words)?,
             "status" => {
-                let status = ClusterStatus::query(&self.options.clone().into())?;
+                let status = ClusterStatus::query_with_options(&self.options)?;
                 status::print(&status, self.connect.output, &mut io::stdout().lock())?;
                 if status.leader().is_none() {
                     return Err(Failure::new(NOT_EXECUTED, status.no_leader_reason()));

@@ -66,6 +66,16 @@ impl AccessTable {
         self.version
     }
 
+    /// The number of users, without the built-in `admin`.
+    pub fn user_count(&self) -> usize {
+        self.users.len()
+    }
+
+    /// The number of roles.
+    pub fn role_count(&self) -> usize {
+        self.roles.len()
+    }
+
     /// Finds the caller for an identity. A certificate whose user has no record is
     /// [`Caller::Anonymous`].
     ///

@@ -1,0 +1,165 @@
+//! Applies the policy to each request, and reports refusals.
+
+use super::audit::AuditLog;
+use super::headers::{bearer_token, is_local};
+use super::policy::{CredentialProblem, Denial, Operation, Policy};
+use super::sender::{Authenticator, HttpClient, Sender};
+use crate::admin_port::node::NodeMonitor;
+use crate::admin_port::response::HttpError;
+use crate::config::AdminConfig;
+use crate::metrics::Counter;
+use crate::tls::{NodeTls, describe_refusal};
+use hyper::http::request::Parts;
+use std::io;
+use std::net::SocketAddr;
+use zabkeeper_core::api::AccessMode;
+
+#[derive(Debug)]
+pub(in crate::admin_port) struct AccessControl {
+    authenticator: Authenticator,
+    audit_log: AuditLog,
+}
+
+/// A request that has passed the check.
+pub(in crate::admin_port) struct Permit<'a> {
+    request: AccessRequest<'a>,
+    policy: Policy,
+    sender: Sender,
+}
+
+struct AccessRequest<'a> {
+    control: &'a AccessControl,
+    node: &'a NodeMonitor,
+    client: &'a HttpClient,
+    head: &'a Parts,
+    operation: Operation,
+}
+
+impl AccessControl {
+    pub(in crate::admin_port) fn new(config: &AdminConfig, tls: Option<NodeTls>) -> Self {
+        Self { authenticator: Authenticator::new(config, tls), audit_log: AuditLog::default() }
+    }
+
+    pub(in crate::admin_port) async fn authorize<'a>(
+        &'a self,
+        node: &'a NodeMonitor,
+        client: &'a HttpClient,
+        head: &'a Parts,
+        operation: Operation,
+    ) -> Result<Permit<'a>, HttpError> {
+        let request = AccessRequest { control: self, node, client, head, operation };
+        let (policy, sender) = request.check().await?;
+        if policy.mode == AccessMode::LogOnly
+            && let Err(denial) =
+                (Policy { mode: AccessMode::On, ..policy }).check(operation, sender.privilege)
+        {
+            request.audit(Counter::AdminWouldRefuse, "would refuse", &sender, denial);
+        }
+        Ok(Permit { request, policy, sender })
+    }
+
+    pub(in crate::admin_port) fn audit_failed_handshake(
+        &self,
+        node: &NodeMonitor,
+        client_addr: SocketAddr,
+        error: &io::Error,
+    ) {
+        count(node, Counter::AdminHandshakeFailed);
+        // Other errors mean that the client has left, or was too slow.
+        if let Some(error) = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
+            let subject = match error {
+                rustls::Error::InvalidCertificate(_) => "the admin port refused a certificate",
+                _ => "a TLS handshake failed on the admin port",
+            };
+            let details = format!("from {client_addr}: {}", describe_refusal(error));
+            self.audit_log.record(subject.to_owned(), &details);
+        }
+    }
+}
+
+impl AccessRequest<'_> {
+    async fn check(&self) -> Result<(Policy, Sender), HttpError> {
+        let stranger = Sender::stranger(CredentialProblem::Missing);
+        let policy = self.policy();
+        let is_open = policy.check(self.operation, stranger.privilege).is_ok();
+        let sender = if self.needs_sender(policy, is_open) {
+            match self.control.authenticator.identify(self.node, self.client, self.head).await {
+                Ok(sender) => sender,
+                Err(_) if is_open => stranger,
+                Err(error) => return Err(error),
+            }
+        } else {
+            stranger
+        };
+        // The modes may have changed during the lookup.
+        let policy = self.policy();
+        match policy.check(self.operation, sender.privilege) {
+            Ok(()) => Ok((policy, sender)),
+            Err(denial) => {
+                self.audit(Counter::AdminRefused, "refused", &sender, denial);
+                Err(policy.explain(denial))
+            }
+        }
+    }
+
+    /// A lookup waits for a file or for the node, so it is skipped where it cannot matter.
+    fn needs_sender(&self, policy: Policy, is_open: bool) -> bool {
+        if policy.requires_tls && !policy.is_encrypted {
+            return false;
+        }
+        let has_credentials = self.client.has_certificate() || bearer_token(self.head).is_some();
+        match self.operation {
+            Operation::Page => false,
+            Operation::Probe => has_credentials && policy.is_restricted(),
+            _ => !is_open || (has_credentials && policy.mode == AccessMode::LogOnly),
+        }
+    }
+
+    fn policy(&self) -> Policy {
+        let Authenticator { tls, token_file, .. } = &self.control.authenticator;
+        Policy {
+            requires_tls: tls.as_ref().is_some_and(|tls| tls.mode().requires_client_tls()),
+            // Until a node is attached, the port has nothing to show.
+            mode: self.node.attached_node().map(|it| it.handle.access_mode()).unwrap_or_default(),
+            has_token_file: token_file.is_some(),
+            is_encrypted: self.client.certificates.is_some(),
+            is_local: is_local(self.client.addr, self.head),
+        }
+    }
+
+    fn audit(&self, counter: Counter, verb: &str, sender: &Sender, denial: Denial) {
+        count(self.node, counter);
+        let operation = self.operation.name();
+        let subject =
+            format!("the admin port {verb} a {operation} by {} ({})", sender.name, denial.reason());
+        self.control.audit_log.record(subject, &format!("from {}", self.client.addr));
+    }
+}
+
+impl Permit<'_> {
+    /// True if the sender may also do `operation`.
+    pub(in crate::admin_port) fn allows(&self, operation: Operation) -> bool {
+        self.policy.check(operation, self.sender.privilege).is_ok()
+    }
+
+    /// Repeats the check with the node's current state.
+    pub(in crate::admin_port) async fn confirm(&self) -> Result<(), HttpError> {
+        self.request.check().await.map(drop)
+    }
+
+    /// Fails if the permission was revoked before this call, even if this node did not know it yet.
+    pub(in crate::admin_port) async fn confirm_with_leader(&self) -> Result<(), HttpError> {
+        if self.sender.has_record {
+            self.request.control.authenticator.catch_up(self.request.node).await?;
+            self.confirm().await?;
+        }
+        Ok(())
+    }
+}
+
+/// Only the admin port's own thread may call this, because a counter has a single writer.
+fn count(node: &NodeMonitor, counter: Counter) {
+    if let Some(running) = node.attached_node() {
+        running.handle.metrics().increment(counter);
+    }
+}

@@ -1,0 +1,12 @@
+//! Decides who may read, change the ensemble and download backups.
+
+mod audit;
+mod control;
+mod headers;
+mod policy;
+mod sender;
+mod token_file;
+
+pub(super) use control::{AccessControl, Permit};
+pub(super) use policy::Operation;
+pub(super) use sender::HttpClient;

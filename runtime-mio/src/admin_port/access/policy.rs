@@ -1,0 +1,236 @@
+//! The rules that decide which sender may do what.
+
+use crate::admin_port::response::HttpError;
+use hyper::StatusCode;
+use zabkeeper_core::api::AccessMode;
+
+/// The kinds of requests, by what they need.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::admin_port) enum Operation {
+    /// `/livez` and `/readyz`, without the reasons.
+    Probe,
+    /// The status page, which contains no data.
+    Page,
+    Read,
+    /// The node's log, which the client port shows to nobody.
+    ReadLog,
+    /// A read that makes nodes test their disks and ports.
+    Diagnose,
+    Change,
+    Backup,
+}
+
+impl Operation {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Probe | Self::Page | Self::Read | Self::ReadLog => "read",
+            Self::Diagnose => "safe-to-stop request",
+            Self::Change => "change of members",
+            Self::Backup => "backup",
+        }
+    }
+}
+
+/// What the sender of a request has proven.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Privilege {
+    None(CredentialProblem),
+    /// A valid certificate, whose user has no record.
+    Certificate,
+    User,
+    Node,
+    Admin,
+}
+
+/// The reason why a sender has proven nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum CredentialProblem {
+    Missing,
+    Unknown,
+    /// The certificate has expired since the handshake, or its CA was replaced.
+    UntrustedCertificate,
+    CrossOrigin,
+    UnusableTokenFile,
+}
+
+/// The reason why a request is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Denial {
+    TlsRequired,
+    Unauthenticated(CredentialProblem),
+    UserRequired,
+    AdminRequired,
+}
+
+/// All facts that decide about a request, except for its sender's credentials.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Policy {
+    /// True if `Tls.Mode` is `require`.
+    pub(super) requires_tls: bool,
+    pub(super) mode: AccessMode,
+    pub(super) has_token_file: bool,
+    pub(super) is_encrypted: bool,
+    /// True if the request comes directly from this machine.
+    pub(super) is_local: bool,
+}
+
+impl Policy {
+    /// True if reads need credentials.
+    pub(super) fn is_restricted(self) -> bool {
+        self.requires_tls || self.is_enforced()
+    }
+
+    fn is_enforced(self) -> bool {
+        !matches!(self.mode, AccessMode::Off | AccessMode::LogOnly)
+    }
+
+    pub(super) fn check(self, operation: Operation, privilege: Privilege) -> Result<(), Denial> {
+        if operation == Operation::Probe {
+            return Ok(());
+        }
+        if self.requires_tls && !self.is_encrypted {
+            return Err(Denial::TlsRequired);
+        }
+        let is_open = match operation {
+            Operation::Probe | Operation::Page => true,
+            Operation::Read | Operation::ReadLog | Operation::Diagnose => !self.is_restricted(),
+            Operation::Backup => !self.is_restricted() && self.is_local && !self.has_token_file,
+            Operation::Change => false,
+        };
+        match (operation, privilege) {
+            _ if is_open => Ok(()),
+            (_, Privilege::Admin) => Ok(()),
+            (_, Privilege::None(problem)) => Err(Denial::Unauthenticated(problem)),
+            (Operation::Read | Operation::Diagnose, _) if !self.is_enforced() => Ok(()),
+            (Operation::Read, Privilege::Certificate) => Err(Denial::UserRequired),
+            (Operation::Read, _) | (Operation::Diagnose, Privilege::Node) => Ok(()),
+            _ => Err(Denial::AdminRequired),
+        }
+    }
+
+    /// The response to a refused request.
+    pub(super) fn explain(self, denial: Denial) -> HttpError {
+        let forbidden = |text| HttpError::new(StatusCode::FORBIDDEN, text);
+        let unauthorized = |text| HttpError::new(StatusCode::UNAUTHORIZED, text);
+        let problem = match denial {
+            Denial::TlsRequired => {
+                return forbidden("this node requires TLS: use https://, or the option --tls");
+            }
+            Denial::UserRequired => {
+                return forbidden("the certificate names no user; see `zabkeeper user add`");
+            }
+            Denial::AdminRequired => {
+                return forbidden(
+                    "this request needs the permission admin: use an admin's certificate or \
+                     token, or the token in AdminTokenFile",
+                );
+            }
+            Denial::Unauthenticated(problem) => problem,
+        };
+        match problem {
+            CredentialProblem::CrossOrigin => forbidden(
+                "a browser's certificate counts only for this port's own page, opened by an IP \
+                 address or by a name in the node's certificate",
+            ),
+            CredentialProblem::UntrustedCertificate => {
+                unauthorized("the certificate has expired, or its CA is no longer trusted")
+            }
+            CredentialProblem::UnusableTokenFile if !self.is_restricted() => {
+                forbidden("the node cannot use its AdminTokenFile; see its log")
+            }
+            CredentialProblem::Missing if self.is_encrypted => unauthorized(
+                "present a client certificate, or send the header `Authorization: Bearer TOKEN`",
+            ),
+            _ if self.is_encrypted => unauthorized(
+                "the token or certificate belongs to no user; it may have been revoked",
+            ),
+            _ if self.is_restricted() => unauthorized(
+                "access control is on: use https:// or the option --tls, with a user's \
+                 certificate or token",
+            ),
+            _ if self.has_token_file => unauthorized(
+                "send the header `Authorization: Bearer TOKEN` with the token of this node",
+            ),
+            _ => forbidden(
+                "set AdminTokenFile in the configuration of this node to allow this request",
+            ),
+        }
+    }
+}
+
+impl Denial {
+    /// The reason, for the audit log.
+    pub(super) const fn reason(self) -> &'static str {
+        match self {
+            Self::TlsRequired => "plain HTTP",
+            Self::UserRequired => "no such user",
+            Self::AdminRequired => "lacks the permission admin",
+            Self::Unauthenticated(problem) => match problem {
+                CredentialProblem::Missing => "no certificate or token",
+                CredentialProblem::Unknown => "unknown certificate or token",
+                CredentialProblem::UntrustedCertificate => "certificate no longer trusted",
+                CredentialProblem::CrossOrigin => "caused by a page of another origin",
+                CredentialProblem::UnusableTokenFile => "unusable AdminTokenFile",
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OPEN: Policy = Policy {
+        requires_tls: false,
+        mode: AccessMode::Off,
+        has_token_file: false,
+        is_encrypted: true,
+        is_local: true,
+    };
+
+    /// For probe, page, read, log, diagnosis, change and backup, the initials of the privileges
+    /// that suffice. `-` is a sender without credentials.
+    fn allowed(policy: Policy) -> String {
+        use Operation::{Backup, Change, Diagnose, Page, Probe, Read, ReadLog};
+        let privileges = [
+            ('-', Privilege::None(CredentialProblem::Missing)),
+            ('c', Privilege::Certificate),
+            ('u', Privilege::User),
+            ('n', Privilege::Node),
+            ('a', Privilege::Admin),
+        ];
+        let initials = |operation| {
+            let passed = privileges.iter().filter(|it| policy.check(operation, it.1).is_ok());
+            passed.map(|(initial, _)| initial).collect::<String>()
+        };
+        [Probe, Page, Read, ReadLog, Diagnose, Change, Backup].map(initials).join("|")
+    }
+
+    #[test]
+    fn without_restrictions_only_changes_and_remote_backups_need_an_admin() {
+        for mode in [AccessMode::Off, AccessMode::LogOnly] {
+            let open = Policy { mode, ..OPEN };
+            assert_eq!(allowed(open), "-cuna|-cuna|-cuna|-cuna|-cuna|a|-cuna");
+            for policy in
+                [Policy { is_local: false, ..open }, Policy { has_token_file: true, ..open }]
+            {
+                assert_eq!(allowed(policy), "-cuna|-cuna|-cuna|-cuna|-cuna|a|a");
+            }
+        }
+    }
+
+    #[test]
+    fn require_leaves_only_probes_to_plain_http_and_the_page_to_strangers() {
+        let required = Policy { requires_tls: true, ..OPEN };
+        assert_eq!(allowed(required), "-cuna|-cuna|cuna|a|cuna|a|a");
+        assert_eq!(allowed(Policy { is_encrypted: false, ..required }), "-cuna||||||");
+    }
+
+    #[test]
+    fn access_on_needs_a_user_in_every_tls_mode() {
+        for requires_tls in [false, true] {
+            let policy = Policy { requires_tls, mode: AccessMode::On, ..OPEN };
+            assert_eq!(allowed(policy), "-cuna|-cuna|una|a|na|a|a");
+        }
+    }
+}
