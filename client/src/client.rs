@@ -313,6 +313,11 @@ impl Client {
                         state_machine.on_connected(now, conn, ensemble, out);
                     });
                 }
+                SocketEvent::Denied(conn, reason) => {
+                    self.run_state_machine(|state_machine, now, out| {
+                        state_machine.on_handshake_refused(now, conn, reason, out);
+                    });
+                }
                 SocketEvent::MixedEnsembles(nodes) => {
                     self.fail_all_requests(&ClientError::MixedEnsembles(nodes))
                 }
@@ -429,6 +434,10 @@ impl Client {
             }
             RequestResult::Refused(Refusal::TimedOut) => {
                 Err(self.sockets.endpoints().timeout_error(timeout))
+            }
+            // The state machine knows a failed TLS handshake only as this refusal.
+            RequestResult::Refused(reason @ Refusal::AuthenticationRequired) => {
+                Err(self.sockets.endpoints().denial().unwrap_or(reason.into()))
             }
             RequestResult::Refused(reason) => Err(reason.into()),
             RequestResult::Invalid(reason) if reason == ENSEMBLE_REPLACED_MESSAGE => {

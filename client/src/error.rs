@@ -6,6 +6,8 @@ use zabkeeper_core::api::{AccessError, CommandError, Refusal, RejectReason, Sess
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::RefuseReason;
 
+const PERMISSION_DENIED_MESSAGE: &str = "permission denied: the roles of this user, or the ZooKeeper \
+    ACL of a key, do not permit this; `zabkeeper access explain` shows what the roles grant";
 const AUTHENTICATION_REQUIRED_MESSAGE: &str = "the client has no certificate or token, or its token \
     is unknown or revoked; put a valid one into the directory of --tls or ZABKEEPER_TLS";
 const TLS_REQUIRED_MESSAGE: &str = "the node requires TLS; name a directory with ca.crt and a \
@@ -83,6 +85,18 @@ impl From<Refusal> for ClientError {
 }
 
 impl ClientError {
+    /// True if the request has failed because of TLS, authentication or permissions. It was not
+    /// executed, and another attempt fails until an operator removes the cause.
+    pub const fn is_denial(&self) -> bool {
+        matches!(
+            self,
+            Self::PermissionDenied
+                | Self::AuthenticationRequired
+                | Self::TlsRequired
+                | Self::Tls(_)
+        )
+    }
+
     /// Creates the error for a failure to poll the sockets.
     pub(super) fn from_poll_error(error: io::Error) -> Self {
         Self::Options(format!("cannot wait for sockets: {error}"))
@@ -147,11 +161,7 @@ impl fmt::Display for ClientError {
                  only the nodes of one ensemble. If these nodes should form one, stop those with \
                  the wrong data, and add them again with empty data directories and Join"
             ),
-            Self::PermissionDenied => write!(
-                f,
-                "permission denied: the roles of this user, or the ZooKeeper ACL of a key, do not \
-                 permit this; `zabkeeper access explain` shows what the roles grant"
-            ),
+            Self::PermissionDenied => f.write_str(PERMISSION_DENIED_MESSAGE),
             Self::AuthenticationRequired => {
                 write!(f, "certainly not done: {AUTHENTICATION_REQUIRED_MESSAGE}")
             }
@@ -164,6 +174,16 @@ impl fmt::Display for ClientError {
                  sessions are no longer valid; read the key again"
             ),
         }
+    }
+}
+
+/// `None` if the refusal is not about TLS, authentication or permissions.
+pub(super) const fn describe_denial(reason: Refusal) -> Option<&'static str> {
+    match reason {
+        Refusal::PermissionDenied => Some(PERMISSION_DENIED_MESSAGE),
+        Refusal::AuthenticationRequired => Some(AUTHENTICATION_REQUIRED_MESSAGE),
+        Refusal::TlsRequired => Some(TLS_REQUIRED_MESSAGE),
+        _ => None,
     }
 }
 

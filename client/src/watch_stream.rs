@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant as StdInstant};
-use zabkeeper_core::api::{Op, RequestResult, Response, Watch};
+use zabkeeper_core::api::{Op, Refusal, RequestResult, Response, Watch};
 use zabkeeper_core::client::{Action, Event, Position, WatchEvent, Watcher};
 use zabkeeper_core::types::{ClusterId, Instant, Micros, Revision};
 
@@ -192,8 +192,8 @@ impl WatchStream {
     }
 
     /// Waits up to `timeout` for the next event. Returns `None` if there is none in this time.
-    /// Fails if the endpoints belong to different ensembles, or if the watch needs the current state
-    /// and an ACL forbids reading it.
+    /// Fails if the endpoints belong to different ensembles, or with a
+    /// [denial](ClientError::is_denial). A further call tries again.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
         self.exclude_caller_pause_from_clock();
         let result = self.wait_for_event(timeout);
@@ -257,37 +257,60 @@ impl WatchStream {
             // previous wait.
             let previous_poll_at =
                 std::mem::replace(&mut self.last_poll_at, self.clock.monotonic());
-            let mut mixed_ensembles = None;
-            let mut has_received = false;
-            for socket_event in socket_events.map_err(ClientError::from_poll_error)? {
-                if let SocketEvent::Event(Event::Received { .. }) = &socket_event {
-                    self.last_message_at = previous_poll_at;
-                    has_received = true;
-                }
-                match socket_event {
-                    SocketEvent::Event(event) => self.handle(event),
-                    SocketEvent::Progress(conn) => {
-                        self.watcher.on_transfer_progress(self.now(), conn)
-                    }
-                    SocketEvent::Connected(conn, ensemble) => {
-                        self.run_watcher(|watcher, now, out, events| {
-                            watcher.on_connected(now, conn, ensemble, out, events);
-                        })
-                    }
-                    SocketEvent::MixedEnsembles(nodes) => mixed_ensembles = Some(nodes),
-                }
-            }
-            if let Some(nodes) = mixed_ensembles {
-                return Err(ClientError::MixedEnsembles(nodes));
-            }
-            if has_received && self.failure() == Some(ClientError::PermissionDenied) {
-                return Err(ClientError::PermissionDenied);
-            }
+            let socket_events = socket_events.map_err(ClientError::from_poll_error)?;
+            self.handle_socket_events(socket_events, previous_poll_at)?;
             self.handle(Event::Tick);
             if remaining == Some(Duration::ZERO) && self.pending_events.is_empty() {
                 return Ok(None);
             }
         }
+    }
+
+    fn handle_socket_events(
+        &mut self,
+        socket_events: Vec<SocketEvent>,
+        previous_poll_at: Instant,
+    ) -> Result<(), ClientError> {
+        let mut mixed_ensembles = None;
+        let mut may_be_denied = false;
+        for socket_event in socket_events {
+            match socket_event {
+                SocketEvent::Event(event) => {
+                    if let Event::Received { .. } = event {
+                        self.last_message_at = previous_poll_at;
+                    }
+                    may_be_denied = true;
+                    self.handle(event);
+                }
+                SocketEvent::Denied(conn, reason) => {
+                    may_be_denied = true;
+                    self.run_watcher(|watcher, now, out, events| {
+                        watcher.on_handshake_refused(now, conn, reason, out, events);
+                    });
+                }
+                SocketEvent::Progress(conn) => self.watcher.on_transfer_progress(self.now(), conn),
+                SocketEvent::Connected(conn, ensemble) => {
+                    self.run_watcher(|watcher, now, out, events| {
+                        watcher.on_connected(now, conn, ensemble, out, events);
+                    })
+                }
+                SocketEvent::MixedEnsembles(nodes) => mixed_ensembles = Some(nodes),
+            }
+        }
+        if let Some(nodes) = mixed_ensembles {
+            return Err(ClientError::MixedEnsembles(nodes));
+        }
+        match self.denial() {
+            Some(denial) if may_be_denied => Err(denial),
+            _ => Ok(()),
+        }
+    }
+
+    /// Other endpoints may accept credentials that one node has refused, but not grant permissions
+    /// that it has refused.
+    fn denial(&self) -> Option<ClientError> {
+        let error = self.sockets.endpoints().fail_fast_error().filter(ClientError::is_denial);
+        error.or_else(|| self.failure().filter(|error| *error == ClientError::PermissionDenied))
     }
 
     /// The reason why the watch cannot report anything: no endpoint can be reached, or no node
@@ -298,7 +321,10 @@ impl WatchStream {
         }
         match self.watcher.last_refusal() {
             None => None,
-            Some(RequestResult::Refused(reason)) => Some(ClientError::Refused((*reason).into())),
+            Some(RequestResult::Refused(reason @ Refusal::AuthenticationRequired)) => {
+                Some(self.sockets.endpoints().denial().unwrap_or((*reason).into()))
+            }
+            Some(RequestResult::Refused(reason)) => Some((*reason).into()),
             Some(RequestResult::Invalid(reason)) => Some(ClientError::Invalid(reason.clone())),
             Some(RequestResult::Done { response: Response::PermissionDenied, .. }) => {
                 Some(ClientError::PermissionDenied)

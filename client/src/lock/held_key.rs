@@ -315,16 +315,16 @@ fn start_session_client(
 
 /// True if another attempt would fail for the same reason.
 fn is_permanent(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::Rejected(_)
-            | ClientError::PermissionDenied
-            | ClientError::Options(_)
-            | ClientError::TooLarge { .. }
-            | ClientError::Invalid(_)
-            | ClientError::MixedEnsembles(_)
-            | ClientError::Refused(RefuseReason::TooLarge | RefuseReason::Unsupported)
-    )
+    error.is_denial()
+        || matches!(
+            error,
+            ClientError::Rejected(_)
+                | ClientError::Options(_)
+                | ClientError::TooLarge { .. }
+                | ClientError::Invalid(_)
+                | ClientError::MixedEnsembles(_)
+                | ClientError::Refused(RefuseReason::TooLarge | RefuseReason::Unsupported)
+        )
 }
 
 /// Waits until the lock may be free, or the next attempt is due. Returns false if the caller does

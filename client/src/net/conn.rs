@@ -267,7 +267,7 @@ impl Conn {
     }
 
     /// Makes dropping the connection reset it, which discards the data that is still in transit.
-    pub(crate) fn reset_on_drop(&self) -> io::Result<()> {
+    pub fn reset_on_drop(&self) -> io::Result<()> {
         socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
     }
 

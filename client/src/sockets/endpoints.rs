@@ -1,13 +1,17 @@
 //! The endpoints of a client with their recent failures, and the current members of the ensemble.
 
-use crate::error::{ClientError, FailedEndpoints};
+use crate::error::{ClientError, FailedEndpoints, describe_denial, describe_refusal};
 use crate::member_cache::MemberCache;
+use crate::net::connector::is_misconfiguration;
 use crate::random;
 use rand::RngExt;
 use std::collections::VecDeque;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use zabkeeper_core::api::Refusal;
+use zabkeeper_core::client::USERS_UNSUPPORTED_MESSAGE;
 
 /// Maximum number of tried addresses to remember for each endpoint.
 const MAX_TRIED_ADDRESSES: usize = 64;
@@ -72,12 +76,46 @@ pub(crate) enum EndpointFailure {
     Lost(String),
     /// The node sent invalid data.
     Invalid(String),
+    /// The node has refused the client's credentials, or their absence.
+    Denied(Refusal, &'static str),
+    /// The TLS handshake has failed because of a certificate or a setting.
+    Tls(String),
 }
 
 impl EndpointFailure {
+    pub(crate) fn from_io_error(error: &io::Error) -> Self {
+        let reason = error.to_string();
+        if is_misconfiguration(error) { Self::Tls(reason) } else { Self::Lost(reason) }
+    }
+
+    /// The failure for a refused handshake.
+    pub(crate) fn from_refusal(reason: Refusal) -> Self {
+        match describe_denial(reason) {
+            Some(text) => Self::Denied(reason, text),
+            None if reason == Refusal::Unsupported => {
+                Self::Denied(reason, USERS_UNSUPPORTED_MESSAGE)
+            }
+            None => Self::Lost(describe_refusal(reason.into()).to_owned()),
+        }
+    }
+
     pub(crate) fn reason(&self) -> &str {
-        let (Self::Connect(reason) | Self::Lost(reason) | Self::Invalid(reason)) = self;
-        reason
+        match self {
+            Self::Connect(reason)
+            | Self::Lost(reason)
+            | Self::Invalid(reason)
+            | Self::Tls(reason) => reason,
+            Self::Denied(_, reason) => reason,
+        }
+    }
+
+    /// The refusal that the state machine is given, if waiting would not help.
+    pub(crate) const fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::Denied(reason, _) => Some(*reason),
+            Self::Tls(_) => Some(Refusal::AuthenticationRequired),
+            Self::Connect(_) | Self::Lost(_) | Self::Invalid(_) => None,
+        }
     }
 }
 
@@ -178,14 +216,40 @@ impl Endpoints {
     }
 
     pub(crate) fn record_failure(&mut self, index: usize, failure: EndpointFailure) {
+        // A denial is reported once all endpoints have failed, so older failures must not count.
+        if failure.refusal().is_some() && self.denial().is_none() {
+            self.clear_failures();
+        }
         if let Some(endpoint) = self.list.get_mut(index) {
             endpoint.failure_count += 1;
             // Keep the endpoint's own error rather than the error of another member, because the
             // user has configured only the endpoint.
-            if endpoint.last_target_address == endpoint.name || endpoint.last_failure.is_none() {
+            // A denial concerns the client, so it matters at any member.
+            let is_own = endpoint.last_target_address == endpoint.name;
+            if is_own || endpoint.last_failure.is_none() || failure.refusal().is_some() {
                 endpoint.last_failure = Some(failure);
             }
         }
+    }
+
+    /// Called when a node has accepted the client, after which earlier denials explain nothing.
+    pub(crate) fn forget_denials(&mut self) {
+        for endpoint in &mut self.list {
+            endpoint.last_failure.take_if(|failure| failure.refusal().is_some());
+        }
+    }
+
+    /// The error to report if a node and the client have not accepted each other since the client
+    /// was last connected.
+    pub(crate) fn denial(&self) -> Option<ClientError> {
+        let mut failures = self.list.iter().filter_map(|endpoint| endpoint.last_failure.as_ref());
+        failures.find_map(|failure| match failure {
+            EndpointFailure::Tls(_) => Some(ClientError::Tls(self.failed_endpoints())),
+            EndpointFailure::Denied(Refusal::Unsupported, text) => {
+                Some(ClientError::Invalid((*text).to_owned()))
+            }
+            failure => failure.refusal().map(ClientError::from),
+        })
     }
 
     /// If the last attempt at every endpoint has failed, returns the error to report without
@@ -217,6 +281,9 @@ impl Endpoints {
 
     /// The error of a request that was not answered in time.
     pub(crate) fn timeout_error(&self, timeout: Duration) -> ClientError {
+        if let Some(denial) = self.denial() {
+            return denial;
+        }
         let failures = || self.list.iter().map(|endpoint| endpoint.last_failure.as_ref());
         // Report invalid data only if all endpoints sent it: a single endpoint may belong to
         // another program.

@@ -3,6 +3,7 @@
 
 mod admission;
 pub(crate) mod endpoints;
+mod failures;
 pub(crate) mod node_socket;
 mod probe;
 mod replies;
@@ -15,7 +16,7 @@ use crate::net::connector::Connector;
 use crate::net::resolver::Resolver;
 use crate::options::Options;
 use crate::random;
-use crate::trace::{TraceEvent, Tracer};
+use crate::trace::Tracer;
 use admission::{CandidateNode, NodeAdmission};
 use endpoints::{EndpointFailure, Endpoints};
 use mio::{Events, Poll, Token, Waker};
@@ -26,7 +27,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_core::api::{Op, Response};
+use zabkeeper_core::api::{Op, Refusal, Response};
 use zabkeeper_core::client::{Event as MachineEvent, NodeEnsemble};
 use zabkeeper_core::types::{ConnId, Micros, RequestId};
 use zabkeeper_proto::client::{ClientRequest, encode_request};
@@ -42,6 +43,8 @@ pub(super) enum SocketEvent {
     Progress(ConnId),
     /// The endpoints belong to different ensembles, so no request may be sent.
     MixedEnsembles(FailedEndpoints),
+    /// A connection could not be opened, because the node and the client do not accept each other.
+    Denied(ConnId, Refusal),
     /// Any other event.
     Event(Event),
 }
@@ -66,6 +69,9 @@ pub(super) struct SocketSet {
     /// The connection whose node has answered, but has not been accepted yet. A client opens only
     /// one connection at a time.
     candidate: Option<CandidateNode>,
+    /// A denial at one address of the connection that is being opened. If the other addresses fail,
+    /// too, it explains more than their errors.
+    pending_denial: Option<(ConnId, EndpointFailure)>,
     /// Time limit for opening a connection.
     connect_timeout: Duration,
     conns: BTreeMap<ConnId, NodeSocket>,
@@ -113,6 +119,7 @@ impl SocketSet {
                 options.timeout,
             ),
             candidate: None,
+            pending_denial: None,
             connect_timeout,
             conns: BTreeMap::new(),
             pending_events: Vec::new(),
@@ -154,7 +161,7 @@ impl SocketSet {
         match self.resolver.resolve(&name, conn, endpoint) {
             Some(Ok(addrs)) => self.connect_least_recently_tried(conn, endpoint, addrs),
             Some(Err(error)) => {
-                self.connect_next_addr(conn, endpoint, VecDeque::new(), Some(error))
+                self.connect_next_addr(conn, endpoint, VecDeque::new(), Some(error.to_string()))
             }
             // The lookup is in progress. `wait` begins to connect once the addresses are known.
             None => {}
@@ -176,27 +183,22 @@ impl SocketSet {
         conn: ConnId,
         endpoint: usize,
         mut untried_addrs: VecDeque<SocketAddr>,
-        mut error: Option<io::Error>,
+        mut last_reason: Option<String>,
     ) {
         while let Some(addr) = untried_addrs.pop_front() {
             let name = self.endpoints.last_target_address(endpoint);
             match self.connector.dial(name, addr, conn_token(conn), self.poll.registry()) {
                 Ok(attempt) => {
-                    let socket = NodeSocket::new(
-                        endpoint,
-                        attempt.conn,
-                        untried_addrs,
-                        self.connect_timeout,
-                    );
+                    let socket =
+                        NodeSocket::new(endpoint, attempt, untried_addrs, self.connect_timeout);
                     self.conns.insert(conn, socket);
                     return;
                 }
-                Err(dial_error) => error = Some(dial_error),
+                Err(error) => last_reason = Some(error.to_string()),
             }
         }
-        let reason = error.map_or_else(|| "it has no address".to_owned(), |e| e.to_string());
-        self.record_failure(endpoint, EndpointFailure::Connect(reason));
-        self.pending_events.push(SocketEvent::Event(Event::ConnectFailed(conn)));
+        let reason = last_reason.unwrap_or_else(|| "it has no address".to_owned());
+        self.report_connect_failure(conn, endpoint, EndpointFailure::Connect(reason));
     }
 
     /// Closes a connection, or cancels the attempt to open it.
@@ -225,7 +227,9 @@ impl SocketSet {
                 return;
             }
         };
-        self.record_failure(socket.endpoint_index, EndpointFailure::Connect(reason.to_owned()));
+        let failure = EndpointFailure::Connect(reason.to_owned());
+        let failure = self.take_pending_denial(conn).unwrap_or(failure);
+        self.record_failure(socket.endpoint_index, failure);
         let name = self.endpoints.last_target_address(socket.endpoint_index);
         self.resolver.save_untried_addrs(socket.endpoint_index, name, socket.untried_addrs);
     }
@@ -315,7 +319,9 @@ impl SocketSet {
         for (conn, endpoint, result) in self.resolver.take_results() {
             match result {
                 Ok(addrs) => self.connect_least_recently_tried(conn, endpoint, addrs),
-                Err(error) => self.connect_next_addr(conn, endpoint, VecDeque::new(), Some(error)),
+                Err(error) => {
+                    self.connect_next_addr(conn, endpoint, VecDeque::new(), Some(error.to_string()))
+                }
             }
         }
     }
@@ -330,7 +336,7 @@ impl SocketSet {
             if let Ok(attempt) =
                 self.connector.dial(name, addr, conn_token(*conn), self.poll.registry())
             {
-                socket.add_connect_attempt(attempt.conn);
+                socket.add_connect_attempt(attempt);
             }
         }
     }
@@ -370,7 +376,7 @@ impl SocketSet {
             Err(error) => error,
         };
         if let Some(socket) = self.conns.remove(&conn) {
-            self.try_remaining_addrs(conn, socket, error);
+            self.try_remaining_addrs(conn, socket, error.to_string());
         }
     }
 
@@ -385,59 +391,14 @@ impl SocketSet {
             // has failed, they may not have been read yet.
             let _ = socket.read();
             if self.process_replies(conn) {
-                self.close_with_failure(conn, EndpointFailure::Lost(error.to_string()));
+                self.close_with_failure(conn, EndpointFailure::from_io_error(&error));
             }
         }
-    }
-
-    fn close_with_failure(&mut self, conn: ConnId, failure: EndpointFailure) {
-        let Some(socket) = self.conns.remove(&conn) else {
-            return;
-        };
-        if !socket.is_open() && (socket.attempt_count() > 1 || !socket.untried_addrs.is_empty()) {
-            return self.try_remaining_addrs(
-                conn,
-                socket,
-                io::Error::other(failure.reason().to_owned()),
-            );
-        }
-        self.record_failure(socket.endpoint_index, failure);
-        // If the state machine has not been told yet that the connection is open, tell it that the
-        // attempt to connect has failed. No request was sent on this connection.
-        let unreported_index = self.pending_events.iter().position(
-            |event| matches!(event, SocketEvent::Connected(connected, _) if *connected == conn),
-        );
-        if let Some(index) = unreported_index {
-            self.pending_events.remove(index);
-        }
-        let was_candidate = self.drop_candidate_node(conn);
-        let was_reported_open = socket.is_open() && unreported_index.is_none() && !was_candidate;
-        let event =
-            if was_reported_open { Event::Closed(conn) } else { Event::ConnectFailed(conn) };
-        self.pending_events.push(SocketEvent::Event(event));
     }
 
     /// Returns true if the node of this connection was waiting to be accepted.
     fn drop_candidate_node(&mut self, conn: ConnId) -> bool {
         self.candidate.take_if(|candidate| candidate.conn == conn).is_some()
-    }
-
-    /// Continues with the remaining attempts and addresses after an attempt has failed.
-    fn try_remaining_addrs(&mut self, conn: ConnId, mut socket: NodeSocket, error: io::Error) {
-        if socket.replace_failed_attempt() {
-            self.conns.insert(conn, socket);
-        } else {
-            self.connect_next_addr(conn, socket.endpoint_index, socket.untried_addrs, Some(error))
-        }
-    }
-
-    fn record_failure(&mut self, endpoint: usize, failure: EndpointFailure) {
-        if !self.suppress_failure_reports {
-            let target = self.endpoints.last_target_address(endpoint);
-            self.tracer
-                .emit(TraceEvent::ConnectionFailed { endpoint: target, reason: failure.reason() });
-        }
-        self.endpoints.record_failure(endpoint, failure);
     }
 }
 
@@ -454,3 +415,6 @@ fn conn_id(token: Token) -> ConnId {
 
 #[cfg(test)]
 pub(super) mod tests;
+#[cfg(test)]
+#[cfg(feature = "tls")]
+mod tls_tests;

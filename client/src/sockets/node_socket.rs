@@ -1,15 +1,16 @@
 //! One connection to a node, and the attempts to open it.
 
 use crate::net::conn::{Conn, ReadStatus};
+use crate::net::connector::DialedConn;
 use mio::event::Event;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::Op;
+use zabkeeper_core::api::{Op, Token};
 use zabkeeper_core::client::{ClientConnection, HANDSHAKE_TIMEOUT};
-use zabkeeper_proto::client::{ClientRequest, encode_subscription};
+use zabkeeper_proto::client::{ClientRequest, encode_request, encode_subscription};
 
 /// The request id of the handshake: a status request, which the client sends first on each
 /// connection, and repeats regularly. No other request has this id.
@@ -39,6 +40,8 @@ const MAX_KERNEL_DRAIN_TIME: Duration = Duration::from_secs(4);
 pub(crate) struct NodeSocket {
     pub(crate) endpoint_index: usize,
     pub(crate) conn: Conn,
+    /// The token for `conn`. Only a connection with TLS has one.
+    token: Option<Token>,
     /// The state of the protocol with the node. `None` until TCP is connected.
     pub(crate) protocol: Option<ClientConnection>,
     /// False if the node has last reported that it does not serve clients.
@@ -64,17 +67,18 @@ pub(crate) struct NodeSocket {
 #[derive(Debug)]
 struct ConnectAttempt {
     conn: Conn,
+    token: Option<Token>,
     protocol: Option<ClientConnection>,
 }
 
 impl NodeSocket {
-    /// Creates a connection whose first attempt, `conn`, is already in progress. Until a node
+    /// Creates a connection whose first attempt, `dialed`, is already in progress. Until a node
     /// answers, the client also tries the addresses in `untried_addrs`, one after another. The
     /// pauses between these attempts are so short that all attempts begin within the time
     /// `connect_timeout`.
     pub(crate) fn new(
         endpoint: usize,
-        conn: Conn,
+        dialed: DialedConn,
         untried_addrs: VecDeque<SocketAddr>,
         connect_timeout: Duration,
     ) -> Self {
@@ -85,7 +89,8 @@ impl NodeSocket {
         let last_status_request_at = Instant::now();
         Self {
             endpoint_index: endpoint,
-            conn,
+            conn: dialed.conn,
+            token: dialed.token,
             protocol: None,
             is_serving: true,
             last_status_request_at,
@@ -107,14 +112,24 @@ impl NodeSocket {
         let _ = self.conn.limit_kernel_backlog(MAX_KERNEL_BACKLOG_BYTES);
     }
 
-    /// Asks the node for its status, which identifies the ensemble and its members.
+    /// Asks the node for its status, which identifies the ensemble and its members. The token
+    /// precedes the first such request.
     pub(crate) fn send_status_request(&mut self) {
-        match &mut self.protocol {
-            Some(protocol) => protocol.register_request(HANDSHAKE_ID, &Op::Status),
-            none => *none = Some(ClientConnection::start_handshake(HANDSHAKE_ID).0),
+        let timeout_ms = u32::try_from(HANDSHAKE_TIMEOUT.get() / 1000).unwrap_or(u32::MAX);
+        match (&mut self.protocol, self.token) {
+            (Some(protocol), _) => protocol.register_request(HANDSHAKE_ID, &Op::Status),
+            (None, None) => self.protocol = Some(ClientConnection::start_handshake(HANDSHAKE_ID).0),
+            (None, Some(token)) => {
+                let (protocol, [op, _]) =
+                    ClientConnection::start_handshake_with_token(HANDSHAKE_ID, token);
+                self.protocol = Some(protocol);
+                encode_request(
+                    &ClientRequest { id: HANDSHAKE_ID, timeout_ms, op },
+                    self.conn.output(),
+                );
+            }
         }
         self.last_status_request_at = Instant::now();
-        let timeout_ms = u32::try_from(HANDSHAKE_TIMEOUT.get() / 1000).unwrap_or(u32::MAX);
         let request = ClientRequest { id: HANDSHAKE_ID, timeout_ms, op: Op::Status };
         encode_subscription(&request, MEMBERS_NOTIFICATION_ID, self.conn.output());
     }
@@ -136,8 +151,8 @@ impl NodeSocket {
     }
 
     /// Adds an attempt at another address.
-    pub(crate) fn add_connect_attempt(&mut self, conn: Conn) {
-        self.other_attempts.push_back(ConnectAttempt { conn, protocol: None });
+    pub(crate) fn add_connect_attempt(&mut self, DialedConn { conn, token, .. }: DialedConn) {
+        self.other_attempts.push_back(ConnectAttempt { conn, token, protocol: None });
     }
 
     /// Number of attempts in progress.
@@ -165,6 +180,7 @@ impl NodeSocket {
     fn switch_connect_attempt(&mut self, next: ConnectAttempt) -> ConnectAttempt {
         ConnectAttempt {
             conn: mem::replace(&mut self.conn, next.conn),
+            token: mem::replace(&mut self.token, next.token),
             protocol: mem::replace(&mut self.protocol, next.protocol),
         }
     }
@@ -196,7 +212,7 @@ impl NodeSocket {
         let blocked_since = self.blocked_since;
         let written_before = self.conn.total_written();
         self.conn.write()?;
-        let is_blocked = self.conn.unsent_len() > 0;
+        let is_blocked = self.conn.unsent_len() > 0 && !self.conn.is_handshaking();
         self.blocked_since = is_blocked.then(|| blocked_since.unwrap_or_else(Instant::now));
         // Requests that the kernel accepts immediately are no sign of progress: it accepts them
         // even if the node hangs.

@@ -6,7 +6,6 @@ use super::endpoints::EndpointFailure;
 use super::node_socket::{HANDSHAKE_ID, MEMBERS_NOTIFICATION_ID};
 use super::probe::node_label;
 use super::{Event, SocketEvent, SocketSet};
-use crate::error::describe_refusal;
 use crate::member_cache::NodeReport;
 use crate::trace::TraceEvent;
 use std::iter;
@@ -77,8 +76,9 @@ impl SocketSet {
                 return Err(EndpointFailure::Invalid("an answer to another question".to_owned()));
             }
             Some(ReplyAction::Refused(reason)) => {
-                return Err(EndpointFailure::Lost(describe_refusal(reason.into()).to_owned()));
+                return Err(EndpointFailure::from_refusal(reason));
             }
+            Some(ReplyAction::Deliver(_)) if !protocol.is_open() => return Ok(true),
             Some(ReplyAction::Deliver(_)) if id == HANDSHAKE_ID => {}
             Some(ReplyAction::Deliver(result)) => {
                 self.pending_events.push(SocketEvent::Event(Event::Received { conn, result }))
@@ -94,6 +94,7 @@ impl SocketSet {
     fn on_handshake_reply(&mut self, conn: ConnId, report: Option<NodeReport>) {
         let Some(socket) = self.conns.get(&conn) else { return };
         let addr = socket.conn.peer();
+        self.endpoints.forget_denials();
         // The other addresses may be dead. Record them last, so that the next attempt does not
         // begin with them.
         for tried_addr in iter::once(addr).chain(socket.other_attempt_addrs()) {

@@ -36,7 +36,7 @@ pub(crate) fn serve_response(stream: TcpStream, response: &Response) {
 /// Serves one connection: answers the handshake, and the requests for which `respond` returns a
 /// result.
 pub(crate) fn serve_with(
-    mut stream: TcpStream,
+    mut stream: impl Read + Write,
     respond: impl Fn(&Op) -> Option<RequestResult<Response>>,
 ) {
     let mut bytes = Vec::new();
@@ -52,6 +52,11 @@ pub(crate) fn serve_with(
                     Op::Status,
                     Some(result @ RequestResult::Done { response: Response::Status(_), .. }),
                 ) => result,
+                (Op::Status, Some(denial @ RequestResult::Refused(reason)))
+                    if ClientError::from(reason).is_denial() =>
+                {
+                    denial
+                }
                 (Op::Status, _) => RequestResult::Unknown,
                 (_, Some(result)) => result,
                 (_, None) => continue,

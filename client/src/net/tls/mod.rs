@@ -11,3 +11,6 @@ pub(crate) mod names;
 mod read_ahead;
 pub(crate) mod settings;
 pub(crate) mod token;
+
+#[cfg(test)]
+pub(crate) mod tests;

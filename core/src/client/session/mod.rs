@@ -363,7 +363,7 @@ impl Session {
                 self.awaits_session_reply = false;
                 match result {
                     RequestResult::Done { revision, .. } => self.attach_revision = Some(revision),
-                    _ => self.session_retry_at = self.now.after(RETRY_DELAY),
+                    result => self.on_open_failed(&result, out),
                 }
             }
             Some(RequestPurpose::OpenSession(sent_at) | RequestPurpose::Keepalive(sent_at)) => {

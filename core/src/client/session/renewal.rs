@@ -126,12 +126,29 @@ impl Session {
         }
     }
 
-    /// Ends the requests that wait for a session, if the client is not allowed to open one.
-    fn on_open_denied(&mut self, out: &mut Vec<Action<Op, Response>>) {
-        self.last_open_refusal = Some(Refusal::PermissionDenied);
+    /// Handles a failed attempt to open the session. If the client is not allowed to open one, ends
+    /// the requests that wait for it.
+    pub(super) fn on_open_failed(
+        &mut self,
+        result: &RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
+    ) {
+        self.session_retry_at = self.now.after(RETRY_DELAY);
+        let reason = match result {
+            _ if self.state != SessionState::Opening => return,
+            RequestResult::Done { response: Response::PermissionDenied, .. } => {
+                Refusal::PermissionDenied
+            }
+            RequestResult::Refused(
+                reason @ (Refusal::PermissionDenied
+                | Refusal::AuthenticationRequired
+                | Refusal::TlsRequired),
+            ) => *reason,
+            _ => return,
+        };
+        self.last_open_refusal = Some(reason);
         self.expire_overdue_requests(Instant::from_micros(u64::MAX), out);
         self.drop_expired_unsent_writes();
-        self.session_retry_at = self.now.after(RETRY_DELAY);
     }
 
     /// Handles the result of a keepalive, or of a request to open or attach the session.
@@ -146,11 +163,6 @@ impl Session {
             return;
         }
         match result {
-            RequestResult::Done { response: Response::PermissionDenied, .. }
-                if self.state == SessionState::Opening =>
-            {
-                self.on_open_denied(out)
-            }
             // The session has already ended, so this response does not matter.
             _ if matches!(self.state, SessionState::Ended(_)) => {}
             // The session was attached again, perhaps by an earlier copy of this request
@@ -182,7 +194,7 @@ impl Session {
             RequestResult::Done { response: Response::Session(Err(reason)), .. } => {
                 self.on_session_lost(reason, out)
             }
-            _ => self.session_retry_at = self.now.after(RETRY_DELAY),
+            result => self.on_open_failed(&result, out),
         }
     }
 }
