@@ -1,10 +1,8 @@
 //! One connection of the load generator.
 
 use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
-use mio::net::TcpStream;
-use rustix::net::sockopt::set_socket_linger;
+use crate::socket::Socket;
 use std::io::{self, ErrorKind, Read, Write};
-use std::time::Duration;
 
 /// An unanswered request. Times are in microseconds since the start of the generator.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +19,7 @@ pub(crate) struct InFlightRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnState {
     Closed,
-    /// The socket is connecting.
+    /// The socket is connecting. This includes the TLS handshake and the token.
     Connecting,
     /// TCP is connected, but the server is not ready for requests yet.
     Handshaking,
@@ -34,7 +32,7 @@ pub(crate) enum ConnState {
 pub(crate) struct Conn<D> {
     /// Index of the server's address in the list of endpoints.
     pub(crate) endpoint_index: usize,
-    stream: Option<TcpStream>,
+    stream: Option<Socket>,
     pub(crate) state: ConnState,
     driver: D,
     /// The time at which the connection was last opened, in microseconds since the start of the
@@ -81,7 +79,7 @@ impl<D: Driver> Conn<D> {
     }
 
     /// Starts to use a socket that is still connecting.
-    pub(crate) fn open(&mut self, stream: TcpStream, driver: D, now: u64) {
+    pub(crate) fn open(&mut self, stream: Socket, driver: D, now: u64) {
         self.stream = Some(stream);
         self.state = ConnState::Connecting;
         self.driver = driver;
@@ -109,7 +107,7 @@ impl<D: Driver> Conn<D> {
     pub(crate) fn reset(&mut self) {
         if let Some(stream) = &self.stream {
             // If this fails, the connection is closed in the orderly way.
-            let _ = set_socket_linger(stream, Some(Duration::ZERO));
+            let _ = stream.reset_on_drop();
         }
         self.close(|_| {});
     }
@@ -120,23 +118,16 @@ impl<D: Driver> Conn<D> {
 
     /// Handles an event of a connecting socket. Returns true if the socket is connected, and false
     /// if it is still connecting.
-    pub(crate) fn finish_connect(&mut self) -> io::Result<bool> {
-        let Some(stream) = &self.stream else {
+    pub(crate) fn finish_connect(&mut self) -> Result<bool, ConnError> {
+        let Some(stream) = &mut self.stream else {
             return Ok(false);
         };
-        if let Some(error) = stream.take_error()? {
-            return Err(error);
+        if !stream.poll_connect()? {
+            return Ok(false);
         }
-        match stream.peer_addr() {
-            Ok(_) => {
-                stream.set_nodelay(true)?;
-                let is_ready = self.driver.start_handshake(&mut self.outgoing);
-                self.state = if is_ready { ConnState::Open } else { ConnState::Handshaking };
-                Ok(true)
-            }
-            Err(error) if error.kind() == ErrorKind::NotConnected => Ok(false),
-            Err(error) => Err(error),
-        }
+        let is_ready = self.driver.start_handshake(&mut self.outgoing);
+        self.state = if is_ready { ConnState::Open } else { ConnState::Handshaking };
+        Ok(true)
     }
 
     /// True if the server accepts requests and there is a free slot.
@@ -211,7 +202,7 @@ impl<D: Driver> Conn<D> {
         }
         self.outgoing.clear();
         self.written_len = 0;
-        Ok(())
+        stream.flush()
     }
 
     /// Reads everything that is available, and calls `on_reply` for each answer. The content of
@@ -228,7 +219,8 @@ impl<D: Driver> Conn<D> {
             let len = match stream.read(scratch) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Ok(0) | Err(_) => return Err(ConnError::Closed),
+                Err(error) => return Err(error.into()),
+                Ok(0) => return Err(ConnError::Closed),
                 Ok(len) => len,
             };
             let received = scratch.get(..len).unwrap_or_default();

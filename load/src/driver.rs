@@ -80,6 +80,12 @@ pub enum ConnError {
     SetupRejected(String),
 }
 
+impl ConnError {
+    pub(crate) fn violation(reason: impl ToString) -> Self {
+        Self::ProtocolViolation(reason.to_string())
+    }
+}
+
 /// The client's side of the protocol on one connection, without the socket. Its methods append
 /// outgoing data to `out`. Each connection has its own clone of the driver.
 pub trait Driver: Clone {

@@ -4,10 +4,10 @@ use crate::conn::{Conn, ConnState, InFlightRequest};
 use crate::driver::{ConnError, Driver, Op, RequestOutcome};
 use crate::error::Error;
 use crate::schedule::{PrecisionTimer, Schedule};
+use crate::socket::{LoadTls, Socket};
 use crate::stats::RequestStats;
 use crate::workload::{EventProgress, OpMix, Phase, Workload};
-use mio::net::TcpStream;
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Poll, Token};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::iter::repeat_n;
@@ -52,6 +52,7 @@ pub struct Engine<D: Driver> {
     events: Events,
     timer: PrecisionTimer,
     pub(crate) plan: LoadPlan,
+    tls: Option<LoadTls>,
     /// The driver that each new connection clones.
     driver: D,
     pub(crate) conns: Vec<Conn<D>>,
@@ -92,6 +93,11 @@ struct ReadSummary {
 impl<D: Driver> Engine<D> {
     /// Creates a generator whose connections use `driver`.
     pub fn new(plan: LoadPlan, driver: D) -> Result<Self, Error> {
+        Self::with_tls(plan, driver, None)
+    }
+
+    /// Like [`Engine::new`], but with `tls`, the connections are encrypted and authenticated.
+    pub fn with_tls(plan: LoadPlan, driver: D, tls: Option<LoadTls>) -> Result<Self, Error> {
         let poll = Poll::new().map_err(Error::Poll)?;
         let timer = PrecisionTimer::new(poll.registry(), TIMER_TOKEN).map_err(Error::Poll)?;
         let mut engine = Self {
@@ -99,6 +105,7 @@ impl<D: Driver> Engine<D> {
             events: Events::with_capacity(1024),
             timer,
             conns: Vec::new(),
+            tls,
             driver,
             workload: Workload::new(plan.key_count, plan.mix.clone()),
             schedule: Schedule::ClosedLoop,
@@ -281,8 +288,8 @@ impl<D: Driver> Engine<D> {
         while let Some(index) = self.dirty_conns.pop() {
             if let Some(conn) = self.conns.get_mut(index) {
                 conn.needs_flush = false;
-                if conn.flush().is_err() {
-                    self.on_conn_error(index, ConnError::Closed)?;
+                if let Err(error) = conn.flush() {
+                    self.on_conn_error(index, error.into())?;
                 }
             }
         }
@@ -299,10 +306,10 @@ impl<D: Driver> Engine<D> {
             match conn.finish_connect() {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
-                Err(_) => return self.on_conn_error(index, ConnError::Closed),
+                Err(error) => return self.on_conn_error(index, error),
             }
         }
-        let flush_result = conn.flush().map_err(|_| ConnError::Closed);
+        let flush_result = conn.flush().map_err(ConnError::from);
         let received = self.receive(index);
         let Some(conn) = self.conns.get_mut(index) else {
             return Ok(());
@@ -437,11 +444,14 @@ impl<D: Driver> Engine<D> {
         let Some(addr) = self.plan.endpoints.get(conn.endpoint_index) else {
             return;
         };
-        let opened = TcpStream::connect(*addr).and_then(|mut stream| {
-            let interest = Interest::READABLE | Interest::WRITABLE;
-            self.poll.registry().register(&mut stream, Token(index), interest)?;
-            Ok(stream)
-        });
+        let registry = self.poll.registry();
+        let opened = match &self.tls {
+            None => Socket::dial(*addr, Token(index), registry),
+            Some(LoadTls { connector, endpoint_names }) => {
+                let name = endpoint_names.get(conn.endpoint_index).map_or("", String::as_str);
+                connector.dial(name, *addr, Token(index), registry).map(Socket::from_dialed)
+            }
+        };
         match opened {
             Ok(stream) => conn.open(stream, self.driver.clone(), now),
             Err(_) => {

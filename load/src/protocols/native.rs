@@ -3,10 +3,11 @@
 use super::config::{ConnSetup, DriverConfig, ReadMode};
 use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage, generate_value};
 use crate::keys::{KEYS_PER_GROUP, WATCHED_KEY};
+use crate::socket::denial_error;
 use std::collections::VecDeque;
 use zabkeeper_core::api::{
-    Attachment, Command, Op as StoreOp, ParentPolicy, Path, Query, RequestResult, Response, Secret,
-    SessionCommand, Step, Txn, Watch, WatchScope, WatchStatus,
+    Attachment, Command, Op as StoreOp, ParentPolicy, Path, Query, Refusal, RequestResult,
+    Response, Secret, SessionCommand, Step, Txn, Watch, WatchScope, WatchStatus,
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 use zabkeeper_proto::client::{
@@ -129,17 +130,24 @@ impl NativeDriver {
         frame: &Frame<'_>,
         on_message: &mut impl FnMut(ServerMessage),
     ) -> Result<(), ConnError> {
-        let (id, kind) = decode_reply_kind(frame).map_err(violation)?;
+        let (id, kind) = decode_reply_kind(frame).map_err(ConnError::violation)?;
         if id == SETUP_REQUEST_ID {
-            return self.on_setup_reply(decode_reply(frame).map_err(violation)?.result, on_message);
+            return self.on_setup_reply(
+                decode_reply(frame).map_err(ConnError::violation)?.result,
+                on_message,
+            );
         }
         let pending = self.pending_requests.pop_front().filter(|(slot, _)| u64::from(*slot) == id);
-        let (slot, op) = pending.ok_or_else(|| violation("an answer to another question"))?;
+        let (slot, op) =
+            pending.ok_or_else(|| ConnError::violation("an answer to another question"))?;
         let outcome = match (op, kind) {
-            (_, ReplyKind::Refused) => RequestOutcome::Refused,
+            (_, ReplyKind::Refused) => {
+                check_not_denied(&decode_reply(frame).map_err(ConnError::violation)?.result)?;
+                RequestOutcome::Refused
+            }
             (_, ReplyKind::Unknown) => RequestOutcome::Unknown,
             (_, ReplyKind::Other) => {
-                self.classify(op, &decode_reply(frame).map_err(violation)?.result)
+                self.classify(op, &decode_reply(frame).map_err(ConnError::violation)?.result)
             }
             (Op::Read, ReplyKind::Found) => RequestOutcome::Success,
             (Op::Read, ReplyKind::Missing) => RequestOutcome::Missing,
@@ -157,6 +165,7 @@ impl NativeDriver {
         result: RequestResult<Response>,
         on_message: &mut impl FnMut(ServerMessage),
     ) -> Result<(), ConnError> {
+        check_not_denied(&result)?;
         match result {
             RequestResult::Done { response: Response::KeyValue(_), .. } => {}
             RequestResult::Done { response: Response::Session(Ok(session)), .. } => {
@@ -228,7 +237,7 @@ impl Driver for NativeDriver {
         loop {
             let rest = input.get(consumed..).unwrap_or_default();
             let parsed = frame::parse(rest, frame::Kind::Reply, frame::MAX_REPLY_BODY);
-            let Some(frame) = parsed.map_err(violation)? else {
+            let Some(frame) = parsed.map_err(ConnError::violation)? else {
                 return Ok(consumed);
             };
             consumed += frame.encoded_len();
@@ -241,10 +250,17 @@ impl Driver for NativeDriver {
     }
 }
 
-fn to_path(text: &str) -> Path {
-    Path::parse(text).expect("letters and digits are a path")
+fn check_not_denied(result: &RequestResult<Response>) -> Result<(), ConnError> {
+    let reason = match result {
+        RequestResult::Refused(reason) => *reason,
+        RequestResult::Done { response: Response::PermissionDenied, .. } => {
+            Refusal::PermissionDenied
+        }
+        _ => return Ok(()),
+    };
+    denial_error(reason).map_or(Ok(()), Err)
 }
 
-fn violation(reason: impl ToString) -> ConnError {
-    ConnError::ProtocolViolation(reason.to_string())
+fn to_path(text: &str) -> Path {
+    Path::parse(text).expect("letters and digits are a path")
 }
