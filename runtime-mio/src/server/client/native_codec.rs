@@ -166,6 +166,8 @@ fn rejected_request(id: u64, result: RequestResult<Response>) -> InboundRequest 
 fn invalid_input(error: &ProtocolError, input: &[u8]) -> InvalidInput {
     let mut final_reply = Vec::new();
     if is_client_hello(input) == Some(true) {
+        // A reply in plain text tells the client the cause. A mere close could also be a crash.
+        frame::write_supported_versions(client::VERSIONS, frame::Kind::Reply, &mut final_reply);
         let reason = UNEXPECTED_CLIENT_HELLO.to_owned();
         return InvalidInput { counter: Counter::TlsRefusedProtocol, reason, final_reply };
     }
