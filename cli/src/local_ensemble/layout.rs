@@ -65,7 +65,8 @@ pub(crate) struct LayoutOptions<'a> {
 
 impl EnsembleLayout {
     /// Like [`Self::open`], for an ensemble in plain text.
-    pub(crate) fn prepare(
+    #[cfg(test)]
+    fn prepare(
         nodes: Option<u8>,
         data_dir: Option<&Path>,
         base_port: Option<u16>,

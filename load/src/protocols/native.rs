@@ -2,7 +2,7 @@
 
 use super::config::{ConnSetup, DriverConfig, ReadMode};
 use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage, generate_value};
-use crate::keys::{KEYS_PER_GROUP, WATCHED_KEY};
+use crate::keys::{KEYS_PER_GROUP, ROOT_PATH, WATCHED_KEY};
 use crate::socket::denial_error;
 use std::collections::VecDeque;
 use zabkeeper_core::api::{
@@ -62,7 +62,7 @@ impl NativeDriver {
                 Query::Watch { watch, after: None }
             }
             // After this read, the node has all keys that local reads expect.
-            (ConnSetup::Plain, ReadMode::Local) => Query::Get { path: Path::root() },
+            (ConnSetup::Plain, ReadMode::Local) => Query::Get { path: to_path(ROOT_PATH) },
             (ConnSetup::Plain, ReadMode::Linearizable) | (ConnSetup::CreateRoot, _) => return None,
         };
         Some(StoreOp::Read { query, level: ReadLevel::Linearizable })

@@ -16,6 +16,7 @@ use std::time::Duration;
 Examples:
   zabkeeper bench --local 3                          # writes to three temporary nodes
   zabkeeper bench --local 3 --load read --connections 64
+  zabkeeper bench --local 3 --local-tls --access     # the cost of TLS and access control
   zabkeeper bench --connections 16 --outstanding 64  # against the nodes at --endpoints
   zabkeeper bench --zookeeper zk1,zk2,zk3            # any servers of ZooKeeper's protocol
   zabkeeper bench --zookeeper --local 3              # the ZooKeeper ports of temporary nodes
@@ -101,7 +102,7 @@ pub(crate) struct LoadArgs {
     /// Use ZooKeeper's protocol, with these servers or with those of --local. The default port is
     /// 2181. A linearizable read is then a sync followed by a getData
     #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_hosts,
-          conflicts_with_all = ["endpoints", "config"])]
+          conflicts_with_all = ["endpoints", "config", "tls", "local_tls"])]
     pub(crate) zookeeper: Option<Option<ZooKeeperHosts>>,
 }
 
@@ -117,6 +118,7 @@ impl LoadArgs {
 pub(crate) struct EnsembleArgs {
     /// Start this number of nodes on this machine, and use them instead of --endpoints
     #[arg(long, value_name = "NODES", value_parser = clap::value_parser!(u8).range(1..=7))]
+    #[arg(conflicts_with = "tls")]
     pub(crate) local: Option<u8>,
     /// The data directory for --local [default: a temporary one]
     #[arg(long, value_name = "DIR", requires = "local")]
@@ -129,6 +131,19 @@ pub(crate) struct EnsembleArgs {
     /// be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting, requires = "local")]
     pub(crate) set: Vec<Setting>,
+    #[command(flatten)]
+    pub(crate) security: LocalSecurityArgs,
+}
+
+/// The security settings of the nodes that the command starts.
+#[derive(Args, Debug, Clone, Copy)]
+pub(crate) struct LocalSecurityArgs {
+    /// Make the nodes of --local require TLS. The load runs as admin, with a certificate
+    #[arg(long)]
+    pub(crate) local_tls: bool,
+    /// With --local-tls: turn access on, and run the load as a user with a token and a role
+    #[arg(long, requires = "local_tls")]
+    pub(crate) access: bool,
 }
 
 #[derive(Args, Debug)]
@@ -154,6 +169,8 @@ pub(crate) struct FailoverArgs {
     /// be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting)]
     pub(crate) set: Vec<Setting>,
+    #[command(flatten)]
+    pub(crate) security: LocalSecurityArgs,
     /// Number of nodes that are down all the time, in addition to the failing leader
     #[arg(long, value_name = "NODES", default_value_t = 0)]
     pub(crate) down: u8,

@@ -1,6 +1,7 @@
 //! `zabkeeper bench failover`: measures how long writes wait after a failure of the leader.
 
 use super::args::{FailoverArgs, FailureMode};
+use super::credentials::{client_options, load_tls};
 use super::failover_report::{self, FailoverRound};
 use super::local::LocalEnsemble;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
@@ -16,7 +17,7 @@ use zabkeeper_core::zab::{RoleStatus, Status};
 use zabkeeper_load::{
     ConnSetup, DriverConfig, Engine, KeySpace, LoadPlan, NativeDriver, Op, OpMix, ReadMode,
 };
-use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
+use zabkeeper_runtime_mio::client::{Client, Operations};
 
 /// The number of keys, and the size of their values in bytes.
 const KEY_COUNT: u32 = 1000;
@@ -38,8 +39,14 @@ pub(super) fn run(args: &FailoverArgs, stop: &Arc<AtomicBool>) -> Result<(), Fai
             format_args!("--down {}: a majority of {} nodes must run", args.down, args.local);
         return Err(Failure::usage(text));
     }
-    let mut ensemble =
-        LocalEnsemble::start(args.local, args.data_dir.as_deref(), None, &args.set, stop)?;
+    let mut ensemble = LocalEnsemble::start(
+        args.local,
+        args.data_dir.as_deref(),
+        None,
+        &args.set,
+        args.security,
+        stop,
+    )?;
     ensemble.kill_nodes(args.down.into());
     let mut bench = FailoverBench { args, engine: create_engine(args, &ensemble, stop)?, ensemble };
     bench.engine.create_keys()?;
@@ -91,7 +98,8 @@ fn create_engine(
         setup: ConnSetup::Plain,
         request_timeout: REQUEST_TIMEOUT,
     };
-    Ok(Engine::new(plan, NativeDriver::new(config))?)
+    let tls = load_tls(ensemble.endpoints(), ensemble.tls.as_ref());
+    Ok(Engine::with_tls(plan, NativeDriver::new(config), tls)?)
 }
 
 struct FailoverBench<'a> {
@@ -169,10 +177,10 @@ impl FailoverBench<'_> {
     /// The status of each node, or `None` if it does not reply.
     fn fetch_statuses(&self) -> Vec<Option<Status>> {
         let fetch_status = |endpoint: String| {
-            let mut options = ClientOptions::new(vec![endpoint]);
-            options.timeout = REQUEST_TIMEOUT;
-            options.fail_fast = true;
-            Client::connect(options).and_then(|mut client| client.status()).ok()
+            let options = client_options(vec![endpoint], self.ensemble.tls.as_ref());
+            Client::open(options.timeout(REQUEST_TIMEOUT).fail_fast())
+                .and_then(|mut client| client.status())
+                .ok()
         };
         self.ensemble.endpoints().into_iter().map(fetch_status).collect()
     }

@@ -1,8 +1,10 @@
 //! Temporary ensemble for a measurement, with the same processes as in `zabkeeper dev`.
 
+use super::args::LocalSecurityArgs;
+use super::credentials::create_user;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
 use crate::local_ensemble::child::{NodeProcess, ProcessEvent, describe_exit};
-use crate::local_ensemble::layout::EnsembleLayout;
+use crate::local_ensemble::layout::{EnsembleLayout, LayoutOptions};
 use crate::local_ensemble::probe::{ProbeResult, spawn_write_probe};
 use crate::local_ensemble::setting::Setting;
 use std::path::Path;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
+use zabkeeper_runtime_mio::client::Tls;
 
 /// Time limit for the first successful write.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,6 +26,8 @@ pub(super) struct LocalEnsemble {
     // Fields are dropped in order: the processes must end before their directory is removed.
     pub(super) nodes: Vec<NodeProcess>,
     layout: EnsembleLayout,
+    /// The settings with which the load connects. `None` for plain text.
+    pub(super) tls: Option<Tls>,
 }
 
 impl LocalEnsemble {
@@ -32,10 +37,18 @@ impl LocalEnsemble {
         data_dir: Option<&Path>,
         base_port: Option<u16>,
         settings: &[Setting],
+        security: LocalSecurityArgs,
         stop: &Arc<AtomicBool>,
     ) -> Result<Self, Failure> {
-        let layout = EnsembleLayout::prepare(Some(nodes), data_dir, base_port, settings)?;
-        let mut ensemble = Self { nodes: Vec::new(), layout };
+        let layout = EnsembleLayout::open(&LayoutOptions {
+            nodes: Some(nodes),
+            data_dir,
+            base_port,
+            settings,
+            tls: security.local_tls,
+            wants_default_zookeeper_port: false,
+        })?;
+        let mut ensemble = Self { nodes: Vec::new(), tls: layout.tls(), layout };
         for spec in ensemble.layout.specs.clone() {
             let name = spec.name.clone();
             let node = NodeProcess::start(spec, |_: ProcessEvent| {}).map_err(|error| {
@@ -44,6 +57,12 @@ impl LocalEnsemble {
             ensemble.nodes.push(node);
         }
         ensemble.wait_for_first_write(stop)?;
+        if security.access
+            && let Some(admin_tls) = &ensemble.tls
+        {
+            let user_dir = ensemble.layout.dir.join("bench-user");
+            ensemble.tls = Some(create_user(ensemble.endpoints(), admin_tls, &user_dir)?);
+        }
         Ok(ensemble)
     }
 

@@ -1,6 +1,7 @@
 //! `zabkeeper bench`: measures throughput and latency.
 
 pub(crate) mod args;
+mod credentials;
 mod failover;
 mod failover_report;
 mod local;
@@ -10,10 +11,10 @@ mod target;
 mod zookeeper;
 
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN};
-use crate::options::ConnectOptions;
 use crate::output::{OutputFormat, pluralize, print_stderr};
 use crate::signals::StopSignals;
 use args::{BenchArgs, BenchCommand, EnsembleArgs, LoadArgs, TargetNodes};
+use credentials::{client_options, load_tls};
 use local::LocalEnsemble;
 use std::io::{self, Write};
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -21,8 +22,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use target::{BenchTarget, LoadLevel};
-use zabkeeper_load::{ErrorCounts, Measurement};
-use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
+use zabkeeper_load::{ErrorCounts, LoadTls, Measurement};
+use zabkeeper_runtime_mio::client::{Client, Operations, Tls};
 
 /// The rates to measure for a plot if the user gives only one rate, in percent of that rate.
 const PLOT_RATE_PERCENTAGES: [u32; 6] = [10, 25, 50, 75, 90, 100];
@@ -33,19 +34,31 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
         return failover::run(args, &stop);
     }
     check_zookeeper_hosts(args)?;
+    if args.ensemble.security.local_tls && args.ensemble.local.is_none() {
+        return Err(Failure::usage("--local-tls needs --local; for other nodes, use --tls DIR"));
+    }
     // Create the file of the plot before the measurement, so that an error is reported early.
     write_plot(&args.load, &[])?;
     let local = match args.ensemble.local {
         Some(nodes) => {
             print_stderr(format_args!("Starting {} ...", pluralize(nodes, "node")));
-            let EnsembleArgs { data_dir, base_port, set: settings, .. } = &args.ensemble;
-            Some(LocalEnsemble::start(nodes, data_dir.as_deref(), *base_port, settings, &stop)?)
+            let EnsembleArgs { data_dir, base_port, set: settings, security, .. } = &args.ensemble;
+            Some(LocalEnsemble::start(
+                nodes,
+                data_dir.as_deref(),
+                *base_port,
+                settings,
+                *security,
+                &stop,
+            )?)
         }
         None => None,
     };
     let load = &args.load;
+    let (addrs, tls) = target_addrs(args, local.as_ref())?;
     let target = BenchTarget {
-        addrs: target_addrs(args, local.as_ref())?,
+        addrs,
+        tls,
         local_ensemble: local.as_ref(),
         request_timeout: args.connect.timeout,
         stop_flag: Arc::clone(&stop),
@@ -82,19 +95,25 @@ fn check_zookeeper_hosts(args: &BenchArgs) -> Result<(), Failure> {
     }
 }
 
-/// The addresses of the measured ports.
+/// The addresses of the measured ports, and the TLS settings for them.
 fn target_addrs(
     args: &BenchArgs,
     local: Option<&LocalEnsemble>,
-) -> Result<Vec<SocketAddr>, Failure> {
+) -> Result<(Vec<SocketAddr>, Option<LoadTls>), Failure> {
     let BenchArgs { load, connect, .. } = args;
     let zookeeper_hosts = match (&load.zookeeper, local) {
         (Some(Some(hosts)), _) => hosts.0.clone(),
+        (Some(None), Some(local)) if local.tls.is_some() => {
+            return Err(Failure::usage(
+                "the nodes in --data-dir require TLS, and have no ZooKeeper port; choose another directory",
+            ));
+        }
         (Some(None), Some(local)) => local.zookeeper_hosts(),
-        (None, Some(local)) => return native_addrs(load, connect, local.endpoints()),
-        (_, None) => return native_addrs(load, connect, connect.endpoints()?),
+        (None, Some(local)) => return native_addrs(args, local.endpoints(), local.tls.as_ref()),
+        (_, None) => return native_addrs(args, connect.endpoints()?, connect.tls()?.as_ref()),
     };
-    zookeeper::target_addrs(&zookeeper_hosts, load.target == TargetNodes::Leader, connect.timeout)
+    let only_leader = load.target == TargetNodes::Leader;
+    Ok((zookeeper::target_addrs(&zookeeper_hosts, only_leader, connect.timeout)?, None))
 }
 
 /// Returns a flag that is set when the user asks to stop.
@@ -144,16 +163,15 @@ fn write_plot(load: &LoadArgs, measurements: &[Measurement]) -> Result<(), Failu
 }
 
 fn native_addrs(
-    load: &LoadArgs,
-    connect: &ConnectOptions,
+    BenchArgs { load, connect, .. }: &BenchArgs,
     endpoints: Vec<String>,
-) -> Result<Vec<SocketAddr>, Failure> {
-    let mut options = ClientOptions::new(endpoints);
-    options.timeout = connect.timeout;
+    tls: Option<&Tls>,
+) -> Result<(Vec<SocketAddr>, Option<LoadTls>), Failure> {
     let endpoints = match load.target {
-        TargetNodes::Spread => options.endpoints.clone(),
+        TargetNodes::Spread => endpoints,
         TargetNodes::Leader => {
-            let leader = Client::connect(options.clone())?.status()?.leader_addr;
+            let options = client_options(endpoints, tls).timeout(connect.timeout);
+            let leader = Client::open(options)?.status()?.leader_addr;
             if leader.is_empty() {
                 return Err(Failure::new(
                     NOT_EXECUTED,
@@ -163,14 +181,15 @@ fn native_addrs(
             vec![leader]
         }
     };
-    let resolve = |endpoint: String| {
+    let resolve = |endpoint: &String| {
         let addrs = endpoint.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
         let addrs = addrs.map_err(|error| Failure::usage(format_args!("{endpoint}: {error}")))?;
         let probe_timeout = connect.timeout / u32::try_from(addrs.len()).unwrap_or(u32::MAX).max(1);
-        choose_address(&addrs, |addr| node_responds(addr, probe_timeout))
+        choose_address(&addrs, |addr| node_responds(addr, tls, probe_timeout))
             .ok_or_else(|| Failure::usage(format_args!("{endpoint}: the name has no address")))
     };
-    endpoints.into_iter().map(resolve).collect()
+    let addrs = endpoints.iter().map(resolve).collect::<Result<_, _>>()?;
+    Ok((addrs, load_tls(endpoints, tls)))
 }
 
 /// Chooses one of the addresses of a host name: the first one that replies, or the first one if
@@ -185,11 +204,11 @@ fn choose_address(
     }
 }
 
-fn node_responds(addr: SocketAddr, timeout: Duration) -> bool {
-    let mut options = ClientOptions::new(vec![addr.to_string()]);
-    options.timeout = timeout;
-    options.fail_fast = true;
-    Client::connect(options).and_then(|mut client| client.status()).is_ok()
+fn node_responds(addr: SocketAddr, tls: Option<&Tls>, timeout: Duration) -> bool {
+    let options = client_options(vec![addr.to_string()], tls).timeout(timeout).fail_fast();
+    // A denial is a response, too. The certificate may be for the host name, not for its address.
+    let status = Client::open(options).and_then(|mut client| client.status());
+    status.err().is_none_or(|error| error.is_denial())
 }
 
 /// Returns an error with the matching exit code if any request failed, or if none was answered.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use zabkeeper_load::{
-    ConnSetup, Driver, DriverConfig, Engine, Error, KeySpace, LoadPlan, Measurement,
+    ConnSetup, Driver, DriverConfig, Engine, Error, KeySpace, LoadPlan, LoadTls, Measurement,
     MeasurementTiming, NativeDriver, NodeProcess, Op, OpMix, ReadMode, ZooKeeperDriver,
 };
 
@@ -32,6 +32,7 @@ pub(super) struct LoadLevel {
 pub(super) struct BenchTarget<'a> {
     /// The addresses of the nodes. The connections are distributed over them in turn.
     pub(super) addrs: Vec<SocketAddr>,
+    pub(super) tls: Option<LoadTls>,
     /// The nodes, if this process has started them.
     pub(super) local_ensemble: Option<&'a LocalEnsemble>,
     /// The timeout of each request.
@@ -58,7 +59,7 @@ impl BenchTarget<'_> {
             let created = engine.create_keys().and_then(|()| engine.close_sessions());
             created.map_err(zookeeper_failure)
         } else {
-            Ok(Engine::new(plan, NativeDriver::new(config))?.create_keys()?)
+            Ok(self.native_engine(plan, config)?.create_keys()?)
         }
     }
 
@@ -75,8 +76,16 @@ impl BenchTarget<'_> {
             self.run_load(engine, load, level).map_err(zookeeper_failure)
         } else {
             let plan = LoadPlan { connections: level.connections, ..self.plan(load) };
-            Ok(self.run_load(Engine::new(plan, NativeDriver::new(config))?, load, level)?)
+            Ok(self.run_load(self.native_engine(plan, config)?, load, level)?)
         }
+    }
+
+    fn native_engine(
+        &self,
+        plan: LoadPlan,
+        config: DriverConfig,
+    ) -> Result<Engine<NativeDriver>, Error> {
+        Engine::with_tls(plan, NativeDriver::new(config), self.tls.clone())
     }
 
     fn run_load(
