@@ -16,7 +16,10 @@ fn the_tour_of_the_client_library_works() {
 
 #[test]
 fn every_example_of_the_documents_is_a_part_of_the_tour() {
-    let tour = strip_indentation(include_str!("../../../client/examples/tour.rs"));
+    let tour = strip_indentation(concat!(
+        include_str!("../../../client/examples/tour.rs"),
+        include_str!("../../../client/examples/access.rs")
+    ));
     for (name, text, min_examples) in [
         ("client.md", include_str!("../../../docs/client.md"), 10),
         ("sessions.md", include_str!("../../../docs/sessions.md"), 1),
