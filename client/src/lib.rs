@@ -99,12 +99,12 @@ pub mod parts {
     pub mod tls {
         pub use crate::net::tls::certificate::CertificateInfo;
         pub use crate::net::tls::config::{client_config_builder, provider};
+        pub use crate::net::tls::ensemble_name::{
+            EnsembleName, NameHolder, authority_name, node_name, user_name,
+        };
         pub use crate::net::tls::failure::{TlsFailure, describe_error};
         pub use crate::net::tls::file_error::TlsFileError;
         pub use crate::net::tls::files::{Identity, Roots, TlsFile, read_identity, read_roots};
-        pub use crate::net::tls::names::{
-            EnsembleName, NameHolder, authority_name, node_name, user_name,
-        };
         pub use crate::net::tls::settings::DialConfig;
         pub use crate::net::tls::token::{digest_token, format_token, generate_token, parse_token};
     }

@@ -3,7 +3,7 @@
 use super::tests::serve_with;
 use crate::net::connector::Connector;
 use crate::net::resolver::{LookupResult, Resolver};
-use crate::net::tls::names::{node_name, user_name};
+use crate::net::tls::ensemble_name::{node_name, user_name};
 use crate::net::tls::settings::DialConfig;
 use crate::net::tls::tests::{TestCa, TestIdentity};
 use crate::net::tls::token::{format_token, generate_token};

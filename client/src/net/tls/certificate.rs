@@ -1,6 +1,6 @@
 //! What a certificate says about its holder. Nothing here verifies a certificate.
 
-use super::names::EnsembleName;
+use super::ensemble_name::EnsembleName;
 use std::net::IpAddr;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
 

@@ -1,9 +1,9 @@
 //! The files in the directory of a client, and what follows from them.
 
 use super::config::client_config_builder;
+use super::ensemble_name::node_name;
 use super::file_error::{FileProblem, TlsFileError};
 use super::files::{Identity, Roots, TlsFile};
-use super::names::node_name;
 use super::token::parse_token;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;

@@ -1,7 +1,7 @@
 //! The cause and the remedy of a failed TLS connection. In the texts, "it" is the other side, so
 //! that they fit after its address on clients and on nodes.
 
-use super::names::{EnsembleName, NameHolder};
+use super::ensemble_name::{EnsembleName, NameHolder};
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 use std::{fmt, io};

@@ -3,11 +3,11 @@
 pub(crate) mod certificate;
 pub(crate) mod config;
 pub(crate) mod credentials;
+pub(crate) mod ensemble_name;
 pub(crate) mod failure;
 pub(crate) mod file_error;
 pub(crate) mod files;
 pub(crate) mod layer;
-pub(crate) mod names;
 mod read_ahead;
 pub(crate) mod settings;
 pub(crate) mod token;

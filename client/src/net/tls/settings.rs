@@ -33,7 +33,7 @@ pub struct Tls {
 /// The settings for one new connection.
 #[derive(Clone, Debug)]
 pub struct DialConfig {
-    /// The trusted CAs and the own certificate.
+    /// The trusted CAs and this side's certificate.
     pub config: Arc<ClientConfig>,
     /// The name that the node's certificate must have. `None` for the host that is dialled.
     pub server_name: Option<ServerName<'static>>,

@@ -4,8 +4,8 @@ mod conn;
 mod files;
 
 use super::config::provider;
+use super::ensemble_name::{authority_name, node_name, user_name};
 use super::files::{Identity, Roots, TlsFile};
-use super::names::{authority_name, node_name, user_name};
 use super::settings::Tls;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
