@@ -92,6 +92,24 @@ pub(super) fn handshake_denial_result<R>(reason: Refusal) -> Option<RequestResul
     }
 }
 
+/// The reason in a result that denies the client or its credentials.
+pub(super) fn denial_reason(result: &RequestResult<Response>) -> Option<Refusal> {
+    match result {
+        RequestResult::Done { response: Response::PermissionDenied, .. } => {
+            Some(Refusal::PermissionDenied)
+        }
+        RequestResult::Invalid(text) if text == USERS_UNSUPPORTED_MESSAGE => {
+            Some(Refusal::Unsupported)
+        }
+        RequestResult::Refused(
+            reason @ (Refusal::PermissionDenied
+            | Refusal::AuthenticationRequired
+            | Refusal::TlsRequired),
+        ) => Some(*reason),
+        _ => None,
+    }
+}
+
 impl ClientConnection {
     /// Begins a connection, and returns its first request. The caller must send this request with
     /// the id `handshake_id`, and use the id for no other request.

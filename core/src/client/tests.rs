@@ -11,6 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use proptest::prelude::*;
 
+mod credentials;
 mod ensembles;
 mod resends;
 mod sessions;
@@ -65,6 +66,8 @@ fn parse_event(words: &[&str]) -> Event<Op, ()> {
         "no-space" => received(RequestResult::Refused(Refusal::NoSpace)),
         "stopping" => received(RequestResult::Refused(Refusal::Stopping)),
         "other" => received(RequestResult::Refused(Refusal::Other)),
+        "denied" => received(RequestResult::Refused(Refusal::PermissionDenied)),
+        "revoked" => received(RequestResult::Refused(Refusal::AuthenticationRequired)),
         "too-large" => received(RequestResult::Refused(Refusal::TooLarge)),
         "unknown" => received(RequestResult::Unknown),
         "tick" => Event::Tick,
@@ -103,6 +106,18 @@ fn run_script(endpoints: usize, script: &str) {
         let event = match words[1] {
             "progress" => {
                 client.on_transfer_progress(now, ConnId::new(parse_number(words[2])));
+                Event::Tick
+            }
+            "handshake" => {
+                let reason = match words[3] {
+                    "revoked" => Refusal::AuthenticationRequired,
+                    "plain" => Refusal::TlsRequired,
+                    "denied" => Refusal::PermissionDenied,
+                    "old" => Refusal::Unsupported,
+                    _ => Refusal::Full,
+                };
+                let conn = ConnId::new(parse_number(words[2]));
+                client.on_handshake_refused(now, conn, reason, &mut out);
                 Event::Tick
             }
             _ => parse_event(&words[1..]),

@@ -2,6 +2,8 @@
 
 use super::Service;
 use super::WatcherId;
+use super::access::audit::{command_name, query_name};
+use super::access::requests::{access_command, is_checked_by_store, query_as};
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{
     BlockedOn, Conn, MAX_UNTHROTTLED_TXN_STEPS, MemoryGrantOrder, PendingRequest, ReceivedRequest,
@@ -10,7 +12,7 @@ use super::conn::{
 use super::limits::NodeBacklog;
 use super::transport::{Transport, status_result};
 use super::zookeeper::requests::ZkInterruption;
-use crate::api::{Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
+use crate::api::{Caller, Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
 use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
 
@@ -67,14 +69,34 @@ impl Service {
         mut request: ReceivedRequest,
         transport: &mut impl Transport,
     ) -> RequestStartOutcome {
+        let Some(conn) = self.conns.get(conn_id) else { return RequestStartOutcome::Blocked };
+        if !is_checked_by_store(conn, request.inbound.op.as_ref().ok())
+            && let Err(reason) = self.check_access(conn_id, &mut request, transport)
+        {
+            self.block_conn(conn_id, reason, Some(request));
+            return RequestStartOutcome::Blocked;
+        }
+        self.start_permitted_operation(conn_id, request, transport)
+    }
+
+    fn start_permitted_operation(
+        &mut self,
+        conn_id: ConnId,
+        mut request: ReceivedRequest,
+        transport: &mut impl Transport,
+    ) -> RequestStartOutcome {
         let op = request.inbound.op.as_ref().ok();
         if !op.is_some_and(Op::is_about_node) {
             self.try_upgrade_status_only(conn_id);
         }
         let Some(conn) = self.conns.get_mut(conn_id) else { return RequestStartOutcome::Blocked };
         let session = op.and_then(Op::session);
-        if session.is_some() {
-            conn.session = session;
+        let caller = conn.access.caller();
+        if let Some(session) = session {
+            if conn.session != Some(session) && transport.access().may_use_session(caller, session)
+            {
+                conn.session = Some(session);
+            }
             conn.last_keepalive = self.now;
         }
         if let Some(op) = op
@@ -103,7 +125,7 @@ impl Service {
             implicit_key_count: cost.implicit_key_count,
             ..PendingRequest::default()
         };
-        self.dispatch(conn_id, request, &mut pending, transport);
+        self.dispatch(conn_id, caller, request, &mut pending, transport);
         if pending.result.is_some() {
             self.queue_for_writing(conn_id);
         }
@@ -119,7 +141,7 @@ impl Service {
 
     /// Gives a status-only connection a client slot, if one is free. So its client need not
     /// reconnect to send other requests.
-    fn try_upgrade_status_only(&mut self, conn_id: ConnId) {
+    pub(super) fn try_upgrade_status_only(&mut self, conn_id: ConnId) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         if !conn.is_status_only() {
             return;
@@ -200,7 +222,7 @@ impl Service {
             ZkRead::GetAllChildrenNumber(_) => true,
             _ => return Ok(RequestCost::default()),
         };
-        let list_bytes = transport.page_bytes(query).min(read.max_reply_bytes);
+        let list_bytes = self.page_bytes(conn_id, query, transport).min(read.max_reply_bytes);
         let pending_bytes =
             self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_request_bytes());
         let large_bytes = self.limits.large_request_bytes();
@@ -264,7 +286,7 @@ impl Service {
         if self.is_fresh_enough(level) {
             return Ok(());
         }
-        let empty_query = Query::Sessions { after: None, limit: 0 };
+        let empty_query = self.empty_query();
         let request_id = self.outbox.submit_read(slot_index(conn_id), deadline, empty_query, level);
         Err(BlockedOn::FreshState(request_id))
     }
@@ -291,7 +313,9 @@ impl Service {
         }
         // Most pages are far smaller than a full one, and need not wait behind large requests.
         self.work_units_done += PAGE_SIZING_WORK_UNITS;
-        let page_bytes = transport.page_bytes(query).max(MAX_UNRESERVED_BYTES).min(full_page_bytes);
+        let page_bytes = self.page_bytes(conn_id, query, transport);
+        let page_bytes = page_bytes.max(MAX_UNRESERVED_BYTES).min(full_page_bytes);
+        let Some(conn) = self.conns.get_mut(conn_id) else { return Ok(()) };
         if conn.memory.reply_reservation_bytes() >= page_bytes {
             return Ok(());
         }
@@ -318,7 +342,10 @@ impl Service {
             BlockedOn::CostlyWrites => self.throttle.waiters.push(conn_id),
             BlockedOn::Memory(_) => self.memory_waiters.push_back(conn_id),
             BlockedOn::Leader => self.leader_waiters.push(conn_id),
-            BlockedOn::UnsentReplies | BlockedOn::FreshState(_) | BlockedOn::Handshake => {}
+            BlockedOn::UnsentReplies
+            | BlockedOn::FreshState(_)
+            | BlockedOn::UserLookup(_)
+            | BlockedOn::Handshake => {}
         }
     }
 
@@ -326,6 +353,7 @@ impl Service {
     fn dispatch(
         &mut self,
         conn_id: ConnId,
+        caller: Caller,
         request: ReceivedRequest,
         pending: &mut PendingRequest,
         transport: &mut impl Transport,
@@ -337,7 +365,15 @@ impl Service {
                 // the total size of pending writes has a limit of its own.
                 pending.memory_bytes = 0;
                 pending.is_write = true;
-                pending.request_id = self.outbox.submit_write(slot, request.deadline, &command);
+                pending.operation = command_name(&command);
+                mutant!(CheckedOnReceipt: caller = super::access::requests::caller_after_check_on_receipt(caller, &command, transport.access()));
+                let caller = self.logged_caller(caller);
+                pending.request_id =
+                    self.outbox.submit_write(slot, request.deadline, caller, &command);
+                if let Some(change) = access_command(&command) {
+                    pending.memory_bytes =
+                        self.audit_change(conn_id, pending.request_id, change, transport.access());
+                }
             }
             Ok(Op::Read { query, level }) => {
                 if let Query::Watch { watch, .. } = &query {
@@ -346,6 +382,9 @@ impl Service {
                     pending.result = self.register_watch(watcher, watch);
                 }
                 if pending.result.is_none() {
+                    pending.is_read = true;
+                    pending.operation = query_name(&query);
+                    let query = query_as(caller, query);
                     pending.request_id =
                         self.outbox.submit_read(slot, request.deadline, query, level);
                 }
@@ -358,8 +397,11 @@ impl Service {
                         Err(rejection) => *rejection,
                     });
             }
+            Ok(Op::Authenticate(_)) => {
+                pending.result = Some(self.authentication_result(conn_id, transport.access()));
+            }
             // Only a connection that was not marked as ZooKeeper's gets here.
-            Ok(Op::ZooKeeper(_) | Op::Authenticate(_)) => {
+            Ok(Op::ZooKeeper(_)) => {
                 pending.result = Some(RequestResult::Refused(Refusal::Unsupported))
             }
             Err(result) => pending.result = Some(*result),

@@ -43,6 +43,7 @@ impl Service {
         let has_waiters = !self.read_queue.is_empty()
             || !self.disk_waiters.is_empty()
             || !self.throttle.waiters.is_empty()
+            || !self.access.unauthenticated_conns.is_empty()
             || self.needs_memory();
         // The timeouts of ZooKeeper's clients are short, and their pings keep the node awake anyway.
         if has_deadlines || has_waiters || self.zookeeper_conn_count > 0 {
@@ -58,6 +59,7 @@ impl Service {
     /// their deadline.
     pub fn sweep(&mut self, now: Instant, transport: &mut impl Transport) {
         self.now = now;
+        self.refresh_access(transport);
         self.keep_delayed_sessions_alive();
         self.last_sweep_at = now;
 

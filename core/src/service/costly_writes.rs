@@ -28,7 +28,7 @@ impl Service {
         // Counting takes time too, and a higher count would not change any decision.
         let count_limit =
             if has_capacity { self.limits.max_costly_write_keys() } else { exempt_keys };
-        let keys = transport.implicit_key_count(command, count_limit + 1);
+        let keys = self.implicit_key_count(conn_id, command, count_limit + 1, transport);
         let pending_keys =
             self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_implicit_keys());
         if keys > 0 && pending_keys + keys > exempt_keys {

@@ -1,12 +1,43 @@
 //! Requests of this process itself. They have no connection, are queued for the replica
-//! immediately, and do not count against the memory budget.
+//! immediately, and do not count against the memory budget. Roles do not restrict them, but ACLs do.
 
 use super::Service;
+use super::access::requests::{
+    FORGED_REQUEST_MESSAGE, access_command, is_forged, query_as, without_sequence,
+};
 use super::outbox::LOCAL_REQUEST_SLOT;
 use super::transport::{InboundRequest, status_result};
-use crate::api::{Command, Op, RequestResult, Response, WatchStatus};
-use crate::types::{Instant, RequestId};
+use crate::api::{Caller, Command, Op, Refusal, RequestResult, Response, WatchStatus};
+use crate::types::{Instant, ReadLevel, RequestId, Revision};
 use crate::zab::Status;
+use alloc::collections::VecDeque;
+
+/// Writes that wait until the node knows the ensemble's feature level. A node that has just joined
+/// would otherwise send them without their caller, and access control would refuse them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DelayedWrites {
+    writes: VecDeque<DelayedWrite>,
+    has_seen_fresh_state: bool,
+}
+
+#[derive(Clone, Debug)]
+struct DelayedWrite {
+    /// The linearizable read for which the write waits. `None` once it is answered.
+    awaited_read: Option<RequestId>,
+    caller_id: u64,
+    deadline: Instant,
+    command: Command,
+}
+
+impl DelayedWrites {
+    pub(super) fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    pub(super) fn has_ready_write(&self) -> bool {
+        self.writes.front().is_some_and(|write| write.awaited_read.is_none())
+    }
+}
 
 impl Service {
     /// Accepts a request of this process itself. [`Service::next_local_reply`] returns the reply.
@@ -25,15 +56,20 @@ impl Service {
             return;
         }
         match request.op {
-            Ok(Op::Write(command)) if !is_native(&command) => {
-                let reason = "only the node itself creates this kind of command".into();
+            Ok(op) if is_forged(&op) || is_zookeeper_command(&op) => {
+                let reason = FORGED_REQUEST_MESSAGE.into();
                 self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
             }
-            Ok(Op::Write(command)) => {
-                let request_id = self.outbox.submit_write(LOCAL_REQUEST_SLOT, deadline, &command);
-                self.local_requests.insert(request_id, caller_id);
+            Ok(Op::Write(command)) if self.must_delay_local_write() => {
+                let (query, level) = (self.empty_query(), ReadLevel::Linearizable);
+                let read_id = self.outbox.submit_read(LOCAL_REQUEST_SLOT, deadline, query, level);
+                let write =
+                    DelayedWrite { awaited_read: Some(read_id), caller_id, deadline, command };
+                self.delayed_local_writes.writes.push_back(write);
             }
+            Ok(Op::Write(command)) => self.submit_local_write(caller_id, deadline, &command),
             Ok(Op::Read { query, level }) => {
+                let query = query_as(Caller::Process, query);
                 let request_id =
                     self.outbox.submit_read(LOCAL_REQUEST_SLOT, deadline, query, level);
                 self.local_requests.insert(request_id, caller_id);
@@ -53,10 +89,58 @@ impl Service {
         }
     }
 
+    fn must_delay_local_write(&self) -> bool {
+        let policy = self.access.policy;
+        let is_level_doubtful =
+            !policy.supports_users && !self.delayed_local_writes.has_seen_fresh_state;
+        policy.requires_authentication && is_level_doubtful || !self.delayed_local_writes.is_empty()
+    }
+
+    pub(super) fn submit_delayed_local_writes(&mut self) {
+        while self.delayed_local_writes.has_ready_write()
+            && let Some(write) = self.delayed_local_writes.writes.pop_front()
+        {
+            self.submit_local_write(write.caller_id, write.deadline, &write.command);
+        }
+    }
+
+    fn submit_local_write(&mut self, caller_id: u64, deadline: Instant, command: &Command) {
+        let is_access_change = access_command(command).is_some();
+        if is_access_change && !self.access.policy.supports_users {
+            self.local_replies.push_back((caller_id, RequestResult::Refused(Refusal::Unsupported)));
+            return;
+        }
+        // Without security settings, the log remains as it was.
+        let needs_caller = is_access_change
+            || self.access.policy.requires_authentication
+            || self.access.table_version != Revision::ZERO;
+        let caller =
+            if needs_caller { self.logged_caller(Caller::Process) } else { Caller::Anonymous };
+        let request_id = self.outbox.submit_write(LOCAL_REQUEST_SLOT, deadline, caller, command);
+        self.local_requests.insert(request_id, caller_id);
+        if let Some(change) = access_command(command) {
+            self.audit_local_change(request_id, change);
+        }
+    }
+
+    fn on_awaited_read_result(&mut self, read_id: RequestId, result: RequestResult<Response>) {
+        let DelayedWrites { writes, has_seen_fresh_state } = &mut self.delayed_local_writes;
+        let Some(index) = writes.iter().position(|it| it.awaited_read == Some(read_id)) else {
+            return;
+        };
+        if !matches!(result, RequestResult::Done { .. }) {
+            self.local_replies.extend(writes.remove(index).map(|write| (write.caller_id, result)));
+        } else if let Some(write) = writes.get_mut(index) {
+            write.awaited_read = None;
+            *has_seen_fresh_state = true;
+        }
+    }
+
     /// Cancels a request of this process itself.
     pub fn cancel_local(&mut self, request_id: RequestId) {
         if self.local_requests.remove(&request_id).is_some() {
             self.outbox.cancel(request_id);
+            self.access.audit.on_result(request_id, &RequestResult::Unknown);
         }
     }
 
@@ -71,7 +155,10 @@ impl Service {
         request_id: RequestId,
         mut result: RequestResult<Response>,
     ) {
-        let Some(caller_id) = self.local_requests.remove(&request_id) else { return };
+        let Some(caller_id) = self.local_requests.remove(&request_id) else {
+            self.on_awaited_read_result(request_id, result);
+            return;
+        };
         // A watch without a connection ends with its first reply. To get further changes, the
         // caller must repeat the request.
         if let RequestResult::Done { response: Response::Changes(report), .. } = &mut result
@@ -83,11 +170,7 @@ impl Service {
     }
 }
 
-/// False for the commands that may need a higher feature level, or that bypass ACLs.
-fn is_native(command: &Command) -> bool {
-    match command {
-        Command::Sequenced(_, command) => is_native(command),
-        Command::ZooKeeper(_) | Command::Expiry(_) => false,
-        _ => true,
-    }
+/// Such a command may need a higher feature level, and names its own ids for ACLs.
+fn is_zookeeper_command(op: &Op) -> bool {
+    matches!(op, Op::Write(command) if matches!(without_sequence(command), Command::ZooKeeper(_)))
 }

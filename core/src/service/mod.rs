@@ -17,6 +17,7 @@
 //! 6. A connection is closed if it is idle, or if its client is too slow. Under memory pressure,
 //!    connections that use much memory are closed earlier.
 //! 7. ZooKeeper's clients share all of this. Only their watches have a budget of their own.
+//! 8. A client that has not authenticated, although it must, gets none of this.
 //!
 //! The [`Service`] makes the decisions, and a [`Transport`] moves the bytes. In each iteration of
 //! its event loop, the runtime must do the following:
@@ -28,7 +29,9 @@
 //!    [`Service::take_requests`] to the replica. Pass the replica's results to
 //!    [`Service::on_result`], [`Service::on_applied`] and [`Service::on_snapshot_installed`].
 //! 4. Call [`Service::write_replies`], and [`Service::sweep`] when it is due.
+//! 5. Log the result of [`Service::take_audit_events`].
 
+mod access;
 mod admission;
 mod budget;
 mod closing;
@@ -50,6 +53,7 @@ mod watching;
 mod writing;
 mod zookeeper;
 
+pub use access::audit::{AuditActor, AuditEvent, AuditKind};
 pub use limits::{Limits, NodeBacklog};
 pub use transport::{
     ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult,
@@ -60,11 +64,13 @@ use crate::api::{Query, RequestResult, Response};
 use crate::replica::ClientRequest;
 use crate::store::WatchFanout;
 use crate::types::{ConnId, ConnTable, Instant, RequestId, Revision, SessionId, slot_index};
+use access::ServiceAccess;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use budget::MemoryBudget;
-use conn::{BlockedOn, Conn, ServiceLevel};
+use conn::{Conn, ServiceLevel};
 use core::net::IpAddr;
+use local::DelayedWrites;
 use outbox::ReplicaOutbox;
 use slots::ClientSlots;
 use throttle::WriteThrottle;
@@ -137,6 +143,8 @@ pub struct Service {
     /// Replies to requests from this process itself, until [`Service::next_local_reply`] returns
     /// them.
     local_replies: VecDeque<(u64, RequestResult<Response>)>,
+    delayed_local_writes: DelayedWrites,
+    access: ServiceAccess,
 
     is_stopping: bool,
 }
@@ -167,6 +175,7 @@ impl Service {
         if !has_slot {
             self.status_only_conns.push_back(conn_id);
         }
+        self.schedule_check_of_new_conn(conn_id);
         self.update_resource_charge(conn_id);
         (conn_id, has_slot)
     }
@@ -178,23 +187,31 @@ impl Service {
             self.zookeeper_watches.abandon(conn_id, zookeeper);
             self.zookeeper_conn_count -= 1;
         }
-        match conn.level {
-            ServiceLevel::Full => self.release_slot(conn.client_ip),
-            ServiceLevel::StatusOnly => self.status_only_conns.retain(|other| *other != conn_id),
-        }
+        self.leave_service_level(conn_id, conn.level, conn.client_ip);
         for (wire_id, watch) in conn.watches.iter() {
             self.fanout.remove(watch.topic_id(), WatcherId { conn_id, wire_id });
         }
         for request in conn.pipeline.unanswered_requests() {
             self.outbox.cancel(request.request_id);
+            self.access.audit.on_result(request.request_id, &RequestResult::Unknown);
         }
-        if let Some(BlockedOn::FreshState(request_id)) = conn.input.blocked_on() {
+        if let Some(request_id) = conn.input.awaited_read() {
             self.outbox.cancel(request_id);
         }
         self.outbox.discard_requests_of(slot_index(conn_id));
         self.throttle.on_abandoned(conn.memory.charge().costly_write_key_count, self.now);
         conn.memory.release(&mut self.budget);
         self.grant_reservations();
+    }
+
+    fn leave_service_level(&mut self, conn_id: ConnId, level: ServiceLevel, client_ip: IpAddr) {
+        match level {
+            ServiceLevel::Full => self.release_slot(client_ip),
+            ServiceLevel::StatusOnly => self.status_only_conns.retain(|other| *other != conn_id),
+            ServiceLevel::Unauthenticated(rank) => {
+                self.access.unauthenticated_conns.remove(&(rank, conn_id));
+            }
+        }
     }
 
     fn release_slot(&mut self, client_ip: IpAddr) {
@@ -239,6 +256,7 @@ impl Service {
     pub fn is_drained(&self) -> bool {
         self.local_requests.is_empty()
             && self.local_replies.is_empty()
+            && self.delayed_local_writes.is_empty()
             && self.conns.iter().all(|(_, conn)| conn.is_drained())
     }
 
@@ -265,6 +283,9 @@ impl Service {
             || !self.local_replies.is_empty()
             || self.fanout.has_pending()
             || self.status_only_conns.len() > self.limits.status_only
+            || self.has_excess_unauthenticated_conns()
+            || self.has_unchecked_access()
+            || self.delayed_local_writes.has_ready_write()
     }
 
     /// Takes the requests for the replica, in order.

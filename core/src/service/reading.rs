@@ -9,7 +9,7 @@ use super::admission::RequestStartOutcome;
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{BlockedOn, ReadState, ReceivedRequest};
 use super::limits::NodeBacklog;
-use super::transport::{NextRequest, Transport};
+use super::transport::{ClientFault, NextRequest, Transport};
 use crate::types::{ConnId, Instant};
 use core::mem;
 use core::ops::ControlFlow;
@@ -49,7 +49,7 @@ impl Service {
         self.schedule_socket_read(conn_id);
     }
 
-    fn schedule_socket_read(&mut self, conn_id: ConnId) {
+    pub(super) fn schedule_socket_read(&mut self, conn_id: ConnId) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         conn.input.on_readable();
         if conn.input.state() == ReadState::AwaitingData {
@@ -76,6 +76,8 @@ impl Service {
     ) {
         self.now = now;
         self.backlog = backlog;
+        self.refresh_access(transport);
+        self.submit_delayed_local_writes();
         self.track_leader();
         self.resume_disk_waiters();
         self.resume_costly_writes();
@@ -92,6 +94,9 @@ impl Service {
             if let Some((conn_id, _)) = self.read_queue.pop_front() {
                 self.read_conn(conn_id, self.limits.work_units_per_conn(queued_count), transport);
             }
+        }
+        if self.has_excess_unauthenticated_conns() {
+            self.close_excess_unauthenticated_conns(transport);
         }
         self.grant_reservations();
     }
@@ -214,6 +219,11 @@ impl Service {
         } else {
             conn.input.stop_receive_timer();
         }
+        if total_bytes > MAX_UNRESERVED_BYTES && conn.is_unauthenticated() {
+            let fault = conn.access.refusal().map(ClientFault::Refused);
+            self.close(conn_id, fault, transport);
+            return ControlFlow::Break(ReadStopReason::Broken);
+        }
         let reserved_bytes = conn.memory.request_reservation_bytes();
         let large_bytes = self.limits.large_request_bytes();
         let max_unreserved_bytes = self.budget.buffer_limit_bytes(large_bytes).min(large_bytes);
@@ -230,6 +240,8 @@ impl Service {
 
         let max_bytes = if reserved_bytes > 0 {
             MAX_READ_BYTES
+        } else if conn.is_unauthenticated() {
+            MAX_UNRESERVED_BYTES
         } else {
             let chunk_bytes = self.limits.memory_bytes / 16;
             self.budget.buffer_limit_bytes(chunk_bytes.clamp(MAX_UNRESERVED_BYTES, MAX_READ_BYTES))

@@ -1,7 +1,7 @@
 //! Methods with which tests and the simulator inspect a service, and check its invariants.
 
 use super::Service;
-use super::conn::{BlockedOn, Conn, ReadState, ZkConn};
+use super::conn::{BlockedOn, Conn, ReadState, ServiceLevel, ZkConn};
 use super::outbox::conn_slot_of;
 use crate::types::{ConnId, RequestId};
 use alloc::format;
@@ -67,13 +67,16 @@ impl Service {
         let charges: usize = conns().map(|conn| conn.memory.charge().used_bytes).sum();
         assert_eq!(self.budget.total.used_bytes, charges, "the budget counts what connections use");
 
-        let with_slot = conns().filter(|conn| !conn.is_status_only()).count();
+        let with_slot = conns().filter(|conn| conn.level == ServiceLevel::Full).count();
         let taken = self.slots.used_slot_count;
         let capacity = self.slots.capacity;
         assert!(
             with_slot == taken && taken <= capacity,
             "{with_slot} clients have {taken} of {capacity} slots"
         );
+
+        let unauthenticated_count = conns().filter(|conn| conn.is_unauthenticated()).count();
+        assert_eq!(self.access.unauthenticated_conns.len(), unauthenticated_count);
 
         let watches = conns().flat_map(|conn| conn.watches.iter());
         let subscribed_count = watches.filter(|(_, watch)| watch.topic_id().is_some()).count();
@@ -113,7 +116,7 @@ impl Service {
                 BlockedOn::Disk => self.disk_waiters.contains(&conn_id),
                 BlockedOn::CostlyWrites => self.throttle.waiters.contains(&conn_id),
                 BlockedOn::Memory(_) => self.memory_waiters.contains(&conn_id),
-                BlockedOn::FreshState(_) => input.has_waiting_request(),
+                BlockedOn::FreshState(_) | BlockedOn::UserLookup(_) => input.has_waiting_request(),
                 BlockedOn::Handshake => pending_count > 0,
                 BlockedOn::Leader => self.leader_waiters.contains(&conn_id),
             },

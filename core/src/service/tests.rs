@@ -3,10 +3,11 @@
 use super::*;
 use crate::api::{
     Command, Effect, KeyValue, Op, OperatorRequest, Page, Path, Refusal, RevisionChanges, Stat,
-    Watch, WatchReport, WatchScope, WatchStatus,
+    Token, TokenDigest, Watch, WatchReport, WatchScope, WatchStatus, ZkWatchCounts,
 };
 use crate::replica::Request;
-use crate::types::{ClusterId, Incarnation, Micros, NodeId, ReadLevel};
+use crate::store::{AccessTable, Store};
+use crate::types::{ClusterId, Incarnation, Micros, NodeId, Payload, ReadLevel, Version};
 use crate::zab::{Membership, Status};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -15,6 +16,7 @@ use alloc::vec;
 use core::mem;
 use core::net::Ipv4Addr;
 
+mod access;
 mod deadlines;
 mod fairness;
 mod memory;
@@ -137,6 +139,8 @@ struct FakeTransport {
     operator_requests: Vec<OperatorRequest>,
     /// The reason to refuse all requests of operators. `None` accepts them.
     operator_refusal: Option<Refusal>,
+    /// Only the tests of access control use it.
+    store: Store,
 }
 
 impl FakeTransport {
@@ -224,6 +228,22 @@ impl Transport for FakeTransport {
         Ok(())
     }
 
+    fn access(&self) -> &AccessTable {
+        self.store.access()
+    }
+
+    fn feature_level(&self) -> Version {
+        self.store.feature_level()
+    }
+
+    fn digest_token(&self, token: &Token) -> Option<TokenDigest> {
+        Some(TokenDigest::new(*token.reveal()))
+    }
+
+    fn four_letter_word(&mut self, _: ConnId, word: [u8; 4], _: ZkWatchCounts) -> Payload {
+        word.as_slice().into()
+    }
+
     fn page_bytes(&mut self, _: &Query) -> usize {
         self.page_bytes.unwrap_or(usize::MAX)
     }
@@ -232,6 +252,7 @@ impl Transport for FakeTransport {
     fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
         match command {
             Command::Delete { path, .. } => limit.min(path.as_str().parse().unwrap()),
+            Command::AsCaller(..) => self.store.implicit_key_count(command, limit),
             _ => 0,
         }
     }

@@ -211,8 +211,8 @@ pub enum ClientFault {
     /// The node cannot serve a ZooKeeper client: it has no leader, no free slot or too low a
     /// feature level, is stopping, or has installed a snapshot.
     Unavailable,
-    /// A request of a ZooKeeper client was refused for this reason. The protocol has no error code
-    /// for that.
+    /// A request of a ZooKeeper client was refused for this reason, for which the protocol has no
+    /// error code. Or any client has failed to authenticate in time.
     Refused(Refusal),
     /// The result of a ZooKeeper client's write is unknown.
     UnknownResult,

@@ -7,7 +7,7 @@
 //! connection reports its outstanding changes before it sends a reply.
 
 use super::budget::MAX_UNRESERVED_BYTES;
-use super::conn::ActiveWatch;
+use super::conn::{ActiveWatch, ReportingTopic};
 use super::transport::{Reply, Transport};
 use super::{Service, WatcherId};
 use crate::api::{
@@ -95,7 +95,7 @@ impl Service {
         }
     }
 
-    fn remove_watch(&mut self, watcher: WatcherId) {
+    pub(super) fn remove_watch(&mut self, watcher: WatcherId) {
         let Some(conn) = self.conns.get_mut(watcher.conn_id) else { return };
         if let Some(active) = conn.watches.remove(watcher.wire_id) {
             self.fanout.remove(active.topic_id(), watcher);
@@ -125,10 +125,15 @@ impl Service {
 
     /// Reports the outstanding changes of a watch until the send buffer of its connection is full.
     /// Returns the size of the reported changes in bytes.
-    fn report_changes(&mut self, watcher: WatcherId, transport: &mut impl Transport) -> usize {
+    pub(super) fn report_changes(
+        &mut self,
+        watcher: WatcherId,
+        transport: &mut impl Transport,
+    ) -> usize {
         let mut reported_bytes = 0;
         while let Some(conn) = self.conns.get_mut(watcher.conn_id)
-            && let Some(topic_id) = conn.watches.reporting_topic(watcher.wire_id)
+            && let Some(ReportingTopic { topic_id, is_revoked }) =
+                conn.watches.reporting_topic(watcher.wire_id)
         {
             if conn.output.unsent_bytes()
                 >= self.budget.buffer_limit_bytes(self.limits.max_unsent_bytes)
@@ -142,7 +147,12 @@ impl Service {
             }
             let max_bytes = self.budget.max_watch_report_bytes();
             mutant!(ReportWithoutMemory: max_bytes = usize::MAX);
-            match self.fanout.take_changes(topic_id, watcher, max_bytes) {
+            let changes = if is_revoked {
+                None
+            } else {
+                self.fanout.take_changes(topic_id, watcher, max_bytes)
+            };
+            match changes {
                 Some((_, changes)) if changes.is_empty() => break,
                 Some((revision, mut changes)) => {
                     changes.retain(|entry| !entry.effects.is_empty());
@@ -150,8 +160,8 @@ impl Service {
                     reported_bytes +=
                         self.encode_watch_report(watcher, revision, report, transport);
                 }
-                // A change was dropped, or there is no memory to report it. So the watch ends,
-                // and the client must set it again to get the missed changes.
+                // A change was dropped, there is no memory to report it, or the permission is lost.
+                // So the watch ends, and the client must set it again to get the missed changes.
                 None => {
                     let report =
                         WatchReport { changes: Vec::new(), status: WatchStatus::MustResume };

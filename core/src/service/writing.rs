@@ -10,11 +10,15 @@ use crate::types::{ConnId, Instant, RequestId};
 
 impl Service {
     /// Processes the replica's result for a request.
-    pub fn on_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
+    pub fn on_result(&mut self, request_id: RequestId, mut result: RequestResult<Response>) {
         if let RequestResult::Done { revision, .. } = &result {
             self.applied_revision = self.applied_revision.max(*revision);
         }
         let slot = conn_slot_of(request_id);
+        if matches!(result, RequestResult::Done { response: Response::Audited(_), .. }) {
+            result = self.extract_denial(self.conns.id_at_slot(slot), request_id, result);
+        }
+        self.access.audit.on_result(request_id, &result);
         if slot == LOCAL_REQUEST_SLOT {
             self.on_local_result(request_id, result);
             return;
@@ -23,12 +27,18 @@ impl Service {
         // connection has no request with this id.
         let Some(conn_id) = self.conns.id_at_slot(slot) else { return };
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        if conn.input.awaited_read() != Some(request_id) {
+            self.complete_request(conn_id, request_id, result);
+            return;
+        }
         if conn.input.blocked_on() == Some(BlockedOn::FreshState(request_id)) {
             conn.input.on_fresh_state_result(result);
-            self.queue_for_reading(conn_id);
+        } else if matches!(result, RequestResult::Done { .. }) {
+            conn.access.on_looked_up();
         } else {
-            self.complete_request(conn_id, request_id, result);
+            conn.input.reject_waiting_request(result);
         }
+        self.queue_for_reading(conn_id);
     }
 
     fn complete_request(
@@ -54,6 +64,15 @@ impl Service {
             conn.session = None;
         }
         let is_zookeeper = conn.zookeeper.is_some();
+        // When the request started, this node may not have known whose session it is.
+        if self.access.policy.is_enforced()
+            && matches!(result, RequestResult::Done { response: Response::Session(Ok(_)), .. })
+            && conn.session.is_none()
+            && !is_zookeeper
+        {
+            conn.session = session;
+            conn.last_keepalive = self.now;
+        }
         if implicit_keys > self.limits.max_unthrottled_write_keys() {
             self.on_costly_write_result(implicit_keys, &result);
         }
@@ -103,6 +122,7 @@ impl Service {
     /// has used up its time. Serves the connections whose watches have a backlog last.
     pub fn write_replies(&mut self, now: Instant, transport: &mut impl Transport) {
         self.now = now;
+        self.refresh_access(transport);
         self.throttle.begin_pause(now);
         self.zookeeper_watches.clean_up();
         self.notify_watchers(transport);

@@ -3,6 +3,7 @@
 use crate::node::{ClientPort, Node};
 use std::mem;
 use std::sync::Arc;
+use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_core::types::{ConnId, Instant, NodeId, Now, WallTime};
 use zabkeeper_core::zab::{Member, Membership};
 use zabkeeper_proto::client::{self, ClientReply};
@@ -47,6 +48,20 @@ impl Cluster {
             id: self.nodes[node_index].accept_client(now, port),
         };
         node_indexes.map(connect).collect()
+    }
+
+    /// Like [`Self::connect`], for native clients with a certificate.
+    pub(crate) fn connect_as(
+        &mut self,
+        count: usize,
+        identity: &VerifiedIdentity,
+    ) -> Vec<ClientConn> {
+        let clients = self.connect(count, ClientPort::Native);
+        for client in &clients {
+            self.nodes[client.node_index].set_identity(client.id, identity.clone());
+        }
+        self.run_until_idle();
+        clients
     }
 
     pub(crate) fn disconnect(&mut self, client: ClientConn) {

@@ -55,8 +55,9 @@ fn run() -> Result<()> {
     let mut args: Vec<String> = env::args().skip(1).collect();
     if args == [WORKER_FLAG] {
         workload::run_all(KEY_COUNT, COUNTED_REQUESTS, |execute| {
-            start_instrumentation().expect("valgrind's program vgdb can reach this process");
+            set_instrumentation("on").expect("valgrind's program vgdb can reach this process");
             counted_section(execute);
+            set_instrumentation("off").expect("valgrind's program vgdb can reach this process");
         });
         return Ok(());
     }
@@ -132,11 +133,11 @@ fn compiler_version() -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// Callgrind starts without instrumentation, so that the set-up runs several times faster.
-fn start_instrumentation() -> Result<()> {
+/// Without instrumentation, the set-up runs several times faster.
+fn set_instrumentation(state: &str) -> Result<()> {
     let mut vgdb = Command::new("vgdb")
         .arg(format!("--pid={}", process::id()))
-        .args(["--max-invoke-ms=0", "instrumentation", "on"])
+        .args(["--max-invoke-ms=0", "instrumentation", state])
         .stderr(Stdio::null())
         .spawn()?;
     // Valgrind receives the command only while this process runs, so it must not block.

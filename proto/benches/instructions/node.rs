@@ -5,13 +5,13 @@ use std::hint::black_box;
 use std::mem;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Query, Secret};
+use zabkeeper_core::api::{Command, Query, Secret, VerifiedIdentity};
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs, Replica};
 use zabkeeper_core::service::{
     ClientFault, InboundRequest, Limits, NextRequest, NodeBacklog, Reply, Service,
     SocketReadResult, SocketWriteResult, Transport, ZkNodeState,
 };
-use zabkeeper_core::store::Store;
+use zabkeeper_core::store::{AccessTable, Store};
 use zabkeeper_core::types::{
     ConnId, Incarnation, Micros, NodeId, Now, RequestId, Version, slot_index,
 };
@@ -148,6 +148,10 @@ impl Node {
             None => self.sockets.push(socket),
         }
         conn
+    }
+
+    pub(crate) fn set_identity(&mut self, conn: ConnId, identity: VerifiedIdentity) {
+        self.service.set_identity(conn, identity);
     }
 
     pub(crate) fn disconnect_client(&mut self, now: Now, conn: ConnId) {
@@ -337,6 +341,14 @@ impl Transport for MemoryTransport<'_> {
 
     fn status(&mut self) -> Status {
         self.replica.status()
+    }
+
+    fn access(&self) -> &AccessTable {
+        self.replica.app().access()
+    }
+
+    fn feature_level(&self) -> Version {
+        self.replica.app().feature_level()
     }
 
     fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {

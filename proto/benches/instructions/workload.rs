@@ -4,11 +4,12 @@ use crate::cluster::{ClientConn, Cluster, NODE_COUNT};
 use crate::node::ClientPort;
 use crate::zookeeper::ZooKeeperClients;
 use zabkeeper_core::api::{
-    Check, Command, ExpectedState, Op, ParentPolicy, Path, Query, RequestResult, Response, Step,
-    Txn, Watch, WatchScope, WatchStatus,
+    AccessCommand, AccessMode, AccessName, AccessResponse, Check, Command, ExpectedState, Grant,
+    Op, ParentPolicy, Path, Permission, Query, RequestResult, Response, Step, Txn,
+    VerifiedIdentity, Watch, WatchScope, WatchStatus,
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Rng};
-use zabkeeper_proto::client::{self, ClientRequest};
+use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_zookeeper::client::{Request, Response as ZkResponse};
 
 pub(crate) const CLIENT_COUNT: usize = 48;
@@ -69,7 +70,8 @@ impl Workload {
     }
 }
 
-/// A workload on the ZooKeeper port. These run last, so that their sessions do not affect the others.
+/// A workload on the ZooKeeper port. These run last in their cluster, so that their sessions do not
+/// affect the others.
 #[derive(Clone, Copy)]
 enum ZooKeeperWorkload {
     SetData,
@@ -103,10 +105,17 @@ impl ZooKeeperWorkload {
     }
 }
 
+/// The workloads that run again with access `on`, with their names.
+const ACCESS_WORKLOADS: [(Workload, &str); 2] =
+    [(Workload::Write, "write, access on"), (Workload::LinearizableRead, "read, access on")];
+/// Number of prefixes that the user of these workloads may read and write.
+const GRANTED_PREFIX_COUNT: usize = 16;
+
 /// The names of the workloads, in the order of execution.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     let native_names = Workload::ALL.map(Workload::name);
-    native_names.into_iter().chain(ZooKeeperWorkload::ALL.map(ZooKeeperWorkload::name))
+    let zookeeper_names = ZooKeeperWorkload::ALL.map(ZooKeeperWorkload::name);
+    native_names.into_iter().chain(zookeeper_names).chain(ACCESS_WORKLOADS.map(|(_, name)| name))
 }
 
 /// Creates `key_count` keys, then runs `request_count` requests of each workload on random keys.
@@ -144,6 +153,56 @@ pub(crate) fn run_all(
         assert_eq!(failure, None, "a {} failed", workload.name());
         assert_eq!(responses.len(), request_count, "replies to a {}", workload.name());
     }
+    run_with_access_on(key_count, request_count, measure);
+}
+
+/// Uses a new cluster and the same random keys, so that only access control differs.
+fn run_with_access_on(
+    key_count: u64,
+    request_count: usize,
+    mut measure: impl FnMut(&mut dyn FnMut()),
+) {
+    let mut cluster = Cluster::start();
+    let admin = cluster.connect_as(1, &VerifiedIdentity::Admin)[0];
+    create_keys(&mut cluster, admin, key_count);
+    let user = turn_access_on(&mut cluster, admin);
+    let clients = cluster.connect_as(CLIENT_COUNT, &VerifiedIdentity::UserName(user));
+    let mut rng = Rng::new(1);
+    for (workload, _) in ACCESS_WORKLOADS {
+        let requests = encode((0..request_count).map(|_| workload.random_op(&mut rng, key_count)));
+        measure(&mut || cluster.execute(&clients, &requests));
+        check_replies(&mut cluster, &clients, workload, request_count);
+    }
+}
+
+/// Returns the name of a user that may read and write all keys of the workloads.
+fn turn_access_on(cluster: &mut Cluster, admin: ClientConn) -> AccessName {
+    let name = AccessName::parse("bench").expect("a valid name");
+    let other_prefixes = (1..GRANTED_PREFIX_COUNT).map(|number| format!("app{number}"));
+    let mut grants = Vec::new();
+    for prefix in other_prefixes.chain([PARENT_KEY.to_owned()]) {
+        let prefix = Path::parse(&prefix).expect("a valid path");
+        grants.push(Grant { prefix: prefix.clone(), permission: Permission::Read });
+        grants.push(Grant { prefix, permission: Permission::Write });
+    }
+    let commands = [
+        AccessCommand::AddRole { role: name.clone(), grants },
+        AccessCommand::AddUser {
+            user: name.clone(),
+            roles: vec![name.clone()],
+            certificate_names: Vec::new(),
+            token: None,
+        },
+        AccessCommand::SetMode(AccessMode::On),
+    ];
+    let ops = commands.map(|command| Op::Write(Command::Access(Box::new(command))));
+    let requests = encode(ops.into_iter());
+    cluster.execute(&[admin], &requests);
+    let changed = Response::Access(Box::new(AccessResponse::Changed));
+    let replies = cluster.take_replies(admin);
+    let is_changed = |reply: &&ClientReply| matches!(&reply.result, RequestResult::Done { response, .. } if *response == changed);
+    assert_eq!(replies.iter().filter(is_changed).count(), requests.len(), "{replies:?}");
+    name
 }
 
 fn key_path(number: u64) -> Path {

@@ -108,6 +108,14 @@ table! {
         ClientChecksum "client.checksum" Times "Client connections closed because of a wrong checksum."
         ClientMalformed "client.malformed" Times "Client connections closed because of an invalid message."
 
+        AuditDenied "audit.denied" Times "Requests refused for lack of a permission."
+        AuditUnenforced "audit.unenforced" Times "Requests that lacked a permission, but were executed because access is log-only."
+        AuditInvalidCredentials "audit.invalid_credentials" Times "Requests refused because their token or certificate belongs to no user."
+        AuditMissingCredentials "audit.missing_credentials" Times "Requests refused because their client has no certificate or token."
+        AuditPlainText "audit.plain_text" Times "Requests refused because their connection is not encrypted."
+        AuditChanges "audit.changes" Times "Changes of users, roles or the access mode that this node has received."
+        AuditDropped "audit.dropped" Times "Audit events that came too fast to be logged or counted by kind."
+
         RequestReadDone "request.read_done" Times "Reads that were answered."
         RequestReadRefused "request.read_refused" Times "Reads that were refused."
         RequestReadInvalid "request.read_invalid" Times "Reads with invalid content."

@@ -518,7 +518,7 @@ impl EventLoop {
                 LoopRequest::Execute { op, timeout, reply_sender } => {
                     if let Some(reply_sender) = reply_sender.into_sender() {
                         self.handlers.clients.submit_local_request(
-                            &self.cx,
+                            &mut self.cx,
                             op,
                             timeout,
                             reply_sender,

@@ -145,8 +145,8 @@ pub struct Session {
     /// True if the client does not use the session any more, because a request to end it was not
     /// answered.
     is_end_unconfirmed: bool,
-    /// Reason for the last refusal of a request to open or attach the session. `None` once the
-    /// session is open.
+    /// Reason for the last refusal of a request to open or attach the session, or of the client's
+    /// credentials. `None` once the session is opened or renewed.
     last_open_refusal: Option<Refusal>,
 }
 

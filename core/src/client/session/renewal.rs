@@ -6,6 +6,7 @@ use super::{
 use crate::api::{
     Command, Op, Query, Refusal, RequestResult, Response, SessionCommand, SessionError,
 };
+use crate::client::connection::{denial_reason, handshake_denial_result};
 use crate::client::types::Action;
 use crate::types::{Instant, Micros, ReadLevel};
 use alloc::vec::Vec;
@@ -134,20 +135,22 @@ impl Session {
         out: &mut Vec<Action<Op, Response>>,
     ) {
         self.session_retry_at = self.now.after(RETRY_DELAY);
-        let reason = match result {
-            _ if self.state != SessionState::Opening => return,
-            RequestResult::Done { response: Response::PermissionDenied, .. } => {
-                Refusal::PermissionDenied
-            }
-            RequestResult::Refused(
-                reason @ (Refusal::PermissionDenied
-                | Refusal::AuthenticationRequired
-                | Refusal::TlsRequired),
-            ) => *reason,
-            _ => return,
-        };
+        let Some(reason) = denial_reason(result) else { return };
         self.last_open_refusal = Some(reason);
-        self.expire_overdue_requests(Instant::from_micros(u64::MAX), out);
+        if self.state != SessionState::Opening {
+            return;
+        }
+        let mut results = Vec::new();
+        self.expire_overdue_requests(Instant::from_micros(u64::MAX), &mut results);
+        for action in &mut results {
+            if let Action::Done { result, .. } = action
+                && *result == RequestResult::Refused(reason)
+                && let Some(denial) = handshake_denial_result(reason)
+            {
+                *result = denial;
+            }
+        }
+        out.append(&mut results);
         self.drop_expired_unsent_writes();
     }
 

@@ -6,6 +6,7 @@ use crate::api::{
     Command, Op, Refusal, RequestResult, Response, SessionError, SessionInfo, SessionSeq,
     StepResult,
 };
+use crate::client::connection::denial_reason;
 use crate::client::types::Action;
 use crate::types::{ConnId, Instant};
 use alloc::boxed::Box;
@@ -126,6 +127,7 @@ impl Session {
         result: RequestResult<Response>,
         out: &mut Vec<Action<Op, Response>>,
     ) {
+        let denial = denial_reason(&result);
         let waits_for_claim = self.begin_claim_if_denied(&result);
         let Some(write) = self.writes.get_mut(&sequence) else { return };
         write.send_state = SendState::NeedsResend;
@@ -186,6 +188,8 @@ impl Session {
                     result
                 };
                 write.command = noop_command();
+                // Writes that wait behind this one then end with the same reason.
+                self.last_open_refusal = denial.or(self.last_open_refusal);
                 self.report_result(sequence, result, out);
             }
             RequestResult::Refused(_) | RequestResult::Invalid(_) => {}

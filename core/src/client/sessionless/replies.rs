@@ -143,11 +143,15 @@ impl<O: Operation> Client<O> {
                     self.switch_endpoint();
                 }
             }
+            // A session must fill the gap in its numbers, and would do so without a pause.
+            Refusal::PermissionDenied => {
+                if self.paused_until <= self.now {
+                    self.start_backoff();
+                }
+                self.fail_refused_request(pending, RequestResult::Refused(reason), out);
+            }
             // A retry is useless: every node would refuse the request for the same reason.
-            Refusal::PermissionDenied
-            | Refusal::TooLarge
-            | Refusal::NoSpace
-            | Refusal::Unsupported => {
+            Refusal::TooLarge | Refusal::NoSpace | Refusal::Unsupported => {
                 self.fail_refused_request(pending, RequestResult::Refused(reason), out);
             }
         }

@@ -30,6 +30,8 @@ pub(crate) enum BlockedOn {
     /// The next request waits until the node's state is recent enough for it. To find out when this
     /// is the case, the service has sent the replica a read with this id.
     FreshState(RequestId),
+    /// The next request waits until the node knows all users. The id is that of a linearizable read.
+    UserLookup(RequestId),
     /// The next request of a ZooKeeper client waits until its session is open.
     Handshake,
     /// The next request of a ZooKeeper client waits until the node has a leader.
@@ -47,6 +49,7 @@ pub(crate) struct ReceivedRequest {
 pub(crate) struct ConnInput {
     state: ReadState,
     may_have_unread_data: bool,
+    has_read_socket: bool,
     /// True once the client has closed its sending side. The client can still receive replies.
     has_reached_eof: bool,
     /// Time at which the first part of an incomplete request arrived.
@@ -68,6 +71,19 @@ impl ConnInput {
             ReadState::Blocked(reason) => Some(reason),
             ReadState::AwaitingData | ReadState::Queued => None,
         }
+    }
+
+    /// The read that the service has sent to learn when the waiting request may start.
+    pub(crate) const fn awaited_read(&self) -> Option<RequestId> {
+        match self.state {
+            ReadState::Blocked(BlockedOn::FreshState(id) | BlockedOn::UserLookup(id)) => Some(id),
+            _ => None,
+        }
+    }
+
+    /// True if the connection is queued, and its socket was never read.
+    pub(crate) fn awaits_first_read(&self) -> bool {
+        self.state == ReadState::Queued && !self.has_read_socket
     }
 
     /// Ends any wait. The caller must add the connection to the read queue.
@@ -110,6 +126,7 @@ impl ConnInput {
 
     pub(crate) const fn on_read(&mut self, result: SocketReadResult) {
         self.may_have_unread_data = result.has_more;
+        self.has_read_socket = true;
         if result.is_eof {
             self.has_reached_eof = true;
         }
@@ -167,7 +184,7 @@ impl ConnInput {
     /// Replaces the waiting request with a refusal, and returns true, if its deadline has passed.
     pub(crate) fn refuse_if_overdue(&mut self, now: Instant) -> bool {
         // The replica enforces the deadline of a request that waits for a fresh state.
-        if matches!(self.state, ReadState::Blocked(BlockedOn::FreshState(_))) {
+        if self.awaited_read().is_some() {
             return false;
         }
         let Some(request) = &mut self.waiting_request else { return false };
@@ -189,6 +206,13 @@ impl ConnInput {
                 *level = ReadLevel::Local(revision);
             }
             (result, op) => *op = Err(Box::new(result)),
+        }
+    }
+
+    /// Makes `result` the reply to the waiting request.
+    pub(crate) fn reject_waiting_request(&mut self, result: RequestResult<Response>) {
+        if let Some(request) = &mut self.waiting_request {
+            request.inbound.op = Err(Box::new(result));
         }
     }
 

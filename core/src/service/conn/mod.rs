@@ -1,6 +1,7 @@
 //! The state of one connection. Each part keeps its own fields consistent. [`Conn`] has the rules
 //! that depend on several parts.
 
+mod access;
 mod input;
 mod memory;
 mod output;
@@ -8,16 +9,18 @@ mod pipeline;
 mod watches;
 mod zookeeper;
 
+pub(super) use access::AccessPolicy;
 pub(super) use input::{BlockedOn, ReadState, ReceivedRequest};
 pub(super) use memory::MemoryGrantOrder;
 pub(super) use pipeline::PendingRequest;
-pub(super) use watches::ActiveWatch;
+pub(super) use watches::{ActiveWatch, ReportingTopic};
 pub(super) use zookeeper::{ResultAction, ZkConn, ZkStage};
 
 use super::budget::{MAX_UNRESERVED_BYTES, ResourceCharge};
 use super::limits::Limits;
 use super::transport::{ClientFault, SocketWriteResult};
 use crate::types::{Instant, Micros, SessionId};
+use access::ConnAccess;
 use alloc::boxed::Box;
 use core::net::IpAddr;
 use input::ConnInput;
@@ -40,12 +43,23 @@ pub(super) enum ServiceLevel {
     Full,
     /// The client can only ask for the node's status, and send the requests of operators.
     StatusOnly,
+    /// The client can only try to authenticate.
+    Unauthenticated(EvictionRank),
+}
+
+/// Orders the unauthenticated connections. Those in plain text are closed first, because they cost
+/// an attacker the least, and cannot authenticate anyway.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct EvictionRank {
+    pub(super) is_encrypted: bool,
+    pub(super) since: Instant,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Conn {
     pub(super) client_ip: IpAddr,
     pub(super) level: ServiceLevel,
+    pub(super) access: ConnAccess,
     /// The session that last used the connection.
     pub(super) session: Option<SessionId>,
     /// Last time at which the node decided whether the connection's data counts as a keepalive.
@@ -74,6 +88,7 @@ impl Conn {
         Self {
             client_ip,
             level,
+            access: ConnAccess::default(),
             session: None,
             last_keepalive: Instant::default(),
             last_progress_at: now,
@@ -86,8 +101,12 @@ impl Conn {
         }
     }
 
-    pub(super) fn is_status_only(&self) -> bool {
-        self.level == ServiceLevel::StatusOnly
+    pub(super) const fn is_status_only(&self) -> bool {
+        matches!(self.level, ServiceLevel::StatusOnly)
+    }
+
+    pub(super) const fn is_unauthenticated(&self) -> bool {
+        matches!(self.level, ServiceLevel::Unauthenticated(_))
     }
 
     pub(super) fn has_zookeeper_session(&self) -> bool {
@@ -132,7 +151,7 @@ impl Conn {
         if self.pipeline.is_empty() && !self.output.has_unsent_bytes() {
             return true;
         }
-        if self.pipeline.len() >= limits.max_pending_requests {
+        if self.pipeline.len() >= limits.max_pending_requests || self.is_unauthenticated() {
             return false;
         }
         if is_under_pressure && self.memory.total_bytes() > MAX_UNRESERVED_BYTES {
@@ -184,6 +203,7 @@ impl Conn {
             Some(
                 BlockedOn::Memory(_)
                     | BlockedOn::FreshState(_)
+                    | BlockedOn::UserLookup(_)
                     | BlockedOn::UnsentReplies
                     | BlockedOn::Leader
                     | BlockedOn::Handshake
@@ -254,7 +274,12 @@ impl Conn {
     /// Returns the reason to close the connection, if there is one. The next call may not report
     /// the same fault again.
     pub(super) fn detect_fault(&mut self, now: Instant, limits: &Limits) -> Option<ClientFault> {
-        if self.is_idle_for_too_long(now, limits) {
+        if let ServiceLevel::Unauthenticated(rank) = self.level
+            && now.since(rank.since) > limits.stall_timeout
+            && self.pipeline.unanswered_requests().next().is_none()
+        {
+            self.access.refusal().map(ClientFault::Refused)
+        } else if self.is_idle_for_too_long(now, limits) {
             Some(ClientFault::Idle)
         } else if self.input.check_receive_timeout(now, limits.receive_timeout) {
             Some(ClientFault::IncompleteRequest)

@@ -4,6 +4,7 @@ use crate::api::{RequestResult, Response};
 use crate::service::budget::{MESSAGE_OVERHEAD_BYTES, reply_memory_bytes};
 use crate::types::{RequestId, SessionId};
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 /// Expected size of the first reply on a connection.
 const INITIAL_REPLY_ESTIMATE_BYTES: usize = 16 << 10;
@@ -16,7 +17,11 @@ pub(crate) struct PendingRequest {
     /// repeats the last id, so that the pipeline stays sorted.
     pub(crate) request_id: RequestId,
     pub(crate) session: Option<SessionId>,
+    /// The kind of request, for the audit log.
+    pub(crate) operation: &'static str,
     pub(crate) is_write: bool,
+    /// True for a query that the replica answers.
+    pub(crate) is_read: bool,
     pub(crate) starts_watch: bool,
     /// True if the reply is a page of a listing, or of the changes that a watch has missed.
     pub(crate) has_paged_reply: bool,
@@ -108,6 +113,29 @@ impl Pipeline {
         self.average_reply_bytes -= self.average_reply_bytes / 8;
         self.average_reply_bytes += request.memory_bytes / 8;
         mutant!(AnswerAsReady => self.requests.make_contiguous().sort_by_key(|it| it.result.is_none()));
+    }
+
+    /// Gives all reads this result, even those that have one. Returns them as they were.
+    pub(crate) fn replace_read_results(
+        &mut self,
+        result: &RequestResult<Response>,
+    ) -> Vec<PendingRequest> {
+        let mut replaced = Vec::new();
+        for request in self.requests.iter_mut().filter(|request| request.is_read) {
+            if request.result.is_some() {
+                self.unencoded_reply_bytes -= request.memory_bytes;
+            } else {
+                self.unanswered_request_bytes -= request.memory_bytes;
+            }
+            let previous = request.result.take();
+            replaced.push(PendingRequest { result: previous, ..request.clone() });
+            request.result = Some(result.clone());
+            request.is_read = false;
+            request.starts_watch = false;
+            request.memory_bytes = reply_memory_bytes(result);
+            self.unencoded_reply_bytes += request.memory_bytes;
+        }
+        replaced
     }
 
     /// The oldest request and its result, if it is answered.

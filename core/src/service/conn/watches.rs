@@ -3,6 +3,7 @@
 use crate::api::Watch;
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 /// The progress in setting a watch. A topic collects the changes for all watches with the same keys
 /// and options.
@@ -20,11 +21,13 @@ enum WatchStage {
 pub(crate) struct ActiveWatch {
     watch: Watch,
     stage: WatchStage,
+    /// True if the client has lost the permission. The watch reports nothing but its end.
+    is_revoked: bool,
 }
 
 impl ActiveWatch {
     pub(crate) const fn new(watch: Watch) -> Self {
-        Self { watch, stage: WatchStage::Requested }
+        Self { watch, stage: WatchStage::Requested, is_revoked: false }
     }
 
     pub(crate) const fn watch(&self) -> &Watch {
@@ -54,6 +57,12 @@ impl ActiveWatch {
     pub(crate) fn memory_bytes(&self) -> usize {
         MESSAGE_OVERHEAD_BYTES + 2 * self.watch.path.as_str().len()
     }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReportingTopic {
+    pub(crate) topic_id: u64,
+    pub(crate) is_revoked: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -87,11 +96,24 @@ impl ConnWatches {
     }
 
     /// The topic of a watch, if the watch may report changes.
-    pub(crate) fn reporting_topic(&self, wire_id: u64) -> Option<u64> {
-        match self.by_wire_id.get(&wire_id)?.stage {
-            WatchStage::Reporting { topic_id } => Some(topic_id),
+    pub(crate) fn reporting_topic(&self, wire_id: u64) -> Option<ReportingTopic> {
+        let ActiveWatch { stage, is_revoked, .. } = *self.by_wire_id.get(&wire_id)?;
+        match stage {
+            WatchStage::Reporting { topic_id } => Some(ReportingTopic { topic_id, is_revoked }),
             WatchStage::Requested | WatchStage::Subscribed { .. } => None,
         }
+    }
+
+    /// Marks the forbidden watches, and returns their ids.
+    pub(crate) fn revoke(&mut self, is_forbidden: impl Fn(&Watch) -> bool) -> Vec<u64> {
+        let mut wire_ids = Vec::new();
+        for (wire_id, active) in &mut self.by_wire_id {
+            if is_forbidden(&active.watch) {
+                active.is_revoked = true;
+                wire_ids.push(*wire_id);
+            }
+        }
+        wire_ids
     }
 
     /// Adds a watch whose id is not in use.

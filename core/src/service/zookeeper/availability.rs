@@ -17,6 +17,7 @@ impl Service {
         if conn.zookeeper.is_none() {
             conn.zookeeper = Some(Box::new(ZkConn::new(conn.last_progress_at)));
             self.zookeeper_conn_count += 1;
+            self.identify_zookeeper_conn(conn_id);
         }
     }
 

@@ -1,8 +1,9 @@
 //! Translates the requests of ZooKeeper's clients into commands and queries.
 
 use crate::api::{
-    Attachment, Command, Op, Query, Refusal, RequestResult, Response, SessionCommand, SessionSeq,
-    ZkCommand, ZkConnect, ZkError, ZkOp, ZkQuery, ZkRead, ZkRequest, ZkResponse, ZkWatchKind,
+    AccessMode, Attachment, Command, Op, Query, Refusal, RequestResult, Response, SessionCommand,
+    SessionSeq, ZkCommand, ZkConnect, ZkError, ZkOp, ZkQuery, ZkRead, ZkRequest, ZkResponse,
+    ZkWatchKind,
 };
 use crate::service::Service;
 use crate::service::conn::{
@@ -16,6 +17,8 @@ use core::mem;
 
 /// Work of answering a four-letter word, in small requests. Some words list all connections.
 const FOUR_LETTER_WORD_WORK_UNITS: usize = 256;
+
+const FORBIDDEN_WORD_REPLY: &str = "Not executed: ZooKeeper.User lacks the permission.\n";
 
 /// Why a request of a ZooKeeper client does not continue on the common path.
 pub(in crate::service) enum ZkInterruption {
@@ -59,6 +62,9 @@ impl Service {
                     conn.confirmed_at = self.now;
                     self.outbox.keep_alive(Some(attachment.session));
                 }
+                if self.access.policy.mode != AccessMode::Off {
+                    self.check_zookeeper_watches(conn_id, op, transport.access());
+                }
             }
             (_, ZkRequest::Connect(connect)) => {
                 *op = translate_handshake(conn, connect, transport)
@@ -68,15 +74,28 @@ impl Service {
             }
             (_, ZkRequest::FourLetterWord(word)) => {
                 conn.next_action = Some(ResultAction::Close);
-                self.work_units_done += FOUR_LETTER_WORD_WORK_UNITS;
-                let text = transport.four_letter_word(conn_id, word, self.zookeeper_watches.counts);
-                let response = Response::ZooKeeper(ZkResponse::Text(text));
-                let result = RequestResult::Done { revision: self.applied_revision, response };
+                let result = self.answer_four_letter_word(conn_id, word, transport);
                 request.inbound.op = Err(Box::new(result));
             }
             _ => return Err(ZkInterruption::Failed(ClientFault::Refused(Refusal::Unsupported))),
         }
         Ok(())
+    }
+
+    fn answer_four_letter_word(
+        &mut self,
+        conn_id: ConnId,
+        word: [u8; 4],
+        transport: &mut impl Transport,
+    ) -> RequestResult<Response> {
+        let text = if self.may_answer_four_letter_word(conn_id, word, transport.access()) {
+            self.work_units_done += FOUR_LETTER_WORD_WORK_UNITS;
+            transport.four_letter_word(conn_id, word, self.zookeeper_watches.counts)
+        } else {
+            FORBIDDEN_WORD_REPLY.as_bytes().into()
+        };
+        let response = Response::ZooKeeper(ZkResponse::Text(text));
+        RequestResult::Done { revision: self.applied_revision, response }
     }
 
     /// Adds a translated request to the pipeline of its connection. If it was refused, closes the

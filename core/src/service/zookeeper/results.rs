@@ -3,7 +3,7 @@
 use super::requests::fault_of_uncertain_result;
 use super::watches::kinds_of;
 use crate::api::{
-    RequestResult, Response, SessionError, SessionInfo, ZkError, ZkResponse, ZkWatchKind,
+    Refusal, RequestResult, Response, SessionError, SessionInfo, ZkError, ZkResponse, ZkWatchKind,
 };
 use crate::service::Service;
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
@@ -36,6 +36,7 @@ impl Service {
             }
             Response::Session(Ok(_)) => Ok(ZkResponse::Empty),
             Response::Session(Err(error)) => self.on_session_error(conn_id, request_id, error),
+            Response::PermissionDenied => Err(ClientFault::Refused(Refusal::PermissionDenied)),
             _ => Err(ClientFault::UnknownResult),
         };
         match response {

@@ -2,12 +2,13 @@
 
 use super::records::{Role, User};
 use crate::api::{
-    AccessError, AccessMode, AccessName, Authentication, Caller, Path, Permission, TokenDigest,
-    UserId, VerifiedIdentity,
+    AccessError, AccessMode, AccessName, Authentication, Caller, Grant, Path, Permission,
+    TokenDigest, UserId, VerifiedIdentity,
 };
 use crate::types::{Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::ops::Bound;
 
 /// The users, the roles, the access mode, and the user of each session.
@@ -119,6 +120,21 @@ impl AccessTable {
     /// True if the caller has [`Permission::Admin`].
     pub fn is_admin(&self, caller: Caller) -> bool {
         self.has_grant(caller, Permission::Admin, b"")
+    }
+
+    /// The grants of all roles of a caller.
+    pub(crate) fn grants_of_caller(&self, caller: Caller) -> Vec<Grant> {
+        match caller {
+            Caller::Anonymous | Caller::Node => Vec::new(),
+            Caller::Admin | Caller::Process => {
+                alloc::vec![Grant { prefix: Path::root(), permission: Permission::Admin }]
+            }
+            Caller::User(id) => {
+                let names = self.users.get(&id).into_iter().flat_map(|user| &user.roles);
+                let roles = names.filter_map(|name| self.roles.get(name));
+                roles.flat_map(Role::grants).cloned().collect()
+            }
+        }
     }
 
     /// The name of a user that exists, or of `admin`.

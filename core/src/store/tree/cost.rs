@@ -45,20 +45,29 @@ impl Store {
 
     /// Number of keys that a command would delete or examine in the current state, in addition to
     /// those that it names. Counts both branches of a transaction, and stops at about `limit`.
+    ///
+    /// If the command names its caller, the deletions that access control forbids do not count.
     #[doc(hidden)]
     pub fn implicit_key_count(&self, command: &Command, limit: usize) -> usize {
+        self.implicit_key_count_as(Caller::Process, command, limit)
+    }
+
+    fn implicit_key_count_as(&self, caller: Caller, command: &Command, limit: usize) -> usize {
         match command {
             Command::Delete { path, recursive: true } | Command::Clear { path } => {
-                self.count_descendants(path, limit)
+                self.count_deletable_descendants(caller, path, limit)
             }
             Command::Txn(txn) | Command::Expiry(txn) => {
-                self.implicit_key_count_of_steps(txn.steps(), limit)
+                self.implicit_key_count_of_steps(caller, txn.steps(), limit)
             }
-            Command::Session(SessionCommand::End(attachment)) => {
+            Command::Session(SessionCommand::End(attachment))
+                if self.access().may_use_session(caller, attachment.session) =>
+            {
                 self.indexes.ephemeral_key_count(attachment.session).min(limit)
             }
-            Command::Sequenced(_, command) | Command::AsCaller(_, command) => {
-                self.implicit_key_count(command, limit)
+            Command::Sequenced(_, command) => self.implicit_key_count_as(caller, command, limit),
+            Command::AsCaller(caller, command) => {
+                self.implicit_key_count_as(*caller, command, limit)
             }
             Command::Add { .. }
             | Command::Set { .. }
@@ -72,6 +81,7 @@ impl Store {
 
     fn implicit_key_count_of_steps<'a>(
         &self,
+        caller: Caller,
         steps: impl Iterator<Item = &'a Step>,
         limit: usize,
     ) -> usize {
@@ -80,7 +90,7 @@ impl Store {
         for step in steps {
             match step {
                 Step::Delete { path, recursive: true } => {
-                    deleted += self.count_descendants(path, limit - deleted);
+                    deleted += self.count_deletable_descendants(caller, path, limit - deleted);
                 }
                 Step::AddSequential { parent, prefix, .. } => {
                     self.highest_suffix(&parent.to_key(), prefix, &mut skipped_names);
@@ -91,7 +101,11 @@ impl Store {
         deleted + skipped_names
     }
 
-    fn count_descendants(&self, path: &Path, limit: usize) -> usize {
+    fn count_deletable_descendants(&self, caller: Caller, path: &Path, limit: usize) -> usize {
+        let table = self.access();
+        if table.mode() == AccessMode::On && !table.allows(caller, Permission::Write, path) {
+            return 0;
+        }
         self.descendants(&path.to_key(), None, true).take(limit).count()
     }
 }

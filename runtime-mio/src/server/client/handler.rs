@@ -1,6 +1,7 @@
 //! Connects the event loop to the service in the core, which decides which clients are served and
 //! when. See [`zabkeeper_core::service`].
 
+use super::audit::{AuditLine, AuditLog};
 use super::codec::ClientCodec;
 use super::credentials::CertificateChecker;
 use super::local_requests::LocalRequests;
@@ -43,6 +44,7 @@ pub(crate) struct ClientHandler {
     local_requests: LocalRequests,
     /// Connections whose certificates must be verified again.
     unchecked_conns: Vec<ConnId>,
+    audit_log: AuditLog,
 }
 
 pub(crate) struct ClientUsage {
@@ -100,7 +102,8 @@ impl PortHandler for ClientHandler {
     fn write(&mut self, cx: &mut Context) {
         let now = cx.now.at;
         self.service.write_replies(now, &mut ClientTransport::new(&mut self.sockets, cx));
-        self.sockets.announce_members(cx);
+        self.sockets.announce_members(cx, &self.service);
+        self.write_audit_events(cx);
     }
 
     fn has_pending_work(&self, cx: &Context) -> bool {
@@ -112,6 +115,8 @@ impl PortHandler for ClientHandler {
         self.service.sweep(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.report_overload(cx);
         self.check_certificates(cx);
+        self.write_audit_events(cx);
+        self.audit_log.take_summaries(now).iter().for_each(write_audit_line);
         if let Some(port) = &mut self.sockets.zookeeper_port {
             port.check_feature_level(cx);
         }
@@ -122,7 +127,8 @@ impl PortHandler for ClientHandler {
         let level_check_at = port.and_then(|port| port.next_level_check_at);
         let certificate_check_at = (!self.unchecked_conns.is_empty()).then_some(next_regular);
         let service_sweep_at = self.service.next_sweep_at(next_regular);
-        Instant::earliest([service_sweep_at, level_check_at, certificate_check_at])
+        let summary_at = self.audit_log.next_summary_at().map(|at| at.max(next_regular));
+        Instant::earliest([service_sweep_at, level_check_at, certificate_check_at, summary_at])
     }
 }
 
@@ -133,6 +139,7 @@ impl ClientHandler {
             sockets: ClientSockets::new(zookeeper_port),
             local_requests: LocalRequests::default(),
             unchecked_conns: Vec::new(),
+            audit_log: AuditLog::default(),
         }
     }
 
@@ -246,7 +253,7 @@ impl ClientHandler {
     /// Accepts a request from a caller in this process.
     pub(crate) fn submit_local_request(
         &mut self,
-        cx: &Context,
+        cx: &mut Context,
         op: Op,
         timeout: Micros,
         reply_sender: SyncSender<RequestResult<Response>>,
@@ -257,6 +264,7 @@ impl ClientHandler {
             bytes: 0,
             op: Ok(op),
         };
+        self.service.refresh_access(&mut ClientTransport::new(&mut self.sockets, cx));
         self.service.submit_local(cx.now.at, request, || cx.status());
     }
 
@@ -321,6 +329,14 @@ impl ClientHandler {
         has_closed
     }
 
+    fn write_audit_events(&mut self, cx: &Context) {
+        for event in self.service.take_audit_events() {
+            if let Some(line) = self.audit_log.record(cx.now.at, event, cx.telemetry.metrics()) {
+                write_audit_line(&line);
+            }
+        }
+    }
+
     /// Logs a warning if requests from clients have remained unread for too long.
     fn report_overload(&self, cx: &mut Context) {
         let (waiting, Some(oldest_at)) = self.service.read_queue_status() else { return };
@@ -338,4 +354,8 @@ impl ClientHandler {
             cx.telemetry.log_and_count(Counter::ClientUnread, Level::Warn, cx.now, &text);
         }
     }
+}
+
+fn write_audit_line(line: &AuditLine) {
+    log::log!(line.level, "{}", line.text);
 }

@@ -4,6 +4,7 @@
 //! service reaches the sockets through `transport`. Each socket has its own instance of a `codec`,
 //! so clients with different protocols can share the service, its limits and its memory budget.
 
+mod audit;
 mod codec;
 mod credentials;
 pub(super) mod handler;

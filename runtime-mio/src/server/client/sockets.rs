@@ -14,7 +14,7 @@ use mio::net::TcpStream;
 use std::io;
 use std::net::SocketAddr;
 use zabkeeper_core::api::{RequestResult, Response};
-use zabkeeper_core::service::Reply;
+use zabkeeper_core::service::{Reply, Service};
 use zabkeeper_core::types::{ConnId, Txid, slot_index};
 use zabkeeper_proto::{StatusDetails, TlsStatus};
 
@@ -165,7 +165,7 @@ impl ClientSockets {
 
     /// Sends the node's status to all subscribers if the membership has changed. All nodes that a
     /// client knows may be removed before it would ask for the members again.
-    pub(super) fn announce_members(&mut self, cx: &Context) {
+    pub(super) fn announce_members(&mut self, cx: &Context, service: &Service) {
         let version = cx.replica.node().ensemble().committed().version();
         if version == self.announced_members_version {
             return;
@@ -176,7 +176,11 @@ impl ClientSockets {
             revision: status.revision,
             response: Response::Status(Box::new(status)),
         };
-        for ClientSocket { codec, conn, .. } in self.slots.iter_mut().flatten() {
+        for ClientSocket { id, codec, conn, .. } in self.slots.iter_mut().flatten() {
+            // The codec records a subscription even if the service refuses its request.
+            if !service.may_see_status(*id) {
+                continue;
+            }
             // The service writes to a connection only if it knows of a backlog.
             let had_backlog = conn.unsent_len() > 0;
             codec.encode_members_change(&result, &mut self.encoding_cache, conn.output());

@@ -10,13 +10,16 @@ use crate::server::context::Context;
 use log::Level;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
+use zabkeeper_client::parts::tls::digest_token;
 use zabkeeper_core::api::{
-    Command, OperatorRequest, Query, RequestResult, Response, ZkResponse, ZkWatchCounts,
+    Command, OperatorRequest, Query, RequestResult, Response, Token, TokenDigest, ZkResponse,
+    ZkWatchCounts,
 };
 use zabkeeper_core::service::{
     ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport, ZkNodeState,
 };
-use zabkeeper_core::types::{ConnId, Payload};
+use zabkeeper_core::store::AccessTable;
+use zabkeeper_core::types::{ConnId, Payload, Version};
 use zabkeeper_core::zab::Status;
 
 /// Approximate maximum time per iteration of the event loop for reading from clients. The same
@@ -165,6 +168,18 @@ impl Transport for ClientTransport<'_> {
     fn status(&mut self) -> Status {
         self.sockets.update_status_details(self.cx);
         self.cx.status()
+    }
+
+    fn access(&self) -> &AccessTable {
+        self.cx.replica.app().access()
+    }
+
+    fn feature_level(&self) -> Version {
+        self.cx.replica.app().feature_level()
+    }
+
+    fn digest_token(&self, token: &Token) -> Option<TokenDigest> {
+        Some(digest_token(token))
     }
 
     fn page_bytes(&mut self, query: &Query) -> usize {

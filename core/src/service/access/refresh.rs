@@ -1,0 +1,121 @@
+//! Checks connections again after their identities, the settings, or users and roles have changed.
+
+use crate::api::{ACCESS_FEATURE_LEVEL, Caller, Permission, Refusal, RequestResult};
+use crate::service::transport::Transport;
+use crate::service::{Service, WatcherId};
+use crate::store::AccessTable;
+use crate::types::{ConnId, Version};
+use alloc::vec::Vec;
+use core::mem;
+
+impl Service {
+    fn set_feature_level(&mut self, level: Version) {
+        let supports_users = level >= ACCESS_FEATURE_LEVEL;
+        if self.access.policy.supports_users != supports_users {
+            self.access.policy.supports_users = supports_users;
+            self.access.has_new_settings = true;
+        }
+    }
+
+    /// Applies changes of users, roles and settings. The methods that read or send do this first.
+    /// The runtime must call it only before [`Service::submit_local`], which has no transport.
+    #[inline]
+    pub fn refresh_access(&mut self, transport: &mut impl Transport) {
+        self.set_feature_level(transport.feature_level());
+        if self.access.has_new_settings || self.access.table_version != transport.access().version()
+        {
+            self.check_all_conns(transport);
+        }
+        if !self.access.new_conns.is_empty() {
+            self.check_new_conns(transport);
+        }
+    }
+
+    fn check_new_conns(&mut self, transport: &mut impl Transport) {
+        let conn_ids = mem::take(&mut self.access.new_conns);
+        for conn_id in &conn_ids {
+            self.check_conn(*conn_id, transport);
+        }
+        // Until now, strangers may have held the slots.
+        for conn_id in conn_ids {
+            self.try_upgrade_status_only(conn_id);
+        }
+    }
+
+    #[cold]
+    fn check_all_conns(&mut self, transport: &mut impl Transport) {
+        let table = transport.access();
+        self.access.has_new_settings = false;
+        self.access.table_version = table.version();
+        self.access.policy.mode = table.mode();
+        self.close_zookeeper_conns_if_grants_were_lost(table);
+        let conn_ids: Vec<ConnId> = self.conns.iter().map(|(conn_id, _)| conn_id).collect();
+        for conn_id in conn_ids {
+            self.check_conn(conn_id, transport);
+        }
+    }
+
+    /// Finds the caller of a connection, and ends what the caller may no longer do.
+    pub(super) fn check_conn(&mut self, conn_id: ConnId, transport: &mut impl Transport) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        let table = transport.access();
+        let policy = self.access.policy;
+        let is_zookeeper = conn.zookeeper.is_some();
+        if is_zookeeper {
+            conn.access.set_zookeeper_identity(self.access.zookeeper_identity.clone());
+        }
+        let previous_caller = conn.access.caller();
+        conn.access.resolve(table, policy);
+        let caller = conn.access.caller();
+        let refusal = conn.access.refusal();
+        conn.session.take_if(|id| refusal.is_some() || !table.may_use_session(caller, *id));
+        self.update_service_level(conn_id);
+        if is_zookeeper {
+            if refusal.is_some() || caller != previous_caller {
+                self.close_zookeeper_session_conn(conn_id, refusal);
+            }
+            return;
+        }
+        let has_lost_caller = caller != previous_caller && previous_caller != Caller::Anonymous;
+        if refusal.is_some() || policy.is_enforced() && has_lost_caller {
+            self.refuse_pending_reads(conn_id, refusal.unwrap_or(Refusal::PermissionDenied));
+        }
+        for wire_id in self.revoke_forbidden_watches(conn_id, table) {
+            self.report_changes(WatcherId { conn_id, wire_id }, transport);
+        }
+    }
+
+    /// A read can wait for a later revision. The store knows only its user, and would answer it
+    /// although the token is no longer valid.
+    fn refuse_pending_reads(&mut self, conn_id: ConnId, refusal: Refusal) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        let reads = conn.pipeline.replace_read_results(&RequestResult::Refused(refusal));
+        if reads.is_empty() {
+            return;
+        }
+        for read in reads {
+            if read.result.is_none() {
+                self.outbox.cancel(read.request_id);
+            }
+            if read.starts_watch {
+                self.remove_watch(WatcherId { conn_id, wire_id: read.wire_id });
+            }
+        }
+        self.update_resource_charge(conn_id);
+        self.queue_for_writing(conn_id);
+    }
+
+    /// Returns the ids of the watches that must report their end.
+    fn revoke_forbidden_watches(&mut self, conn_id: ConnId, table: &AccessTable) -> Vec<u64> {
+        mutant!(WatchSurvivesRevocation => return Vec::new());
+        let Some(conn) = self.conns.get_mut(conn_id) else { return Vec::new() };
+        let caller = conn.access.caller();
+        if conn.access.refusal().is_some() {
+            conn.watches.revoke(|_| true)
+        } else if self.access.policy.is_enforced() {
+            conn.watches.revoke(|watch| !table.allows(caller, Permission::Watch, &watch.path))
+        } else {
+            Vec::new()
+        }
+    }
+}

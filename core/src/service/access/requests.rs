@@ -1,0 +1,285 @@
+//! Checks a request before it starts, and adds its caller.
+
+use super::audit::{AuditKind, operation_name};
+use crate::api::{
+    AccessCommand, AccessError, AccessMode, AccessQuery, AccessResponse, Caller, Command, Grant,
+    Op, Path, Permission, Query, Refusal, RequestResult, Response, Token, VerifiedIdentity,
+};
+use crate::service::Service;
+use crate::service::conn::{BlockedOn, Conn, ReceivedRequest};
+use crate::service::transport::Transport;
+use crate::store::AccessTable;
+use crate::types::{ConnId, Operation, ReadLevel, slot_index};
+use alloc::boxed::Box;
+use alloc::string::ToString;
+
+/// The reason why a request with [`is_forged`] is invalid.
+pub(in crate::service) const FORGED_REQUEST_MESSAGE: &str =
+    "only the node itself creates this kind of request";
+
+/// Why a request does not start now.
+enum Interruption {
+    Blocked(BlockedOn),
+    Rejected(RequestResult<Response>),
+}
+
+impl From<Refusal> for Interruption {
+    fn from(refusal: Refusal) -> Self {
+        Self::Rejected(RequestResult::Refused(refusal))
+    }
+}
+
+/// True if the store makes all decisions about a request, so that [`Service::check_access`] can be
+/// skipped.
+#[inline]
+pub(in crate::service) fn is_checked_by_store(conn: &Conn, op: Option<&Op>) -> bool {
+    let is_ordinary = match op {
+        Some(Op::Write(command)) => !matches!(
+            without_sequence(command),
+            Command::Access(_)
+                | Command::AsCaller(..)
+                | Command::Expiry(_)
+                | Command::Sequenced(..)
+        ),
+        Some(Op::Read { query, .. }) => !matches!(query, Query::Access(_) | Query::AsCaller(..)),
+        _ => false,
+    };
+    is_ordinary && conn.access.refusal().is_none() && !conn.access.needs_lookup()
+}
+
+/// True for a request that names its own caller, or bypasses ACLs.
+pub(in crate::service) fn is_forged(op: &Op) -> bool {
+    match op {
+        Op::Write(command) => matches!(
+            without_sequence(command),
+            Command::AsCaller(..) | Command::Expiry(_) | Command::Sequenced(..)
+        ),
+        Op::Read { query, .. } => matches!(query, Query::AsCaller(..)),
+        _ => false,
+    }
+}
+
+pub(in crate::service) fn without_sequence(command: &Command) -> &Command {
+    match command {
+        Command::Sequenced(_, command) => command,
+        command => command,
+    }
+}
+
+pub(in crate::service) fn access_command(command: &Command) -> Option<&AccessCommand> {
+    match without_sequence(command) {
+        Command::Access(command) => Some(command),
+        _ => None,
+    }
+}
+
+pub(in crate::service) fn query_as(caller: Caller, query: Query) -> Query {
+    if caller == Caller::Anonymous { query } else { Query::AsCaller(caller, Box::new(query)) }
+}
+
+impl Service {
+    /// Replaces a request with its rejection, unless the connection may send it. Fails if the
+    /// request must wait.
+    #[cold]
+    pub(in crate::service) fn check_access(
+        &mut self,
+        conn_id: ConnId,
+        request: &mut ReceivedRequest,
+        transport: &mut impl Transport,
+    ) -> Result<(), BlockedOn> {
+        match self.check_request(conn_id, request, transport) {
+            Ok(()) => {}
+            Err(Interruption::Blocked(reason)) => return Err(reason),
+            Err(Interruption::Rejected(result)) => request.inbound.op = Err(Box::new(result)),
+        }
+        Ok(())
+    }
+
+    fn check_request(
+        &mut self,
+        conn_id: ConnId,
+        request: &mut ReceivedRequest,
+        transport: &mut impl Transport,
+    ) -> Result<(), Interruption> {
+        let op = match &mut request.inbound.op {
+            Ok(op) => op,
+            // A stranger learns nothing from the codec either.
+            Err(result) => {
+                let is_from_codec = matches!(
+                    **result,
+                    RequestResult::Invalid(_) | RequestResult::Refused(Refusal::TooLarge)
+                );
+                return if is_from_codec { self.check_caller(conn_id, "request") } else { Ok(()) };
+            }
+        };
+        if let Op::Authenticate(token) = op
+            && let Some(presented) = token
+        {
+            self.accept_token(conn_id, presented, transport)?;
+            // The request comes here again after a lookup.
+            *token = None;
+        }
+        if self.needs_user_lookup(conn_id, op)? {
+            let (slot, level) = (slot_index(conn_id), ReadLevel::Linearizable);
+            let query = self.empty_query();
+            let request_id = self.outbox.submit_read(slot, request.deadline, query, level);
+            return Err(Interruption::Blocked(BlockedOn::UserLookup(request_id)));
+        }
+        self.check_caller(conn_id, operation_name(op))?;
+        self.check_operation(conn_id, op, transport.access())
+    }
+
+    fn accept_token(
+        &mut self,
+        conn_id: ConnId,
+        token: &Token,
+        transport: &mut impl Transport,
+    ) -> Result<(), Interruption> {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return Ok(()) };
+        let refusal = if !conn.access.is_encrypted() {
+            Refusal::TlsRequired
+        } else if !conn.pipeline.is_empty() {
+            // Otherwise, earlier requests would outlive the revocation of an earlier token.
+            return Err(Interruption::Blocked(BlockedOn::UnsentReplies));
+        } else {
+            let digest = transport.digest_token(token).ok_or(Refusal::Unsupported)?;
+            if conn.access.try_token(digest, transport.access()) {
+                self.check_conn(conn_id, transport);
+                return Ok(());
+            }
+            Refusal::AuthenticationRequired
+        };
+        self.audit_refusal(conn_id, "authenticate", refusal);
+        Err(refusal.into())
+    }
+
+    /// True if a request must wait until the node knows all users. Requests that work without a
+    /// leader do not wait for one.
+    fn needs_user_lookup(&self, conn_id: ConnId, op: &Op) -> Result<bool, Refusal> {
+        let Some(conn) = self.conns.get(conn_id).filter(|conn| conn.access.needs_lookup()) else {
+            return Ok(false);
+        };
+        let is_refused = conn.access.refusal().is_some();
+        if self.backlog.is_leaderless && (op.is_about_node() || op.is_local()) {
+            return if is_refused { Err(Refusal::NoLeader) } else { Ok(false) };
+        }
+        Ok(is_refused || !matches!(op, Op::Status | Op::Operator(_)))
+    }
+
+    /// A query without a result, to wait for a fresh state.
+    pub(in crate::service) fn empty_query(&self) -> Query {
+        let query = Query::Sessions { after: None, limit: 0 };
+        if self.access.policy.mode == AccessMode::Off {
+            return query;
+        }
+        query_as(Caller::Process, query)
+    }
+
+    fn check_caller(
+        &mut self,
+        conn_id: ConnId,
+        operation: &'static str,
+    ) -> Result<(), Interruption> {
+        let refusal = self.conns.get(conn_id).and_then(|conn| conn.access.refusal());
+        let Some(refusal) = refusal else { return Ok(()) };
+        self.audit_refusal(conn_id, operation, refusal);
+        Err(refusal.into())
+    }
+
+    fn check_operation(
+        &mut self,
+        conn_id: ConnId,
+        op: &Op,
+        table: &AccessTable,
+    ) -> Result<(), Interruption> {
+        let Some(conn) = self.conns.get(conn_id) else { return Ok(()) };
+        let caller = conn.access.caller();
+        let is_identify = matches!(
+            op,
+            Op::Read { query: Query::Access(query), .. } if matches!(**query, AccessQuery::Identify(_))
+        );
+        if is_identify || is_forged(op) {
+            return Err(Interruption::Rejected(RequestResult::Invalid(
+                FORGED_REQUEST_MESSAGE.into(),
+            )));
+        }
+        let supports_users = self.access.policy.supports_users;
+        match op {
+            Op::Status if caller == Caller::Anonymous => {
+                self.deny_if_enforced(conn_id, "status", None);
+            }
+            Op::Operator(_) if caller != Caller::Node && !table.is_admin(caller) => {
+                let missing = Grant { prefix: Path::root(), permission: Permission::Admin };
+                if self.deny_if_enforced(conn_id, operation_name(op), Some(missing)) {
+                    return Err(Refusal::PermissionDenied.into());
+                }
+            }
+            Op::Read { query: Query::Access(_), .. } if !supports_users => {
+                return Err(Refusal::Unsupported.into());
+            }
+            Op::Write(command) => match access_command(command) {
+                Some(_) if !supports_users => return Err(Refusal::Unsupported.into()),
+                Some(AccessCommand::SetMode(AccessMode::On))
+                    if *conn.access.identity() != VerifiedIdentity::Admin =>
+                {
+                    return Err(self.reject_enforcement(conn_id, command));
+                }
+                _ => {}
+            },
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whoever turns access on must not depend on a token or role that can be lost.
+    fn reject_enforcement(&mut self, conn_id: ConnId, command: &Command) -> Interruption {
+        let missing = Some(Grant { prefix: Path::root(), permission: Permission::Admin });
+        self.audit(
+            conn_id,
+            AuditKind::Denied { operation: "access on", missing, is_enforced: true },
+        );
+        let error = AccessError::CertificateRequired;
+        // A response would tell a session's client that the sequence number is used.
+        if matches!(command, Command::Sequenced(..)) {
+            return Interruption::Rejected(RequestResult::Invalid(error.to_string()));
+        }
+        Interruption::Rejected(self.access_result(AccessResponse::Failed(error)))
+    }
+
+    /// The reply to [`Op::Authenticate`].
+    pub(in crate::service) fn authentication_result(
+        &self,
+        conn_id: ConnId,
+        table: &AccessTable,
+    ) -> RequestResult<Response> {
+        match self.conns.get(conn_id).map(|conn| table.authenticate(conn.access.identity())) {
+            Some(Ok(found)) => self.access_result(AccessResponse::Authenticated(found)),
+            Some(Err(_)) | None => RequestResult::Refused(Refusal::AuthenticationRequired),
+        }
+    }
+
+    fn access_result(&self, response: AccessResponse) -> RequestResult<Response> {
+        let response = Response::Access(Box::new(response));
+        RequestResult::Done { revision: self.applied_revision, response }
+    }
+
+    /// The caller to encode with a command. Older nodes would stop at a command that has one.
+    pub(in crate::service) const fn logged_caller(&self, caller: Caller) -> Caller {
+        if self.access.policy.supports_users { caller } else { Caller::Anonymous }
+    }
+}
+
+/// A planted bug: gives a write all permissions if this node's state allows it.
+#[cfg(feature = "mutants")]
+pub(in crate::service) fn caller_after_check_on_receipt(
+    caller: Caller,
+    command: &Command,
+    table: &AccessTable,
+) -> Caller {
+    let is_simple = matches!(
+        without_sequence(command),
+        Command::Add { .. } | Command::Set { .. } | Command::Delete { .. }
+    );
+    let is_allowed = |path: &&Path| table.allows(caller, Permission::Write, path);
+    if is_simple && command.paths().iter().all(is_allowed) { Caller::Process } else { caller }
+}

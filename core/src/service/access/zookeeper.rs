@@ -1,0 +1,125 @@
+//! Applies the roles of one configured user to all of ZooKeeper's clients.
+//!
+//! An event names a watched node, or a node below it. Grants cover whole subtrees, so it is enough
+//! to check a watch when it is set, and to close all connections when a grant is lost.
+
+use super::audit::AuditKind;
+use crate::api::{
+    AccessMode, Grant, Op, Path, Permission, Query, Refusal, ZkError, ZkQuery, ZkRead,
+};
+use crate::service::Service;
+use crate::service::conn::{ResultAction, ZkStage};
+use crate::service::transport::ClientFault;
+use crate::store::AccessTable;
+use crate::types::ConnId;
+use alloc::vec::Vec;
+
+/// These words only show that the process is alive.
+const PUBLIC_WORDS: [[u8; 4]; 2] = [*b"ruok", *b"isro"];
+/// These words show the sessions of others, and their keys.
+const ADMIN_WORDS: [[u8; 4]; 2] = [*b"cons", *b"dump"];
+
+impl Service {
+    /// The clients reconnect, and setWatches checks their watches again.
+    pub(super) fn close_zookeeper_conns_if_grants_were_lost(&mut self, table: &AccessTable) {
+        if !self.access.policy.is_enforced() {
+            self.access.zookeeper_grants = None;
+            return;
+        }
+        let user = table.authenticate(&self.access.zookeeper_identity).unwrap_or_default().caller;
+        let previous = self.access.zookeeper_grants.replace(table.grants_of_caller(user));
+        let is_kept = |grant: &Grant| {
+            table.has_grant(user, grant.permission, grant.prefix.to_key().as_bytes())
+        };
+        if previous.unwrap_or_else(grants_on_all_keys).iter().all(is_kept) {
+            return;
+        }
+        mutant!(WatchSurvivesRevocation => return);
+        let conn_ids: Vec<ConnId> = self.conns.iter().map(|(conn_id, _)| conn_id).collect();
+        for conn_id in conn_ids {
+            self.close_zookeeper_session_conn(conn_id, None);
+        }
+    }
+
+    /// Closes a ZooKeeper connection without any further event, if it has begun its handshake.
+    pub(super) fn close_zookeeper_session_conn(
+        &mut self,
+        conn_id: ConnId,
+        refusal: Option<Refusal>,
+    ) {
+        let conn = self.conns.get(conn_id).and_then(|conn| conn.zookeeper.as_deref());
+        if conn.is_some_and(|conn| !matches!(conn.stage, ZkStage::Accepted(_))) {
+            let fault = ClientFault::Refused(refusal.unwrap_or(Refusal::PermissionDenied));
+            self.abort_zookeeper_conn(conn_id, fault);
+        }
+    }
+
+    pub(in crate::service) fn may_answer_four_letter_word(
+        &mut self,
+        conn_id: ConnId,
+        word: [u8; 4],
+        table: &AccessTable,
+    ) -> bool {
+        const OPERATION: &str = "four-letter word";
+        let Some(conn) = self.conns.get(conn_id) else { return false };
+        if PUBLIC_WORDS.contains(&word) {
+            return true;
+        }
+        if let Some(refusal) = conn.access.refusal() {
+            self.audit_refusal(conn_id, OPERATION, refusal);
+            return false;
+        }
+        if ADMIN_WORDS.contains(&word) && !table.is_admin(conn.access.caller()) {
+            let missing = Grant { prefix: Path::root(), permission: Permission::Admin };
+            return !self.deny_if_enforced(conn_id, OPERATION, Some(missing));
+        }
+        true
+    }
+
+    /// Makes a translated read fail if it would set a forbidden watch. Forbidden watches in
+    /// setWatches are dropped, because clients cannot handle an error.
+    pub(in crate::service) fn check_zookeeper_watches(
+        &mut self,
+        conn_id: ConnId,
+        op: &mut Op,
+        table: &AccessTable,
+    ) {
+        let Op::Read { query: Query::ZooKeeper(query), .. } = op else { return };
+        let ZkQuery { read, .. } = &mut **query;
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        let Some(zookeeper) = &mut conn.zookeeper else { return };
+        let caller = conn.access.caller();
+        let is_forbidden =
+            |path: &Path| !is_virtual(path) && !table.allows(caller, Permission::Watch, path);
+        let is_enforced = self.access.policy.mode == AccessMode::On;
+        let mut forbidden_path = None;
+        if let Some(ResultAction::SetWatch(path, _)) = &zookeeper.next_action
+            && is_forbidden(path)
+        {
+            forbidden_path = Some(path.clone());
+            if is_enforced {
+                zookeeper.next_action = None;
+                *read = ZkRead::Fail(ZkError::NoAuth);
+            }
+        } else if is_enforced && let ZkRead::SetWatches { watches, .. } = read {
+            // The store checks them too. But it may see a grant that is lost again before the
+            // service has noticed it.
+            let forbidden = watches.extract_if(.., |watch| is_forbidden(&watch.path));
+            forbidden_path = forbidden.last().map(|watch| watch.path);
+        }
+        if let Some(prefix) = forbidden_path {
+            let missing = Some(Grant { prefix, permission: Permission::Watch });
+            self.audit(conn_id, AuditKind::Denied { operation: "watch", missing, is_enforced });
+        }
+    }
+}
+
+fn grants_on_all_keys() -> Vec<Grant> {
+    let permissions = [Permission::Read, Permission::Write, Permission::Watch];
+    permissions.map(|permission| Grant { prefix: Path::root(), permission }).into()
+}
+
+/// True for `/zookeeper` and the nodes below it, which need no permission.
+fn is_virtual(path: &Path) -> bool {
+    path.as_str().split('/').next() == Some("zookeeper")
+}

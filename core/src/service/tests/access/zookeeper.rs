@@ -1,0 +1,119 @@
+//! The roles of ZooKeeper's clients.
+
+use super::*;
+use crate::api::{
+    Secret, ZkConnect, ZkError, ZkIds, ZkRead, ZkRequest, ZkResponse, ZkWatch, ZkWatchKind,
+};
+
+fn handshake() -> Op {
+    Op::ZooKeeper(ZkRequest::Connect(ZkConnect {
+        last_zxid_seen: Revision::ZERO,
+        timeout_millis: 9_000,
+        session: None,
+        secret: Secret::new([1; 16]),
+        ids: ZkIds::default(),
+    }))
+}
+
+fn recursive_watch(key: &str) -> ZkWatch {
+    ZkWatch { path: path(key), kind: ZkWatchKind::Recursive }
+}
+
+impl AccessHarness {
+    fn accept_zookeeper(&mut self, user: Option<&str>) -> ConnId {
+        self.node.service.set_zookeeper_user(user.map(name));
+        let conn = self.node.connect();
+        self.node.service.mark_zookeeper(conn);
+        conn
+    }
+
+    fn open_zookeeper_session(&mut self) -> ConnId {
+        let conn = self.accept_zookeeper(Some("ann"));
+        response(self.call(conn, handshake()));
+        conn
+    }
+
+    fn call_zookeeper(&mut self, conn: ConnId, packet: ZkRequest) -> ZkResponse {
+        match response(self.call(conn, Op::ZooKeeper(packet))) {
+            Response::ZooKeeper(response) => response,
+            response => panic!("{response:?}"),
+        }
+    }
+
+    fn answers_word(&mut self, user: Option<&str>, word: [u8; 4]) -> bool {
+        let conn = self.accept_zookeeper(user);
+        let response = self.call_zookeeper(conn, ZkRequest::FourLetterWord(word));
+        response == ZkResponse::Text(word.as_slice().into())
+    }
+}
+
+#[test]
+fn without_a_user_the_port_shows_only_liveness() {
+    let mut harness = AccessHarness::new(AccessMode::On);
+    for user in [None, Some("bob")] {
+        let conn = harness.accept_zookeeper(user);
+        harness.node.send(conn, 0, handshake());
+        assert_eq!(harness.replies(conn), []);
+        assert!(!harness.is_open(conn));
+        assert!(harness.answers_word(user, *b"ruok") && harness.answers_word(user, *b"isro"));
+        assert!(!harness.answers_word(user, *b"srvr"));
+    }
+    assert_eq!(harness.revision, 3, "no session was opened");
+}
+
+#[test]
+fn words_that_show_sessions_and_keys_need_admin() {
+    let mut harness = AccessHarness::new(AccessMode::On);
+    assert!(harness.answers_word(Some("ann"), *b"srvr"));
+    for word in [*b"dump", *b"cons"] {
+        assert!(!harness.answers_word(Some("ann"), word));
+        assert!(harness.answers_word(Some("admin"), word));
+    }
+}
+
+#[test]
+fn watch_needs_read_and_watch() {
+    let mut harness = AccessHarness::new(AccessMode::On);
+    let grants = vec![grant(Permission::Read, "b"), grant(Permission::Watch, "c")];
+    harness.change(AccessCommand::AddGrants { role: name("app"), grants });
+    let conn = harness.open_zookeeper_session();
+    let no_auth = ZkResponse::Error(ZkError::NoAuth);
+    for key in ["", "b", "c"] {
+        assert_eq!(
+            harness.call_zookeeper(conn, ZkRequest::AddWatch(recursive_watch(key))),
+            no_auth
+        );
+        let exists = ZkRequest::Read { read: ZkRead::Exists(path(key)), watch: true };
+        assert_eq!(harness.call_zookeeper(conn, exists), no_auth);
+    }
+    let watches = ["a", "b", "c", "zookeeper/config"].map(recursive_watch).into();
+    let read = ZkRead::SetWatches { since: Revision::new(harness.revision), watches };
+    harness.call_zookeeper(conn, ZkRequest::Read { read, watch: false });
+    assert_eq!(harness.node.service.zookeeper_watch_counts().watches, 2);
+    for key in ["a/x", "b/x", "c/x"] {
+        harness.apply_as_admin(set_key(key));
+    }
+    assert_eq!(harness.replies(conn).len(), 2, "the creation of /a and of /a/x");
+}
+
+#[test]
+fn lost_permission_closes_the_connection_before_the_next_event() {
+    let losses = [
+        (AccessMode::On, remove_grant(Permission::Watch)),
+        (AccessMode::On, AccessCommand::DeleteUser { user: name("ann") }),
+        (AccessMode::LogOnly, AccessCommand::SetMode(AccessMode::On)),
+    ];
+    for (mode, loss) in losses {
+        let mut harness = AccessHarness::new(mode);
+        let conn = harness.open_zookeeper_session();
+        harness.call_zookeeper(conn, ZkRequest::AddWatch(recursive_watch("a")));
+        harness.change(add_user("bob", None));
+        harness.apply_as_admin(set_key("a"));
+        assert_eq!(harness.replies(conn).len(), 1);
+
+        harness.change(loss);
+        harness.apply_as_admin(set_key("a"));
+        assert_eq!(harness.replies(conn), []);
+        assert!(!harness.is_open(conn));
+    }
+}
