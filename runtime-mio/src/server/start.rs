@@ -248,7 +248,8 @@ fn build_client_handler(
         message: sockets.message_addr()?.port(),
         listen_backlog: ACCEPT_BACKLOG,
     };
-    let service = Service::new(limits, RequestId::new(0));
+    let mut service = Service::new(limits, RequestId::new(0));
+    service.set_zookeeper_user(zookeeper.user.clone());
     let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, &ports, now);
     Ok(ClientHandler::new(service, Some(port)))
 }

@@ -66,7 +66,7 @@ impl PortHandler for ClientHandler {
 
     fn on_tls_check(&mut self, cx: &mut Context) {
         let Some(tls) = &cx.tls else { return };
-        // SET_REQUIRES
+        self.service.set_requires_authentication(tls.mode().requires_client_tls());
         let (generation, now) = (tls.generation(), unix_time());
         let unchecked = self.sockets.iter().filter(|socket| {
             socket.certificate.as_ref().is_some_and(|it| it.needs_check(generation, now))
@@ -161,7 +161,7 @@ impl ClientHandler {
             self.service.mark_zookeeper(id);
         }
         if let Some(session) = &session {
-            // SET_IDENTITY
+            self.service.set_identity(id, session.identity.clone());
             // The first request may have been read with the end of the handshake.
             self.service.on_readable(cx.now.at, id);
         }
