@@ -4,7 +4,7 @@ use crate::api::ZkWatchCounts;
 use crate::service::Service;
 use crate::service::conn::ZkConn;
 use crate::service::transport::ClientFault;
-use crate::types::ConnId;
+use crate::types::{ConnId, Now};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
@@ -19,6 +19,12 @@ impl Service {
             self.zookeeper_conn_count += 1;
             self.identify_zookeeper_conn(conn_id);
         }
+    }
+
+    /// Lets the service notice that the machine was suspended. Must precede
+    /// [`Service::read_requests`].
+    pub fn check_clocks(&mut self, now: Now) {
+        self.clock_jumps.observe(now);
     }
 
     /// The watches of ZooKeeper's clients.

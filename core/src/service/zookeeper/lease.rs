@@ -5,7 +5,6 @@
 //! make it seem alive may be old. So the node answers by itself only for a while after the leader
 //! has confirmed a keepalive.
 
-use crate::service::Service;
 use crate::service::conn::ZkConn;
 use crate::types::{Instant, Micros, Now};
 
@@ -22,24 +21,19 @@ pub(in crate::service) struct ClockJumpDetector {
 }
 
 impl ClockJumpDetector {
+    pub(super) fn observe(&mut self, now: Now) {
+        let offset = i128::from(now.wall.as_millis()) - i128::from(now.at.as_micros() / 1000);
+        let baseline = *self.offset_millis.get_or_insert(offset);
+        if offset.abs_diff(baseline) > u128::from(MAX_UNNOTICED_CLOCK_JUMP_MILLIS) {
+            self.offset_millis = Some(offset);
+            self.last_jump_at = Some(now.at);
+        }
+    }
+
     /// True if the node may answer a read of this connection without the leader. Of the third of
     /// the timeout that the client leaves, a twelfth remains for the drift of clocks.
     pub(super) fn has_lease(self, conn: &ZkConn, now: Instant) -> bool {
         now.since(conn.confirmed_at) <= Micros::new(conn.session_timeout.get() / 4)
             && self.last_jump_at.is_none_or(|jump_at| jump_at < conn.confirmed_at)
-    }
-}
-
-impl Service {
-    /// Lets the service notice that the machine was suspended. Must precede
-    /// [`Service::read_requests`].
-    pub fn check_clocks(&mut self, now: Now) {
-        let detector = &mut self.clock_jumps;
-        let offset = i128::from(now.wall.as_millis()) - i128::from(now.at.as_micros() / 1000);
-        let baseline = *detector.offset_millis.get_or_insert(offset);
-        if offset.abs_diff(baseline) > u128::from(MAX_UNNOTICED_CLOCK_JUMP_MILLIS) {
-            detector.offset_millis = Some(offset);
-            detector.last_jump_at = Some(now.at);
-        }
     }
 }
