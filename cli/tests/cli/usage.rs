@@ -20,6 +20,10 @@ fn help_of_every_command_has_examples() {
         ("delete", "zabkeeper delete app --recursive"),
         ("list", "zabkeeper list app --recursive --values"),
         ("status", "zabkeeper status --output json"),
+        ("certs", "zabkeeper certs client admin"),
+        ("user", "zabkeeper user add billing --role billing"),
+        ("role", "zabkeeper role add billing read,write,watch:/billing"),
+        ("access", "zabkeeper access explain billing write"),
         ("zookeeper", "zabkeeper zookeeper config"),
     ] {
         assert!(main_help.stdout.contains(&format!("  {command} ")), "{}", main_help.stdout);

@@ -1,8 +1,8 @@
 //! Creates a CA, issues certificates, and replaces the CA.
 //!
 //! A new CA is also signed by its predecessor, and every certificate that it issues comes with this
-//! cross-certificate. Whoever trusts only the old CA therefore accepts the new certificates, and
-//! new files can be distributed in any order.
+//! cross-certificate. A node or client that trusts only the old CA therefore accepts the new
+//! certificates, and new files can be distributed in any order.
 
 use super::credentials::{Credentials, IssuedCertificate};
 use super::error::CertsError;

@@ -1,7 +1,6 @@
 //! Creates a token, and hands it to the user. The ensemble stores only its digest, so the token
 //! must not be lost once the ensemble may have accepted it.
 
-use super::requests::AccessClient;
 use crate::certs_dir::{TOKEN_FILE, check_target};
 use crate::exit::{Failure, OUTCOME_UNKNOWN, OUTPUT_FAILED, unreadable_file_error};
 use crate::options::ConnectOptions;
@@ -11,7 +10,7 @@ use serde_json::json;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::{AccessCommand, AccessName, TokenDigest};
+use zabkeeper_core::api::{AccessName, TokenDigest};
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::certs::{CA_FILE, StagedFile, create_private_dir};
 use zabkeeper_runtime_mio::client::parts::tls::{digest_token, format_token, generate_token};
@@ -43,8 +42,13 @@ impl<'a> PendingDir<'a> {
         force: bool,
         connect: &ConnectOptions,
     ) -> Result<Self, Failure> {
-        check_target(dir, &[TOKEN_FILE, PENDING_TOKEN_FILE], force)?;
+        check_target(dir, &[TOKEN_FILE], force)?;
         let (pending_file, ca_file) = (dir.join(PENDING_TOKEN_FILE), dir.join(CA_FILE));
+        if pending_file.exists() {
+            let problem = "an earlier command has left this token, which may be valid; rename the \
+                           file to token, or delete it";
+            return Err(unreadable_file_error(&pending_file, problem));
+        }
         let ca_pem = if ca_file.exists() { None } else { Some(read_own_ca(connect)?) };
         let mut created = vec![pending_file.clone()];
         created.extend([ca_file.clone(), dir.to_owned()].into_iter().filter(|it| !it.exists()));
@@ -92,19 +96,18 @@ fn read_own_ca(connect: &ConnectOptions) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// Sends the command that `command` makes from the digest of a new token.
+/// `register` sends the digest of the new token to the ensemble, and returns the token's id.
 pub(super) fn issue(
-    client: &mut AccessClient,
     user: &AccessName,
     target: &TokenOutput,
     connect: &ConnectOptions,
-    command: impl FnOnce(TokenDigest) -> AccessCommand,
+    register: impl FnOnce(TokenDigest) -> Result<Revision, Failure>,
 ) -> Result<(), Failure> {
     let token = generate_token();
     let text = format_token(&token);
-    let command = command(digest_token(&token));
+    let digest = digest_token(&token);
     let Some(dir) = &target.out else {
-        return match client.change(command) {
+        return match register(digest) {
             Ok(id) => print_token(user, Some(id), &text, connect.output),
             Err(failure) if failure.code == OUTCOME_UNKNOWN => {
                 print_token(user, None, &text, connect.output)?;
@@ -114,7 +117,7 @@ pub(super) fn issue(
         };
     };
     let pending = PendingDir::write(dir, &text, target.force, connect)?;
-    let id = match client.change(command) {
+    let id = match register(digest) {
         Ok(id) => id,
         Err(failure) if failure.code == OUTCOME_UNKNOWN => {
             return Err(with_remedy(failure, &pending.keep_unconfirmed()));
@@ -180,5 +183,62 @@ fn print_dir(user: &AccessName, id: Revision, dir: &Path, format: OutputFormat) 
             let name = user.as_str();
             writeln!(out, "{}", json!({"user": name, "revision": id, "token_id": id, "path": path}))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exit::REFUSED;
+    use crate::options::DEFAULT_TIMEOUT;
+    use crate::tls_options::TlsArgs;
+    use zabkeeper_runtime_mio::client::parse_token;
+
+    /// Returns the digest that was sent, and the error message.
+    fn issue_and_fail(base: &Path, exit_code: u8) -> (TokenDigest, String) {
+        fs::write(base.join(CA_FILE), "the CA").unwrap();
+        let connect = ConnectOptions {
+            endpoints: None,
+            config: None,
+            tls: TlsArgs { dir: Some(base.to_owned()), server_name: None },
+            timeout: DEFAULT_TIMEOUT,
+            output: OutputFormat::Text,
+        };
+        let target = TokenOutput { out: Some(base.join("out")), force: true };
+        let mut sent = None;
+        let failure = issue(&"billing".parse().unwrap(), &target, &connect, |digest| {
+            assert_eq!(
+                stored_digest(base, PENDING_TOKEN_FILE),
+                digest,
+                "it is sent before it is safe"
+            );
+            sent = Some(digest);
+            Err(Failure::new(exit_code, "failed"))
+        });
+        (sent.unwrap(), failure.unwrap_err().message)
+    }
+
+    fn stored_digest(base: &Path, name: &str) -> TokenDigest {
+        digest_token(
+            &parse_token(&fs::read_to_string(base.join("out").join(name)).unwrap()).unwrap(),
+        )
+    }
+
+    #[test]
+    fn a_token_is_kept_if_it_may_be_valid() {
+        let dir = tempfile::tempdir().unwrap();
+        let base = dir.path();
+        issue_and_fail(base, REFUSED);
+        assert!(!base.join("out").exists());
+
+        let (first, message) = issue_and_fail(base, OUTCOME_UNKNOWN);
+        assert!(message.contains("test it with `zabkeeper access --tls"), "{message}");
+        issue_and_fail(base, REFUSED);
+        assert_eq!(fs::read_dir(base.join("out")).unwrap().count(), 2);
+
+        let (second, message) = issue_and_fail(base, OUTCOME_UNKNOWN);
+        assert!(message.contains("token.new to token"), "{message}");
+        assert_eq!(stored_digest(base, TOKEN_FILE), first);
+        assert_eq!(stored_digest(base, PENDING_TOKEN_FILE), second);
     }
 }

@@ -153,7 +153,8 @@ pub(crate) fn run(args: &UserArgs) -> Result<(), Failure> {
         }
         UserCommand::Token(TokenCommand::Add { token, target }) => {
             let command = |token| AccessCommand::AddToken { user: target.name.clone(), token };
-            token::issue(&mut target.client()?, &target.name, token, &target.connect, command)
+            let register = |digest| target.client()?.change(command(digest));
+            token::issue(&target.name, token, &target.connect, register)
         }
         UserCommand::Token(TokenCommand::Revoke { target, id }) => {
             let token_id = id.parse().map(Revision::new).map_err(|_| {
@@ -180,8 +181,8 @@ fn add(args: &AddArgs) -> Result<(), Failure> {
     if args.no_token {
         return target.change(|_| command(None));
     }
-    let with_token = |digest| command(Some(digest));
-    token::issue(&mut target.client()?, &target.name, &args.token, &target.connect, with_token)
+    let register = |digest| target.client()?.change(command(Some(digest)));
+    token::issue(&target.name, &args.token, &target.connect, register)
 }
 
 /// Sends one command for each role, and stops at the first that fails.

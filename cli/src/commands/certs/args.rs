@@ -16,7 +16,7 @@ Examples:
   zabkeeper certs client admin             # certs/admin, for --tls
   zabkeeper certs show certs/node
 
-Whoever has authority/ca.key can become admin. Keep it off the nodes, and keep a copy.")]
+Anybody with authority/ca.key can become admin. Keep it off the nodes, and keep a copy.")]
 pub(crate) struct CertsArgs {
     /// The directory that contains authority/ and certs/
     #[arg(long, value_name = "DIR", default_value = ".", global = true)]

@@ -32,7 +32,7 @@ pub(super) fn init(
     report.ca_file(&base.ca_file())?;
     let option = base.option();
     Ok(report.advice(&format!(
-        "Whoever has ca.key can become admin. Keep it off the nodes, and keep a copy. Next:\n  \
+        "Anybody with ca.key can become admin. Keep it off the nodes, and keep a copy. Next:\n  \
          zabkeeper certs node{option}\n  zabkeeper certs client admin{option}"
     ))?)
 }

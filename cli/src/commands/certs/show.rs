@@ -83,7 +83,7 @@ fn describe_holder(info: &CertificateInfo) -> String {
     let holders: Vec<_> = names.filter_map(describe).collect();
     match (holders.is_empty(), info.names.is_empty()) {
         (false, _) => holders.join(", "),
-        (true, false) => "whoever has one of its names in Tls.NodeNames, Tls.Admins or \
+        (true, false) => "the node or user with one of its names in Tls.NodeNames, Tls.Admins or \
                           `zabkeeper user certificate-names`"
             .to_owned(),
         (true, true) => "nobody: it has no DNS or URI name, and the CN does not count".to_owned(),

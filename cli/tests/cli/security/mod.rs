@@ -1,5 +1,11 @@
 //! Tests of TLS, users and roles with real processes.
 
+mod certs_command;
+mod client_commands;
+mod dev_command;
+mod member_commands;
+mod user_commands;
+
 use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
