@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use zabkeeper_core::api::{
     AccessCommand, AccessMode, AccessName, Authentication, Caller, Explanation, Path, Permission,
 };
-use zabkeeper_runtime_mio::client::{AccessOperations, Client};
+use zabkeeper_runtime_mio::client::{AccessOperations, ClientError};
 
 #[derive(Args, Debug)]
 #[command(
@@ -73,7 +73,14 @@ fn set_mode(connect: &ConnectOptions, mode: AccessMode) -> Result<(), Failure> {
 }
 
 fn show(connect: &ConnectOptions) -> Result<(), Failure> {
-    let authentication = AccessClient::open(connect, "access".to_owned())?.call(Client::whoami)?;
+    let authentication = connect.client()?.whoami().map_err(|error| match error {
+        ClientError::PermissionDenied => Failure::new(
+            REFUSED,
+            "permission denied: access is on, and your certificate belongs to no user; an admin \
+             can run `zabkeeper user add NAME --no-token --role ROLE`",
+        ),
+        error => error.into(),
+    })?;
     let mut out = io::stdout().lock();
     let Authentication { caller, name, is_admin, mode, .. } = &authentication;
     if connect.output == OutputFormat::Json {
