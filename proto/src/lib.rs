@@ -9,6 +9,7 @@
 //! | bytes | encode | decode |
 //! | --- | --- | --- |
 //! | UDP datagram | [`encode_datagram`] | [`decode_datagram`] |
+//! | UDP datagram with a MAC | [`authenticated::Header::wrap`] | [`authenticated::split`] |
 //! | any TCP stream | | [`frame::parse`] finds a frame, then one of: |
 //! | peer message | [`peer::encode`] | [`peer::decode`] |
 //! | probe | [`probe::encode`] | [`probe::decode`] |
@@ -34,6 +35,7 @@
 
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing))]
 
+pub mod authenticated;
 pub mod client;
 mod convert;
 mod datagram;

@@ -231,7 +231,9 @@ impl TryFrom<Wire> for Message {
                 epoch: decode_epoch(transfer.epoch, "leader_transfer.epoch")?,
                 successor: decode_node_id(transfer.successor, "leader_transfer.successor")?,
             },
-            Wire::Probe(_) | Wire::ProbeReply(_) => return Err(DecodeError::Invalid("message")),
+            Wire::Probe(_) | Wire::ProbeReply(_) | Wire::KeyExchange(_) => {
+                return Err(DecodeError::Invalid("message"));
+            }
             Wire::ReadIndex(request) => Self::ReadIndex { id: request.id },
             Wire::ReadIndexAck(ack) => Self::ReadIndexAck {
                 id: ack.id,

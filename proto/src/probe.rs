@@ -56,12 +56,12 @@ pub fn decode_reply(frame: &Frame<'_>) -> Option<ProbeReply> {
     })
 }
 
-fn write_peer_message(message: Wire, out: &mut Vec<u8>) {
+pub(crate) fn write_peer_message(message: Wire, out: &mut Vec<u8>) {
     let frame_start = frame::begin(out, Kind::Peer, Version::FIRST);
     wire::PeerMessage { message: Some(message) }.encode_raw(out);
     frame::finish(out, frame_start);
 }
 
-fn decode_peer_message(frame: &Frame<'_>) -> Option<Wire> {
+pub(crate) fn decode_peer_message(frame: &Frame<'_>) -> Option<Wire> {
     wire::PeerMessage::decode(frame.body()).ok()?.message
 }

@@ -31,6 +31,8 @@ pub mod storage;
 pub mod text;
 pub mod tls;
 mod v0_1;
+#[doc(hidden)]
+pub mod vote_keys;
 
 #[doc(no_inline)]
 pub use zabkeeper_client as client;

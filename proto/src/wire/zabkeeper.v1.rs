@@ -510,7 +510,7 @@ pub struct Rejected {
 pub struct PeerMessage {
     #[prost(
         oneof = "peer_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42"
     )]
     pub message: ::core::option::Option<peer_message::Message>,
 }
@@ -585,7 +585,18 @@ pub mod peer_message {
         Probe(super::Probe),
         #[prost(message, tag = "41")]
         ProbeReply(super::ProbeReply),
+        #[prost(message, tag = "42")]
+        KeyExchange(super::KeyExchange),
     }
+}
+/// Sent instead of FollowerInfo, in version 1 and only over TLS, to derive keys for datagrams from
+/// the connection. The connecting node sends it, the other node answers with it, and the first node
+/// sends it again to confirm that it has the keys.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyExchange {
+    /// The sender's id.
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
 }
 /// Asks a node for its ensemble. Sent instead of FollowerInfo, in version 1. The receiver answers
 /// with ProbeReply, and closes the connection. Releases before 0.3.0 close it without an answer.
