@@ -2,26 +2,34 @@
 //! other nodes.
 
 pub(crate) use zabkeeper_client::parts::{
-    Conn, NameCache, ReadStatus, ResolveFn, canonical_addr, request_once, resolve_blocking,
+    Conn, Connector, NameCache, ReadStatus, ResolveFn, canonical_addr, resolve_blocking,
     resolve_with_timeout,
 };
 
-use std::io;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::time::Duration;
-use zabkeeper_client::parts::{BlockingConn, Connector};
 use zabkeeper_proto::frame::{Frame, Kind};
 
-/// `timeout` applies to the name lookup, and to each address of the name.
-pub(crate) fn connect_to_peer(address: &str, timeout: Duration) -> io::Result<BlockingConn> {
-    Connector::default().connect(address, timeout)
-}
-
 /// Sends `request` to a message port, and passes the first frame of the reply to `decode`.
+/// `timeout` applies to the name lookup, to each address of the name, and to the reply.
 pub(crate) fn exchange_with_peer<T>(
+    connector: &Connector,
     address: &str,
     request: &[u8],
     timeout: Duration,
     decode: impl FnOnce(&Frame<'_>) -> Option<T>,
 ) -> io::Result<T> {
-    connect_to_peer(address, timeout)?.exchange(request, Kind::Peer, timeout, decode)
+    connector.connect(address, timeout)?.exchange(request, Kind::Peer, timeout, decode)
+}
+
+/// Resolves `host:port` to the address that the event loop would use. It blocks.
+pub(crate) fn resolve_with(resolver: &ResolveFn, address: &str) -> io::Result<SocketAddr> {
+    if let Ok(socket) = address.parse() {
+        return Ok(canonical_addr(socket));
+    }
+    let (host, port) = address.rsplit_once(':').ok_or(ErrorKind::InvalidInput)?;
+    let mut socket = resolver(host)?;
+    socket.set_port(port.parse().map_err(|_| ErrorKind::InvalidInput)?);
+    Ok(socket)
 }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 use std::time::Duration;
 use tempfile::TempDir;
+use zabkeeper_runtime_mio::certs::{Authority, Validity};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions};
 
 pub(crate) const BUILT: &str = env!("CARGO_BIN_EXE_zabkeeper");
@@ -107,6 +108,8 @@ pub(crate) struct Ensemble {
     members: BTreeSet<usize>,
     has_admin_ports: bool,
     has_zookeeper_ports: bool,
+    /// The section `Tls` of the configuration, for nodes that run this build.
+    tls: Option<Value>,
     dir: TempDir,
     nodes: Vec<Option<TestProcess>>,
 }
@@ -127,6 +130,7 @@ impl Ensemble {
             members: (0..count).collect(),
             has_admin_ports: false,
             has_zookeeper_ports: false,
+            tls: None,
             dir,
             nodes: (0..count).map(|_| None).collect(),
         }
@@ -153,6 +157,16 @@ impl Ensemble {
     /// Opens the ZooKeeper port of nodes that are started later, which 0.2.0 does not have.
     pub(crate) fn enable_zookeeper_ports(&mut self) {
         self.has_zookeeper_ports = true;
+    }
+
+    /// Gives the mode `allow` to nodes that are started later with this build.
+    pub(crate) fn allow_tls(&mut self) {
+        let dir = self.dir.path().join("certs");
+        let authority = Authority::create("main").expect("a CA");
+        let credentials = authority.issue_node(&["localhost"], Validity::node());
+        credentials.and_then(|it| it.write(&dir)).expect("a certificate");
+        let [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(|name| dir.join(name));
+        self.tls = Some(json!({"Ca": ca, "Cert": cert, "Key": key, "Mode": "allow"}));
     }
 
     pub(crate) fn zookeeper_addr(&self, node: usize) -> String {
@@ -223,6 +237,11 @@ impl Ensemble {
         }
         if self.has_zookeeper_ports {
             config["ZooKeeperAddr"] = self.zookeeper_addr(node).into();
+        }
+        if let Some(tls) = &self.tls
+            && self.program == Path::new(BUILT)
+        {
+            config["Tls"] = tls.clone();
         }
         let file = self.file(node, "json");
         fs::write(&file, config.to_string()).expect("the configuration is written");

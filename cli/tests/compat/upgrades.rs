@@ -154,3 +154,27 @@ fn members_change_and_clients_of_0_2_0_continue_while_the_releases_are_mixed() {
     assert_eq!(lock.wait_for_exit(), Some(0), "the job kept its lock");
     ensemble.stop_all();
 }
+
+#[test]
+#[ignore = "needs the released programs"]
+fn nodes_that_allow_tls_work_beside_nodes_of_0_2_0() {
+    let (old, new) = (&released("0.2.0"), Path::new(BUILT));
+    let mut ensemble = Ensemble::new(old, Addresses::private(7, 5));
+    ensemble.set_bootstraps(&[Peers(3), Peers(3), Peers(3), Join, Join]);
+    ensemble.set_members(&[0, 1, 2]);
+    ensemble.allow_tls();
+    ensemble.start_all();
+    ensemble.settled();
+    let mut writer = Writer { client: ensemble.client(), written: 0 };
+
+    // A node with TLS joins nodes without it. Then it leads, and adds an old node.
+    ensemble.join(3, new, &["member", "add"]);
+    move_leader(&ensemble, 3);
+    ensemble.join(4, old, &["member", "add"]);
+    writer.check();
+
+    roll(&mut ensemble, &[0, 1, 2, 4], new, &mut writer);
+    ensemble.change_program(old);
+    assert_eq!(ensemble.settled().len(), 5, "an old client still works");
+    ensemble.stop_all();
+}

@@ -85,6 +85,12 @@ impl BlockingConn {
         }
     }
 
+    /// Sends a last, short message. It is lost if the socket does not accept it at once.
+    pub fn send_and_close(mut self, message: &[u8]) -> io::Result<()> {
+        self.conn.output().extend_from_slice(message);
+        self.conn.write()
+    }
+
     fn wait_for_event(&mut self, deadline: Instant) -> io::Result<()> {
         let mut events = Events::with_capacity(2);
         let timeout = deadline.saturating_duration_since(Instant::now());

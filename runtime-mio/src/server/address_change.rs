@@ -11,6 +11,7 @@ use super::handle::Handle;
 use crate::admin_client::{AdminClient, AdminError};
 use crate::config::ServerConfig;
 use crate::storage;
+use crate::tls::node_connector;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
@@ -155,7 +156,8 @@ impl AddressChange {
     /// them.
     fn try_record_addresses(&self, handle: &Handle) -> Result<RecordProgress, AdminError> {
         let mut admin =
-            AdminClient::for_cluster(self.cluster, self.endpoints.clone(), ATTEMPT_TIMEOUT);
+            AdminClient::for_cluster(self.cluster, self.endpoints.clone(), ATTEMPT_TIMEOUT)
+                .with_connector(node_connector(handle.tls()));
         let leader = admin.leader()?;
         let members = leader.membership.clone();
         let recorded = members.members().get(&self.node);

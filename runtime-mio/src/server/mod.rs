@@ -7,6 +7,7 @@
 //! - `event_loop`: the order of work in an iteration, and the execution of the node's actions
 //! - `ports`: the table of ports, whose handlers are in `election`, `peer` and `client`
 //! - `node_tls`: the interface to the threads for TLS handshakes and reloads
+//! - `vote_auth`: the keys and MACs of votes
 //! - `disk`: the interface to the storage threads
 //! - `monitoring`: log lines, metrics and status for the operator
 //! - `context`: the context that all parts share
@@ -39,6 +40,7 @@ mod sockets;
 mod start;
 mod start_error;
 mod state_copy;
+mod vote_auth;
 
 pub use exit_reason::ExitReason;
 pub use handle::{Handle, NotRunningError};

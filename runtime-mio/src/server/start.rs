@@ -17,12 +17,13 @@ use super::ports::WAKER_TOKEN;
 use super::shared::ServerShared;
 use super::sockets::{ACCEPT_BACKLOG, Sockets};
 use super::start_error::StartError;
+use super::vote_auth::VoteAuthenticator;
 use super::{join, resources};
 use crate::config::{JoinConfig, ServerConfig, ZooKeeperConfig};
 use crate::event_log::format_members;
 use crate::net::NameCache;
 use crate::storage::{self, BootstrapConfig, OpenedStorage, StorageThread};
-use crate::tls::Handshakes;
+use crate::tls::{Handshakes, node_connector};
 use mio::net::UdpSocket;
 use mio::{Poll, Waker};
 use std::collections::{BTreeSet, VecDeque};
@@ -61,7 +62,8 @@ pub(super) fn prepare(
     let mut config = resources::fit_limits_to_host(config);
     let max_waiting = sockets.tls.as_ref().map(|_| resources::fit_handshakes_to_host(&mut config));
     config.data_dir = storage::absolute_path(config.data_dir);
-    let (mut prober, invitations) = ClusterProber::new(&config, &endpoints);
+    let (mut prober, invitations) =
+        ClusterProber::new(&config, &endpoints, node_connector(sockets.tls.as_ref()));
     let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
         restore_node(&mut config, &sockets, &mut prober, &clock)?;
     let clients = build_client_handler(&config, &sockets, codec_config, clock.monotonic())
@@ -78,11 +80,17 @@ pub(super) fn prepare(
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
     let handshakes = start_tls(&shared, max_waiting, &waker)?;
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
-    let diagnostics =
-        Diagnostics::new(Arc::clone(&shared), probe_socket, name_cache.resolver(), &mut replica);
+    let authenticator = build_authenticator(&shared, &probe_socket, &name_cache)?;
+    let diagnostics = Diagnostics::new(
+        Arc::clone(&shared),
+        probe_socket,
+        authenticator.clone(),
+        name_cache.resolver(),
+        &mut replica,
+    );
     let handlers = PortHandlers {
-        election: ElectionHandler::new(election, invitations),
-        peers: PeerHandler::new(config.net.peer_buffer, config.core.timeouts.init),
+        election: ElectionHandler::new(election, invitations, authenticator.clone()),
+        peers: PeerHandler::new(config.net.peer_buffer, config.core.timeouts.init, authenticator),
         clients,
     };
     let cx = Context {
@@ -126,6 +134,17 @@ fn start_tls(
     let waker = Arc::clone(waker);
     let handshakes = Handshakes::spawn(tls.clone(), max_clients, move || drop(waker.wake()));
     handshakes.map(Some).map_err(StartError::spawn_failed)
+}
+
+/// `None` for a node without TLS.
+fn build_authenticator(
+    shared: &ServerShared,
+    election_socket: &std::net::UdpSocket,
+    name_cache: &NameCache,
+) -> Result<Option<Arc<VoteAuthenticator>>, StartError> {
+    let Some(tls) = shared.tls.clone() else { return Ok(None) };
+    let socket = election_socket.try_clone().map_err(StartError::socket_setup_failed)?;
+    Ok(Some(VoteAuthenticator::new(shared.node, tls, socket, name_cache.resolver())))
 }
 
 /// A node with the state from its data directory.

@@ -36,6 +36,7 @@ pub use zabkeeper_proto::{TlsMode, TlsStatus};
 pub(crate) use handshake::{
     DialError, Established, Failure, HANDSHAKE_RESERVED_FDS, Handshakes, Lane, Outcome, TlsSession,
 };
+pub(crate) use node::node_connector;
 pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
-pub(crate) use sniff::{SNIFF_BYTES, UNEXPECTED_CLIENT_HELLO, is_client_hello};
+pub(crate) use sniff::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
 pub(crate) use trust::{describe_refusal, unix_time};

@@ -47,6 +47,11 @@ struct Subscriber {
     has_zookeeper_port: bool,
 }
 
+/// The connector for a node's own requests: plain text if it has no TLS.
+pub(crate) fn node_connector(tls: Option<&NodeTls>) -> Connector {
+    tls.map(NodeTls::connector).unwrap_or_default()
+}
+
 impl NodeTls {
     pub(super) fn new(credentials: Credentials, mode: TlsMode) -> Self {
         let locked = LockedState { credentials: Arc::new(credentials), subscribers: Vec::new() };
@@ -180,6 +185,15 @@ impl NodeTls {
             let mut dial = DialConfig::new(config, name);
             dial.allows_plain_text = !tls.mode().requires_node_tls();
             dial
+        })
+    }
+
+    /// Like [`Self::connector`], but never falls back to plain text.
+    pub(crate) fn strict_connector(&self) -> Connector {
+        let tls = self.clone();
+        Connector::from_fn(move |_| {
+            let (config, name) = tls.dial_config();
+            DialConfig::new(config, name)
         })
     }
 

@@ -4,6 +4,7 @@ mod certs_command;
 mod client_commands;
 mod dev_command;
 mod member_commands;
+mod peers;
 mod user_commands;
 
 use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};

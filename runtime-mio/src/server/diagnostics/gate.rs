@@ -2,6 +2,7 @@
 //! the result to the core. The change waits for this report.
 
 use crate::admin_client::connectivity::{ClusterView, Connectivity, ProbeVerdict, probe_all};
+use crate::net::Connector;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -24,6 +25,7 @@ const ABSENCE_GRACE_PERIOD: Micros = Micros::millis(3_000);
 /// The probes of a leader for its running change.
 #[derive(Default)]
 pub(super) struct MembershipChangeGate {
+    connector: Connector,
     /// The nodes of the latest round.
     probed_group: ProbedGroup,
     probed_group_since: Instant,
@@ -41,6 +43,10 @@ struct ProbedGroup {
 }
 
 impl MembershipChangeGate {
+    pub(super) fn new(connector: Connector) -> Self {
+        Self { connector, ..Self::default() }
+    }
+
     /// Takes the result of a round of probes, or starts the next round. `address` is this node's
     /// client port.
     pub(super) fn drive_probes(
@@ -80,7 +86,7 @@ impl MembershipChangeGate {
             node: leader.node,
             address: address.to_string(),
             leader_status: leader,
-            connector: Default::default(),
+            connector: self.connector.clone(),
         };
         let (sender, receiver) = channel();
         let round = move || {

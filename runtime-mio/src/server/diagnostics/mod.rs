@@ -7,7 +7,9 @@ mod gate;
 mod ports;
 
 use super::shared::ServerShared;
+use super::vote_auth::VoteAuthenticator;
 use crate::net::ResolveFn;
+use crate::tls::node_connector;
 use gate::MembershipChangeGate;
 use ports::{ElectionPort, PortProbe, ProbeFailure};
 use std::io::{self, Write};
@@ -52,11 +54,12 @@ impl Diagnostics {
     pub(super) fn new(
         shared: Arc<ServerShared>,
         election: UdpSocket,
+        authenticator: Option<Arc<VoteAuthenticator>>,
         resolver: Arc<ResolveFn>,
         replica: &mut Replica<Store>,
     ) -> Self {
         replica.report_reachable(Txid::ZERO, []);
-        let election = Arc::new(ElectionPort::new(election));
+        let election = Arc::new(ElectionPort::new(election, authenticator));
         Self { shared, election, resolver, probes: Vec::new(), change_gate: None }
     }
 
@@ -70,7 +73,9 @@ impl Diagnostics {
     pub(super) fn drive_change_probes(&mut self, replica: &mut Replica<Store>, now: Instant) {
         let node = replica.node();
         if node.ensemble().committed().changes().running().is_some() && node.is_established() {
-            let gate = self.change_gate.get_or_insert_default();
+            let gate = self.change_gate.get_or_insert_with(|| {
+                MembershipChangeGate::new(node_connector(self.shared.tls.as_ref()))
+            });
             gate.drive_probes(replica, self.shared.local_request_addr, now);
         } else if self.change_gate.take().is_some() {
             // The report would be out of date by the time this node leads again.

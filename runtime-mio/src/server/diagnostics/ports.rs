@@ -1,7 +1,8 @@
 //! Tests the election port and the message port of a member. The tests use messages that every
 //! release answers, and that change nothing at their receiver.
 
-use crate::net::{ResolveFn, exchange_with_peer};
+use crate::net::{Connector, ResolveFn, exchange_with_peer, resolve_with};
+use crate::server::vote_auth::VoteAuthenticator;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -30,6 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// the prober's recorded election address, so only the event loop can receive them.
 pub(super) struct ElectionPort {
     socket: UdpSocket,
+    authenticator: Option<Arc<VoteAuthenticator>>,
     /// Marks the votes of probes. It differs from the number in this node's real votes.
     probe_boot_id: u64,
     /// The node that must answer each open challenge.
@@ -37,8 +39,16 @@ pub(super) struct ElectionPort {
 }
 
 impl ElectionPort {
-    pub(super) fn new(socket: UdpSocket) -> Self {
-        Self { socket, probe_boot_id: rand::random::<u64>() | 1, challenges: Mutex::default() }
+    pub(super) fn new(socket: UdpSocket, authenticator: Option<Arc<VoteAuthenticator>>) -> Self {
+        let probe_boot_id = rand::random::<u64>() | 1;
+        Self { socket, authenticator, probe_boot_id, challenges: Mutex::default() }
+    }
+
+    fn send(&self, target: NodeId, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
+        match &self.authenticator {
+            Some(authenticator) => authenticator.send(target, to, bytes),
+            None => self.socket.send_to(bytes, to).map(drop),
+        }
     }
 
     /// Closes the challenge that a received vote answers. Returns true if the vote is a probe from
@@ -85,14 +95,14 @@ impl PortProbe {
         let refused_at = OnceLock::new();
         let (udp_result, tcp_result) = thread::scope(|scope| {
             let tcp_result = thread::Builder::new().spawn_scoped(scope, || {
-                let result = self.test_message_port(message);
+                let result = self.test_message_port(target, message);
                 if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
                 {
                     refused_at.get_or_init(Instant::now);
                 }
                 result
             });
-            let udp_result = self.test_election_port(target, election, &refused_at);
+            let udp_result = self.test_election_port(target, addresses, &refused_at);
             let panicked = |_| Err(io::Error::other("the test failed; this is a bug"));
             (udp_result, tcp_result.and_then(|thread| thread.join().unwrap_or_else(panicked)))
         });
@@ -111,25 +121,15 @@ impl PortProbe {
         Err(ProbeFailure { message, both_ports_failed: udp_result.is_err() && tcp_result.is_err() })
     }
 
-    fn resolve(&self, address: &str) -> io::Result<SocketAddr> {
-        if let Ok(socket) = address.parse() {
-            return Ok(crate::net::canonical_addr(socket));
-        }
-        let (host, port) = address.rsplit_once(':').ok_or(ErrorKind::InvalidInput)?;
-        let mut socket = (self.resolver)(host)?;
-        socket.set_port(port.parse().map_err(|_| ErrorKind::InvalidInput)?);
-        Ok(socket)
-    }
-
     /// Sends a vote from a process that the receiver does not know. The receiver does not count the
     /// vote, but answers its challenge.
     fn test_election_port(
         &self,
         target: NodeId,
-        address: &str,
+        addresses: &Addresses,
         refused_at: &OnceLock<Instant>,
     ) -> io::Result<()> {
-        let to = self.resolve(address)?;
+        let to = resolve_with(&*self.resolver, addresses.get(Addresses::ELECTION))?;
         let port = || self.election.upgrade().ok_or_else(|| io::Error::other("this node stops"));
         let challenge = rand::random::<u64>() | 1;
         let vote =
@@ -140,17 +140,26 @@ impl PortProbe {
         port()?.challenges().insert(challenge, target);
         let started_at = Instant::now();
         let mut sent_at: Option<Instant> = None;
+        let mut has_requested_key = false;
         let mut error = io::Error::new(ErrorKind::TimedOut, "no answer");
         while started_at.elapsed() < PORT_TIMEOUT
             && refused_at.get().is_none_or(|at| at.elapsed() < REFUSAL_GRACE_PERIOD)
         {
             if sent_at.is_none_or(|at| at.elapsed() >= RESEND_INTERVAL) {
                 let port = port()?;
+                // A known key may belong to a process that has ended, or that runs elsewhere.
+                if let Some(authenticator) = &port.authenticator
+                    && !has_requested_key
+                    && (sent_at.is_some() || !authenticator.table().has_sending_key(target))
+                {
+                    authenticator.request_key_at(target, addresses.get(Addresses::MESSAGE));
+                    has_requested_key = true;
+                }
                 // A node that has missed membership changes may not know where to send its answer.
                 if sent_at.is_some() {
-                    let _ = port.socket.send_to(&redirect, to);
+                    let _ = port.send(target, to, &redirect);
                 }
-                if let Err(send_error) = port.socket.send_to(&vote, to) {
+                if let Err(send_error) = port.send(target, to, &vote) {
                     error = send_error;
                 }
                 sent_at = Some(Instant::now());
@@ -186,14 +195,31 @@ impl PortProbe {
     /// Connects, and offers only a protocol version that does not exist. A node of this ensemble
     /// rejects the version. The connection alone would prove little, because a proxy or another
     /// program may accept it.
-    fn test_message_port(&self, address: &str) -> io::Result<()> {
-        let to = self.resolve(address)?;
+    fn test_message_port(&self, target: NodeId, address: &str) -> io::Result<()> {
+        let to = resolve_with(&*self.resolver, address)?;
         let mut handshake = Vec::new();
         peer::encode(&self.probe_handshake()?, Version::FIRST, &mut handshake);
         let decode = |frame: &Frame<'_>| Some(peer::decode(frame, SUPPORTED_VERSIONS));
-        match exchange_with_peer(&to.to_string(), &handshake, PORT_TIMEOUT, decode)? {
+        match exchange_with_peer(
+            &self.connector_for(target),
+            &to.to_string(),
+            &handshake,
+            PORT_TIMEOUT,
+            decode,
+        )? {
             Ok(Message::Rejected(Rejection::Version { .. })) => Ok(()),
             Ok(_) | Err(_) => Err(io::Error::other("not a message port of this ensemble")),
+        }
+    }
+
+    /// Follows the rules of real connections, so that the test fails if they would.
+    fn connector_for(&self, target: NodeId) -> Connector {
+        match self.election.upgrade().and_then(|port| port.authenticator.clone()) {
+            Some(authenticator) if authenticator.table().has_used_tls(target) => {
+                authenticator.tls().strict_connector()
+            }
+            Some(authenticator) => authenticator.tls().connector(),
+            None => Connector::default(),
         }
     }
 

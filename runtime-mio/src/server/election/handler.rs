@@ -1,6 +1,7 @@
 //! The election port, which sends and receives votes as datagrams. Errors never stop it from
 //! receiving.
 
+use super::authentication::{self, DatagramSource};
 use super::prober::ProbeTarget;
 use crate::event_log;
 use crate::metrics::Counter;
@@ -8,22 +9,24 @@ use crate::net::canonical_addr;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
 use crate::server::ports::Port;
-use log::Level;
+use crate::server::vote_auth::VoteAuthenticator;
 use mio::event::Event as PollEvent;
 use mio::net::{TcpStream, UdpSocket};
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
-use zabkeeper_core::types::{ConnId, Instant, NodeId};
+use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId};
 use zabkeeper_core::zab::{Event, Member, Membership, ProbeOrigin, Rejection, Vote};
-use zabkeeper_proto::{Datagram, DecodeError, decode_datagram, encode_datagram};
+use zabkeeper_proto::{Datagram, encode_datagram};
 
 /// Size of the receive buffer in bytes. It is larger than every valid datagram, so that oversized
 /// datagrams are detected.
 const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 const MAX_DATAGRAMS_PER_ITERATION: usize = 64;
+/// How much later than the next regular check of the connections an idle node checks its keys.
+const KEY_CHECK_DELAY: Micros = Micros::millis(400);
 
 /// The handler of the election port.
 pub(crate) struct ElectionHandler {
@@ -33,9 +36,13 @@ pub(crate) struct ElectionHandler {
     is_readable: bool,
     /// Number of datagrams that may still be received in this loop iteration.
     datagram_budget: usize,
-    /// The source address of the datagram that the node is processing.
-    current_sender: Option<SocketAddr>,
+    /// The source of the datagram that the node is processing.
+    current_sender: Option<DatagramSource>,
     prober_sender: SyncSender<Vec<ProbeTarget>>,
+    /// Present if the node has TLS.
+    authenticator: Option<Arc<VoteAuthenticator>>,
+    /// The generation of the TLS files with which the owners of all keys were last verified.
+    tls_generation: Option<u64>,
 }
 
 impl PortHandler for ElectionHandler {
@@ -62,27 +69,24 @@ impl PortHandler for ElectionHandler {
             return false;
         };
         cx.telemetry.metrics().increment(Counter::ElectionReceived);
-        match decode_datagram(bytes) {
-            Ok(Datagram::Vote(vote)) if cx.diagnostics.intercept_vote(&vote) => {}
-            Ok(Datagram::Vote(vote)) => {
+        let authenticator = self.authenticator.as_deref();
+        let Some((datagram, source)) =
+            authentication::admit_datagram(cx, authenticator, bytes, from)
+        else {
+            return true;
+        };
+        match datagram {
+            Datagram::Vote(vote) if cx.diagnostics.intercept_vote(&vote) => {}
+            Datagram::Vote(vote) => {
                 check_vote_source(cx, vote.from, from);
-                self.current_sender = Some(from);
+                self.current_sender = Some(source);
                 cx.pending_events.push_back(Event::Notified(vote));
             }
-            Ok(Datagram::Rejected { from: node, reason: rejection, omitted_members: omitted }) => {
+            Datagram::Rejected { from: node, reason: rejection, omitted_members: omitted } => {
                 if let Rejection::Redirect { members } = &rejection {
                     self.probe_if_invitation_conflicts(cx, members);
                 }
                 on_rejection(cx, node, from, &rejection, omitted);
-            }
-            Err(error) => {
-                let text = format!("ignored a datagram from {from}: {error}");
-                cx.telemetry.log_and_count(
-                    datagram_error_counter(&error),
-                    Level::Warn,
-                    cx.now,
-                    &text,
-                );
             }
         }
         true
@@ -95,15 +99,36 @@ impl PortHandler for ElectionHandler {
         self.is_readable
     }
 
-    fn sweep_timeouts(&mut self, _: &mut Context) {}
+    fn sweep_timeouts(&mut self, cx: &mut Context) {
+        let Some(authenticator) = &self.authenticator else { return };
+        authenticator.refresh_keys(cx.replica.node().ensemble());
+        for failure in authenticator.take_failures() {
+            authentication::report_failed_exchange(cx, &failure);
+        }
+    }
 
-    fn next_sweep_at(&self, _: Instant) -> Option<Instant> {
-        None
+    fn next_sweep_at(&self, next_regular: Instant) -> Option<Instant> {
+        self.authenticator.as_ref().map(|_| next_regular.after(KEY_CHECK_DELAY))
+    }
+
+    fn on_tls_check(&mut self, cx: &mut Context) {
+        let Some(authenticator) = &self.authenticator else { return };
+        let tls = authenticator.tls();
+        let generation = Some(tls.generation());
+        if self.tls_generation != generation {
+            self.tls_generation = generation;
+            authenticator.table().remove_untrusted_keys(|chain| tls.still_trusts(chain));
+            self.sweep_timeouts(cx);
+        }
     }
 }
 
 impl ElectionHandler {
-    pub(crate) fn new(socket: UdpSocket, prober_sender: SyncSender<Vec<ProbeTarget>>) -> Self {
+    pub(in crate::server) fn new(
+        socket: UdpSocket,
+        prober_sender: SyncSender<Vec<ProbeTarget>>,
+        authenticator: Option<Arc<VoteAuthenticator>>,
+    ) -> Self {
         let buffer = vec![0; RECEIVE_BUFFER_BYTES].into_boxed_slice();
         Self {
             socket,
@@ -112,6 +137,31 @@ impl ElectionHandler {
             datagram_budget: 0,
             current_sender: None,
             prober_sender,
+            authenticator,
+            tls_generation: None,
+        }
+    }
+
+    fn send_to_member(
+        &self,
+        cx: &Context,
+        to: NodeId,
+        addr: SocketAddr,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        let Some(authenticator) = &self.authenticator else {
+            return self.socket.send_to(bytes, addr).map(drop);
+        };
+        let result = authenticator.send(to, addr, bytes);
+        authenticator.request_key_if_needed(to, cx.replica.node().ensemble());
+        result
+    }
+
+    /// Answers with the key of the received datagram, or without a MAC if that had none.
+    fn send_answer(&self, to: DatagramSource, bytes: &[u8]) -> io::Result<()> {
+        match (&self.authenticator, to.peer) {
+            (Some(authenticator), Some(peer)) => authenticator.send(peer, to.addr, bytes),
+            _ => self.socket.send_to(bytes, to.addr).map(drop),
         }
     }
 
@@ -129,8 +179,8 @@ impl ElectionHandler {
         let bytes = encode_datagram(&Datagram::Vote(vote));
         for addr in cx.resolve_election_addrs(to) {
             // If sending fails, only count the error, because votes are sent repeatedly anyway.
-            cx.telemetry.metrics().increment(match self.socket.send_to(&bytes, addr) {
-                Ok(_) => Counter::ElectionSent,
+            cx.telemetry.metrics().increment(match self.send_to_member(cx, to, addr, &bytes) {
+                Ok(()) => Counter::ElectionSent,
                 Err(_) => Counter::ElectionUnsent,
             });
         }
@@ -145,7 +195,7 @@ impl ElectionHandler {
         };
         for addr in cx.resolve_election_addrs(to) {
             // Ignore errors: the membership is sent again as long as the member is not connected.
-            let _ = self.socket.send_to(&datagram.encode_for(to), addr);
+            let _ = self.send_to_member(cx, to, addr, &datagram.encode_for(to));
         }
     }
 
@@ -157,9 +207,10 @@ impl ElectionHandler {
         }
         // Reply to the address from which the vote came. A sender from another ensemble may have
         // the same id as a member of this one, so do not use the member's address.
-        let Some(sender) = self.current_sender else {
+        let Some(source) = self.current_sender else {
             return;
         };
+        let sender = source.addr;
         if let Rejection::WrongCluster { members } = rejection {
             let text = format!(
                 "a node at {sender} that says it is {to} belongs to another ensemble; this node's \
@@ -175,19 +226,8 @@ impl ElectionHandler {
                 omitted_members: 0,
             };
             // Ignore errors. If this datagram is lost, the sender's next vote is answered again.
-            let _ = self.socket.send_to(&encode_datagram(&datagram), sender);
+            let _ = self.send_answer(source, &encode_datagram(&datagram));
         }
-    }
-}
-
-fn datagram_error_counter(error: &DecodeError) -> Counter {
-    match error {
-        DecodeError::BadMagic => Counter::ElectionForeign,
-        DecodeError::Version { .. } => Counter::ElectionVersion,
-        DecodeError::Checksum => Counter::ElectionChecksum,
-        DecodeError::TooLong { .. } => Counter::ElectionTooLong,
-        DecodeError::TooShort(_) => Counter::ElectionShort,
-        _ => Counter::ElectionMalformed,
     }
 }
 

@@ -2,7 +2,7 @@
 //! judges the replies.
 
 use crate::config::ServerConfig;
-use crate::net::{exchange_with_peer, request_once, resolve_with_timeout};
+use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
 use crate::server::handle::{Handle, LoopRequest};
 use crate::storage;
 use std::path::PathBuf;
@@ -58,30 +58,37 @@ impl ProbeTarget {
 
     /// Tries the client port first, because releases before 0.3.0 answer only there. Between nodes,
     /// it may be blocked, or lead back to this node.
-    fn send(&self, probe: &Probe) -> Option<ProbeResult> {
-        let (peer, reply) = match self.query_status(probe) {
+    fn send(&self, connector: &Connector, probe: &Probe) -> Option<ProbeResult> {
+        let (peer, reply) = match self.query_status(connector, probe) {
             Some(reply) => (&self.client_addr, reply),
-            None => (&self.message_addr, self.query_message_port(probe)?),
+            None => (&self.message_addr, self.query_message_port(connector, probe)?),
         };
         Some(ProbeResult { peer: peer.clone(), origin: self.origin, reply })
     }
 
-    fn query_status(&self, probe: &Probe) -> Option<ProbeReply> {
+    fn query_status(&self, connector: &Connector, probe: &Probe) -> Option<ProbeReply> {
         if self.client_addr.is_empty() {
             return None;
         }
         // An ordinary client would refuse an address that leads to several ensembles.
-        let result = request_once(&self.client_addr, Op::Status, PROBE_TIMEOUT).ok()?;
+        let result = connector.request_once(&self.client_addr, Op::Status, PROBE_TIMEOUT).ok()?;
         let RequestResult::Done { response: Response::Status(status), .. } = result else {
             return None;
         };
         (status.incarnation != probe.incarnation).then(|| probe.reply(&status))
     }
 
-    fn query_message_port(&self, probe: &Probe) -> Option<ProbeReply> {
+    fn query_message_port(&self, connector: &Connector, probe: &Probe) -> Option<ProbeReply> {
         let mut request = Vec::new();
         probe::encode(probe, &mut request);
-        exchange_with_peer(&self.message_addr, &request, PROBE_TIMEOUT, probe::decode_reply).ok()
+        exchange_with_peer(
+            connector,
+            &self.message_addr,
+            &request,
+            PROBE_TIMEOUT,
+            probe::decode_reply,
+        )
+        .ok()
     }
 }
 
@@ -92,6 +99,7 @@ pub(crate) struct ClusterProber {
     /// The addresses in `Join`, in the format of [`JOIN_FILE`].
     join_addresses: String,
     invitations: Receiver<Vec<ProbeTarget>>,
+    connector: Connector,
     data_dir: PathBuf,
     /// True once the first round has begun.
     has_started: bool,
@@ -103,6 +111,7 @@ impl ClusterProber {
     pub(crate) fn new(
         config: &ServerConfig,
         join_endpoints: &[String],
+        connector: Connector,
     ) -> (Self, SyncSender<Vec<ProbeTarget>>) {
         let origin = ProbeOrigin::Configuration;
         let peers = config.membership.members().iter().filter(|(node, _)| **node != config.node);
@@ -117,6 +126,7 @@ impl ClusterProber {
             configured_targets: peers.chain(join_targets).collect(),
             join_addresses: join_endpoints.join("\n"),
             invitations,
+            connector,
             data_dir: config.data_dir.clone(),
             has_started: false,
             leaderless_since: None,
@@ -167,7 +177,7 @@ impl ClusterProber {
             targets.extend(self.unknown_configured_nodes(status));
         }
         targets.extend(self.voters_to_probe_if_leaderless(status));
-        let results = probe_all(&targets, &probe);
+        let results = probe_all(&self.connector, &targets, &probe);
         let is_foreign = |result: &ProbeResult| result.reply.cluster != status.membership.cluster();
         if is_first_round && !results.iter().any(is_foreign) {
             self.save_join_addresses();
@@ -264,10 +274,11 @@ fn is_sole_voter(status: &Status) -> bool {
 }
 
 /// Probes all targets at the same time. Skips a target if no thread can be started for it.
-fn probe_all(targets: &[ProbeTarget], probe: &Probe) -> Vec<ProbeResult> {
+fn probe_all(connector: &Connector, targets: &[ProbeTarget], probe: &Probe) -> Vec<ProbeResult> {
     thread::scope(|scope| {
         let spawn = |target| {
-            thread::Builder::new().spawn_scoped(scope, move || ProbeTarget::send(target, probe))
+            thread::Builder::new()
+                .spawn_scoped(scope, move || ProbeTarget::send(target, connector, probe))
         };
         let threads: Vec<_> = targets.iter().flat_map(spawn).collect();
         threads.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()

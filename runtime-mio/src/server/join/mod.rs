@@ -12,8 +12,9 @@ use super::sockets::Sockets;
 use super::start_error::StartError;
 use crate::admin_client::{AdminClient, AdminError, explain_refusal};
 use crate::config::ServerConfig;
-use crate::tls::TlsConfig;
-use crate::{net, storage};
+use crate::net::Connector;
+use crate::storage;
+use crate::tls::{TlsConfig, node_connector};
 use identity::DirectoryIds;
 use listener::JoinListener;
 use polling::{JoinPoller, REQUEST_TIMEOUT};
@@ -117,8 +118,8 @@ impl JoiningNode {
 
     /// Polls the ensemble until its committed membership contains this node.
     fn wait_for_admission(&self) -> Result<Admission, StartError> {
-        let mut poller =
-            JoinPoller::start(&self.other_endpoints()).map_err(StartError::spawn_failed)?;
+        let mut poller = JoinPoller::start(&self.other_endpoints(), &self.connector())
+            .map_err(StartError::spawn_failed)?;
         let change_id = ChangeId::new(rand::random::<u64>() >> 16);
         let mut last_refusal = None;
         let mut was_unanswered = false;
@@ -177,14 +178,21 @@ impl JoiningNode {
     /// True if this node has moved since it was added as `member`. False if its data directory is a
     /// copy, and the original was added: then the original runs, or has become a voter.
     fn may_resume_as_member(&self, member: &Member) -> bool {
+        // Without TLS, because a node that waits to be added does not answer at this port.
+        let is_address_in_use =
+            || Connector::default().connect(member.message_addr(), FORMER_ADDRESS_TIMEOUT).is_ok();
         member.message_addr() == self.own_addresses().get(Addresses::MESSAGE)
-            || member.kind == MemberKind::Learner
-                && net::connect_to_peer(member.message_addr(), FORMER_ADDRESS_TIMEOUT).is_err()
+            || member.kind == MemberKind::Learner && !is_address_in_use()
+    }
+
+    fn connector(&self) -> Connector {
+        node_connector(self.sockets.tls.as_ref())
     }
 
     /// Asks the leader to add this node as a learner.
     fn add_learner(&self, id: ChangeId) -> Result<(), AdminError> {
-        let mut admin = AdminClient::new(self.endpoints.clone(), REQUEST_TIMEOUT);
+        let mut admin = AdminClient::new(self.endpoints.clone(), REQUEST_TIMEOUT)
+            .with_connector(self.connector());
         let leader = admin.leader()?;
         if self.find_admission(&leader.membership).is_some() {
             return Ok(());

@@ -1,8 +1,9 @@
 //! Polls the addresses in `Join` for the members. Each address has its own thread, so that a dead
 //! one delays no other.
 
-use crate::admin_client::describe_cause;
-use crate::client::{Client, ClientError, ClientOptions, Operations};
+use crate::admin_client::{describe_cause, transport::request_status};
+use crate::client::{Client, ClientError, Operations, Options};
+use crate::net::Connector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -29,14 +30,15 @@ pub(super) struct JoinPoller {
 
 impl JoinPoller {
     /// Starts the threads, and waits for their first replies.
-    pub(super) fn start(endpoints: &[String]) -> io::Result<Self> {
+    pub(super) fn start(endpoints: &[String], connector: &Connector) -> io::Result<Self> {
         let (sender, replies) = channel();
         for endpoint in endpoints {
             let endpoint = endpoint.clone();
             let sender = sender.clone();
+            let connector = connector.clone();
             thread::Builder::new()
                 .name("join".to_owned())
-                .spawn(move || poll_endpoint(&endpoint, &sender))?;
+                .spawn(move || poll_endpoint(&connector, &endpoint, &sender))?;
         }
         let mut latest_replies = BTreeMap::new();
         let deadline = Instant::now() + FIRST_REPLY_TIMEOUT;
@@ -84,13 +86,17 @@ impl JoinPoller {
     }
 }
 
-fn poll_endpoint(endpoint: &str, replies: &Sender<(String, PollResult)>) {
+fn poll_endpoint(connector: &Connector, endpoint: &str, replies: &Sender<(String, PollResult)>) {
     let mut fail_fast = true;
     loop {
-        let mut options = ClientOptions::new(vec![endpoint.to_owned()]);
-        options.timeout = REQUEST_TIMEOUT;
-        options.fail_fast = fail_fast;
-        let status = Client::connect(options).and_then(|mut client| client.status());
+        let status = if fail_fast {
+            request_status(connector, endpoint, REQUEST_TIMEOUT)
+        } else {
+            let options = Options::from_endpoints(vec![endpoint.to_owned()])
+                .timeout(REQUEST_TIMEOUT)
+                .connector(connector.clone());
+            Client::open(options).and_then(|mut client| client.status())
+        };
         // After a quick failure, let the client retry: it allows more time for each new attempt.
         let has_failed_fast = fail_fast && status.is_err();
         fail_fast = !has_failed_fast;

@@ -1,9 +1,10 @@
 //! Extracts the messages of other nodes from the received bytes.
 
 use crate::server::protocol_error::ProtocolError;
+use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Message, Probe, SUPPORTED_VERSIONS};
 use zabkeeper_proto::fragments::{self, Reassembler};
-use zabkeeper_proto::{frame, peer};
+use zabkeeper_proto::{authenticated, frame, peer};
 
 #[derive(PartialEq, Debug)]
 pub(super) struct PeerFrame {
@@ -43,8 +44,17 @@ fn decode_fragment(
     Ok(Some(PeerFrame { message, encoded_len: fragment.encoded_len() }))
 }
 
-/// The probe at the start of `bytes`, if there is a complete one.
-pub(super) fn decode_probe(bytes: &[u8], limit: usize) -> Option<Probe> {
+/// A message that the runtime answers itself, on a connection that serves no other purpose.
+pub(super) enum SideRequest {
+    Probe(Probe),
+    KeyExchange { sender: NodeId, encoded_len: usize },
+}
+
+/// The side request at the start of `bytes`, if there is a complete one.
+pub(super) fn decode_side_request(bytes: &[u8], limit: usize) -> Option<SideRequest> {
     let frame = frame::parse(bytes, frame::Kind::Peer, limit).ok().flatten()?;
-    zabkeeper_proto::probe::decode(&frame)
+    if let Some(sender) = authenticated::decode_key_exchange(&frame) {
+        return Some(SideRequest::KeyExchange { sender, encoded_len: frame.encoded_len() });
+    }
+    zabkeeper_proto::probe::decode(&frame).map(SideRequest::Probe)
 }

@@ -2,8 +2,12 @@
 
 use super::send_queue::{MAX_SOCKET_BACKLOG_BYTES, SendQueue};
 use crate::net::Conn;
+use crate::server::context::Context;
+use crate::server::ports::Port;
+use crate::tls::Established;
+use crate::vote_keys::KeyId;
 use std::io;
-use zabkeeper_core::types::{Instant, Micros, NodeId, Version};
+use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Version};
 use zabkeeper_proto::fragments::Reassembler;
 
 /// A connection to another node.
@@ -18,6 +22,15 @@ pub(super) struct PeerConn {
     /// True if the connection is in the list of connections with data to write.
     pub(super) is_dirty: bool,
     opened_at: Instant,
+    /// The node that was dialled, or that has identified itself.
+    pub(super) node: Option<NodeId>,
+    pub(super) is_dialed: bool,
+    /// The generation of the TLS files with which the other node's certificate was last verified.
+    pub(super) tls_generation: u64,
+    /// The key of a key exchange that the other node has not confirmed yet.
+    pub(super) unconfirmed_key: Option<KeyId>,
+    /// The time at which the connection is closed, so that a new one replaces it.
+    pub(super) replace_at: Option<Instant>,
 }
 
 /// The progress in setting up a connection.
@@ -32,6 +45,10 @@ pub(super) enum PeerStage {
 
 impl PeerConn {
     pub(super) fn new(conn: Conn, stage: PeerStage, opened_at: Instant) -> Self {
+        let node = match stage {
+            PeerStage::Connecting(to) => Some(to),
+            PeerStage::Unidentified | PeerStage::Open => None,
+        };
         Self {
             conn,
             send_queue: SendQueue::default(),
@@ -40,7 +57,27 @@ impl PeerConn {
             stage,
             is_dirty: false,
             opened_at,
+            node,
+            is_dialed: node.is_some(),
+            tls_generation: 0,
+            unconfirmed_key: None,
+            replace_at: None,
         }
+    }
+
+    /// Registers a connection whose TLS handshake is complete.
+    pub(super) fn with_tls(
+        cx: &Context,
+        id: ConnId,
+        established: Established,
+        stage: PeerStage,
+    ) -> io::Result<Self> {
+        let Established { stream, addr, session } = established;
+        let mut conn = Conn::new(stream, addr, Port::Messages.token(id), cx.registry())?;
+        conn.start_tls(session.connection);
+        let peer = Self { tls_generation: session.generation, ..Self::new(conn, stage, cx.now.at) };
+        peer.set_socket_options()?;
+        Ok(peer)
     }
 
     /// Sets the options that only a connected socket accepts.

@@ -1,38 +1,36 @@
 //! The message port: connections between nodes, in both directions. Connection ids are never
 //! reused, so that data of a closed connection cannot be attributed to a new one.
 
-use super::codec::{self, PeerFrame};
+use super::codec::{self, PeerFrame, SideRequest};
 use super::conn::{PeerConn, PeerStage};
+use super::tls::PeerTls;
+use super::unidentified::MAX_HANDSHAKE_BYTES;
 use crate::event_log;
 use crate::metrics::Counter;
-use crate::net::{Conn, ReadStatus};
+use crate::net::ReadStatus;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
 use crate::server::ports::Port;
+use crate::server::vote_auth::VoteAuthenticator;
+use crate::tls::{self, DialError, Established};
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::mem;
-use std::net::{IpAddr, SocketAddr};
-use zabkeeper_core::types::{BootToken, ConnId, Instant, Micros, NodeId, Version};
-use zabkeeper_core::zab::{BootTokens, CloseReason, Event, Member, Message, Probe};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Version};
+use zabkeeper_core::zab::{CloseReason, Event, Message, Probe};
 use zabkeeper_proto::frame::MAX_PEER_BODY;
 use zabkeeper_proto::probe;
 
-/// Maximum number of nodes that have connected but not identified themselves. If there are more,
-/// the address with the most of them loses its oldest connection.
-const MAX_UNIDENTIFIED_PEERS: usize = 64;
-/// Maximum size in bytes of FOLLOWER-INFO, the first message from a connecting node. It contains
-/// the node's client address, and up to [`BootTokens::MAX_RECENT`] random numbers, one for each
-/// recent start of the node.
-const MAX_HANDSHAKE_BYTES: usize = BootTokens::MAX_RECENT * size_of::<BootToken>() + (4 << 10);
 /// Maximum bytes read from one connection per loop iteration.
 const READ_BUDGET_BYTES: usize = 256 << 10;
 
 pub(crate) struct PeerHandler {
-    conns: BTreeMap<ConnId, PeerConn>,
+    pub(super) conns: BTreeMap<ConnId, PeerConn>,
     last_conn_id: u64,
     /// Maximum size, in bytes, of the messages that wait to be sent to one peer.
     max_backlog_bytes: usize,
@@ -47,6 +45,9 @@ pub(crate) struct PeerHandler {
     dirty_conns: Vec<ConnId>,
     /// Reusable buffer for encoding.
     encode_buffer: Vec<u8>,
+    pub(super) tls: Option<PeerTls>,
+    /// The connections that the handshake thread is opening, with their targets.
+    pub(super) tls_dials: BTreeMap<ConnId, (NodeId, SocketAddr)>,
 }
 
 /// A connection from which data was read, but whose messages are not all processed yet.
@@ -61,26 +62,23 @@ struct ReadProgress {
 
 impl PortHandler for PeerHandler {
     fn accept(&mut self, cx: &mut Context, _: Port, stream: TcpStream, from: SocketAddr) {
-        if let Some(oldest) = self.unidentified_conn_to_evict() {
-            let text = "too many unknown peer connections; closed the oldest of the address that \
-                        has the most of them";
-            cx.telemetry.log_and_count(Counter::PeerTooMany, Level::Warn, cx.now, text);
-            self.close_and_notify(cx, oldest);
-        }
+        self.accept_plain_text(cx, stream, from);
+    }
+
+    fn accept_tls(&mut self, cx: &mut Context, established: Established) {
         let id = self.next_conn_id();
-        let accepted = Conn::new(stream, from, Port::Messages.token(id), cx.registry())
-            .map(|conn| PeerConn::new(conn, PeerStage::Unidentified, cx.now.at))
-            .and_then(|peer| peer.set_socket_options().map(|()| peer));
-        match accepted {
-            Ok(peer) => {
-                self.conns.insert(id, peer);
-                cx.pending_events.push_back(Event::Accepted(id));
-            }
-            Err(error) => {
-                let text = format!("cannot accept the peer connection of {from}: {error}");
-                cx.telemetry.log_and_count(Counter::PeerBroken, Level::Warn, cx.now, &text);
-            }
-        }
+        let from = established.addr;
+        let accepted = PeerConn::with_tls(cx, id, established, PeerStage::Unidentified);
+        self.add_accepted(cx, id, from, accepted);
+        self.mark_readable(id);
+    }
+
+    fn on_dialed(&mut self, cx: &mut Context, id: ConnId, result: Result<Established, DialError>) {
+        self.finish_tls_dial(cx, id, result);
+    }
+
+    fn on_tls_check(&mut self, cx: &mut Context) {
+        self.enforce_tls(cx);
     }
 
     fn on_ready(&mut self, _: &mut Context, id: ConnId, event: &PollEvent) {
@@ -93,9 +91,7 @@ impl PortHandler for PeerHandler {
                 self.mark_dirty(id);
             }
         }
-        if !self.readable_conns.contains(&id) {
-            self.readable_conns.push_back(id);
-        }
+        self.mark_readable(id);
     }
 
     fn begin_iteration(&mut self, _: &mut Context) {
@@ -149,6 +145,7 @@ impl PortHandler for PeerHandler {
     /// Closes connections that were not established in time, and accepted connections on which no
     /// message arrived in time.
     fn sweep_timeouts(&mut self, cx: &mut Context) {
+        self.enforce_tls(cx);
         let overdue = self
             .conns
             .iter()
@@ -167,12 +164,18 @@ impl PortHandler for PeerHandler {
     }
 
     fn next_sweep_at(&self, next_regular: Instant) -> Option<Instant> {
-        self.conns.values().any(|peer| peer.stage != PeerStage::Open).then_some(next_regular)
+        let has_deadline =
+            |peer: &PeerConn| peer.stage != PeerStage::Open || peer.replace_at.is_some();
+        self.conns.values().any(has_deadline).then_some(next_regular)
     }
 }
 
 impl PeerHandler {
-    pub(crate) fn new(max_backlog_bytes: usize, handshake_timeout: Micros) -> Self {
+    pub(in crate::server) fn new(
+        max_backlog_bytes: usize,
+        handshake_timeout: Micros,
+        authenticator: Option<Arc<VoteAuthenticator>>,
+    ) -> Self {
         Self {
             conns: BTreeMap::new(),
             last_conn_id: 0,
@@ -183,33 +186,14 @@ impl PeerHandler {
             current_read: None,
             dirty_conns: Vec::new(),
             encode_buffer: Vec::new(),
+            tls: authenticator.map(PeerTls::new),
+            tls_dials: BTreeMap::new(),
         }
     }
 
     /// True if there is data to write to any connection.
     pub(crate) fn has_pending_writes(&self) -> bool {
         !self.dirty_conns.is_empty()
-    }
-
-    /// Starts to connect to a member. The node receives the result as an event.
-    pub(crate) fn connect(&mut self, cx: &mut Context, to: NodeId) {
-        let Some(addr) = cx.resolve_member(to, Member::message_addr) else {
-            cx.pending_events.push_back(Event::ConnectFailed(to));
-            return;
-        };
-        let id = self.next_conn_id();
-        match Conn::dial(addr, Port::Messages.token(id), cx.registry()) {
-            Ok(conn) => {
-                self.conns.insert(id, PeerConn::new(conn, PeerStage::Connecting(to), cx.now.at));
-            }
-            Err(error) => {
-                log::debug!("{}: cannot connect to {to} at {addr}: {error}", cx.shared.node);
-                cx.pending_events.push_back(match error.kind() {
-                    ErrorKind::ConnectionRefused => Event::ConnectRefused(to),
-                    _ => Event::ConnectFailed(to),
-                });
-            }
-        }
     }
 
     /// Queues a message for several connections. Closes connections whose backlog would become too
@@ -272,10 +256,17 @@ impl PeerHandler {
             // message.
             let Some(peer) = self.conns.get_mut(&id) else { return false };
             if peer.stage == PeerStage::Unidentified
-                && let Some(probe) = codec::decode_probe(peer.conn.unread(), MAX_HANDSHAKE_BYTES)
+                && let Some(request) =
+                    codec::decode_side_request(peer.conn.unread(), MAX_HANDSHAKE_BYTES)
             {
-                self.reply_to_probe(cx, id, &probe);
-                return false;
+                match request {
+                    SideRequest::Probe(probe) => self.reply_to_probe(cx, id, &probe),
+                    SideRequest::KeyExchange { sender, encoded_len } => {
+                        peer.conn.consume(encoded_len);
+                        self.exchange_key(cx, id, sender);
+                    }
+                }
+                continue;
             }
             // A node that has not identified itself yet may only send a short message, so that it
             // cannot occupy much memory.
@@ -289,6 +280,11 @@ impl PeerHandler {
                 Ok(Some(PeerFrame { message, encoded_len })) => {
                     peer.conn.consume(encoded_len);
                     let Some(msg) = message else { continue };
+                    if let (PeerStage::Unidentified, Message::FollowerInfo(info)) =
+                        (peer.stage, &msg)
+                    {
+                        peer.node = Some(info.node);
+                    }
                     peer.stage = PeerStage::Open;
                     current_read.has_completed_message = true;
                     cx.telemetry.metrics().increment(Counter::PeerReceived);
@@ -297,7 +293,12 @@ impl PeerHandler {
                 }
                 Err(error) => {
                     let from = peer.conn.peer();
-                    let text = format!("closed the connection {id} of the peer at {from}: {error}");
+                    let reason = match tls::is_client_hello(peer.conn.unread()) {
+                        Some(true) => tls::UNEXPECTED_CLIENT_HELLO.to_owned(),
+                        _ => error.to_string(),
+                    };
+                    let text =
+                        format!("closed the connection {id} of the peer at {from}: {reason}");
                     cx.telemetry.log_and_count(error.peer_counter(), Level::Warn, cx.now, &text);
                     self.close_and_notify(cx, id);
                     return false;
@@ -317,6 +318,21 @@ impl PeerHandler {
             let _ = peer.write();
         }
         self.close_and_notify(cx, id);
+    }
+
+    fn exchange_key(&mut self, cx: &mut Context, id: ConnId, sender: NodeId) {
+        let Some(peer) = self.conns.get_mut(&id) else { return };
+        match self.tls.as_ref().map(|tls| tls.on_key_exchange(peer, sender, cx.shared.node)) {
+            Some(Ok(false)) => self.mark_dirty(id),
+            // After an error, the other node reports the failure, and tries again.
+            Some(Ok(true) | Err(_)) | None => self.close_and_notify(cx, id),
+        }
+    }
+
+    pub(super) fn mark_readable(&mut self, id: ConnId) {
+        if !self.readable_conns.contains(&id) {
+            self.readable_conns.push_back(id);
+        }
     }
 
     /// Finishes a read once all messages in its data have been processed.
@@ -396,7 +412,7 @@ impl PeerHandler {
     }
 
     /// Removes a lost connection, and reports the loss to the node.
-    fn close_and_notify(&mut self, cx: &mut Context, id: ConnId) {
+    pub(super) fn close_and_notify(&mut self, cx: &mut Context, id: ConnId) {
         let Some(peer) = self.remove(cx, id) else { return };
         cx.pending_events.push_back(match peer.stage {
             PeerStage::Connecting(to) => Event::ConnectFailed(to),
@@ -411,87 +427,8 @@ impl PeerHandler {
         Some(peer)
     }
 
-    fn next_conn_id(&mut self) -> ConnId {
+    pub(super) fn next_conn_id(&mut self) -> ConnId {
         self.last_conn_id += 1;
         ConnId::new(self.last_conn_id)
-    }
-
-    /// The unidentified connection to close before another one is accepted. `None` if no connection
-    /// needs to be closed.
-    fn unidentified_conn_to_evict(&self) -> Option<ConnId> {
-        let unidentified =
-            self.conns.iter().filter(|(_, peer)| peer.stage == PeerStage::Unidentified);
-        choose_conn_to_evict(unidentified.map(|(id, peer)| (*id, peer.conn.peer().ip())))
-    }
-}
-
-/// If there are too many unidentified connections, returns the oldest one of the address with the
-/// most such connections.
-fn choose_conn_to_evict(unidentified: impl Iterator<Item = (ConnId, IpAddr)>) -> Option<ConnId> {
-    let mut by_address: BTreeMap<IpAddr, Vec<ConnId>> = BTreeMap::new();
-    for (id, addr) in unidentified {
-        by_address.entry(addr).or_default().push(id);
-    }
-    let total: usize = by_address.values().map(Vec::len).sum();
-    if total < MAX_UNIDENTIFIED_PEERS {
-        return None;
-    }
-    // Ids are assigned in ascending order, so the first connection is the oldest.
-    let largest_group = by_address.into_values().max_by_key(Vec::len)?;
-    largest_group.first().copied()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use zabkeeper_core::types::{ClusterId, Epoch, Incarnation, MemberListDigest, Txid};
-    use zabkeeper_core::zab::{FollowerInfo, RecordedToken, SUPPORTED_VERSIONS};
-    use zabkeeper_proto::fragments::Reassembler;
-
-    #[test]
-    fn largest_follower_info_fits_handshake_limit() {
-        let (max_epoch, boot_token) = (Epoch::new(u64::MAX), BootToken::new(u64::MAX));
-        let txid = Txid::new(max_epoch, u64::MAX).unwrap();
-        let info = FollowerInfo {
-            node: NodeId::new(u32::MAX),
-            cluster: Some(ClusterId::new(u64::MAX)),
-            list: MemberListDigest::new(u64::MAX),
-            incarnation: Incarnation::new(u64::MAX),
-            lives: BootTokens {
-                recorded: Some(RecordedToken { at: txid, life: boot_token }),
-                drawn: vec![boot_token; BootTokens::MAX_RECENT],
-            },
-            accepted: max_epoch,
-            membership: txid,
-            versions: SUPPORTED_VERSIONS,
-            // Use the longest possible host name, which has 253 bytes.
-            client_addr: format!("{}:65535", "h".repeat(253)),
-        };
-        let (handshake, mut bytes) = (Message::FollowerInfo(info), Vec::new());
-        zabkeeper_proto::peer::encode(&handshake, Version::FIRST, &mut bytes);
-        let read = codec::decode_frame(&bytes, MAX_HANDSHAKE_BYTES, &mut Reassembler::default());
-        assert_eq!(
-            read.ok().flatten(),
-            Some(PeerFrame { message: Some(handshake), encoded_len: bytes.len() })
-        );
-    }
-
-    #[test]
-    fn eviction_picks_address_with_most_unidentified_connections() {
-        let (member, flood) = (IpAddr::from([10, 0, 0, 2]), IpAddr::from([10, 0, 0, 9]));
-        // The oldest connection comes from a member that has not identified itself yet. All later
-        // ones come from the address `flood`.
-        let mut unidentified = vec![(ConnId::new(1), member)];
-        for id in 2..=MAX_UNIDENTIFIED_PEERS as u64 {
-            assert_eq!(
-                choose_conn_to_evict(unidentified.iter().copied()),
-                None,
-                "before {id} there are not too many"
-            );
-            unidentified.push((ConnId::new(id), flood));
-        }
-        assert_eq!(choose_conn_to_evict(unidentified.iter().copied()), Some(ConnId::new(2)));
-        unidentified.remove(1);
-        assert_eq!(choose_conn_to_evict(unidentified.into_iter()), None);
     }
 }

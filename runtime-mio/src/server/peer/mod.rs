@@ -4,3 +4,6 @@ mod codec;
 mod conn;
 pub(super) mod handler;
 mod send_queue;
+mod setup;
+mod tls;
+mod unidentified;

@@ -72,9 +72,13 @@ impl SendQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::certs::{Authority, Validity};
+    use crate::config::TlsConfig;
     use crate::server::peer::codec;
+    use crate::tls::NodeTls;
     use mio::net::TcpStream;
     use mio::{Poll, Token};
+    use rustls::{ClientConnection, ServerConnection, StreamOwned};
     use std::io::Read;
     use std::net::TcpListener;
     use zabkeeper_core::types::{Epoch, Txid, Version};
@@ -83,14 +87,50 @@ mod tests {
 
     #[test]
     fn urgent_messages_are_sent_between_fragments_of_long_message() {
+        assert_urgent_messages_overtake(None);
+    }
+
+    #[test]
+    fn urgent_messages_also_overtake_with_tls() {
+        let dir = tempfile::tempdir().unwrap();
+        let credentials =
+            Authority::create("main").unwrap().issue_node(&["localhost"], Validity::node());
+        credentials.unwrap().write(dir.path()).unwrap();
+        assert_urgent_messages_overtake(Some(TlsConfig::from_dir(dir.path()).open().unwrap()));
+    }
+
+    /// Completes a TLS handshake on `conn` if there are settings. Returns the other end's stream.
+    fn handshake(
+        tls: Option<NodeTls>,
+        conn: &mut Conn,
+        mut socket: std::net::TcpStream,
+    ) -> Box<dyn Read + Send> {
+        let Some(tls) = tls else { return Box::new(socket) };
+        let (config, name) = tls.dial_config();
+        conn.start_tls(ClientConnection::new(config, name).unwrap().into());
+        let mut acceptor = ServerConnection::new(tls.accept_nodes_config()).unwrap();
+        let accepted = std::thread::spawn(move || {
+            acceptor.complete_io(&mut socket).unwrap();
+            StreamOwned::new(acceptor, socket)
+        });
+        while !accepted.is_finished() {
+            conn.write().unwrap();
+            conn.read(MAX_SOCKET_BACKLOG_BYTES).unwrap();
+            std::thread::yield_now();
+        }
+        Box::new(accepted.join().unwrap())
+    }
+
+    fn assert_urgent_messages_overtake(tls: Option<NodeTls>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let sender = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (mut receiver, addr) = listener.accept().unwrap();
+        let (receiver, addr) = listener.accept().unwrap();
         sender.set_nonblocking(true).unwrap();
         let poll = Poll::new().unwrap();
         let sender = TcpStream::from_std(sender);
         let mut conn = Conn::new(sender, addr, Token(1), poll.registry()).unwrap();
         conn.limit_kernel_backlog(MAX_SOCKET_BACKLOG_BYTES).unwrap();
+        let mut receiver = handshake(tls, &mut conn, receiver);
         let mut queue = SendQueue::default();
         // Queue far more data than the kernel accepts in one write, then short messages.
         let bytes = vec![7; 4_000_000];
@@ -113,7 +153,8 @@ mod tests {
         }
         let reader = std::thread::spawn(move || {
             let mut received = Vec::new();
-            receiver.read_to_end(&mut received).unwrap();
+            // With TLS, the end is an error, because `Conn` sends no `close_notify`.
+            let _ = receiver.read_to_end(&mut received);
             received
         });
         while queue.len() + conn.unsent_len() > 0 {
@@ -121,10 +162,15 @@ mod tests {
             std::thread::yield_now();
         }
         drop(conn);
-        let received = reader.join().unwrap();
+        let order = message_kinds(&reader.join().unwrap());
+        assert_eq!(order.iter().filter(|kind| **kind == "value").count(), 8);
+        assert!(order.windows(2).any(|pair| pair == ["heartbeat", "report"]), "{order:?}");
+        assert!(order.ends_with(&["value", "read"]), "{order:?}");
+    }
+
+    fn message_kinds(mut unread: &[u8]) -> Vec<&'static str> {
         let mut reassembler = fragments::Reassembler::default();
-        let mut unread = received.as_slice();
-        let mut order: Vec<&str> = Vec::new();
+        let mut order = Vec::new();
         while !unread.is_empty() {
             let frame = codec::decode_frame(unread, 5_000_000, &mut reassembler).unwrap().unwrap();
             unread = &unread[frame.encoded_len..];
@@ -136,9 +182,7 @@ mod tests {
                 _ => "read",
             });
         }
-        assert_eq!(order.iter().filter(|kind| **kind == "value").count(), 8);
-        assert!(order.windows(2).any(|pair| pair == ["heartbeat", "report"]), "{order:?}");
-        assert!(order.ends_with(&["value", "read"]), "{order:?}");
+        order
     }
 
     fn push_message(queue: &mut SendQueue, conn: &mut Conn, msg: &Message) {
