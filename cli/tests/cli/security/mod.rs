@@ -2,6 +2,7 @@
 
 mod certs_command;
 mod client_commands;
+mod clients;
 mod dev_command;
 mod member_commands;
 mod peers;
