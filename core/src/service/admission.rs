@@ -2,8 +2,8 @@
 
 use super::Service;
 use super::WatcherId;
-use super::access::audit::{command_name, query_name};
-use super::access::requests::{access_command, is_checked_by_store, query_as};
+use super::access::operations::{access_command, command_name, query_as, query_name};
+use super::access::requests::is_checked_by_store;
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{
     BlockedOn, Conn, MAX_UNTHROTTLED_TXN_STEPS, MemoryGrantOrder, PendingRequest, ReceivedRequest,

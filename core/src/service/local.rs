@@ -2,42 +2,15 @@
 //! immediately, and do not count against the memory budget. Roles do not restrict them, but ACLs do.
 
 use super::Service;
-use super::access::requests::{
+use super::access::operations::{
     FORGED_REQUEST_MESSAGE, access_command, is_forged, query_as, without_sequence,
 };
+use super::delayed_writes::{DelayedWrite, DelayedWrites};
 use super::outbox::LOCAL_REQUEST_SLOT;
 use super::transport::{InboundRequest, status_result};
 use crate::api::{Caller, Command, Op, Refusal, RequestResult, Response, WatchStatus};
 use crate::types::{Instant, ReadLevel, RequestId, Revision};
 use crate::zab::Status;
-use alloc::collections::VecDeque;
-
-/// Writes that wait until the node knows the ensemble's feature level. A node that has just joined
-/// would otherwise send them without their caller, and access control would refuse them.
-#[derive(Clone, Debug, Default)]
-pub(super) struct DelayedWrites {
-    writes: VecDeque<DelayedWrite>,
-    has_seen_fresh_state: bool,
-}
-
-#[derive(Clone, Debug)]
-struct DelayedWrite {
-    /// The linearizable read for which the write waits. `None` once it is answered.
-    awaited_read: Option<RequestId>,
-    caller_id: u64,
-    deadline: Instant,
-    command: Command,
-}
-
-impl DelayedWrites {
-    pub(super) fn is_empty(&self) -> bool {
-        self.writes.is_empty()
-    }
-
-    pub(super) fn has_ready_write(&self) -> bool {
-        self.writes.front().is_some_and(|write| write.awaited_read.is_none())
-    }
-}
 
 impl Service {
     /// Accepts a request of this process itself. [`Service::next_local_reply`] returns the reply.

@@ -37,6 +37,7 @@ mod budget;
 mod closing;
 mod conn;
 mod costly_writes;
+mod delayed_writes;
 mod limits;
 mod local;
 mod outbox;
@@ -53,7 +54,7 @@ mod watching;
 mod writing;
 mod zookeeper;
 
-pub use access::audit::{AuditActor, AuditEvent, AuditKind};
+pub use access::audit_queue::{AuditActor, AuditEvent, AuditKind};
 pub use limits::{Limits, NodeBacklog};
 pub use transport::{
     ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult,
@@ -64,13 +65,13 @@ use crate::api::{Query, RequestResult, Response};
 use crate::replica::ClientRequest;
 use crate::store::WatchFanout;
 use crate::types::{ConnId, ConnTable, Instant, RequestId, Revision, SessionId, slot_index};
-use access::ServiceAccess;
+use access::state::ServiceAccess;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use budget::MemoryBudget;
 use conn::{Conn, ServiceLevel};
 use core::net::IpAddr;
-use local::DelayedWrites;
+use delayed_writes::DelayedWrites;
 use outbox::ReplicaOutbox;
 use slots::ClientSlots;
 use throttle::WriteThrottle;

@@ -55,9 +55,8 @@ fn run() -> Result<()> {
     let mut args: Vec<String> = env::args().skip(1).collect();
     if args == [WORKER_FLAG] {
         workload::run_all(KEY_COUNT, COUNTED_REQUESTS, |execute| {
-            set_instrumentation("on").expect("valgrind's program vgdb can reach this process");
+            start_instrumentation().expect("valgrind's program vgdb can reach this process");
             counted_section(execute);
-            set_instrumentation("off").expect("valgrind's program vgdb can reach this process");
         });
         return Ok(());
     }
@@ -133,11 +132,11 @@ fn compiler_version() -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// Without instrumentation, the set-up runs several times faster.
-fn set_instrumentation(state: &str) -> Result<()> {
+/// Callgrind starts without instrumentation, so that the set-up runs several times faster.
+fn start_instrumentation() -> Result<()> {
     let mut vgdb = Command::new("vgdb")
         .arg(format!("--pid={}", process::id()))
-        .args(["--max-invoke-ms=0", "instrumentation", state])
+        .args(["--max-invoke-ms=0", "instrumentation", "on"])
         .stderr(Stdio::null())
         .spawn()?;
     // Valgrind receives the command only while this process runs, so it must not block.

@@ -130,6 +130,8 @@ pub(crate) fn run_all(
     let mut cluster = Cluster::start();
     let clients = cluster.connect(CLIENT_COUNT, ClientPort::Native);
     create_keys(&mut cluster, clients[0], key_count);
+    // All set-up precedes the first measurement, which slows the program down.
+    let (mut secure_cluster, users) = start_with_access_on(key_count);
     let mut rng = Rng::new(1);
     for workload in Workload::ALL {
         let watchers =
@@ -153,26 +155,23 @@ pub(crate) fn run_all(
         assert_eq!(failure, None, "a {} failed", workload.name());
         assert_eq!(responses.len(), request_count, "replies to a {}", workload.name());
     }
-    run_with_access_on(key_count, request_count, measure);
+    // The same random keys as above, so that only access control differs.
+    let mut rng = Rng::new(1);
+    for (workload, _) in ACCESS_WORKLOADS {
+        let requests = encode((0..request_count).map(|_| workload.random_op(&mut rng, key_count)));
+        measure(&mut || secure_cluster.execute(&users, &requests));
+        check_replies(&mut secure_cluster, &users, workload, request_count);
+    }
 }
 
-/// Uses a new cluster and the same random keys, so that only access control differs.
-fn run_with_access_on(
-    key_count: u64,
-    request_count: usize,
-    mut measure: impl FnMut(&mut dyn FnMut()),
-) {
+/// Returns a second cluster, and the connections of a user.
+fn start_with_access_on(key_count: u64) -> (Cluster, Vec<ClientConn>) {
     let mut cluster = Cluster::start();
     let admin = cluster.connect_as(1, &VerifiedIdentity::Admin)[0];
     create_keys(&mut cluster, admin, key_count);
     let user = turn_access_on(&mut cluster, admin);
     let clients = cluster.connect_as(CLIENT_COUNT, &VerifiedIdentity::UserName(user));
-    let mut rng = Rng::new(1);
-    for (workload, _) in ACCESS_WORKLOADS {
-        let requests = encode((0..request_count).map(|_| workload.random_op(&mut rng, key_count)));
-        measure(&mut || cluster.execute(&clients, &requests));
-        check_replies(&mut cluster, &clients, workload, request_count);
-    }
+    (cluster, clients)
 }
 
 /// Returns the name of a user that may read and write all keys of the workloads.

@@ -2,20 +2,13 @@
 //! accept them. But waiting does not help, so the client tries each endpoint only once.
 
 use super::Client;
+use super::requests::CredentialRefusal;
 use crate::api::Refusal;
 use crate::client::connection::handshake_denial_result;
 use crate::client::types::Action;
 use crate::types::{ConnId, Instant, Operation};
 use alloc::vec::Vec;
 use core::mem;
-
-/// A refusal of the client's credentials, after which no node has accepted them.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct CredentialRefusal {
-    pub(super) reason: Refusal,
-    /// Number of endpoints that the client still tries.
-    pub(super) remaining_endpoint_count: usize,
-}
 
 impl<O: Operation> Client<O> {
     /// Handles [`ReplyAction::Refused`](crate::client::ReplyAction::Refused). This is like

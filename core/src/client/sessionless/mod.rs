@@ -17,8 +17,7 @@ use crate::types::{ClusterId, ConnId, Instant, Micros, Operation, RequestId, Rev
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
-use credentials::CredentialRefusal;
-use requests::{ConnState, PendingRequest, SentRequest};
+use requests::{ConnState, CredentialRefusal, PendingRequest, SentRequest};
 
 /// The connection on which new requests are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

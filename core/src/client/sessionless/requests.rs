@@ -70,3 +70,11 @@ impl<O> ConnState<O> {
 pub(super) fn is_repeatable(op: &impl Operation) -> bool {
     op.has_effect() && !op.is_write()
 }
+
+/// A refusal of the client's credentials, after which no node has accepted them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CredentialRefusal {
+    pub(super) reason: Refusal,
+    /// Number of endpoints that the client still tries.
+    pub(super) remaining_endpoint_count: usize,
+}

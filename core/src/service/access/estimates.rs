@@ -1,7 +1,7 @@
 //! Estimates the cost of a request only from the keys that its caller may use. Otherwise, a refused
 //! request could make others wait, and its delay would reveal the size of a forbidden subtree.
 
-use super::requests::{query_as, without_sequence};
+use super::operations::{query_as, without_sequence};
 use crate::api::{Caller, Command, Path, Permission, Query, ZkRead};
 use crate::service::Service;
 use crate::service::transport::Transport;

@@ -1,9 +1,12 @@
 //! Checks a request before it starts, and adds its caller.
 
-use super::audit::{AuditKind, operation_name};
+use super::audit_queue::AuditKind;
+use super::operations::{
+    FORGED_REQUEST_MESSAGE, access_command, is_forged, operation_name, query_as, without_sequence,
+};
 use crate::api::{
-    AccessCommand, AccessError, AccessMode, AccessQuery, AccessResponse, Caller, Command, Grant,
-    Op, Path, Permission, Query, Refusal, RequestResult, Response, Token, VerifiedIdentity,
+    AccessCommand, AccessError, AccessMode, AccessResponse, Caller, Command, Grant, Op, Path,
+    Permission, Query, Refusal, RequestResult, Response, Token, VerifiedIdentity,
 };
 use crate::service::Service;
 use crate::service::conn::{BlockedOn, Conn, ReceivedRequest};
@@ -13,19 +16,21 @@ use crate::types::{ConnId, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
 use alloc::string::ToString;
 
-/// The reason why a request with [`is_forged`] is invalid.
-pub(in crate::service) const FORGED_REQUEST_MESSAGE: &str =
-    "only the node itself creates this kind of request";
-
 /// Why a request does not start now.
 enum Interruption {
     Blocked(BlockedOn),
-    Rejected(RequestResult<Response>),
+    Rejected(Box<RequestResult<Response>>),
+}
+
+impl Interruption {
+    fn rejected(result: RequestResult<Response>) -> Self {
+        Self::Rejected(Box::new(result))
+    }
 }
 
 impl From<Refusal> for Interruption {
     fn from(refusal: Refusal) -> Self {
-        Self::Rejected(RequestResult::Refused(refusal))
+        Self::rejected(RequestResult::Refused(refusal))
     }
 }
 
@@ -47,36 +52,6 @@ pub(in crate::service) fn is_checked_by_store(conn: &Conn, op: Option<&Op>) -> b
     is_ordinary && conn.access.refusal().is_none() && !conn.access.needs_lookup()
 }
 
-/// True for a request that names its own caller, or bypasses ACLs.
-pub(in crate::service) fn is_forged(op: &Op) -> bool {
-    match op {
-        Op::Write(command) => matches!(
-            without_sequence(command),
-            Command::AsCaller(..) | Command::Expiry(_) | Command::Sequenced(..)
-        ),
-        Op::Read { query, .. } => matches!(query, Query::AsCaller(..)),
-        _ => false,
-    }
-}
-
-pub(in crate::service) fn without_sequence(command: &Command) -> &Command {
-    match command {
-        Command::Sequenced(_, command) => command,
-        command => command,
-    }
-}
-
-pub(in crate::service) fn access_command(command: &Command) -> Option<&AccessCommand> {
-    match without_sequence(command) {
-        Command::Access(command) => Some(command),
-        _ => None,
-    }
-}
-
-pub(in crate::service) fn query_as(caller: Caller, query: Query) -> Query {
-    if caller == Caller::Anonymous { query } else { Query::AsCaller(caller, Box::new(query)) }
-}
-
 impl Service {
     /// Replaces a request with its rejection, unless the connection may send it. Fails if the
     /// request must wait.
@@ -90,7 +65,7 @@ impl Service {
         match self.check_request(conn_id, request, transport) {
             Ok(()) => {}
             Err(Interruption::Blocked(reason)) => return Err(reason),
-            Err(Interruption::Rejected(result)) => request.inbound.op = Err(Box::new(result)),
+            Err(Interruption::Rejected(result)) => request.inbound.op = Err(result),
         }
         Ok(())
     }
@@ -194,12 +169,8 @@ impl Service {
     ) -> Result<(), Interruption> {
         let Some(conn) = self.conns.get(conn_id) else { return Ok(()) };
         let caller = conn.access.caller();
-        let is_identify = matches!(
-            op,
-            Op::Read { query: Query::Access(query), .. } if matches!(**query, AccessQuery::Identify(_))
-        );
-        if is_identify || is_forged(op) {
-            return Err(Interruption::Rejected(RequestResult::Invalid(
+        if is_forged(op) {
+            return Err(Interruption::rejected(RequestResult::Invalid(
                 FORGED_REQUEST_MESSAGE.into(),
             )));
         }
@@ -231,19 +202,23 @@ impl Service {
         Ok(())
     }
 
-    /// Whoever turns access on must not depend on a token or role that can be lost.
+    /// The admin who turns access on must not depend on a token or role that can be lost.
     fn reject_enforcement(&mut self, conn_id: ConnId, command: &Command) -> Interruption {
         let missing = Some(Grant { prefix: Path::root(), permission: Permission::Admin });
         self.audit(
             conn_id,
-            AuditKind::Denied { operation: "access on", missing, is_enforced: true },
+            AuditKind::Denied {
+                operation: "access on (needs the certificate of admin)",
+                missing,
+                is_enforced: true,
+            },
         );
         let error = AccessError::CertificateRequired;
         // A response would tell a session's client that the sequence number is used.
         if matches!(command, Command::Sequenced(..)) {
-            return Interruption::Rejected(RequestResult::Invalid(error.to_string()));
+            return Interruption::rejected(RequestResult::Invalid(error.to_string()));
         }
-        Interruption::Rejected(self.access_result(AccessResponse::Failed(error)))
+        Interruption::rejected(self.access_result(AccessResponse::Failed(error)))
     }
 
     /// The reply to [`Op::Authenticate`].

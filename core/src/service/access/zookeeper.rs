@@ -3,7 +3,7 @@
 //! An event names a watched node, or a node below it. Grants cover whole subtrees, so it is enough
 //! to check a watch when it is set, and to close all connections when a grant is lost.
 
-use super::audit::AuditKind;
+use super::audit_queue::AuditKind;
 use crate::api::{
     AccessMode, Grant, Op, Path, Permission, Query, Refusal, ZkError, ZkQuery, ZkRead,
 };

@@ -197,6 +197,9 @@ fn connection_survives_a_short_election_but_not_a_long_one() {
     assert_eq!(harness.advance_and_sweep(999), []);
     assert!(!harness.service.has_work(LEADERLESS) && harness.service.has_work(NO_BACKLOG));
     harness.backlog = NO_BACKLOG;
+    // The lease has ended, so the leader must confirm a keepalive before the ping is answered.
+    harness.read_and_answer_all(&reply(ZkResponse::Empty));
+    assert!(harness.packets(conn).is_empty());
     harness.read_and_answer_all(&reply(ZkResponse::Empty));
     assert_eq!(harness.packets(conn), ["Empty"]);
 

@@ -19,7 +19,7 @@ const MAX_TRACKED_USERS: usize = 4096;
 
 /// Whose refusals share a line.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Source {
+enum RefusalSource {
     User(AccessName),
     Addr(Option<IpAddr>),
     Others,
@@ -41,7 +41,7 @@ pub(super) struct AuditLine {
 
 #[derive(Debug, Default)]
 pub(super) struct AuditLog {
-    windows: BTreeMap<(Counter, Source), RefusalWindow>,
+    windows: BTreeMap<(Counter, RefusalSource), RefusalWindow>,
     tracked_user_count: usize,
     next_summary_at: Option<Instant>,
 }
@@ -70,21 +70,27 @@ impl AuditLog {
             return None;
         }
         let ends_at = now.after(SUMMARY_INTERVAL);
-        self.tracked_user_count += usize::from(matches!(key.1, Source::User(_)));
+        self.tracked_user_count += usize::from(matches!(key.1, RefusalSource::User(_)));
         self.windows.insert(key, RefusalWindow { ends_at, count: 0, last_event: None });
         self.next_summary_at.get_or_insert(ends_at);
         Some(AuditLine { level: Level::Warn, text: format!("audit: {}", describe(&event)) })
     }
 
     /// Strangers with many addresses must not crowd out the lines of users.
-    fn window_key(&self, counter: Counter, actor: &AuditActor) -> (Counter, Source) {
+    fn window_key(&self, counter: Counter, actor: &AuditActor) -> (Counter, RefusalSource) {
         let tracked_addr_count = self.windows.len() - self.tracked_user_count;
         let (source, has_space) = match &actor.name {
-            Some(name) => (Source::User(name.clone()), self.tracked_user_count < MAX_TRACKED_USERS),
-            None => (Source::Addr(actor.addr), tracked_addr_count < MAX_TRACKED_ADDRS),
+            Some(name) => {
+                (RefusalSource::User(name.clone()), self.tracked_user_count < MAX_TRACKED_USERS)
+            }
+            None => (RefusalSource::Addr(actor.addr), tracked_addr_count < MAX_TRACKED_ADDRS),
         };
         let key = (counter, source);
-        if has_space || self.windows.contains_key(&key) { key } else { (counter, Source::Others) }
+        if has_space || self.windows.contains_key(&key) {
+            key
+        } else {
+            (counter, RefusalSource::Others)
+        }
     }
 
     pub(super) const fn next_summary_at(&self) -> Option<Instant> {
@@ -109,7 +115,8 @@ impl AuditLog {
             window.ends_at = now.after(SUMMARY_INTERVAL);
             true
         });
-        let users = self.windows.keys().filter(|(_, source)| matches!(source, Source::User(_)));
+        let users =
+            self.windows.keys().filter(|(_, source)| matches!(source, RefusalSource::User(_)));
         self.tracked_user_count = users.count();
         self.next_summary_at = self.windows.values().map(|window| window.ends_at).min();
         lines

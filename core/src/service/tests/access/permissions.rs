@@ -67,12 +67,11 @@ fn clients_cannot_name_their_caller() {
         Op::Write(Command::AsCaller(Caller::Admin, Box::new(set_key("b")))),
         Op::Write(Command::Expiry(Txn::default())),
         read(Query::AsCaller(Caller::Admin, Box::new(Query::Get { path: path("b") }))),
+        read(Query::Access(Box::new(AccessQuery::Identify(VerifiedIdentity::Admin)))),
     ] {
         assert!(matches!(harness.call(conn, op.clone()), RequestResult::Invalid(_)));
         assert!(matches!(harness.call_locally(op), RequestResult::Invalid(_)));
     }
-    let identify = read(Query::Access(Box::new(AccessQuery::Identify(VerifiedIdentity::Admin))));
-    assert!(matches!(harness.call(conn, identify), RequestResult::Invalid(_)));
 }
 
 #[test]

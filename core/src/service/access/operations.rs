@@ -1,0 +1,76 @@
+//! Classifies requests for access control and for the audit log.
+
+use crate::api::{AccessCommand, AccessQuery, Caller, Command, Op, Query};
+use alloc::boxed::Box;
+
+/// The reason why a request with [`is_forged`] is invalid.
+pub(in crate::service) const FORGED_REQUEST_MESSAGE: &str =
+    "only the node itself creates this kind of request";
+
+/// True for a request that names its own caller or identity, or bypasses ACLs.
+pub(in crate::service) fn is_forged(op: &Op) -> bool {
+    match op {
+        Op::Write(command) => matches!(
+            without_sequence(command),
+            Command::AsCaller(..) | Command::Expiry(_) | Command::Sequenced(..)
+        ),
+        Op::Read { query: Query::Access(query), .. } => matches!(**query, AccessQuery::Identify(_)),
+        Op::Read { query, .. } => matches!(query, Query::AsCaller(..)),
+        _ => false,
+    }
+}
+
+pub(in crate::service) fn without_sequence(command: &Command) -> &Command {
+    match command {
+        Command::Sequenced(_, command) => command,
+        command => command,
+    }
+}
+
+pub(in crate::service) fn access_command(command: &Command) -> Option<&AccessCommand> {
+    match without_sequence(command) {
+        Command::Access(command) => Some(command),
+        _ => None,
+    }
+}
+
+pub(in crate::service) fn query_as(caller: Caller, query: Query) -> Query {
+    if caller == Caller::Anonymous { query } else { Query::AsCaller(caller, Box::new(query)) }
+}
+
+/// The kind of a request, for the audit log.
+pub(in crate::service) fn operation_name(op: &Op) -> &'static str {
+    match op {
+        Op::Write(command) => command_name(command),
+        Op::Read { query, .. } => query_name(query),
+        Op::Status => "status",
+        Op::Operator(_) => "operator request",
+        Op::ZooKeeper(_) => "ZooKeeper request",
+        Op::Authenticate(_) => "authenticate",
+    }
+}
+
+pub(in crate::service) fn command_name(command: &Command) -> &'static str {
+    match without_sequence(command) {
+        Command::Add { .. } => "add",
+        Command::Set { .. } => "set",
+        Command::Delete { .. } | Command::Clear { .. } | Command::DeleteExpired { .. } => "delete",
+        Command::Txn(_) => "transaction",
+        Command::Session(_) => "session command",
+        Command::ZooKeeper(_) => "ZooKeeper write",
+        Command::Access(_) => "change of access",
+        Command::Sequenced(..) | Command::Expiry(_) | Command::AsCaller(..) => "write",
+    }
+}
+
+pub(in crate::service) const fn query_name(query: &Query) -> &'static str {
+    match query {
+        Query::Get { .. } => "get",
+        Query::List { .. } => "list",
+        Query::Watch { .. } => "watch",
+        Query::Session(_) | Query::Sessions { .. } => "session query",
+        Query::ZooKeeper(_) => "ZooKeeper read",
+        Query::Access(_) => "query of access",
+        Query::AsCaller(..) => "read",
+    }
+}

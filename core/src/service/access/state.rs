@@ -1,0 +1,24 @@
+//! The part of the service's state that access control needs.
+
+use super::audit_queue::AuditQueue;
+use crate::api::{Grant, VerifiedIdentity};
+use crate::service::conn::{AccessPolicy, EvictionRank};
+use crate::types::{ConnId, Revision};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::service) struct ServiceAccess {
+    pub(in crate::service) policy: AccessPolicy,
+    /// The version of the users and roles with which the connections were last checked.
+    pub(in crate::service) table_version: Revision,
+    pub(super) has_new_settings: bool,
+    /// Connections whose identity has no caller yet.
+    pub(super) new_conns: Vec<ConnId>,
+    /// Connections whose clients may do nothing, in the order in which they are closed.
+    pub(in crate::service) unauthenticated_conns: BTreeSet<(EvictionRank, ConnId)>,
+    pub(super) zookeeper_identity: VerifiedIdentity,
+    /// What ZooKeeper's clients may do, as of `table_version`. `None` stands for everything.
+    pub(super) zookeeper_grants: Option<Vec<Grant>>,
+    pub(in crate::service) audit: AuditQueue,
+}
