@@ -10,7 +10,6 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::parts::Connector;
 use zabkeeper_runtime_mio::client::{Client, Options, Tls, endpoint_list};
 use zabkeeper_runtime_mio::config::ClientConfig;
 
@@ -147,10 +146,6 @@ impl ConnectOptions {
 
     pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {
         self.tls_settings()?.as_ref().map(TlsSettings::load).transpose()
-    }
-
-    pub(super) fn connector(&self) -> Result<Connector, Failure> {
-        Ok(self.tls()?.map(Connector::from).unwrap_or_default())
     }
 
     /// The variables that give a child process the TLS settings of this one.

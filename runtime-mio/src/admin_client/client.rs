@@ -79,10 +79,6 @@ impl AdminClient {
         Self { connector, ..self }
     }
 
-    pub(crate) const fn connector(&self) -> &Connector {
-        &self.connector
-    }
-
     /// Like [`plan_change`](super::plan_change), with this client's TLS settings and timeout.
     pub fn plan_change(
         &self,

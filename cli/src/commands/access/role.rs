@@ -38,7 +38,7 @@ enum RoleCommand {
         #[command(flatten)]
         target: RoleTarget,
         /// Such as read,write:/app
-        #[arg(value_name = "PERMISSIONS:PREFIX", value_parser = parse_grants)]
+        #[arg(value_name = "PERMISSIONS:PREFIX", value_parser = parse_grants, help_heading = None)]
         grants: Vec<GrantList>,
     },
     /// List all roles with their grants
@@ -68,7 +68,7 @@ struct GrantArgs {
     #[command(flatten)]
     target: RoleTarget,
     /// Such as read,write:/app
-    #[arg(value_name = "PERMISSIONS:PREFIX", value_parser = parse_grants, required = true)]
+    #[arg(value_name = "PERMISSIONS:PREFIX", value_parser = parse_grants, required = true, help_heading = None)]
     grants: Vec<GrantList>,
 }
 

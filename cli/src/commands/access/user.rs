@@ -40,7 +40,7 @@ enum UserCommand {
     List(ConnectOptions),
     /// Show the roles, the ids of the tokens and the certificate names of a user
     Show(UserTarget),
-    /// Delete a user with its tokens. Its certificates stay valid, but have no permissions
+    /// Delete a user with its tokens. Its certificates are refused only while access is on
     Delete(UserTarget),
     /// Give roles to a user
     #[command(after_help = "Example:\n  zabkeeper user grant billing reader")]
@@ -67,7 +67,7 @@ Example:
         #[command(flatten)]
         target: UserTarget,
         /// Exact DNS or URI names. They replace the present ones
-        #[arg(value_name = "CERTIFICATE_NAME", required_unless_present = "clear")]
+        #[arg(value_name = "CERTIFICATE_NAME", required_unless_present = "clear", help_heading = None)]
         names: Vec<String>,
         /// Remove all names
         #[arg(long, conflicts_with = "names", help_heading = None)]
@@ -90,6 +90,7 @@ enum TokenCommand {
         target: UserTarget,
         /// The id of the token, from `zabkeeper user show`
         // A token that is typed here by mistake must not be repeated in the parser's error.
+        #[arg(help_heading = None)]
         id: String,
     },
 }
@@ -124,7 +125,7 @@ struct RolesArgs {
     #[command(flatten)]
     target: UserTarget,
     /// The names of the roles
-    #[arg(value_name = "ROLE", required = true)]
+    #[arg(value_name = "ROLE", required = true, help_heading = None)]
     roles: Vec<AccessName>,
 }
 
