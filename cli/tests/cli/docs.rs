@@ -173,6 +173,13 @@ fn commands_of_the_page_on_watches_work() {
 }
 
 #[test]
+fn commands_of_the_page_on_security_work() {
+    let commands = parse_commands(&read_document("docs/security.md"));
+    assert!(commands.len() >= 10, "only {} commands were found", commands.len());
+    run_commands_against(&DevEnsemble::start(&["--tls"]), &commands);
+}
+
+#[test]
 fn commands_of_the_readme_work() {
     // `.ci/readme` runs the commands that build the program or need three machines.
     let commands = parse_commands(&read_document("README.md"));
