@@ -8,6 +8,8 @@ use std::process::Command;
 fn bash_completes_commands_and_options() {
     let output = run(&["completions", "bash"]);
     assert_eq!((output.exit_code, output.stderr.as_str()), (0, ""));
+    // The script is longer than an argument may be.
+    let file = tempfile::NamedTempFile::new().unwrap();
     let complete = |words: &str| {
         let script = format!(
             "{}\nCOMP_WORDS=({words})\nCOMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))\n\
@@ -15,7 +17,8 @@ fn bash_completes_commands_and_options() {
              echo \"${{COMPREPLY[@]}}\"",
             output.stdout
         );
-        let completed = Command::new("bash").args(["--norc", "-c", &script]).output().unwrap();
+        fs::write(&file, script).unwrap();
+        let completed = Command::new("bash").arg("--norc").arg(file.path()).output().unwrap();
         String::from_utf8(completed.stdout).unwrap()
     };
     assert_eq!(complete("zabkeeper sta"), "status\n");
