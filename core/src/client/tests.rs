@@ -11,6 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use proptest::prelude::*;
 
+mod claims;
 mod credentials;
 mod ensembles;
 mod resends;

@@ -212,7 +212,7 @@ fn plan_role(name: AccessName, grants: BTreeSet<Grant>) -> Result<AccessChange, 
     Ok(AccessChange::PutRole(name, Role::new(grants)))
 }
 
-/// The built-in admin cannot lose its permissions. So whoever turns access on can turn it off again.
+/// The built-in admin cannot lose its permissions, so it can always turn access off again.
 fn plan_mode(caller: Caller, mode: AccessMode) -> Result<AccessChange, AccessError> {
     let is_built_in = matches!(caller, Caller::Admin | Caller::Process);
     ensure(is_built_in || mode != AccessMode::On, AccessError::CertificateRequired)?;

@@ -8,6 +8,7 @@
 //! A release with new commands needs another list of commands in this module, and a file of its
 //! own. `UPDATE=1 cargo test -p zabkeeper-core golden` writes the file if it does not exist.
 
+use super::access::commands_with_users;
 use super::path;
 use super::zookeeper::commands_of_level_4;
 use crate::api::{
@@ -201,4 +202,9 @@ fn formats_match_golden_file_of_0_1_0() {
 #[test]
 fn formats_match_golden_file_of_feature_level_4() {
     check_golden_file("golden-level-4.txt", ZOOKEEPER_FEATURE_LEVEL, &commands_of_level_4());
+}
+
+#[test]
+fn formats_of_users_match_golden_file_of_feature_level_4() {
+    check_golden_file("golden-level-4-users.txt", ZOOKEEPER_FEATURE_LEVEL, &commands_with_users());
 }

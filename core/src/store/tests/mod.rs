@@ -1,6 +1,7 @@
 //! Tests that compare the tree with a naive implementation, by applying random commands to a few
 //! keys.
 
+mod access;
 mod apply_limits;
 mod commands;
 mod cost;

@@ -85,7 +85,13 @@ impl AuthorizedTree<'_, &mut Store> {
         if is_reserved(create.parent) {
             return Err(system_child_error(create, SystemNode::find(create.parent)?));
         }
-        let child_key = |parent: &Stat| Key::from_path(&new_path_text(create, parent));
+        // A name with a separator would match a grant that is not about this parent's children.
+        let child_key = |parent: &Stat| {
+            if create.name.contains(['/', '\0']) {
+                return Key::from_path(create.parent);
+            }
+            Key::from_path(&new_path_text(create, parent))
+        };
         let parent = self.authorize_parent(&Key::from_path(create.parent), child_key);
         let path = new_path(create, &parent.map_err(to_zk_error)?)?;
         if path.as_str() == SYSTEM_ROOT_NAME {
