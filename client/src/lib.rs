@@ -87,7 +87,6 @@ pub use crate::v0_1::aliases::root::*;
 #[doc(hidden)]
 pub mod parts {
     pub use crate::net::blocking::BlockingConn;
-    pub use crate::net::client_port::request_once;
     pub use crate::net::clock::Clock;
     pub use crate::net::conn::{Conn, ReadStatus};
     pub use crate::net::connector::{Connector, DialedConn, is_misconfiguration};

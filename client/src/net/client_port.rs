@@ -84,15 +84,6 @@ fn authenticate(
     }
 }
 
-/// [`Connector::request_once`] in plain text.
-pub fn request_once(
-    endpoint: &str,
-    op: Op,
-    timeout: Duration,
-) -> io::Result<RequestResult<Response>> {
-    Connector::default().request_once(endpoint, op, timeout)
-}
-
 fn encode(op: Op) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_request(&ClientRequest { id: 1, timeout_ms: 0, op }, &mut bytes);
@@ -135,7 +126,7 @@ mod tests {
                 Some(RequestResult::Refused(Refusal::Busy))
             });
         });
-        let result = request_once(&endpoint, identify_op(), TIMEOUT).unwrap();
+        let result = Connector::default().request_once(&endpoint, identify_op(), TIMEOUT).unwrap();
         assert_eq!(result, RequestResult::Refused(Refusal::Busy));
         assert_eq!(received.iter().collect::<Vec<_>>(), [identify_op()]);
     }
@@ -147,14 +138,17 @@ mod tests {
             let mut request = encode(identify_op());
             listener.accept().unwrap().0.read_exact(&mut request).unwrap();
         });
-        let error = request_once(&endpoint, identify_op(), TIMEOUT).unwrap_err();
+        let error =
+            Connector::default().request_once(&endpoint, identify_op(), TIMEOUT).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::UnexpectedEof);
     }
 
     #[test]
     fn a_silent_node_times_out() {
         let (_listener, endpoint) = listen();
-        let error = request_once(&endpoint, identify_op(), Duration::from_millis(50)).unwrap_err();
+        let error = Connector::default()
+            .request_once(&endpoint, identify_op(), Duration::from_millis(50))
+            .unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
     }
 
@@ -162,7 +156,9 @@ mod tests {
     fn a_closed_port_is_reported_as_refused() {
         // No other test uses this IP address, so the port stays free.
         let addr = TcpListener::bind("127.0.0.80:0").unwrap().local_addr().unwrap();
-        let error = request_once(&addr.to_string(), identify_op(), TIMEOUT).unwrap_err();
+        let error = Connector::default()
+            .request_once(&addr.to_string(), identify_op(), TIMEOUT)
+            .unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     }
 }

@@ -2,7 +2,7 @@
 
 pub(crate) mod blocking;
 mod buffers;
-pub(crate) mod client_port;
+mod client_port;
 pub(crate) mod clock;
 pub(crate) mod conn;
 pub(crate) mod connector;
