@@ -79,7 +79,7 @@ impl Service {
 
     fn submit_local_write(&mut self, caller_id: u64, deadline: Instant, command: &Command) {
         let is_access_change = access_command(command).is_some();
-        if is_access_change && !self.access.policy.supports_users {
+        if command.needs_access_level() && !self.access.policy.supports_users {
             self.local_replies.push_back((caller_id, RequestResult::Refused(Refusal::Unsupported)));
             return;
         }

@@ -26,7 +26,7 @@ mod tree;
 mod watch;
 mod zookeeper;
 
-pub use access::table::AccessTable;
+pub use access::access_table::AccessTable;
 pub use codec::primitives::{DecodeError, MAX_VALUE_BYTES};
 pub use expiry::keepalives::{ExpiryState, Keepalives};
 pub use native::list::MAX_PAGE_BYTES;

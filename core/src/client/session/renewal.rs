@@ -119,8 +119,8 @@ impl Session {
             RequestResult::Done { response: Response::Session(Err(reason)), .. } => {
                 self.on_session_lost(reason, out);
             }
-            // This ensemble has no users, so a claim cannot help.
-            RequestResult::Invalid(_) | RequestResult::Refused(Refusal::Unsupported) => {
+            // This node's release has no users, so a claim cannot help.
+            RequestResult::Invalid(_) => {
                 self.on_session_lost(SessionError::Denied, out);
             }
             _ => self.session_retry_at = self.now.after(RETRY_DELAY),

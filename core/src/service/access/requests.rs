@@ -6,7 +6,7 @@ use super::operations::{
 };
 use crate::api::{
     AccessCommand, AccessError, AccessMode, AccessResponse, Caller, Command, Grant, Op, Path,
-    Permission, Query, Refusal, RequestResult, Response, Token, VerifiedIdentity,
+    Permission, Query, Refusal, RequestResult, Response, SessionCommand, Token, VerifiedIdentity,
 };
 use crate::service::Service;
 use crate::service::conn::{BlockedOn, Conn, ReceivedRequest};
@@ -42,6 +42,7 @@ pub(in crate::service) fn is_checked_by_store(conn: &Conn, op: Option<&Op>) -> b
         Some(Op::Write(command)) => !matches!(
             without_sequence(command),
             Command::Access(_)
+                | Command::Session(SessionCommand::Claim { .. })
                 | Command::AsCaller(..)
                 | Command::Expiry(_)
                 | Command::Sequenced(..)
@@ -189,7 +190,9 @@ impl Service {
                 return Err(Refusal::Unsupported.into());
             }
             Op::Write(command) => match access_command(command) {
-                Some(_) if !supports_users => return Err(Refusal::Unsupported.into()),
+                _ if !supports_users && command.needs_access_level() => {
+                    return Err(Refusal::Unsupported.into());
+                }
                 Some(AccessCommand::SetMode(AccessMode::On))
                     if *conn.access.identity() != VerifiedIdentity::Admin =>
                 {

@@ -1,6 +1,6 @@
 //! Checks the roles of one request, and remembers the first permission that it lacks.
 
-use super::table::AccessTable;
+use super::access_table::AccessTable;
 use crate::api::{
     AccessDenial, AccessMode, Caller, CommandError, Path, Permission, Response, SEPARATOR,
 };

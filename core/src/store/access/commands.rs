@@ -1,9 +1,9 @@
 //! Execution of the commands that change users, roles and the access mode.
 
+use super::access_table::AccessTable;
 use super::checker::RoleChecker;
 use super::limits::{self, MAX_ROLES, MAX_USERS};
 use super::records::{Role, User, UserToken};
-use super::table::AccessTable;
 use crate::api::{
     AccessCommand, AccessError, AccessMode, AccessName, AccessResponse, Caller, Grant, Permission,
     Response, UserId,

@@ -1,7 +1,7 @@
 //! Answers the queries about users and roles.
 
+use super::access_table::AccessTable;
 use super::checker::RoleChecker;
-use super::table::AccessTable;
 use crate::api::{
     AccessError, AccessName, AccessQuery, AccessResponse, CommandError, Explanation, Grant, Path,
     Permission, RoleInfo, UserInfo,

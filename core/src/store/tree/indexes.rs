@@ -4,7 +4,7 @@
 use super::acl_table::AclTable;
 use super::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
 use crate::api::{Key, Owner, Stat};
-use crate::store::access::table::AccessTable;
+use crate::store::access::access_table::AccessTable;
 use crate::types::{Revision, SessionId, WallTime};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;

@@ -14,7 +14,7 @@ mod sequential;
 pub(super) mod view;
 mod write;
 
-use super::access::table::AccessTable;
+use super::access::access_table::AccessTable;
 use super::expiry::earlier_timeouts::EarlierTimeouts;
 use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
 

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::api::UserId;
+use crate::api::{Attachment, Secret, SessionCommand};
+use crate::types::{Revision, SessionId};
 
 fn is_written(result: &RequestResult<Response>) -> bool {
     matches!(result, RequestResult::Done { response: Response::Written(Ok(_)), .. })
@@ -116,8 +118,12 @@ fn below_the_feature_level_commands_have_no_caller() {
     let mut harness = AccessHarness { node: ServiceHarness::new(|_| ()), revision: 0 };
     let conn = harness.connect_with_tls(VerifiedIdentity::Admin);
     let set_mode = change_op(AccessCommand::SetMode(AccessMode::LogOnly));
-    assert_eq!(harness.call(conn, set_mode.clone()), refused(Refusal::Unsupported));
-    assert_eq!(harness.call_locally(set_mode), refused(Refusal::Unsupported));
+    let attachment = Attachment { session: SessionId::new(1), since: Revision::new(1) };
+    let claim = SessionCommand::Claim { attachment, secret: Secret::new([7; 16]) };
+    for op in [set_mode, Op::Write(Command::Session(claim))] {
+        assert_eq!(harness.call(conn, op.clone()), refused(Refusal::Unsupported));
+        assert_eq!(harness.call_locally(op), refused(Refusal::Unsupported));
+    }
     harness.node.send(conn, 1, Op::Write(set_key("a")));
     assert_eq!(harness.node.read_all()[0].request, Request::Write(set_key("a").encode()));
 }

@@ -36,8 +36,8 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    fn mostly(&self, own: Attachment, own_weight: u32) -> BoxedStrategy<Attachment> {
-        prop_oneof![own_weight => Just(own), 1 => select(self.foreign.clone())].boxed()
+    fn mostly(&self, own_session: Attachment, own_weight: u32) -> BoxedStrategy<Attachment> {
+        prop_oneof![own_weight => Just(own_session), 1 => select(self.foreign.clone())].boxed()
     }
 }
 
@@ -171,8 +171,8 @@ fn access_command() -> impl Strategy<Value = Command> {
 }
 
 fn session_command(sessions: &Sessions) -> impl Strategy<Value = Command> + use<> {
-    let own = select(vec![sessions.native, sessions.zookeeper]);
-    let attachment = prop_oneof![1 => own, 4 => select(sessions.foreign.clone())];
+    let own_session = select(vec![sessions.native, sessions.zookeeper]);
+    let attachment = prop_oneof![1 => own_session, 4 => select(sessions.foreign.clone())];
     attachment.prop_flat_map(|attachment| {
         let Attachment { session, since } = attachment;
         let secret = SECRET;
@@ -199,9 +199,9 @@ fn session_command(sessions: &Sessions) -> impl Strategy<Value = Command> + use<
 }
 
 pub(super) fn command(sessions: &Sessions) -> BoxedStrategy<Command> {
-    let in_session = |own, command: BoxedStrategy<Command>| {
+    let in_session = |own_session, command: BoxedStrategy<Command>| {
         let sequence = prop_oneof![4 => Just(NEXT_SEQUENCE), 1 => 1..3u64];
-        (sessions.mostly(own, 3), sequence, command)
+        (sessions.mostly(own_session, 3), sequence, command)
             .prop_map(|(attachment, sequence, command)| sequenced(attachment, sequence, command))
     };
     let delete_expired = (any_path(), 15..40u64).prop_map(|(path, created)| {
