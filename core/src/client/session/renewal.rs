@@ -3,9 +3,7 @@
 use super::{
     INNER_REQUEST_TIMEOUT, RETRY_DELAY, RequestPurpose, Session, SessionConfig, SessionState,
 };
-use crate::api::{
-    Command, Op, Query, Refusal, RequestResult, Response, SessionCommand, SessionError,
-};
+use crate::api::{Command, Op, Query, RequestResult, Response, SessionCommand, SessionError};
 use crate::client::connection::{denial_reason, handshake_denial_result};
 use crate::client::types::Action;
 use crate::types::{Instant, Micros, ReadLevel};

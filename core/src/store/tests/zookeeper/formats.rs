@@ -110,7 +110,8 @@ fn session_has_one_valid_set_of_flags() {
     };
     assert_eq!(decode([2, 6], &[77]), Ok(()));
     assert_eq!(decode([2, 2], &[]), Ok(()));
-    for [format, flags] in [[1, 2], [2, 0], [2, 4], [2, 10]] {
+    assert_eq!(decode([2, 8], &[4, 9]), Ok(()), "a native session of user 9");
+    for [format, flags] in [[1, 2], [2, 0], [2, 4], [2, 18]] {
         assert_eq!(decode([format, flags], &[]), Err(DecodeError::Kind(flags)));
     }
 }
