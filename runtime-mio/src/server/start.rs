@@ -71,12 +71,7 @@ pub(super) fn prepare(
     let shared = build_shared(&config, &sockets).map_err(StartError::socket_setup_failed)?;
     let PolledSockets { poll, waker, election, probe_socket, listeners } =
         register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
-    let notify = {
-        let waker = Arc::clone(&waker);
-        // Ignore errors. Waking the event loop only fails if the system lacks resources, and a
-        // later call will succeed.
-        move || drop(waker.wake())
-    };
+    let notify = wake_callback(&waker);
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
     let handshakes = start_tls(&shared, max_waiting, &waker)?;
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
@@ -110,6 +105,13 @@ pub(super) fn prepare(
     let disk = DiskQueue::new(storage);
     let event_loop = EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox);
     Ok(PreparedServer { event_loop, waker, shared, address_change, prober })
+}
+
+/// Ignores errors. Waking the event loop only fails if the system lacks resources, and a later call
+/// will succeed.
+fn wake_callback(waker: &Arc<Waker>) -> impl Fn() + Clone + Send + Sync + use<> {
+    let waker = Arc::clone(waker);
+    move || drop(waker.wake())
 }
 
 fn check_zookeeper_port(sockets: &Sockets) -> Result<Option<CodecConfig>, StartError> {

@@ -277,9 +277,10 @@ fn a_peer_that_refuses_tls_uses_plain_text_until_it_proves_to_have_a_key() {
 #[test]
 fn the_long_pause_for_a_node_without_tls_ends_with_its_first_key() {
     let mut n1 = TestNode::new(N1);
+    assert_eq!(n1.table.begin_exchange(N2, START), Some(0));
     n1.table.finish_exchange(N2, true, START);
     assert_eq!(n1.table.begin_exchange(N2, at_millis(5_000)), None);
     TestNode::new(N2).dial(&mut n1);
     n1.table.remove_untrusted_keys(|_| false);
-    assert_eq!(n1.table.begin_exchange(N2, at_millis(5_000)), Some(0));
+    assert_eq!(n1.table.begin_exchange(N2, at_millis(5_000)), Some(1));
 }
