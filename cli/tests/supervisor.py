@@ -2,13 +2,17 @@
 """An example of a cluster manager, which is also a test. It starts each node with a pipe as its standard
 input, and closes the pipe to stop the node. Through the admin port, it adds, replaces and removes nodes.
 
-Usage: supervisor.py PATH_TO_ZABKEEPER
+Usage: supervisor.py PATH_TO_ZABKEEPER [CERTS]
+
+CERTS is the directory `certs` of `zabkeeper certs`, with certificates for a node at 127.0.0.1 (in `node`) and for
+`admin`. With it, the nodes require TLS, and access control is on.
 """
 
 import json
 import os
 import random
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -19,6 +23,9 @@ import urllib.request
 from openapi import Description
 
 PROGRAM = sys.argv[1]
+CERTS = os.path.abspath(sys.argv[2]) if len(sys.argv) > 2 else None
+SCHEME = "https" if CERTS else "http"
+TLS_CONTEXT = ssl.create_default_context(cafile=f"{CERTS}/node/ca.crt") if CERTS else None
 TOKEN = "a-token-for-this-test"
 # Time limit for each step in seconds, which is long enough for slow machines.
 LONG = 60
@@ -60,6 +67,9 @@ class Node:
     def start(self, **members):
         """Starts the process. `members` contains the setting `Peer` or `Join` of the configuration file."""
         config = os.path.join(self.directory, "zabkeeper.json")
+        if CERTS:
+            members["Tls"] = {"Ca": f"{CERTS}/node/ca.crt", "Cert": f"{CERTS}/node/node.crt",
+                              "Key": f"{CERTS}/node/node.key"}
         with open(config, "w") as file:
             json.dump({"Host": self.host(), "DataDir": "data", "AdminAddr": str(self.ports[3]),
                        "AdminTokenFile": "token", **members}, file)
@@ -82,17 +92,19 @@ class Node:
 
     def request(self, method, path, body, timeout):
         request = urllib.request.Request(
-            f"http://127.0.0.1:{self.ports[3]}{path}", method=method,
+            f"{SCHEME}://127.0.0.1:{self.ports[3]}{path}", method=method,
             data=None if body is None else json.dumps(body).encode(),
             headers={"Authorization": f"Bearer {TOKEN}"})
         try:
-            with urllib.request.urlopen(request, timeout=timeout) as answer:
+            with urllib.request.urlopen(request, timeout=timeout, context=TLS_CONTEXT) as answer:
                 return answer.status, json.load(answer)
         except urllib.error.HTTPError as error:
             return error.code, json.load(error)
 
     def metrics(self):
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.ports[3]}/metrics", timeout=LONG) as answer:
+        request = urllib.request.Request(
+            f"{SCHEME}://127.0.0.1:{self.ports[3]}/metrics", headers={"Authorization": f"Bearer {TOKEN}"})
+        with urllib.request.urlopen(request, timeout=LONG, context=TLS_CONTEXT) as answer:
             return answer.read().decode()
 
     def get(self, path):
@@ -161,6 +173,10 @@ def run(directory):
     one, two, three = first
     for node in first:
         eventually(f"{node.name} is ready", lambda: ready(node))
+    if CERTS:
+        subprocess.run([PROGRAM, "access", "on", "--tls", f"{CERTS}/admin", "--endpoints", one.client_address],
+                       check=True)
+        print("turned access control on")
     global description
     description = Description(one.get("/v1/openapi.json"))
     assert one.get("/v1/status")["leader"] and one.get("/v1/history")["log"]

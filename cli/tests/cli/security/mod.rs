@@ -1,11 +1,16 @@
 //! Tests of TLS, users and roles with real processes.
 
+mod admin_port;
+mod backup;
 mod certs_command;
 mod client_commands;
 mod clients;
 mod dev_command;
+mod https;
 mod member_commands;
+mod openssl;
 mod peers;
+mod status_page;
 mod user_commands;
 
 use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};

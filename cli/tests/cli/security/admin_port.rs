@@ -1,0 +1,249 @@
+//! Tests who may use the admin port, and what `status` says about security.
+
+use super::https::{AdminNode, Certificates, FILE_TOKEN};
+use super::{expect_failure, expect_success};
+use crate::admin_port::{http_get, http_request};
+use crate::cli_support::{TEST_TIMEOUT, TestProcess, run, wait_until, zabkeeper_command};
+use serde_json::{Value, json};
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+use zabkeeper_runtime_mio::certs::{Authority, Validity};
+
+const ALLOWED: [u16; 4] = [200, 200, 404, 200];
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+fn plain_status(node: &AdminNode, path: &str, token: &str) -> u16 {
+    let head = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Bearer {token}");
+    http_request(&node.admin_addr, &format!("{}\r\n\r\n", head.trim_end())).0
+}
+
+fn counter(metrics: &str, name: &str) -> u64 {
+    let value = metrics.lines().find_map(|line| line.strip_prefix(&format!("{name} ")));
+    value.unwrap().parse().unwrap()
+}
+
+#[test]
+fn each_caller_gets_only_what_its_credentials_allow() {
+    let certs = Certificates::new();
+    let mut settings = certs.settings("require");
+    settings["AdminTokenFile"] = certs.path("file-token").into();
+    let node = AdminNode::configure(certs.path("n1"), settings).start();
+    check_strangers(&certs, &node);
+    check_certificates(&certs, &node);
+    check_tokens(&certs, &node);
+    check_other_origins(&certs, &node);
+    check_audit_lines(&certs, &node);
+    check_stalled_handshakes(&certs, &node);
+}
+
+fn check_strangers(certs: &Certificates, node: &AdminNode) {
+    let mut stranger = certs.connect(node, None);
+    for path in ["/livez", "/readyz"] {
+        assert_eq!(http_get(&node.admin_addr, path), (200, "ok\n".to_owned()));
+        assert_eq!(stranger.get(path), (200, "ok\n".to_owned()));
+    }
+    assert_eq!(stranger.get("/").0, 200);
+    assert_eq!(http_get(&node.admin_addr, "/").0, 403);
+    let (_, spec) = certs.connect(node, Some("admin")).get("/v1/openapi.json");
+    let spec: Value = serde_json::from_str(&spec).unwrap();
+    let described = spec["paths"].as_object().unwrap().keys().map(String::as_str);
+    for path in described.chain(["/metrics", "/v1/openapi.json", "/nothing"]) {
+        let path = path.replace("{id}", "1");
+        assert_eq!(plain_status(node, &path, FILE_TOKEN), 403, "{path}");
+        for method in ["GET", "POST", "DELETE", "OPTIONS"] {
+            assert_eq!(stranger.request(method, &path).unwrap().0, 401, "{method} {path}");
+        }
+    }
+    let status = run(&["status", "--endpoints", &node.endpoint]);
+    expect_failure(&status, 3, "--tls or ZABKEEPER_TLS");
+    assert!(status.stdout.contains("no: refused: it requires TLS"), "{status:?}");
+    let foreign = Authority::create("main").unwrap().issue_client("admin", Validity::client());
+    foreign.unwrap().write(Path::new(&certs.path("foreign"))).unwrap();
+    assert!(certs.connect(node, Some("foreign")).request("GET", "/metrics").is_err());
+    node.wait_for_log("audit: the admin port refused a certificate from 127.0.0.1: ");
+}
+
+fn check_certificates(certs: &Certificates, node: &AdminNode) {
+    let admin = certs.path("admin");
+    let mut alice = certs.connect(node, Some("alice"));
+    assert_eq!(alice.status_codes(), [200, 200, 403, 403], "access is off");
+    node.execute(&admin, &["access", "on"]);
+    assert_eq!(alice.status_codes(), [403; 4], "she has no record");
+    node.execute(&admin, &["user", "add", "alice", "--no-token"]);
+    assert_eq!(alice.status_codes(), [200, 403, 403, 403]);
+    node.execute(&admin, &["role", "add", "operator", "admin:/"]);
+    node.execute(&admin, &["user", "grant", "alice", "operator"]);
+    assert_eq!(alice.status_codes(), ALLOWED);
+    node.execute(&admin, &["user", "revoke", "alice", "operator"]);
+    assert_eq!(alice.status_codes(), [200, 403, 403, 403]);
+    assert_eq!(certs.connect(node, Some("admin")).status_codes(), ALLOWED);
+    assert_eq!(certs.connect(node, Some("node")).status_codes(), [200, 200, 403, 403]);
+}
+
+fn check_tokens(certs: &Certificates, node: &AdminNode) {
+    let admin = certs.path("admin");
+    assert_eq!(certs.connect(node, None).with_token(FILE_TOKEN).status_codes(), ALLOWED);
+    let token = node.execute(&admin, &["user", "add", "carol", "--role", "operator"]);
+    let mut carol = certs.connect(node, None).with_token(&token);
+    assert_eq!(carol.status_codes(), ALLOWED);
+    node.execute(&admin, &["user", "delete", "carol"]);
+    assert_eq!(carol.status_codes(), [401; 4]);
+    let mut both = certs.connect(node, Some("admin")).with_token(&token);
+    assert_eq!(both.status_codes(), [401; 4], "a token replaces the certificate");
+    node.wait_for_log("change of members by a client with invalid credentials from 127.0.0.1");
+    assert!(!node.log().contains(token.trim()) && !node.log().contains(FILE_TOKEN));
+}
+
+fn check_other_origins(certs: &Certificates, node: &AdminNode) {
+    let browser = |header: &str| certs.connect(node, Some("admin")).with_header(header);
+    assert_eq!(browser("Sec-Fetch-Site: same-origin").status_codes(), ALLOWED);
+    assert_eq!(browser("Sec-Fetch-Site: cross-site").status_codes(), [403; 4]);
+    assert_eq!(browser("Origin: https://other.example").status_codes(), [403; 4]);
+    for (host, status) in [("node.main.zabkeeper.internal", 200), ("other.example", 403)] {
+        let mut page = certs.connect(node, Some("admin"));
+        page.headers = format!("Host: {host}\r\nSec-Fetch-Site: same-origin\r\n");
+        assert_eq!(page.get("/metrics").0, status, "{host}");
+    }
+}
+
+fn check_audit_lines(certs: &Certificates, node: &AdminNode) {
+    assert_ne!(node.run(&certs.path("alice"), &["get", "secret-name"]).exit_code, 0);
+    node.wait_for_log("secret-name");
+    let line = "audit: the admin port refused a backup by user alice from 127.0.0.1: lacks the";
+    assert_eq!(node.log().matches(line).count(), 1, "repetitions are only counted");
+    let mut admin = certs.connect(node, Some("admin"));
+    let history = |body: String| serde_json::from_str::<Value>(&body).unwrap()["log"].clone();
+    let before = counter(&admin.get("/metrics").1, "zabkeeper_admin_refused_total");
+    let mut alice = certs.connect(node, Some("alice"));
+    assert_eq!(alice.get("/v1/backup").0, 403);
+    assert_eq!(history(alice.get("/v1/history").1), json!([]));
+    assert_eq!(counter(&admin.get("/metrics").1, "zabkeeper_admin_refused_total"), before + 1);
+    let log = history(admin.get("/v1/history").1);
+    assert!(log != json!([]) && !log.to_string().contains("secret-name"), "{log}");
+}
+
+fn check_stalled_handshakes(certs: &Certificates, node: &AdminNode) {
+    let begin_handshake = |_| {
+        let mut stream = TcpStream::connect(&node.admin_addr).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        stream.write_all(&[22, 3, 1, 1, 0]).unwrap();
+        stream
+    };
+    let mut stalled: Vec<TcpStream> = Vec::new();
+    // On a busy machine, an attempt can take longer than the time limit of a handshake.
+    wait_until("requests are answered before the stalled handshakes end", || {
+        stalled = (0..100).map(begin_handshake).collect();
+        assert_eq!(http_get(&node.admin_addr, "/livez").0, 200);
+        assert_eq!(certs.connect(node, Some("admin")).get("/metrics").0, 200);
+        let handshake = &stalled[50];
+        handshake.set_nonblocking(true).unwrap();
+        handshake.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    });
+    assert_eq!(stalled[99].read(&mut [0]).unwrap(), 0, "the time limit ends a handshake");
+}
+
+#[test]
+fn a_node_that_waits_to_join_tells_only_admins_why_it_is_not_ready() {
+    let certs = Certificates::new();
+    let member = AdminNode::configure(certs.path("n1"), certs.settings("require")).start();
+    let settings = json!({"Join": [member.endpoint], "Tls": certs.settings("require")["Tls"]});
+    let node = AdminNode::configure(certs.path("n2"), settings).spawn();
+    node.wait_for_log("waiting to be added");
+    assert_eq!(http_get(&node.admin_addr, "/livez"), (200, "ok\n".to_owned()));
+    assert_eq!(http_get(&node.admin_addr, "/readyz"), (503, "failed\n".to_owned()));
+    assert_eq!(certs.connect(&node, None).get("/readyz"), (503, "failed\n".to_owned()));
+    assert!(certs.connect(&node, Some("admin")).get("/readyz").1.contains("waits to be added"));
+    assert_eq!(certs.connect(&node, Some("alice")).get("/metrics").0, 503);
+}
+
+#[test]
+fn the_port_and_the_status_follow_the_steps_of_a_migration() {
+    let certs = Certificates::new();
+    let admin = certs.path("admin");
+    let node = AdminNode::configure(certs.path("n1"), certs.settings("allow")).start();
+    node.execute(&admin, &["role", "add", "operator", "admin:/"]);
+    let token = node.execute(&admin, &["user", "add", "carol", "--role", "operator"]);
+    let backup = ["backup", &certs.path("backup"), "--admin", &node.admin_addr];
+    check_status(&certs, &node);
+
+    node.execute(&admin, &["access", "log-only"]);
+    let mut carol = certs.connect(&node, None).with_token(&token);
+    assert_eq!(carol.status_codes(), ALLOWED);
+    assert_eq!(counter(&carol.get("/metrics").1, "zabkeeper_admin_would_refuse_total"), 0);
+    assert_eq!(http_get(&node.admin_addr, "/metrics").0, 200);
+    assert_eq!(run(&backup).exit_code, 0);
+    assert_eq!(counter(&carol.get("/metrics").1, "zabkeeper_admin_would_refuse_total"), 2);
+    node.wait_for_log("audit: the admin port would refuse a backup by an anonymous client");
+
+    node.execute(&admin, &["access", "on"]);
+    assert_eq!(plain_status(&node, "/metrics", &token), 401, "a token needs TLS");
+    assert!(run(&backup).stderr.contains("access control is on"));
+    assert_eq!(carol.status_codes(), ALLOWED);
+
+    // A connection loses its identity when its CA is no longer trusted.
+    let mut old_admin = certs.connect(&node, Some("admin"));
+    assert_eq!(old_admin.get("/metrics").0, 200);
+    let other = Authority::create("main").unwrap().issue_node(&[""; 0], Validity::node()).unwrap();
+    other.write(Path::new(&certs.path("node"))).unwrap();
+    wait_until("the old certificate is refused", || old_admin.get("/metrics").0 == 401);
+}
+
+fn check_status(certs: &Certificates, node: &AdminNode) {
+    let admin = certs.path("admin");
+    let text = node.execute(&admin, &["status"]);
+    assert!(text.contains(" tls ") && text.contains(" allow "), "{text}");
+    assert!(text.contains("\naccess: off\n") && !text.contains("expires in"), "{text}");
+
+    let now = SystemTime::now();
+    let validity = Validity::between(now - 300 * DAY, now + 3 * DAY + DAY / 2);
+    let expiring = certs.authority.issue_node(&["127.0.0.1"], validity).unwrap();
+    expiring.write(Path::new(&certs.path("node"))).unwrap();
+    let mut watch = zabkeeper_command(&["watch", "key", "--endpoints", &node.endpoint]);
+    let _plain_client = TestProcess::start(&mut watch);
+    wait_until("the status warns", || {
+        let text = node.execute(&admin, &["status"]);
+        text.contains("\nn1: its certificate expires in 3 days: ")
+            && text.contains("\nn1: 1 client uses plain text, from 127.0.0.1: ")
+    });
+    let printed = node.execute(&admin, &["status", "--output", "json"]);
+    let served = certs.connect(node, Some("admin")).get("/v1/status").1;
+    for text in [printed, served] {
+        let status: Value = serde_json::from_str(&text).unwrap();
+        let tls = &status["nodes"][0]["tls"];
+        let fields = json!([status["access"], tls["mode"], tls["expires_soon"]]);
+        assert_eq!(fields, json!(["off", "allow", true]));
+        assert_eq!(tls["plain_text_client_addresses"], json!(["127.0.0.1"]));
+    }
+}
+
+#[test]
+fn the_api_reaches_a_leader_that_has_no_certificate_yet() {
+    let certs = Certificates::new();
+    let leader = AdminNode::configure(certs.path("n1"), json!({"Peer": []})).start();
+    let settings = json!({"Join": [leader.endpoint], "Tls": certs.settings("allow")["Tls"]});
+    let node = AdminNode::configure(certs.path("n2"), settings).spawn();
+    expect_success(run(&["member", "add", &node.endpoint, "--endpoints", &leader.endpoint]));
+    node.wait_until_ready();
+    assert!(http_get(&node.admin_addr, "/v1/topology").1.contains("\"confirmed\":true"));
+    let status: Value = serde_json::from_str(&http_get(&node.admin_addr, "/v1/status").1).unwrap();
+    let [first, second] = [0, 1].map(|index| &status["nodes"][index]);
+    let fields = json!([first["reached"], first["tls"], second["tls"]["plain_text_members"]]);
+    assert_eq!(fields, json!([true, null, ["n1"]]), "{status}");
+    let text = expect_success(run(&["status", "--endpoints", &leader.endpoint]));
+    assert!(text.contains(" off ") && text.contains("\nn2: plain text with n1: "), "{text}");
+}
+
+#[test]
+fn a_supervisor_drives_an_ensemble_with_tls_and_access_control() {
+    let certs = Certificates::new();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/supervisor.py");
+    let program = zabkeeper_command(&[]).get_program().to_owned();
+    let output = Command::new("python3").arg(script).arg(program).arg(certs.path("")).output();
+    let output = output.expect("python3 is installed");
+    let out = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{out}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(out.contains("turned access control on\n") && out.ends_with("stopped all nodes\n"));
+}
