@@ -67,12 +67,11 @@ impl AccessControl {
         count(node, Counter::AdminHandshakeFailed);
         // Other errors mean that the client has left, or was too slow.
         if let Some(error) = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
-            let subject = match error {
+            let event = match error {
                 rustls::Error::InvalidCertificate(_) => "the admin port refused a certificate",
                 _ => "a TLS handshake failed on the admin port",
             };
-            let details = format!("from {client_addr}: {}", describe_refusal(error));
-            self.audit_log.record(subject.to_owned(), &details);
+            self.audit_log.record(event, client_addr.ip(), &describe_refusal(error));
         }
     }
 }
@@ -130,9 +129,8 @@ impl AccessRequest<'_> {
     fn audit(&self, counter: Counter, verb: &str, sender: &Sender, denial: Denial) {
         count(self.node, counter);
         let operation = self.operation.name();
-        let subject =
-            format!("the admin port {verb} a {operation} by {} ({})", sender.name, denial.reason());
-        self.control.audit_log.record(subject, &format!("from {}", self.client.addr));
+        let event = format!("the admin port {verb} a {operation} by {}", sender.name);
+        self.control.audit_log.record(&event, self.client.addr.ip(), denial.reason());
     }
 }
 

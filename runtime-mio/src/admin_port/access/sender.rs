@@ -52,7 +52,12 @@ pub(super) struct Sender {
 
 impl Sender {
     pub(super) fn stranger(problem: CredentialProblem) -> Self {
-        Self::without_record(Privilege::None(problem), "an unknown client")
+        let name = match problem {
+            CredentialProblem::Missing => "an anonymous client",
+            CredentialProblem::CrossOrigin => "a browser",
+            _ => "a client with invalid credentials",
+        };
+        Self::without_record(Privilege::None(problem), name)
     }
 
     fn without_record(privilege: Privilege, name: &str) -> Self {
