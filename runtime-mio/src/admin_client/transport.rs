@@ -45,9 +45,7 @@ pub(crate) fn request_status(
             Ok(RequestResult::Done { response: Response::Status(status), .. }) => {
                 return Ok(*status);
             }
-            Ok(RequestResult::Refused(refusal)) => {
-                return Err(ClientError::Refused(refusal.into()));
-            }
+            Ok(RequestResult::Refused(refusal)) => return Err(refusal.into()),
             _ => {}
         }
     }

@@ -2,12 +2,12 @@
 
 use super::release::query_details;
 use super::reports::{
-    NodeReport, absent_members, advertised_addresses, is_leader, newest_status,
+    NodeReport, REFUSAL_PREFIX, absent_members, advertised_addresses, is_leader, newest_status,
     unreached_leader_address,
 };
 use super::summary::ClusterStatus;
 use crate::admin_client::identify_with;
-use crate::admin_client::transport::request_status;
+use crate::admin_client::transport::{describe_cause, request_status};
 use crate::server::Observation;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -198,9 +198,13 @@ fn query_node(connector: &Connector, addr: &str, timeout: Duration) -> Result<St
 /// Describes an error briefly, to fit into a table.
 fn summarize_client_error(error: &ClientError) -> String {
     match error {
-        ClientError::Unreachable(failures)
-        | ClientError::Timeout(_, failures)
-        | ClientError::Tls(failures)
+        ClientError::Tls(_) => format!("{REFUSAL_PREFIX}{}", describe_cause(error)),
+        ClientError::TlsRequired => format!("{REFUSAL_PREFIX}it requires TLS"),
+        ClientError::AuthenticationRequired => {
+            format!("{REFUSAL_PREFIX}it requires a valid certificate or token")
+        }
+        ClientError::PermissionDenied => format!("{REFUSAL_PREFIX}the certificate names no user"),
+        ClientError::Unreachable(failures) | ClientError::Timeout(_, failures)
             if failures.0.len() == 1 =>
         {
             failures.0.iter().map(|(_, reason)| reason.clone()).collect()

@@ -1,6 +1,6 @@
 //! What the replies of all nodes say about their ensemble.
 
-use super::reports::{NodeReport, absent_members, is_same_ensemble, newest_status};
+use super::reports::{NodeReport, REFUSAL_PREFIX, absent_members, is_same_ensemble, newest_status};
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::types::{Digest, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{HealthIssue, RoleStatus, Status};
@@ -57,6 +57,11 @@ impl ClusterStatus {
     /// The reason why no leader was found.
     pub fn no_leader_reason(&self) -> &'static str {
         if self.statuses().next().is_none() {
+            let mut errors = self.reports.iter().filter_map(|report| report.said.as_ref().err());
+            if errors.any(|error| error.starts_with(REFUSAL_PREFIX)) {
+                return "no node showed its status; check the certificate or token in the \
+                        directory that --tls or ZABKEEPER_TLS must name";
+            }
             return "no node replied; if other nodes are running, name one with --endpoints";
         }
         if self.lost_data_warning().is_some() {

@@ -76,7 +76,11 @@ impl<Tcp: Transport> Transport for TlsTransport<Tcp> {
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
         self.stream.sock.set_timeout(timeout);
-        let count = self.stream.read(self.buffers.input_append_buf()).map_err(describe_failure)?;
+        let count = match self.stream.read(self.buffers.input_append_buf()) {
+            // A backup has a trailer, so it needs no alert to show that it is complete.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => 0,
+            result => result.map_err(describe_failure)?,
+        };
         self.buffers.input_appended(count);
         Ok(count > 0)
     }
