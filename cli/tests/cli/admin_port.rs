@@ -4,6 +4,7 @@ use crate::cli_support::{
     DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, run, send_signal, wait_until,
     zabkeeper_command,
 };
+use crate::security::https::all_metrics;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -84,8 +85,7 @@ fn close_reason_table() -> String {
 
 #[test]
 fn metrics_are_documented_and_alerts_and_charts_use_them() {
-    let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let (_, text) = http_get(dev.admin_addr(0), "/metrics");
+    let text = all_metrics();
     let mut rows = String::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# HELP ")) {
         let (name, help) = line.split_once(' ').unwrap();
@@ -134,8 +134,7 @@ fn the_metrics_name_the_release_and_the_commit() {
 #[test]
 #[ignore = "needs promtool"]
 fn promtool_accepts_the_metrics_and_the_alerts() {
-    let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let (_, metrics) = http_get(dev.admin_addr(0), "/metrics");
+    let metrics = all_metrics();
     let alerts = repository_root().join("contrib/prometheus-alerts.yml");
     let checked = Command::new("promtool").args(["check", "rules"]).arg(alerts).output();
     let checked = checked.expect("promtool is installed");

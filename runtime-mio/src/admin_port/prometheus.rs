@@ -205,7 +205,11 @@ impl MetricsWriter {
         for (gauge, value) in &observation.gauges {
             let MetricInfo { unit, help, .. } = gauge.info();
             let name = metric_name(gauge.info().name);
-            let name = if *unit == Unit::Bytes { format!("{name}_bytes") } else { name };
+            let name = match unit {
+                Unit::Bytes => format!("{name}_bytes"),
+                Unit::Seconds => format!("{name}_seconds"),
+                Unit::Times => name,
+            };
             self.write_gauge(&name, help, value);
         }
     }

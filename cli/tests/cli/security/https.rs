@@ -150,6 +150,13 @@ impl Drop for AdminNode {
     }
 }
 
+/// The metrics of a node with a certificate, because some exist only then.
+pub(crate) fn all_metrics() -> String {
+    let certs = Certificates::new();
+    let node = AdminNode::configure(certs.path("n1"), certs.settings("allow")).start();
+    http_get(&node.admin_addr, "/metrics").1
+}
+
 /// One connection, which is kept alive.
 pub(super) struct HttpsClient {
     stream: BufReader<StreamOwned<ClientConnection, TcpStream>>,

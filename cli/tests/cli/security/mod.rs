@@ -6,7 +6,7 @@ mod certs_command;
 mod client_commands;
 mod clients;
 mod dev_command;
-mod https;
+pub(crate) mod https;
 mod member_commands;
 mod openssl;
 mod peers;

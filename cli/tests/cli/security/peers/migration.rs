@@ -56,7 +56,7 @@ fn a_new_ca_ends_old_connections_in_turn_and_old_keys_at_once() {
     nodes.move_leader(3);
     let vote = vote_of(9, &nodes.status(3));
     let mut old_keys = exchange_key(&nodes, &node_certificate_dir(&nodes), 9, 3).unwrap();
-    let expiry = |nodes: &Nodes, id| nodes.metric(id, "tls_certificate_expiry");
+    let expiry = |nodes: &Nodes, id| nodes.metric(id, "tls_certificate_expiry_seconds");
     let old_expiry = expiry(&nodes, 3);
 
     nodes.authority = nodes.authority.start_replacement(Validity::authority()).unwrap();
