@@ -15,13 +15,14 @@ mod values;
 use super::{encode_to_vec, parse_frame};
 use crate::frame::{self, Kind};
 use crate::{
-    DecodeError, client, decode_datagram, encode_datagram, fragments, peer, probe, record,
+    DecodeError, authenticated, client, decode_datagram, encode_datagram, fragments, peer, probe,
+    record,
 };
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
-use zabkeeper_core::types::{Version, VersionRange};
+use zabkeeper_core::types::{NodeId, Version, VersionRange};
 use zabkeeper_core::zab::SUPPORTED_VERSIONS;
 
 fn to_hex(bytes: &[u8]) -> String {
@@ -77,6 +78,15 @@ fn the_bytes_of_every_message_and_record_are_frozen() {
     assert_golden("probe_replies.txt", &nodes::probe_replies(), probe::encode_reply, |bytes| {
         probe::decode_reply(&parse_frame(bytes, Kind::Peer)).ok_or(invalid.clone())
     });
+    assert_golden(
+        "key_exchanges.txt",
+        &[NodeId::new(3)],
+        |sender, out| authenticated::encode_key_exchange(*sender, out),
+        |bytes| {
+            authenticated::decode_key_exchange(&parse_frame(bytes, Kind::Peer))
+                .ok_or(DecodeError::Invalid("key_exchange"))
+        },
+    );
     assert_golden("requests.txt", &clients::requests(), client::encode_request, |bytes| {
         client::decode_request(&parse_frame(bytes, Kind::Request))
     });
@@ -125,6 +135,7 @@ fn every_kind_of_message_between_nodes_has_frozen_bytes() {
     frames.extend(
         nodes::probe_replies().iter().map(|it| encode_to_vec(|out| probe::encode_reply(it, out))),
     );
+    frames.push(encode_to_vec(|out| authenticated::encode_key_exchange(NodeId::new(3), out)));
     let frozen: BTreeSet<u64> = frames
         .iter()
         .map(|bytes| {
