@@ -19,8 +19,8 @@ pub(super) fn take_tls(
     path: Option<&Path>,
 ) -> Result<Option<TlsConfig>, ConfigError> {
     let Some(settings) = take_settings(root, path)? else { return Ok(None) };
-    // The program may change its working directory later.
-    Ok(Some(match path.and_then(|path| std::path::absolute(path).ok()) {
+    // A pipe cannot be read again, and the program may change its working directory later.
+    Ok(Some(match path.filter(|path| path.is_file()).and_then(|path| std::path::absolute(path).ok()) {
         Some(path) => TlsConfig::following(settings, move || read_again(&path)),
         None => TlsConfig::from_settings(settings),
     }))

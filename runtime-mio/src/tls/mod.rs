@@ -40,3 +40,6 @@ pub(crate) use node::node_connector;
 pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
 pub(crate) use sniff::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
 pub(crate) use trust::{describe_refusal, unix_time};
+
+#[cfg(test)]
+mod tests;

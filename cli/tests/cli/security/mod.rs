@@ -12,6 +12,10 @@ mod openssl;
 mod peers;
 mod status_page;
 mod user_commands;
+mod configured_ensemble;
+mod handshake_storm;
+mod migration;
+mod refusals;
 
 use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};
 use std::ops::Deref;
