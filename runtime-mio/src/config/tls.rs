@@ -20,10 +20,12 @@ pub(super) fn take_tls(
 ) -> Result<Option<TlsConfig>, ConfigError> {
     let Some(settings) = take_settings(root, path)? else { return Ok(None) };
     // A pipe cannot be read again, and the program may change its working directory later.
-    Ok(Some(match path.filter(|path| path.is_file()).and_then(|path| std::path::absolute(path).ok()) {
-        Some(path) => TlsConfig::following(settings, move || read_again(&path)),
-        None => TlsConfig::from_settings(settings),
-    }))
+    Ok(Some(
+        match path.filter(|path| path.is_file()).and_then(|path| std::path::absolute(path).ok()) {
+            Some(path) => TlsConfig::following(settings, move || read_again(&path)),
+            None => TlsConfig::from_settings(settings),
+        },
+    ))
 }
 
 /// For types without TLS settings. A node that ignored them would run in plain text.

@@ -172,12 +172,12 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) fn start(writer: Options, lock_holder: Options, prefix: &'static str) -> Self {
-        let session = SessionOptions::new(TEST_TIMEOUT);
+        let session = || SessionOptions::new(TEST_TIMEOUT);
         let key = zabkeeper_core::api::Path::parse(&format!("{prefix}/lock")).unwrap();
         let lock =
-            Lock::open(lock_holder.session(session), &key, Vec::new().into(), Some(TEST_TIMEOUT));
+            Lock::open(lock_holder.session(session()), &key, Vec::new().into(), Some(TEST_TIMEOUT));
         let lock = lock.unwrap().expect("the lock is free");
-        let client = kv::Client::open(writer.session(session)).unwrap();
+        let client = kv::Client::open(writer.session(session())).unwrap();
         let (writes, is_stopped) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let writer = thread::spawn({
             let (writes, is_stopped) = (Arc::clone(&writes), Arc::clone(&is_stopped));

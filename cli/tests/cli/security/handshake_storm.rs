@@ -83,6 +83,9 @@ fn four_thousand_handshakes_at_once_all_succeed_without_an_election() {
         }
     }
     let log = ensemble.log(leader.unwrap());
-    assert!(!log.contains("too many connections wait") && !log.contains("most unfinished"), "{log}");
+    assert!(
+        !log.contains("too many connections wait") && !log.contains("most unfinished"),
+        "{log}"
+    );
     assert_eq!(statuses(&ensemble).map(|it| it.current), before.map(|it| it.current));
 }

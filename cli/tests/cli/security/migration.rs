@@ -44,7 +44,8 @@ fn migration_to_tls_and_access_control_loses_no_write() {
     plain_load.wait_for_writes();
 
     let forgotten = NODES.map(|node| {
-        let mut conn = Connector::default().connect(&ensemble.endpoint(node), TEST_TIMEOUT).unwrap();
+        let mut conn =
+            Connector::default().connect(&ensemble.endpoint(node), TEST_TIMEOUT).unwrap();
         conn.exchange(&encode(Op::Status), Kind::Reply, TEST_TIMEOUT, |_| Some(())).unwrap();
         conn
     });

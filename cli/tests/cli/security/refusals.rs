@@ -12,7 +12,9 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use zabkeeper_client::parts::Connector;
-use zabkeeper_client::parts::tls::{DialConfig, client_config_builder, node_name, read_roots, user_name};
+use zabkeeper_client::parts::tls::{
+    DialConfig, client_config_builder, node_name, read_roots, user_name,
+};
 use zabkeeper_client::{Tls, kv};
 use zabkeeper_core::api::{
     AccessCommand, AccessMode, Command, Op, OperatorRequest, Path, Query, Refusal, RequestResult,
@@ -57,7 +59,10 @@ fn check_strangers(ensemble: &ConfiguredEnsemble, endpoint: &str) {
     let ops = [
         Op::Status,
         Op::Operator(Box::new(OperatorRequest::Identify)),
-        Op::Read { query: Query::Get { path: path.clone() }, level: ReadLevel::Local(Revision::ZERO) },
+        Op::Read {
+            query: Query::Get { path: path.clone() },
+            level: ReadLevel::Local(Revision::ZERO),
+        },
         Op::Write(Command::Set { path, value: b"changed".as_slice().into() }),
         Op::Write(Command::Access(AccessCommand::SetMode(AccessMode::LogOnly).into())),
     ];
@@ -135,11 +140,13 @@ fn check_joining_node(ensemble: &ConfiguredEnsemble) {
     let (address, data_dir) = (ensemble.endpoint(3), ensemble.dir().join("joining"));
     let mut command = zabkeeper_command(&["server", "--watch-stdin", "--address", &address]);
     command.args(["--join", &ensemble.endpoint(0), "--data-dir", path_str(&data_dir)]);
-    let joining = TestProcess::start_reading_stderr(command.env("ZABKEEPER_TLS", ensemble.tls_dir("n0")));
+    let joining =
+        TestProcess::start_reading_stderr(command.env("ZABKEEPER_TLS", ensemble.tls_dir("n0")));
     joining.wait_for_line(|line| line.contains("waiting to be added"));
     check_strangers(ensemble, &address);
     let identify = Op::Operator(Box::new(OperatorRequest::Identify));
-    let result = Connector::from(ensemble.tls("admin")).request_once(&address, identify, TEST_TIMEOUT);
+    let result =
+        Connector::from(ensemble.tls("admin")).request_once(&address, identify, TEST_TIMEOUT);
     assert!(matches!(result, Ok(RequestResult::Done { .. })), "{result:?}");
 }
 
@@ -156,7 +163,8 @@ fn check_expiry_while_connected(ensemble: &ConfiguredEnsemble) {
         reply.is_ok()
     });
     ensemble.wait_for_log(0, &["audit: disconnected the client", "has expired"]);
-    let reply = open_conn.unwrap().exchange(&encode(Op::Status), Kind::Reply, TEST_TIMEOUT, |_| Some(()));
+    let reply =
+        open_conn.unwrap().exchange(&encode(Op::Status), Kind::Reply, TEST_TIMEOUT, |_| Some(()));
     assert!(reply.is_err());
 }
 

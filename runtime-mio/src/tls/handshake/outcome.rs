@@ -58,7 +58,8 @@ pub(crate) struct TlsSession {
 pub(crate) enum DialError {
     /// Nothing listens at the address.
     Refused,
-    /// The other side has closed the connection without sending a byte, as a node without TLS does.
+    /// The other side has answered in plain text, or has closed the connection without sending a
+    /// byte, as a node without TLS does.
     NoTls,
     Failed,
 }

@@ -18,6 +18,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use zabkeeper_client::parts::tls::TlsFailure;
 use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_core::types::ConnId;
 
@@ -321,6 +322,13 @@ impl Worker {
 
     fn refuse(&mut self, id: usize, error: &rustls::Error) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
+        if let Some(dial_id) = connection.dial_id
+            && TlsFailure::Protocol(error.clone()).suggests_plain_text()
+        {
+            self.remove(id);
+            self.emit(Lane::Nodes, Outcome::Dialed(dial_id, Err(DialError::NoTls)));
+            return;
+        }
         if let Stage::Handshaking(exchange) =
             std::mem::replace(&mut connection.stage, Stage::Queued)
         {
