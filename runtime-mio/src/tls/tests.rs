@@ -170,7 +170,7 @@ fn embedded_node_changes_its_mode_and_keeps_the_zookeeper_port_out_of_require() 
         let id = NodeId::new(1);
         let members = Membership::initial([(id, Member::initial(election, message))].into());
         let mut options =
-            ServerOptions::new(id, members.into(), request.clone(), dir.path().join("data"));
+            ServerOptions::new(id, members.into(), request.clone(), dir.path().join(&request));
         if has_zookeeper_port {
             options = options.with_zookeeper(ZooKeeperConfig::new("127.0.0.1:0"));
         }
