@@ -23,7 +23,6 @@ mod disk;
 mod election;
 mod event_loop;
 mod exit_reason;
-mod gauges;
 mod handle;
 mod join;
 mod listeners;

@@ -2,6 +2,7 @@
 
 pub(crate) mod access_mode;
 pub(crate) mod disk_space;
+pub(crate) mod gauges;
 pub(crate) mod loop_timing;
 pub(crate) mod observation;
 pub(crate) mod telemetry;

@@ -1,12 +1,12 @@
 //! Collects the state of a running node for monitoring.
 
-use super::client::handler::ClientHandler;
-use super::context::Context;
-use super::monitoring::observation::Observation;
+use super::observation::Observation;
 use crate::metrics::Gauge;
+use crate::server::client::handler::ClientHandler;
+use crate::server::context::Context;
 use zabkeeper_core::replica::application::Application;
 
-pub(super) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
+pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
     let status = cx.status();
     let details = handler.status_details(cx);
     let tls = details.tls.as_ref();
