@@ -30,7 +30,7 @@ impl Connector {
         if let Some(refusal) = authenticate(&mut conn, token, timeout)? {
             return Ok(RequestResult::Refused(refusal));
         }
-        conn.exchange(&encode(op), Kind::Reply, timeout, decode_result)
+        conn.exchange(&encode(op, timeout), Kind::Reply, timeout, decode_result)
     }
 
     /// The id of a node's data directory, and the details of its status. They are empty before
@@ -42,7 +42,7 @@ impl Connector {
     ) -> io::Result<(Incarnation, StatusDetails)> {
         let (mut conn, token) = self.connect_with_token(endpoint, timeout)?;
         authenticate(&mut conn, token, timeout)?;
-        conn.exchange(&encode(Op::Status), Kind::Reply, timeout, decode_status_details)
+        conn.exchange(&encode(Op::Status, timeout), Kind::Reply, timeout, decode_status_details)
     }
 
     /// The status of the node at `addr`, which is an address of `endpoint`, if it arrives before
@@ -56,7 +56,7 @@ impl Connector {
         let remaining_time = || deadline.checked_duration_since(Instant::now());
         let (mut conn, token) = self.connect_addr(endpoint, addr, deadline).ok()?;
         authenticate(&mut conn, token, remaining_time()?).ok()?;
-        let request = encode(Op::Status);
+        let request = encode(Op::Status, remaining_time()?);
         match conn.exchange(&request, Kind::Reply, remaining_time()?, decode_result).ok()? {
             RequestResult::Done { response: Response::Status(status), .. } => Some(status),
             _ => None,
@@ -73,7 +73,12 @@ fn authenticate(
     if token.is_none() {
         return Ok(None);
     }
-    match conn.exchange(&encode(Op::Authenticate(token)), Kind::Reply, timeout, decode_result)? {
+    match conn.exchange(
+        &encode(Op::Authenticate(token), timeout),
+        Kind::Reply,
+        timeout,
+        decode_result,
+    )? {
         RequestResult::Done { response: Response::Access(response), .. }
             if matches!(*response, AccessResponse::Authenticated(_)) =>
         {
@@ -84,9 +89,11 @@ fn authenticate(
     }
 }
 
-fn encode(op: Op) -> Vec<u8> {
+/// The node needs the timeout, because it asks the leader about a user that it does not know yet.
+fn encode(op: Op, timeout: Duration) -> Vec<u8> {
+    let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     let mut bytes = Vec::new();
-    encode_request(&ClientRequest { id: 1, timeout_ms: 0, op }, &mut bytes);
+    encode_request(&ClientRequest { id: 1, timeout_ms, op }, &mut bytes);
     bytes
 }
 
@@ -135,7 +142,7 @@ mod tests {
     fn a_connection_that_is_closed_before_the_reply_is_an_error() {
         let (listener, endpoint) = listen();
         thread::spawn(move || {
-            let mut request = encode(identify_op());
+            let mut request = encode(identify_op(), TIMEOUT);
             listener.accept().unwrap().0.read_exact(&mut request).unwrap();
         });
         let error =
