@@ -8,6 +8,7 @@ mod clients;
 mod configured_ensemble;
 mod dev_command;
 mod handshake_storm;
+pub(crate) mod https;
 mod member_commands;
 mod migration;
 mod openssl;
@@ -15,7 +16,6 @@ mod peers;
 mod refusals;
 mod status_page;
 mod user_commands;
-pub(crate) mod https;
 
 use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};
 use std::ops::Deref;
