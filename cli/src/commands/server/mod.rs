@@ -204,7 +204,7 @@ fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
     let mut retry = StartupRetry::new(BIND_TIMEOUT);
     loop {
         match bind_node(&options) {
-            Ok(BoundNode::Member(sockets)) => return Server::start_bound(options, sockets),
+            Ok(BoundNode::Member(sockets)) => return Server::start_bound(options, *sockets),
             Ok(BoundNode::Joining(joining)) => {
                 let joining = if is_learner { joining.as_learner() } else { *joining };
                 let address = joining.request_addr();
@@ -232,7 +232,7 @@ fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
 
 /// A node whose sockets are already bound.
 enum BoundNode {
-    Member(Sockets),
+    Member(Box<Sockets>),
     Joining(Box<JoiningNode>),
 }
 
@@ -255,7 +255,7 @@ fn bind_node(options: &ServerOptions) -> Result<BoundNode, StartError> {
     if let Some(zookeeper) = options.zookeeper() {
         sockets = sockets.with_zookeeper(zookeeper.clone())?;
     }
-    Ok(BoundNode::Member(sockets))
+    Ok(BoundNode::Member(Box::new(sockets)))
 }
 
 /// The addresses of the node, for the ready line.

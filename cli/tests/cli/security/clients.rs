@@ -14,7 +14,7 @@ const SHORT_LOAD: [&str; 7] = ["bench", "--keys", "20", "--duration", "300ms", "
 #[test]
 fn the_library_and_bench_authenticate_and_name_the_cause_of_a_refusal() {
     let ensemble = SecureEnsemble::start(&["--nodes", "1"]);
-    access_example::run(&ensemble.endpoints(), &ensemble.tls_dir("admin")).unwrap();
+    access_example::run(ensemble.endpoints(), &ensemble.tls_dir("admin")).unwrap();
 
     let user_dir = ensemble.add_user("load", &["read,write:/bench"]);
     ensemble.succeed(&["access", "on"]);
