@@ -97,7 +97,7 @@ pub mod parts {
     #[cfg(feature = "tls")]
     pub mod tls {
         pub use crate::net::tls::certificate::CertificateInfo;
-        pub use crate::net::tls::config::{client_config_builder, provider};
+        pub use crate::net::tls::config::{check_chain_length, client_config_builder, provider};
         pub use crate::net::tls::ensemble_name::{
             EnsembleName, NameHolder, authority_name, node_name, user_name,
         };

@@ -95,6 +95,9 @@ impl Credentials {
         let roots = Roots::parse(&files.ca).map_err(|error| TlsError::new("Tls.Ca", error))?;
         let client_roots = files.client_ca.as_ref().map(Roots::parse).transpose();
         let client_roots = client_roots.map_err(|error| TlsError::new("Tls.ClientCa", error))?;
+        if let Some(client_roots) = &client_roots {
+            check_independence(client_roots, &roots)?;
+        }
         let identity = files.parse_identity()?;
         let names = normalize(&identity.info.names);
         let ensemble = settings.ensemble.as_deref().or(previous_ensemble);
@@ -126,6 +129,24 @@ impl Credentials {
             summary: CertificateSummary { ensemble, lifetime, names },
             trust,
         })
+    }
+}
+
+/// An intermediate CA below `Ca` could issue nodes: clients would accept them at once, and nodes as
+/// soon as it is no longer listed in `ClientCa`.
+fn check_independence(client_roots: &Roots, roots: &Roots) -> Result<(), TlsError> {
+    let is_in_ca = |subject: &str| roots.certificates.iter().any(|root| root.subject == subject);
+    let mut client_cas = client_roots.certificates.iter();
+    match client_cas.find(|it| !is_in_ca(&it.subject) && is_in_ca(&it.issuer)) {
+        None => Ok(()),
+        Some(subordinate) => Err(TlsError::new(
+            "Tls.ClientCa",
+            format_args!(
+                "{} is signed by a CA in Tls.Ca, so it could issue nodes; put the intermediate CA \
+                 of the nodes into Tls.Ca instead of the root, or use an unrelated CA",
+                subordinate.subject
+            ),
+        )),
     }
 }
 

@@ -160,9 +160,9 @@ impl NodeTls {
         self.credentials().trust.identify(chain, UnixTime::now()).unwrap_or_default()
     }
 
-    /// True if a chain is a node's, with the current CAs and time.
+    /// True if the current CAs accept the chain of an existing connection or key as a node's.
     pub(crate) fn still_trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
-        self.identify(chain) == VerifiedIdentity::Node
+        self.credentials().trust.has_trusted_node_issuer(chain)
     }
 
     /// True if the node's certificate is valid for a host name.

@@ -6,6 +6,7 @@ use crate::certs::{Authority, Credentials, Validity};
 use crate::config::{ServerOptions, ZooKeeperConfig};
 use crate::server::{Server, Sockets, StartError};
 use mio::{Poll, Token, Waker};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::ClientConnection;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -275,4 +276,75 @@ fn dial_tells_a_node_without_tls_from_a_closed_port() {
     let closed = TcpListener::bind("127.0.0.81:0").unwrap().local_addr().unwrap();
     port.handshakes.dial(ConnId::new(2), closed);
     assert_eq!(dial_error(), Some(DialError::Refused));
+}
+
+#[test]
+fn long_chain_is_refused_although_it_contains_a_valid_path() {
+    let ca = authority("main");
+    let (_dir, config) = install(&node(&ca));
+    let tls = config.open().unwrap();
+    let mut padded = chain(&client(&ca, "admin"));
+    padded.resize(5, CertificateDer::from(vec![0]));
+    assert_eq!(tls.identify(&padded), VerifiedIdentity::Admin);
+    padded.push(CertificateDer::from(vec![0]));
+    assert_eq!(tls.identify(&padded), VerifiedIdentity::Anonymous);
+}
+
+#[test]
+fn expiry_ends_no_trust_in_a_connected_node_but_another_ca_does() {
+    let ca = authority("main");
+    let (_dir, config) = install(&node(&ca));
+    let tls = config.open().unwrap();
+    let past = Validity::between(SystemTime::UNIX_EPOCH, SystemTime::now() - TIMEOUT);
+    let expired = chain(&ca.issue_node(&[], past).unwrap());
+    assert_eq!(tls.identify(&expired), VerifiedIdentity::Anonymous);
+    assert!(tls.still_trusts(&expired));
+    assert!(!tls.still_trusts(&chain(&authority("main").issue_node(&[], past).unwrap())));
+}
+
+/// A CA of another PKI, with its certificate as PEM.
+fn foreign_ca(
+    name: &str,
+    parent: Option<&Issuer<'_, KeyPair>>,
+) -> (Issuer<'static, KeyPair>, String) {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().unwrap();
+    let certificate = match parent {
+        Some(parent) => params.signed_by(&key, parent),
+        None => params.self_signed(&key),
+    };
+    (Issuer::new(params, key), certificate.unwrap().pem())
+}
+
+#[test]
+fn uri_does_not_count_as_a_dns_name() {
+    let ca = authority("main");
+    let (dir, config) = install(&node(&ca));
+    let (foreign, foreign_pem) = foreign_ca("root", None);
+    fs::write(dir.path().join("ca.crt"), ca.ca_pem() + &foreign_pem).unwrap();
+    let tls = config.open().unwrap();
+    let identify = |name| {
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = vec![name];
+        let certificate = params.signed_by(&KeyPair::generate().unwrap(), &foreign).unwrap();
+        tls.identify(&[certificate.into()])
+    };
+    let name = || "node.main.zabkeeper.internal".try_into().unwrap();
+    assert_eq!(identify(SanType::DnsName(name())), VerifiedIdentity::Node);
+    assert_eq!(identify(SanType::URI(name())), VerifiedIdentity::Anonymous);
+}
+
+#[test]
+fn client_ca_that_the_ca_has_signed_is_refused() {
+    let ca = authority("main");
+    let (dir, config) = install(&node(&ca));
+    let (root, root_pem) = foreign_ca("root", None);
+    let client_ca = dir.path().join("clients.crt");
+    fs::write(&client_ca, foreign_ca("clients", Some(&root)).1).unwrap();
+    let config = config.with_client_ca(client_ca);
+    config.check().unwrap();
+    fs::write(dir.path().join("ca.crt"), ca.ca_pem() + &root_pem).unwrap();
+    assert_eq!(config.check().unwrap_err().field(), "Tls.ClientCa");
 }

@@ -9,7 +9,8 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{AlertDescription, CertificateError, Error, OtherError, RootCertStore};
 use std::fmt;
 use std::sync::Arc;
-use zabkeeper_client::parts::tls::{CertificateInfo, describe_error, provider};
+use std::time::Duration;
+use zabkeeper_client::parts::tls::{CertificateInfo, check_chain_length, describe_error, provider};
 use zabkeeper_core::api::VerifiedIdentity;
 
 pub(super) type Verdict = Result<VerifiedIdentity, Error>;
@@ -28,6 +29,7 @@ impl Issuers {
     /// Checks signatures, validity and the usage `clientAuth`, which nodes also need.
     pub(super) fn verify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
         let (holder, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        check_chain_length(intermediates)?;
         self.0.verify_client_cert(holder, intermediates, now).map(drop)
     }
 }
@@ -90,12 +92,24 @@ impl Trust {
         Err(wrong_name(self.names.describe_missing_node_name(&names)))
     }
 
+    /// True if a node's chain is valid, or was until it expired. A node keeps its connections and
+    /// keys after it has renewed its certificate, and closing them could cost a leader its quorum.
+    pub(super) fn has_trusted_node_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let now = unix_time();
+        let ends = chain.iter().filter_map(|der| CertificateInfo::parse(der));
+        let ends = ends.filter_map(|info| u64::try_from(info.not_after).ok());
+        std::iter::once(now).chain(ends.filter(|end| *end < now)).any(|seconds| {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            self.identify_node(chain, time).is_ok()
+        })
+    }
+
     fn verify_issuer(
         &self,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<Eligibility, Error> {
-        // `ClientCa` comes first, because it may be an intermediate CA below `Ca`.
+        // `ClientCa` comes first, because `Ca` may have signed it as well.
         let client_error = match self.client_only_issuers.as_ref().map(|it| it.verify(chain, now)) {
             Some(Ok(())) => return Ok(Eligibility { may_be_node: false, has_client_issuer: true }),
             Some(Err(error)) => Some(error),

@@ -64,12 +64,13 @@ impl CertificateInfo {
     }
 
     fn add_name(&mut self, name: &GeneralName<'_>) {
+        // The constraints of a CA apply to one kind of name, so neither may pass for the other.
         match *name {
-            GeneralName::DNSName(name) => {
+            GeneralName::DNSName(name) if !name.contains(':') => {
                 self.names.push(name.to_owned());
                 self.dns_names.push(name.to_owned());
             }
-            GeneralName::URI(uri) => self.names.push(uri.to_owned()),
+            GeneralName::URI(uri) if uri.contains(':') => self.names.push(uri.to_owned()),
             GeneralName::IPAddress(bytes) => {
                 if let Ok(octets) = <[u8; 4]>::try_from(bytes) {
                     self.ip_addresses.push(octets.into());

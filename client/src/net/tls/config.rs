@@ -7,10 +7,44 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, OtherError,
+    RootCertStore, SignatureScheme,
 };
+use std::fmt;
 use std::sync::{Arc, LazyLock};
+
+/// Maximum number of certificates that the other side may present, including its own.
+const MAX_CHAIN_CERTIFICATES: usize = 5;
+
+/// Must precede the verification of a chain. The search for a path to a CA tries every order of the
+/// intermediates, so a stranger could otherwise keep the verifier busy for seconds.
+pub fn check_chain_length(intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+    if intermediates.len() < MAX_CHAIN_CERTIFICATES {
+        return Ok(());
+    }
+    Err(CertificateError::Other(OtherError(Arc::new(ChainTooLong))).into())
+}
+
+struct ChainTooLong;
+
+impl fmt::Display for ChainTooLong {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the chain has more than {MAX_CHAIN_CERTIFICATES} certificates; keep only the \
+             intermediate CAs that it needs"
+        )
+    }
+}
+
+/// rustls displays such errors with `Debug`.
+impl fmt::Debug for ChainTooLong {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl std::error::Error for ChainTooLong {}
 
 /// The algorithms of `ring` for TLS 1.3. Key exchange does not offer P-384, which takes four times
 /// as long as X25519.
@@ -56,6 +90,7 @@ impl ServerCertVerifier for ExactNameVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        check_chain_length(intermediates)?;
         let result =
             self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         let info = CertificateInfo::parse(end_entity).ok_or(CertificateError::BadEncoding)?;

@@ -41,14 +41,32 @@ impl AddressGroups {
         self.groups.get(&addr).map_or(0, BTreeSet::len)
     }
 
+    /// Among equally large groups, the address must not decide: a node's could always lose.
+    fn oldest_of_largest(&self) -> Option<usize> {
+        let max_len = self.largest()?.len();
+        let largest = self.groups.values().filter(|group| group.len() == max_len);
+        largest.filter_map(BTreeSet::first).min().copied()
+    }
+
     fn largest(&self) -> Option<&BTreeSet<usize>> {
         let (_, addr) = self.addresses_by_size.last()?;
         self.groups.get(addr)
     }
 }
 
+/// Which connections give way at a limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum EvictionPolicy {
+    /// For clients, who come in crowds. The older connections of a crowd are about to finish.
+    FairShare,
+    /// For nodes, which are few and quick. An old connection belongs to a stranger, who may share
+    /// the address of a node.
+    OldestFirst,
+}
+
 /// The connections of one port.
 pub(super) struct Admission {
+    policy: EvictionPolicy,
     max_connections: usize,
     max_handshakes: usize,
     all: AddressGroups,
@@ -67,19 +85,26 @@ pub(super) struct Turn {
 }
 
 impl Admission {
-    pub(super) fn new(max_connections: usize, max_handshakes: usize) -> Self {
+    pub(super) fn new(
+        policy: EvictionPolicy,
+        max_connections: usize,
+        max_handshakes: usize,
+    ) -> Self {
         let [all, queued, active] = Default::default();
-        Self { max_connections, max_handshakes, all, queued, active, last_served: None }
+        Self { policy, max_connections, max_handshakes, all, queued, active, last_served: None }
     }
 
-    /// Adds a connection. If there are too many then, returns the one to close: the newest of the
-    /// address with the most. In a crowd, the older ones are about to finish.
+    /// Adds a connection. If there are too many then, returns the one to close, which comes from
+    /// the address with the most.
     pub(super) fn add(&mut self, addr: IpAddr, id: usize) -> Option<usize> {
         self.all.insert(addr, id);
         if self.all.len <= self.max_connections {
             return None;
         }
-        self.all.largest()?.last().copied()
+        match self.policy {
+            EvictionPolicy::FairShare => self.all.largest()?.last().copied(),
+            EvictionPolicy::OldestFirst => self.all.oldest_of_largest(),
+        }
     }
 
     pub(super) fn enqueue(&mut self, addr: IpAddr, id: usize) {
@@ -97,11 +122,14 @@ impl Admission {
     }
 
     /// If all slots are taken, the address with the most handshakes loses its oldest one, provided
-    /// that this `is_stalled`, and that the waiting address has at least two fewer.
+    /// that this `is_stalled`. For a fair share, the waiting address must have at least two fewer.
     pub(super) fn next_turn(&mut self, is_stalled: impl Fn(usize) -> bool) -> Option<Turn> {
         let mut evicted = None;
         let mut share_limit = usize::MAX;
-        if self.active.len >= self.max_handshakes {
+        let is_full = self.active.len >= self.max_handshakes;
+        if is_full && self.policy == EvictionPolicy::OldestFirst {
+            evicted = Some(self.active.oldest_of_largest().filter(|id| is_stalled(*id))?);
+        } else if is_full {
             let largest = self.active.largest().filter(|group| group.len() > 1)?;
             evicted = Some(largest.first().copied().filter(|id| is_stalled(*id))?);
             share_limit = largest.len() - 1;
@@ -141,7 +169,7 @@ mod tests {
 
     #[test]
     fn crowd_from_one_address_is_served_in_order_without_evictions() {
-        let mut admission = Admission::new(4000, 4);
+        let mut admission = Admission::new(EvictionPolicy::FairShare, 4000, 4);
         enqueue(&mut admission, CROWD, 0..4000);
         for first in (0..4000).step_by(4) {
             assert_eq!(start_all(&mut admission), Vec::from_iter(first..first + 4));
@@ -153,7 +181,7 @@ mod tests {
 
     #[test]
     fn addresses_take_turns() {
-        let mut admission = Admission::new(100, 4);
+        let mut admission = Admission::new(EvictionPolicy::FairShare, 100, 4);
         enqueue(&mut admission, CROWD, 0..50);
         enqueue(&mut admission, OTHER, 50..52);
         assert_eq!(start_all(&mut admission), [0, 50, 1, 51]);
@@ -161,7 +189,7 @@ mod tests {
 
     #[test]
     fn stalled_handshakes_give_way_until_the_shares_are_equal() {
-        let mut admission = Admission::new(100, 4);
+        let mut admission = Admission::new(EvictionPolicy::FairShare, 100, 4);
         enqueue(&mut admission, CROWD, 0..50);
         start_all(&mut admission);
         enqueue(&mut admission, OTHER, 50..60);
@@ -175,8 +203,22 @@ mod tests {
 
     #[test]
     fn address_with_most_connections_loses_one_at_the_limit() {
-        let mut admission = Admission::new(10, 4);
+        let mut admission = Admission::new(EvictionPolicy::FairShare, 10, 4);
         enqueue(&mut admission, CROWD, 0..10);
         assert_eq!(admission.add(OTHER, 10), Some(9));
+    }
+
+    #[test]
+    fn stalled_strangers_give_way_to_a_node_whatever_their_addresses() {
+        let distinct = |id: usize| IpAddr::V4(Ipv4Addr::new(9, 0, 0, id as u8));
+        for stranger_addr in [|_| CROWD, distinct] {
+            let mut admission = Admission::new(EvictionPolicy::OldestFirst, 4, 4);
+            (0..4).for_each(|id| enqueue(&mut admission, stranger_addr(id), id..id + 1));
+            start_all(&mut admission);
+            assert_eq!(admission.add(CROWD, 4), Some(0));
+            admission.enqueue(CROWD, 4);
+            assert_eq!(admission.next_turn(|_| false), None);
+            assert_eq!(admission.next_turn(|_| true), Some(Turn { id: 4, evicted: Some(0) }));
+        }
     }
 }

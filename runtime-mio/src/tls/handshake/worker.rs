@@ -1,7 +1,7 @@
 //! The loop of the handshake thread. Each iteration sorts all new connections into plain text and
 //! TLS, but advances only a few handshakes, so plain text never waits long.
 
-use super::admission::Admission;
+use super::admission::{Admission, EvictionPolicy};
 use super::exchange::{Exchange, ExchangeError};
 use super::outcome::{DialError, Established, Failure, Lane, Outcome, PerLane, TlsSession};
 use super::queues::{Job, Queues};
@@ -77,8 +77,16 @@ impl Worker {
             last_id: 0,
             deadlines: BTreeSet::new(),
             admission: PerLane {
-                nodes: Admission::new(MAX_NODE_CONNECTIONS, MAX_NODE_HANDSHAKES),
-                clients: Admission::new(max_clients, MAX_CLIENT_HANDSHAKES),
+                nodes: Admission::new(
+                    EvictionPolicy::OldestFirst,
+                    MAX_NODE_CONNECTIONS,
+                    MAX_NODE_HANDSHAKES,
+                ),
+                clients: Admission::new(
+                    EvictionPolicy::FairShare,
+                    max_clients,
+                    MAX_CLIENT_HANDSHAKES,
+                ),
             },
             ready: PerLane::default(),
             should_notify: false,
