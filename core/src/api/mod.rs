@@ -21,7 +21,9 @@ mod watch;
 mod zookeeper;
 
 pub use access::audit::AccessDenial;
-pub use access::identity::{Caller, TOKEN_BYTES, Token, TokenDigest, UserId, VerifiedIdentity};
+pub use access::identity::{
+    Caller, Credential, TOKEN_BYTES, Token, TokenDigest, UserId, VerifiedIdentity,
+};
 pub use access::name::{AccessName, AccessNameError};
 pub use access::request::{AccessCommand, AccessQuery};
 pub use access::response::{

@@ -1,6 +1,6 @@
 //! The requests of clients.
 
-use super::access::identity::{Caller, Token};
+use super::access::identity::{Caller, Credential, Token};
 use super::access::request::{AccessCommand, AccessQuery};
 use super::operator::OperatorRequest;
 use super::path::Path;
@@ -67,6 +67,9 @@ pub enum Command {
     /// A command with its sender, which the node adds: no client protocol can express it. It is
     /// always the outermost command. All other commands come from [`Caller::Anonymous`].
     AsCaller(Caller, Box<Self>),
+    /// Replaces [`Command::AsCaller`] if the sender's credential can be revoked. The command has no
+    /// effect unless the credential is still valid when the command is applied.
+    WithCredential(Credential, Box<Self>),
 }
 
 impl Command {
@@ -74,17 +77,24 @@ impl Command {
     pub fn split_caller(&self) -> (Caller, &Self) {
         match self {
             Self::AsCaller(caller, command) => (*caller, command),
+            Self::WithCredential(credential, command) => (credential.caller(), command),
             command => (Caller::Anonymous, command),
         }
+    }
+
+    /// The sender's credential, if it can be revoked.
+    pub const fn credential(&self) -> Option<Credential> {
+        if let Self::WithCredential(credential, _) = self { Some(*credential) } else { None }
     }
 
     /// True if only an ensemble at the [`ACCESS_FEATURE_LEVEL`](super::ACCESS_FEATURE_LEVEL) may log
     /// this command.
     pub fn needs_access_level(&self) -> bool {
         match self {
-            Self::Access(_) | Self::AsCaller(..) | Self::Session(SessionCommand::Claim { .. }) => {
-                true
-            }
+            Self::Access(_)
+            | Self::AsCaller(..)
+            | Self::WithCredential(..)
+            | Self::Session(SessionCommand::Claim { .. }) => true,
             Self::Sequenced(_, command) => command.needs_access_level(),
             _ => false,
         }
@@ -136,6 +146,8 @@ pub enum Query {
     Access(Box<AccessQuery>),
     /// A query with its sender, like [`Command::AsCaller`].
     AsCaller(Caller, Box<Self>),
+    /// A query with its sender's credential, like [`Command::WithCredential`].
+    WithCredential(Credential, Box<Self>),
 }
 
 impl Query {
@@ -143,6 +155,7 @@ impl Query {
     pub fn split_caller(&self) -> (Caller, &Self) {
         match self {
             Self::AsCaller(caller, query) => (*caller, query),
+            Self::WithCredential(credential, query) => (credential.caller(), query),
             query => (Caller::Anonymous, query),
         }
     }

@@ -10,7 +10,7 @@ use super::conn::{
     ServiceLevel,
 };
 use super::limits::NodeBacklog;
-use super::transport::{Transport, status_result};
+use super::transport::Transport;
 use super::zookeeper::requests::ZkInterruption;
 use crate::api::{Caller, Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
 use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
@@ -359,6 +359,7 @@ impl Service {
         transport: &mut impl Transport,
     ) {
         let slot = slot_index(conn_id);
+        let credential = self.credential_of(conn_id, caller);
         match request.inbound.op {
             Ok(Op::Write(command)) => {
                 // The size of a write does not count towards the connection's memory usage, since
@@ -367,9 +368,10 @@ impl Service {
                 pending.is_write = true;
                 pending.operation = command_name(&command);
                 mutant!(CheckedOnReceipt: caller = super::access::requests::caller_after_check_on_receipt(caller, &command, transport.access()));
+                mutant!(CheckedOnReceipt: credential = self.credential_of(conn_id, caller));
                 let caller = self.logged_caller(caller);
                 pending.request_id =
-                    self.outbox.submit_write(slot, request.deadline, caller, &command);
+                    self.outbox.submit_write(slot, request.deadline, caller, credential, &command);
                 if let Some(change) = access_command(&command) {
                     pending.memory_bytes =
                         self.audit_change(conn_id, pending.request_id, change, transport.access());
@@ -384,16 +386,19 @@ impl Service {
                 if pending.result.is_none() {
                     pending.is_read = true;
                     pending.operation = query_name(&query);
-                    let query = query_as(caller, query);
+                    let query = match credential {
+                        Some(credential) => Query::WithCredential(credential, Box::new(query)),
+                        None => query_as(caller, query),
+                    };
                     pending.request_id =
                         self.outbox.submit_read(slot, request.deadline, query, level);
                 }
             }
-            Ok(Op::Status) => pending.result = Some(status_result(transport.status())),
+            Ok(Op::Status) => pending.result = Some(self.status_for(caller, transport)),
             Ok(Op::Operator(operator_request)) => {
                 pending.result =
                     Some(match transport.execute_operator_request(*operator_request) {
-                        Ok(()) => status_result(transport.status()),
+                        Ok(()) => self.status_for(caller, transport),
                         Err(rejection) => *rejection,
                     });
             }

@@ -5,7 +5,7 @@ use super::Service;
 use super::access::operations::{
     FORGED_REQUEST_MESSAGE, access_command, is_forged, query_as, without_sequence,
 };
-use super::delayed_writes::{DelayedWrite, DelayedWrites};
+use super::delayed_writes::{DelayedWrite, DelayedWrites, LocalWrite};
 use super::outbox::LOCAL_REQUEST_SLOT;
 use super::transport::{InboundRequest, status_result};
 use crate::api::{Caller, Command, Op, Refusal, RequestResult, Response, WatchStatus};
@@ -33,14 +33,9 @@ impl Service {
                 let reason = FORGED_REQUEST_MESSAGE.into();
                 self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
             }
-            Ok(Op::Write(command)) if self.must_delay_local_write() => {
-                let (query, level) = (self.empty_query(), ReadLevel::Linearizable);
-                let read_id = self.outbox.submit_read(LOCAL_REQUEST_SLOT, deadline, query, level);
-                let write =
-                    DelayedWrite { awaited_read: Some(read_id), caller_id, deadline, command };
-                self.delayed_local_writes.writes.push_back(write);
+            Ok(Op::Write(command)) => {
+                self.accept_local_write(LocalWrite { caller_id, deadline, command });
             }
-            Ok(Op::Write(command)) => self.submit_local_write(caller_id, deadline, &command),
             Ok(Op::Read { query, level }) => {
                 let query = query_as(Caller::Process, query);
                 let request_id =
@@ -62,47 +57,85 @@ impl Service {
         }
     }
 
-    fn must_delay_local_write(&self) -> bool {
+    fn accept_local_write(&mut self, write: LocalWrite) {
         let policy = self.access.policy;
         let is_level_doubtful =
             !policy.supports_users && !self.delayed_local_writes.has_seen_fresh_state;
-        policy.requires_authentication && is_level_doubtful || !self.delayed_local_writes.is_empty()
-    }
-
-    pub(super) fn submit_delayed_local_writes(&mut self) {
-        while self.delayed_local_writes.has_ready_write()
-            && let Some(write) = self.delayed_local_writes.writes.pop_front()
-        {
-            self.submit_local_write(write.caller_id, write.deadline, &write.command);
+        let needs_level = policy.requires_authentication || write.command.needs_access_level();
+        let awaited_read = (is_level_doubtful && needs_level).then(|| {
+            let (query, level) = (self.empty_query(), ReadLevel::Linearizable);
+            self.outbox.submit_read(LOCAL_REQUEST_SLOT, write.deadline, query, level)
+        });
+        let delayed = DelayedWrite { awaited_read, refused_request: None, write };
+        if self.delayed_local_writes.is_empty() && self.is_ready(&delayed) {
+            self.submit_local_write(delayed.write);
+        } else {
+            self.delayed_local_writes.writes.push_back(delayed);
         }
     }
 
-    fn submit_local_write(&mut self, caller_id: u64, deadline: Instant, command: &Command) {
-        let is_access_change = access_command(command).is_some();
+    fn is_ready(&self, delayed: &DelayedWrite) -> bool {
+        let could_overtake = !self.delayed_local_writes.anonymous.is_empty()
+            && self.local_caller(&delayed.write.command) != Caller::Anonymous;
+        delayed.awaited_read.is_none() && !could_overtake
+    }
+
+    pub(super) fn has_ready_local_write(&self) -> bool {
+        self.delayed_local_writes.writes.front().is_some_and(|delayed| self.is_ready(delayed))
+    }
+
+    pub(super) fn submit_delayed_local_writes(&mut self) {
+        while self.has_ready_local_write()
+            && let Some(delayed) = self.delayed_local_writes.writes.pop_front()
+        {
+            self.submit_local_write(delayed.write);
+        }
+    }
+
+    /// Without security settings, the log remains as it was.
+    fn local_caller(&self, command: &Command) -> Caller {
+        let needs_caller = access_command(command).is_some()
+            || self.access.policy.requires_authentication
+            || self.access.table_version != Revision::ZERO;
+        if needs_caller { self.logged_caller(Caller::Process) } else { Caller::Anonymous }
+    }
+
+    fn submit_local_write(&mut self, write: LocalWrite) {
+        let LocalWrite { caller_id, deadline, ref command } = write;
         if command.needs_access_level() && !self.access.policy.supports_users {
             self.local_replies.push_back((caller_id, RequestResult::Refused(Refusal::Unsupported)));
             return;
         }
-        // Without security settings, the log remains as it was.
-        let needs_caller = is_access_change
-            || self.access.policy.requires_authentication
-            || self.access.table_version != Revision::ZERO;
-        let caller =
-            if needs_caller { self.logged_caller(Caller::Process) } else { Caller::Anonymous };
-        let request_id = self.outbox.submit_write(LOCAL_REQUEST_SLOT, deadline, caller, command);
+        let caller = self.local_caller(command);
+        let request_id =
+            self.outbox.submit_write(LOCAL_REQUEST_SLOT, deadline, caller, None, command);
         self.local_requests.insert(request_id, caller_id);
         if let Some(change) = access_command(command) {
             self.audit_local_change(request_id, change);
         }
+        if caller == Caller::Anonymous {
+            self.delayed_local_writes.anonymous.push_back((request_id, write));
+        }
+    }
+
+    /// Handles a request that access control has refused, so that it had no effect. Returns false
+    /// unless it is a write of this process without a caller.
+    pub(super) fn repeat_local_write_with_caller(&mut self, request_id: RequestId) -> bool {
+        let Some(write) = self.delayed_local_writes.take_anonymous(request_id) else {
+            return false;
+        };
+        self.local_requests.remove(&request_id);
+        self.delayed_local_writes.requeue(request_id, write);
+        true
     }
 
     fn on_awaited_read_result(&mut self, read_id: RequestId, result: RequestResult<Response>) {
-        let DelayedWrites { writes, has_seen_fresh_state } = &mut self.delayed_local_writes;
+        let DelayedWrites { writes, has_seen_fresh_state, .. } = &mut self.delayed_local_writes;
         let Some(index) = writes.iter().position(|it| it.awaited_read == Some(read_id)) else {
             return;
         };
         if !matches!(result, RequestResult::Done { .. }) {
-            self.local_replies.extend(writes.remove(index).map(|write| (write.caller_id, result)));
+            self.local_replies.extend(writes.remove(index).map(|it| (it.write.caller_id, result)));
         } else if let Some(write) = writes.get_mut(index) {
             write.awaited_read = None;
             *has_seen_fresh_state = true;
@@ -112,6 +145,7 @@ impl Service {
     /// Cancels a request of this process itself.
     pub fn cancel_local(&mut self, request_id: RequestId) {
         if self.local_requests.remove(&request_id).is_some() {
+            self.delayed_local_writes.take_anonymous(request_id);
             self.outbox.cancel(request_id);
             self.access.audit.on_result(request_id, &RequestResult::Unknown);
         }
@@ -132,6 +166,7 @@ impl Service {
             self.on_awaited_read_result(request_id, result);
             return;
         };
+        self.delayed_local_writes.take_anonymous(request_id);
         // A watch without a connection ends with its first reply. To get further changes, the
         // caller must repeat the request.
         if let RequestResult::Done { response: Response::Changes(report), .. } = &mut result

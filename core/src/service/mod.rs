@@ -286,7 +286,7 @@ impl Service {
             || self.status_only_conns.len() > self.limits.status_only
             || self.has_excess_unauthenticated_conns()
             || self.has_unchecked_access()
-            || self.delayed_local_writes.has_ready_write()
+            || self.has_ready_local_write()
     }
 
     /// Takes the requests for the replica, in order.

@@ -1,6 +1,6 @@
 //! Collects the service's input for the replica, and numbers the requests.
 
-use crate::api::{Caller, Command, Query};
+use crate::api::{Caller, Command, Credential, Query};
 use crate::replica::{ClientRequest, Request};
 use crate::types::{Instant, ReadLevel, RequestId, SessionId};
 use alloc::vec::Vec;
@@ -41,12 +41,16 @@ impl ReplicaOutbox {
         slot: usize,
         deadline: Instant,
         caller: Caller,
+        credential: Option<Credential>,
         command: &Command,
     ) -> RequestId {
         // Encode the command into a reused buffer, and then copy it. So the request needs only one
         // allocation, of exactly the right size.
         self.encode_buffer.clear();
-        command.encode_as(caller, &mut self.encode_buffer);
+        match credential {
+            Some(credential) => command.encode_with(credential, &mut self.encode_buffer),
+            None => command.encode_as(caller, &mut self.encode_buffer),
+        }
         let request = Request::Write(self.encode_buffer.as_slice().into());
         self.submit(slot, deadline, request)
     }

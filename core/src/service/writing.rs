@@ -5,7 +5,7 @@ use super::conn::{BlockedOn, PendingRequest};
 use super::outbox::{LOCAL_REQUEST_SLOT, conn_slot_of};
 use super::transport::{Reply, Transport};
 use super::{Service, WatcherId};
-use crate::api::{RequestResult, Response, SessionError};
+use crate::api::{AccessError, AccessResponse, RequestResult, Response, SessionError};
 use crate::types::{ConnId, Instant, RequestId};
 
 impl Service {
@@ -15,8 +15,20 @@ impl Service {
             self.applied_revision = self.applied_revision.max(*revision);
         }
         let slot = conn_slot_of(request_id);
-        if matches!(result, RequestResult::Done { response: Response::Audited(_), .. }) {
-            result = self.extract_denial(self.conns.id_at_slot(slot), request_id, result);
+        match &result {
+            RequestResult::Done { response: Response::Audited(audited), .. } => {
+                if audited.0.is_enforced && self.repeat_local_write_with_caller(request_id) {
+                    return;
+                }
+                result = self.extract_denial(self.conns.id_at_slot(slot), request_id, result);
+            }
+            RequestResult::Done { response: Response::Access(response), .. }
+                if **response == AccessResponse::Failed(AccessError::UnknownCredentials)
+                    && slot != LOCAL_REQUEST_SLOT =>
+            {
+                result = self.refuse_revoked_credential(self.conns.id_at_slot(slot), request_id);
+            }
+            _ => {}
         }
         self.access.audit.on_result(request_id, &result);
         if slot == LOCAL_REQUEST_SLOT {

@@ -122,7 +122,7 @@ impl Application for Store {
         is_in_flight: impl Fn(&Self::CommandId) -> bool,
     ) -> Option<(Revision, Response)> {
         let seq = command::peek_session_seq(command)?;
-        self.result_without_logging(command::split_caller(command).0, seq, is_in_flight)
+        self.result_without_logging(self.valid_caller(command)?, seq, is_in_flight)
     }
 
     fn original_revision(&self) -> Option<Revision> {
@@ -144,6 +144,7 @@ impl Application for Store {
             Response::Audited(audited) => return Self::undo_command(command, &audited.1),
             _ => return None,
         };
+        // Without a credential, so that a revocation cannot keep the session open.
         let end = Command::Session(SessionCommand::End(info.attachment));
         Some(Command::AsCaller(command::split_caller(command).0, Box::new(end)).encode())
     }
@@ -227,7 +228,7 @@ impl Application for Store {
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {
-        let (caller, _) = command::split_caller(command);
+        let caller = self.valid_caller(command).unwrap_or_default();
         let decoded = match command::decode_ref(command) {
             Ok((Some(seq), _)) if self.has_result_backlog(caller, seq) => return true,
             decoded => decoded.map(|(_, decoded)| decoded),

@@ -8,8 +8,8 @@ use super::tree::Store;
 use super::tree::access::{AuthorizedTree, Principal};
 use super::watch::history::MAX_EVENTS_PER_ENTRY;
 use crate::api::{
-    ACCESS_FEATURE_LEVEL, Acl, Caller, CommandError, Path, Query, Response, SessionError,
-    ZkResponse,
+    ACCESS_FEATURE_LEVEL, AccessError, AccessResponse, Acl, Caller, CommandError, Path, Query,
+    Response, SessionError, ZkResponse,
 };
 use crate::types::EntryMeta;
 use alloc::boxed::Box;
@@ -29,7 +29,8 @@ impl Store {
         self.effects.shrink_to(MAX_EVENTS_PER_ENTRY);
         // Without a caller, no command writes anything that older releases cannot read.
         let has_callers = self.feature_level >= ACCESS_FEATURE_LEVEL;
-        let caller = if has_callers { command::split_caller(command).0 } else { Caller::Anonymous };
+        let sender = if has_callers { self.valid_caller(command) } else { Some(Caller::Anonymous) };
+        let Some(caller) = sender else { return revoked_credential_response() };
         mutant!(FullDiskSkipsAccessCheck: caller = self.caller_on_full_disk_path(caller, command));
         let roles = RoleChecker::new(caller);
         let response = match command::decode_trusted(command) {
@@ -41,6 +42,13 @@ impl Store {
         };
         self.remove_unused_acls();
         roles.finish(response)
+    }
+
+    /// The sender of a command. `None` if its credential is no longer valid.
+    #[inline]
+    pub(super) fn valid_caller(&self, command: &[u8]) -> Option<Caller> {
+        let (caller, credential, _) = command::split_sender(command);
+        credential.is_none_or(|credential| self.access().is_valid(credential)).then_some(caller)
     }
 
     pub(super) fn dispatch(
@@ -91,6 +99,11 @@ impl Store {
 
     /// Answers a query with the permissions of its sender.
     pub(super) fn answer(&self, query: &Query) -> Response {
+        if let Query::WithCredential(credential, _) = query
+            && !self.access().is_valid(*credential)
+        {
+            return revoked_credential_response();
+        }
         let (caller, query) = query.split_caller();
         let roles = RoleChecker::new(caller);
         let response = self.answer_as(query, &roles, self.native_principal(caller));
@@ -127,7 +140,7 @@ impl Store {
                 Err(_) => Response::PermissionDenied,
             },
             // A query has only one sender.
-            Query::AsCaller(..) => Response::PermissionDenied,
+            Query::AsCaller(..) | Query::WithCredential(..) => Response::PermissionDenied,
         }
     }
 
@@ -146,4 +159,10 @@ impl Store {
         let tree = AuthorizedTree::new(self, &roles, Principal::System);
         tree.read_acl(&path.to_key()).ok().map(|(acl, _)| acl)
     }
+}
+
+/// The service turns this into the refusal that it would have sent, had it known of the revocation.
+#[cold]
+fn revoked_credential_response() -> Response {
+    Response::Access(Box::new(AccessResponse::Failed(AccessError::UnknownCredentials)))
 }

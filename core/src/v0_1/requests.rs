@@ -232,7 +232,10 @@ impl TryFrom<api::Command> for Command {
             api::Command::Set { path, value } => Self::Set { path, value },
             api::Command::Delete { path, recursive } => Self::Delete { path, recursive },
             api::Command::Clear { path } => Self::Clear { path },
-            api::Command::ZooKeeper(_) | api::Command::Access(_) | api::Command::AsCaller(..) => {
+            api::Command::ZooKeeper(_)
+            | api::Command::Access(_)
+            | api::Command::AsCaller(..)
+            | api::Command::WithCredential(..) => {
                 return Err(command);
             }
             api::Command::Txn(txn) | api::Command::Expiry(txn) => Self::Transact(txn.into()),
@@ -268,7 +271,10 @@ impl TryFrom<api::Query> for Query {
 
     fn try_from(query: api::Query) -> Result<Self, api::Query> {
         Ok(match query {
-            api::Query::ZooKeeper(_) | api::Query::Access(_) | api::Query::AsCaller(..) => {
+            api::Query::ZooKeeper(_)
+            | api::Query::Access(_)
+            | api::Query::AsCaller(..)
+            | api::Query::WithCredential(..) => {
                 return Err(query);
             }
             api::Query::Get { path } => Self::Get { path },

@@ -168,6 +168,15 @@ pub struct Status {
 }
 
 impl Status {
+    /// Replaces the digest for a client that may not read all keys. The digest is an unkeyed sum,
+    /// so with it, the client could test guesses of the values of others.
+    pub const WITHHELD_DIGEST: Digest = Digest::new(u64::MAX);
+
+    /// The digest of the state, unless the node has withheld it.
+    pub fn known_digest(&self) -> Option<Digest> {
+        (self.digest != Self::WITHHELD_DIGEST).then_some(self.digest)
+    }
+
     /// The status of a node that is looking for a leader, and has neither a log nor a state.
     pub fn initial(node: NodeId, incarnation: Incarnation, membership: Arc<Membership>) -> Self {
         Self {

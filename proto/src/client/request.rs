@@ -101,7 +101,10 @@ impl From<&Command> for wire::Write {
                     return Self { command, number: Some((*seq).into()) };
                 }
                 Command::Access(command) => Wire::Access((&**command).into()),
-                Command::ZooKeeper(_) | Command::Expiry(_) | Command::AsCaller(..) => {
+                Command::ZooKeeper(_)
+                | Command::Expiry(_)
+                | Command::AsCaller(..)
+                | Command::WithCredential(..) => {
                     return Self::default();
                 }
                 _ => unknown_variant(),
@@ -192,7 +195,7 @@ fn query_to_wire(query: &Query) -> Option<wire::read::Query> {
             Wire::Sessions(wire::Sessions { after: after.map_or(0, SessionId::get), limit: *limit })
         }
         Query::Access(query) => Wire::Access(access::requests::query_to_wire(query)?),
-        Query::ZooKeeper(_) | Query::AsCaller(..) => return None,
+        Query::ZooKeeper(_) | Query::AsCaller(..) | Query::WithCredential(..) => return None,
         _ => unknown_variant(),
     })
 }

@@ -106,3 +106,24 @@ pub enum Caller {
     /// A user, who has the permissions of its roles.
     User(UserId),
 }
+
+/// A revocable credential with which a user has authenticated. A request carries it, because the
+/// node that accepts the request may not know of a revocation yet.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[allow(missing_docs, reason = "the names describe the fields")]
+#[non_exhaustive]
+pub enum Credential {
+    /// A token of the user.
+    Token { user: UserId, token_id: Revision },
+    /// One of the user's certificate names. `revision` has created the user, or has last removed
+    /// one of its names.
+    CertificateNames { user: UserId, revision: Revision },
+}
+
+impl Credential {
+    /// The user to whom the credential belongs.
+    pub const fn caller(self) -> Caller {
+        let (Self::Token { user, .. } | Self::CertificateNames { user, .. }) = self;
+        Caller::User(user)
+    }
+}

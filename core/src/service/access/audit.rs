@@ -85,6 +85,22 @@ impl Service {
         RequestResult::Done { revision, response }
     }
 
+    /// The result of a request whose credential was revoked before the store executed it.
+    #[cold]
+    pub(in crate::service) fn refuse_revoked_credential(
+        &mut self,
+        conn_id: Option<ConnId>,
+        request_id: RequestId,
+    ) -> RequestResult<Response> {
+        if let Some(conn_id) = conn_id
+            && let Some(conn) = self.conns.get(conn_id)
+            && conn.pipeline.find_unanswered(request_id).is_some()
+        {
+            self.audit(conn_id, AuditKind::InvalidCredentials);
+        }
+        RequestResult::Refused(Refusal::AuthenticationRequired)
+    }
+
     /// Remembers a change until its result arrives. Returns the memory for this in bytes.
     pub(in crate::service) fn audit_change(
         &mut self,

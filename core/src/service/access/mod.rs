@@ -1,6 +1,7 @@
 //! Authenticates connections, and decides what the store cannot.
 //!
-//! 1. The store checks every command and query. The service only adds the connection's caller.
+//! 1. The store checks every command and query. The service only adds the connection's caller,
+//!    or its credential if that can be revoked.
 //! 2. The service checks the requests that never reach the store, and what outlasts a request:
 //!    watches, and the session for which a connection's data counts as a keepalive.
 //! 3. After a change of users, roles or settings, it checks all connections again before it reads
@@ -13,6 +14,7 @@ pub(super) mod audit_queue;
 mod change_text;
 mod estimates;
 pub(super) mod operations;
+mod preview;
 mod refresh;
 pub(super) mod requests;
 mod settings;

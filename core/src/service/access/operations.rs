@@ -12,10 +12,13 @@ pub(in crate::service) fn is_forged(op: &Op) -> bool {
     match op {
         Op::Write(command) => matches!(
             without_sequence(command),
-            Command::AsCaller(..) | Command::Expiry(_) | Command::Sequenced(..)
+            Command::AsCaller(..)
+                | Command::WithCredential(..)
+                | Command::Expiry(_)
+                | Command::Sequenced(..)
         ),
         Op::Read { query: Query::Access(query), .. } => matches!(**query, AccessQuery::Identify(_)),
-        Op::Read { query, .. } => matches!(query, Query::AsCaller(..)),
+        Op::Read { query, .. } => matches!(query, Query::AsCaller(..) | Query::WithCredential(..)),
         _ => false,
     }
 }
@@ -59,7 +62,10 @@ pub(in crate::service) fn command_name(command: &Command) -> &'static str {
         Command::Session(_) => "session command",
         Command::ZooKeeper(_) => "ZooKeeper write",
         Command::Access(_) => "change of access",
-        Command::Sequenced(..) | Command::Expiry(_) | Command::AsCaller(..) => "write",
+        Command::Sequenced(..)
+        | Command::Expiry(_)
+        | Command::AsCaller(..)
+        | Command::WithCredential(..) => "write",
     }
 }
 
@@ -71,6 +77,6 @@ pub(in crate::service) const fn query_name(query: &Query) -> &'static str {
         Query::Session(_) | Query::Sessions { .. } => "session query",
         Query::ZooKeeper(_) => "ZooKeeper read",
         Query::Access(_) => "query of access",
-        Query::AsCaller(..) => "read",
+        Query::AsCaller(..) | Query::WithCredential(..) => "read",
     }
 }

@@ -1,6 +1,6 @@
 //! Checks connections again after their identities, the settings, or users and roles have changed.
 
-use crate::api::{ACCESS_FEATURE_LEVEL, Caller, Permission, Refusal, RequestResult};
+use crate::api::{ACCESS_FEATURE_LEVEL, AccessMode, Caller, Permission, Refusal, RequestResult};
 use crate::service::transport::Transport;
 use crate::service::{Service, WatcherId};
 use crate::store::AccessTable;
@@ -52,6 +52,9 @@ impl Service {
         let conn_ids: Vec<ConnId> = self.conns.iter().map(|(conn_id, _)| conn_id).collect();
         for conn_id in conn_ids {
             self.check_conn(conn_id, transport);
+            if self.access.policy.mode == AccessMode::LogOnly {
+                self.audit_effects_of_enforcement(conn_id, transport.access());
+            }
         }
     }
 
@@ -85,8 +88,8 @@ impl Service {
         }
     }
 
-    /// A read can wait for a later revision. The store knows only its user, and would answer it
-    /// although the token is no longer valid.
+    /// A read can wait for a later revision, and its reply for earlier replies. Neither may outlast
+    /// the client's access.
     fn refuse_pending_reads(&mut self, conn_id: ConnId, refusal: Refusal) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let reads = conn.pipeline.replace_read_results(&RequestResult::Refused(refusal));

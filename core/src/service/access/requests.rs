@@ -5,12 +5,13 @@ use super::operations::{
     FORGED_REQUEST_MESSAGE, access_command, is_forged, operation_name, query_as, without_sequence,
 };
 use crate::api::{
-    AccessCommand, AccessError, AccessMode, AccessResponse, Caller, Command, Grant, Op, Path,
-    Permission, Query, Refusal, RequestResult, Response, SessionCommand, Token, VerifiedIdentity,
+    AccessCommand, AccessError, AccessMode, AccessResponse, Caller, Command, Credential, Grant, Op,
+    Path, Permission, Query, Refusal, RequestResult, Response, SessionCommand, Token,
+    VerifiedIdentity,
 };
 use crate::service::Service;
 use crate::service::conn::{BlockedOn, Conn, ReceivedRequest};
-use crate::service::transport::Transport;
+use crate::service::transport::{Transport, status_result};
 use crate::store::AccessTable;
 use crate::types::{ConnId, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
@@ -44,10 +45,13 @@ pub(in crate::service) fn is_checked_by_store(conn: &Conn, op: Option<&Op>) -> b
             Command::Access(_)
                 | Command::Session(SessionCommand::Claim { .. })
                 | Command::AsCaller(..)
+                | Command::WithCredential(..)
                 | Command::Expiry(_)
                 | Command::Sequenced(..)
         ),
-        Some(Op::Read { query, .. }) => !matches!(query, Query::Access(_) | Query::AsCaller(..)),
+        Some(Op::Read { query, .. }) => {
+            !matches!(query, Query::Access(_) | Query::AsCaller(..) | Query::WithCredential(..))
+        }
         _ => false,
     };
     is_ordinary && conn.access.refusal().is_none() && !conn.access.needs_lookup()
@@ -177,8 +181,8 @@ impl Service {
         }
         let supports_users = self.access.policy.supports_users;
         match op {
-            Op::Status if caller == Caller::Anonymous => {
-                self.deny_if_enforced(conn_id, "status", None);
+            Op::Status | Op::Authenticate(_) if caller == Caller::Anonymous => {
+                self.deny_if_enforced(conn_id, operation_name(op), None);
             }
             Op::Operator(_) if caller != Caller::Node && !table.is_admin(caller) => {
                 let missing = Grant { prefix: Path::root(), permission: Permission::Admin };
@@ -239,6 +243,28 @@ impl Service {
     fn access_result(&self, response: AccessResponse) -> RequestResult<Response> {
         let response = Response::Access(Box::new(response));
         RequestResult::Done { revision: self.applied_revision, response }
+    }
+
+    /// The reply to a request for the status.
+    pub(in crate::service) fn status_for(
+        &self,
+        caller: Caller,
+        transport: &mut impl Transport,
+    ) -> RequestResult<Response> {
+        let status = transport.status();
+        let may_see_digest = caller == Caller::Node || transport.access().is_admin(caller);
+        status_result(if may_see_digest { status } else { self.public_status(status) })
+    }
+
+    /// The credential to send with a request of a connection's caller.
+    #[inline]
+    pub(in crate::service) fn credential_of(
+        &self,
+        conn_id: ConnId,
+        caller: Caller,
+    ) -> Option<Credential> {
+        let Caller::User(_) = caller else { return None };
+        self.conns.get(conn_id)?.access.credential()
     }
 
     /// The caller to encode with a command. Older nodes would stop at a command that has one.

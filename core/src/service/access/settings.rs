@@ -5,6 +5,7 @@ use super::audit_queue::AuditEvent;
 use crate::api::{AccessName, VerifiedIdentity};
 use crate::service::Service;
 use crate::types::ConnId;
+use crate::zab::Status;
 use alloc::vec::Vec;
 
 impl Service {
@@ -40,6 +41,15 @@ impl Service {
     /// directly after [`Service::write_replies`].
     pub fn may_see_status(&self, conn_id: ConnId) -> bool {
         self.conns.get(conn_id).is_some_and(|conn| conn.access.refusal().is_none())
+    }
+
+    /// The status that every user may see: while access is `on`, it has no digest. Valid directly
+    /// after [`Service::write_replies`].
+    pub fn public_status(&self, mut status: Status) -> Status {
+        if self.access.policy.is_enforced() {
+            status.digest = Status::WITHHELD_DIGEST;
+        }
+        status
     }
 
     /// Takes the events for the audit log, oldest first.

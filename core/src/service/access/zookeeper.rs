@@ -5,7 +5,8 @@
 
 use super::audit_queue::AuditKind;
 use crate::api::{
-    AccessMode, Grant, Op, Path, Permission, Query, Refusal, ZkError, ZkQuery, ZkRead,
+    AccessMode, Caller, Grant, Key, Op, Path, Permission, Query, Refusal, SEPARATOR, ZkError,
+    ZkQuery, ZkRead,
 };
 use crate::service::Service;
 use crate::service::conn::{ResultAction, ZkStage};
@@ -73,7 +74,8 @@ impl Service {
             let missing = Grant { prefix: Path::root(), permission: Permission::Admin };
             return !self.deny_if_enforced(conn_id, OPERATION, Some(missing));
         }
-        true
+        conn.access.caller() != Caller::Anonymous
+            || !self.deny_if_enforced(conn_id, OPERATION, None)
     }
 
     /// Makes a translated read fail if it would set a forbidden watch. Forbidden watches in
@@ -89,8 +91,7 @@ impl Service {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let Some(zookeeper) = &mut conn.zookeeper else { return };
         let caller = conn.access.caller();
-        let is_forbidden =
-            |path: &Path| !is_virtual(path) && !table.allows(caller, Permission::Watch, path);
+        let is_forbidden = |path: &Path| !may_watch_node(table, caller, &path.to_key());
         let is_enforced = self.access.policy.mode == AccessMode::On;
         let mut forbidden_path = None;
         if let Some(ResultAction::SetWatch(path, _)) = &zookeeper.next_action
@@ -119,7 +120,9 @@ fn grants_on_all_keys() -> Vec<Grant> {
     permissions.map(|permission| Grant { prefix: Path::root(), permission }).into()
 }
 
-/// True for `/zookeeper` and the nodes below it, which need no permission.
-fn is_virtual(path: &Path) -> bool {
-    path.as_str().split('/').next() == Some("zookeeper")
+/// `/zookeeper` and the nodes below it need no permission.
+pub(super) fn may_watch_node(table: &AccessTable, caller: Caller, key: &Key) -> bool {
+    let has = |permission| table.has_grant(caller, permission, key.as_bytes());
+    key.split(SEPARATOR).next() == Some("zookeeper")
+        || has(Permission::Watch) && has(Permission::Read)
 }

@@ -1,6 +1,8 @@
 //! Who the client of a connection is, and whether it may send requests at all.
 
-use crate::api::{AccessMode, AccessName, Caller, Refusal, TokenDigest, VerifiedIdentity};
+use crate::api::{
+    AccessMode, AccessName, Caller, Credential, Refusal, TokenDigest, VerifiedIdentity,
+};
 use crate::store::AccessTable;
 
 /// Each unknown token costs a linearizable read.
@@ -26,6 +28,7 @@ pub(crate) struct ConnAccess {
     is_encrypted: bool,
     identity: VerifiedIdentity,
     caller: Caller,
+    credential: Option<Credential>,
     name: Option<AccessName>,
     /// The reply to every request, while the client may do nothing.
     refusal: Option<Refusal>,
@@ -46,6 +49,10 @@ impl ConnAccess {
 
     pub(crate) const fn caller(&self) -> Caller {
         self.caller
+    }
+
+    pub(crate) const fn credential(&self) -> Option<Credential> {
+        self.credential
     }
 
     pub(crate) const fn name(&self) -> Option<&AccessName> {
@@ -93,6 +100,7 @@ impl ConnAccess {
         let is_valid = authentication.is_ok();
         let authentication = authentication.unwrap_or_default();
         self.caller = authentication.caller;
+        self.credential = table.credential_of(&self.identity);
         self.name = authentication.name;
         if self.caller != Caller::Anonymous && policy.supports_users {
             self.needs_lookup = false;

@@ -2,8 +2,8 @@
 
 use super::records::{Role, User};
 use crate::api::{
-    AccessError, AccessMode, AccessName, Authentication, Caller, Grant, Path, Permission,
-    TokenDigest, UserId, VerifiedIdentity,
+    AccessError, AccessMode, AccessName, Authentication, Caller, Credential, Grant, Path,
+    Permission, TokenDigest, UserId, VerifiedIdentity,
 };
 use crate::types::{Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -97,6 +97,41 @@ impl AccessTable {
             _ => self.name_of(caller),
         };
         Ok(Authentication { caller, name, is_admin: self.is_admin(caller), mode: self.mode })
+    }
+
+    /// The revocable credential with which an identity authenticates, if there is one.
+    pub(crate) fn credential_of(&self, identity: &VerifiedIdentity) -> Option<Credential> {
+        match identity {
+            VerifiedIdentity::TokenDigest(digest) => {
+                let user = self.user_with_token(digest)?;
+                let token = self.users.get(&user)?.tokens.iter().find(|it| it.digest == *digest)?;
+                Some(Credential::Token { user, token_id: token.id })
+            }
+            VerifiedIdentity::CertificateNames(names) => {
+                let Ok(Caller::User(user)) = self.caller_with_certificate(names) else {
+                    return None;
+                };
+                let revision = self.users.get(&user)?.certificate_names_revision;
+                Some(Credential::CertificateNames { user, revision })
+            }
+            VerifiedIdentity::Anonymous
+            | VerifiedIdentity::Node
+            | VerifiedIdentity::Admin
+            | VerifiedIdentity::UserName(_) => None,
+        }
+    }
+
+    /// False if the credential was revoked, or its user deleted.
+    pub fn is_valid(&self, credential: Credential) -> bool {
+        match credential {
+            Credential::Token { user, token_id } => {
+                let has_token = |user: &User| user.tokens.iter().any(|token| token.id == token_id);
+                self.users.get(&user).is_some_and(has_token)
+            }
+            Credential::CertificateNames { user, revision } => {
+                self.users.get(&user).is_some_and(|it| it.certificate_names_revision == revision)
+            }
+        }
     }
 
     fn caller_with_certificate(&self, names: &[String]) -> Result<Caller, AccessError> {

@@ -102,6 +102,7 @@ impl AccessTable {
                     name: user,
                     roles: roles.into_iter().collect(),
                     certificate_names: certificate_names.into_iter().collect(),
+                    certificate_names_revision: revision,
                     tokens: token.into_iter().map(new_token).collect(),
                 };
                 self.plan_new_user(UserId(revision), user)
@@ -121,7 +122,7 @@ impl AccessTable {
             }),
             AccessCommand::SetCertificateNames { user, certificate_names } => {
                 self.plan_user_edit(&user, |user| {
-                    user.certificate_names = certificate_names.into_iter().collect();
+                    user.set_certificate_names(certificate_names.into_iter().collect(), revision);
                     Ok(())
                 })
             }

@@ -14,6 +14,8 @@ pub(crate) struct User {
     pub(crate) name: AccessName,
     pub(crate) roles: BTreeSet<AccessName>,
     pub(crate) certificate_names: BTreeSet<String>,
+    /// The revision that has created the user, or has last removed one of its certificate names.
+    pub(crate) certificate_names_revision: Revision,
     /// Oldest first.
     pub(crate) tokens: Vec<UserToken>,
 }
@@ -26,6 +28,13 @@ pub(crate) struct UserToken {
 }
 
 impl User {
+    pub(super) fn set_certificate_names(&mut self, names: BTreeSet<String>, revision: Revision) {
+        if !self.certificate_names.is_subset(&names) {
+            self.certificate_names_revision = revision;
+        }
+        self.certificate_names = names;
+    }
+
     pub(super) fn to_info(&self, id: UserId) -> UserInfo {
         UserInfo {
             id,

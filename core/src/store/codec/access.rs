@@ -5,7 +5,8 @@ use super::primitives::{
     DecodeError, Reader, put_bytes, put_varint, read_flag, read_path, read_text,
 };
 use crate::api::{
-    AccessCommand, AccessMode, AccessName, Caller, Grant, Path, Permission, TokenDigest, UserId,
+    AccessCommand, AccessMode, AccessName, Caller, Credential, Grant, Path, Permission,
+    TokenDigest, UserId,
 };
 use crate::store::access::records::{Role, User, UserToken};
 use alloc::collections::BTreeSet;
@@ -16,6 +17,9 @@ const CALLER_NODE: u8 = 1;
 const CALLER_ADMIN: u8 = 2;
 const CALLER_PROCESS: u8 = 3;
 const CALLER_USER: u8 = 4;
+/// Only a command has a credential in place of its caller.
+const CREDENTIAL_TOKEN: u8 = 5;
+const CREDENTIAL_CERTIFICATE_NAMES: u8 = 6;
 
 const OP_ADD_USER: u8 = 1;
 const OP_DELETE_USER: u8 = 2;
@@ -55,6 +59,34 @@ pub(crate) fn read_caller(reader: &mut Reader<'_>) -> Result<Caller, DecodeError
         CALLER_USER => Caller::User(UserId(reader.revision()?)),
         kind => return Err(DecodeError::Kind(kind)),
     })
+}
+
+pub(super) fn put_credential(out: &mut Vec<u8>, credential: Credential) {
+    let (kind, UserId(user), revision) = match credential {
+        Credential::Token { user, token_id } => (CREDENTIAL_TOKEN, user, token_id),
+        Credential::CertificateNames { user, revision } => {
+            (CREDENTIAL_CERTIFICATE_NAMES, user, revision)
+        }
+    };
+    out.push(kind);
+    put_varint(out, user.get());
+    put_varint(out, revision.get());
+}
+
+/// Reads a caller, or a credential and the caller to whom it belongs.
+pub(super) fn read_sender(
+    reader: &mut Reader<'_>,
+) -> Result<(Caller, Option<Credential>), DecodeError> {
+    let Some(&(CREDENTIAL_TOKEN | CREDENTIAL_CERTIFICATE_NAMES)) = reader.0.first() else {
+        return Ok((read_caller(reader)?, None));
+    };
+    let (kind, user, revision) = (reader.byte()?, UserId(reader.revision()?), reader.revision()?);
+    let credential = if kind == CREDENTIAL_TOKEN {
+        Credential::Token { user, token_id: revision }
+    } else {
+        Credential::CertificateNames { user, revision }
+    };
+    Ok((credential.caller(), Some(credential)))
 }
 
 /// A part of a command or element.
@@ -312,6 +344,7 @@ pub(crate) fn encode_user(user: &User) -> Vec<u8> {
         user.name.put(out);
         user.roles.put(out);
         user.certificate_names.put(out);
+        put_varint(out, user.certificate_names_revision.get());
         user.tokens.put(out);
     })
 }
@@ -322,6 +355,7 @@ pub(crate) fn decode_user(bytes: &[u8]) -> Result<User, DecodeError> {
             name: read(reader)?,
             roles: read(reader)?,
             certificate_names: read(reader)?,
+            certificate_names_revision: reader.revision()?,
             tokens: read(reader)?,
         })
     })

@@ -1,12 +1,14 @@
 //! Canonical encoding of commands, as stored in the log.
 
-use super::access::{AccessCommandRef, put_caller, read_caller};
+use super::access::{AccessCommandRef, put_caller, put_credential, read_sender};
 use super::primitives::{
     DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_path, read_text, read_value,
 };
 use super::txn::TxnRef;
 use super::zookeeper::{COMMAND_OPEN, ZkCommandRef};
-use crate::api::{Caller, Command, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp};
+use crate::api::{
+    Caller, Command, Credential, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp,
+};
 use crate::store::tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
 use crate::types::{Payload, Revision};
 use alloc::boxed::Box;
@@ -40,7 +42,9 @@ impl Command {
             | Self::DeleteExpired { path, .. } => alloc::vec![path],
             Self::Txn(txn) | Self::Expiry(txn) => txn.steps().map(Step::path).collect(),
             Self::Session(_) | Self::ZooKeeper(_) | Self::Access(_) => Vec::new(),
-            Self::Sequenced(_, command) | Self::AsCaller(_, command) => command.paths(),
+            Self::Sequenced(_, command)
+            | Self::AsCaller(_, command)
+            | Self::WithCredential(_, command) => command.paths(),
         }
     }
 
@@ -58,7 +62,9 @@ impl Command {
             | Self::Access(_)
             | Self::Session(_) => 0,
             Self::Txn(txn) | Self::Expiry(txn) => txn.max_value_bytes(),
-            Self::Sequenced(_, command) | Self::AsCaller(_, command) => command.max_value_bytes(),
+            Self::Sequenced(_, command)
+            | Self::AsCaller(_, command)
+            | Self::WithCredential(_, command) => command.max_value_bytes(),
         }
     }
 
@@ -113,6 +119,7 @@ impl Command {
                 command.encode_into(out);
             }
             Self::AsCaller(caller, command) => command.encode_as(*caller, out),
+            Self::WithCredential(credential, command) => command.encode_with(*credential, out),
         }
     }
 
@@ -123,6 +130,13 @@ impl Command {
             out.extend([FORMAT_VERSION, OP_AS_CALLER]);
             put_caller(out, caller);
         }
+        self.encode_into(out);
+    }
+
+    /// Appends the encoding of [`Command::WithCredential`] with this command to `out`.
+    pub(crate) fn encode_with(&self, credential: Credential, out: &mut Vec<u8>) {
+        out.extend([FORMAT_VERSION, OP_AS_CALLER]);
+        put_credential(out, credential);
         self.encode_into(out);
     }
 
@@ -139,9 +153,10 @@ impl Command {
             Some(seq) => Self::Sequenced(seq, Box::new(command)),
             None => command,
         };
-        Ok(match split_caller(bytes).0 {
-            Caller::Anonymous => command,
-            caller => Self::AsCaller(caller, Box::new(command)),
+        Ok(match split_sender(bytes) {
+            (_, Some(credential), _) => Self::WithCredential(credential, Box::new(command)),
+            (Caller::Anonymous, ..) => command,
+            (caller, ..) => Self::AsCaller(caller, Box::new(command)),
         })
     }
 
@@ -206,15 +221,24 @@ pub(crate) enum CommandRef<'a> {
     Access(AccessCommandRef<'a>),
 }
 
-/// The sender of a command, and the encoded command without it. A malformed sender is not removed,
-/// so the rest fails to decode.
+/// The sender of a command, its credential, and the encoded command without both. A malformed
+/// sender is not removed, so the rest fails to decode.
+#[inline]
+pub(crate) fn split_sender(bytes: &[u8]) -> (Caller, Option<Credential>, &[u8]) {
+    if let [FORMAT_VERSION, OP_AS_CALLER, rest @ ..] = bytes {
+        let mut reader = Reader(rest);
+        if let Ok((caller, credential)) = read_sender(&mut reader) {
+            return (caller, credential, reader.0);
+        }
+    }
+    (Caller::Anonymous, None, bytes)
+}
+
+/// Like [`split_sender`], for code that need not check the credential.
 #[inline]
 pub(crate) fn split_caller(bytes: &[u8]) -> (Caller, &[u8]) {
-    let [FORMAT_VERSION, OP_AS_CALLER, rest @ ..] = bytes else {
-        return (Caller::Anonymous, bytes);
-    };
-    let mut reader = Reader(rest);
-    read_caller(&mut reader).map_or((Caller::Anonymous, bytes), |caller| (caller, reader.0))
+    let (caller, _, command) = split_sender(bytes);
+    (caller, command)
 }
 
 /// Decodes a command, and its sequence number if it has one. Like all functions below, it skips

@@ -96,7 +96,13 @@ impl Store {
         kind: SessionKind,
     ) -> Result<SessionState, SessionError> {
         let session = self.get_session(id).ok_or(SessionError::Gone)?;
-        roles.require_claimable_session(self.access(), id).map_err(|_| SessionError::Denied)?;
+        // A ZooKeeper client has no identity but its secret: its user is a setting of the node, and
+        // can change. The comparison of the kinds keeps it away from native sessions.
+        let permission = match kind {
+            SessionKind::Native => roles.require_claimable_session(self.access(), id),
+            SessionKind::ZooKeeper(_) => roles.require_user(self.access()),
+        };
+        permission.map_err(|_| SessionError::Denied)?;
         let is_same_kind = session.kind == kind
             || session.kind == SessionKind::ZooKeeper(None) && kind != SessionKind::Native;
         if session.secret != secret || !is_same_kind {

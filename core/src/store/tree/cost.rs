@@ -26,7 +26,9 @@ impl Command {
             Self::Txn(txn) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
             Self::ZooKeeper(ZkCommand::Write { ops, .. }) if ops.len() > 1 => ops.len(),
             Self::Access(command) => command.element_count(),
-            Self::Sequenced(_, command) | Self::AsCaller(_, command) => command.txn_element_count(),
+            Self::Sequenced(_, command)
+            | Self::AsCaller(_, command)
+            | Self::WithCredential(_, command) => command.txn_element_count(),
             _ => 0,
         }
     }
@@ -66,8 +68,9 @@ impl Store {
                 self.indexes.ephemeral_key_count(attachment.session).min(limit)
             }
             Command::Sequenced(_, command) => self.implicit_key_count_as(caller, command, limit),
-            Command::AsCaller(caller, command) => {
-                self.implicit_key_count_as(*caller, command, limit)
+            Command::AsCaller(..) | Command::WithCredential(..) => {
+                let (caller, command) = command.split_caller();
+                self.implicit_key_count_as(caller, command, limit)
             }
             Command::Add { .. }
             | Command::Set { .. }

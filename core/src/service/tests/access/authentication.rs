@@ -5,10 +5,6 @@ use crate::api::UserId;
 use crate::api::{Attachment, Secret, SessionCommand};
 use crate::types::{Revision, SessionId};
 
-fn is_written(result: &RequestResult<Response>) -> bool {
-    matches!(result, RequestResult::Done { response: Response::Written(Ok(_)), .. })
-}
-
 #[test]
 fn pipelined_requests_wait_for_the_lookup_of_a_new_token() {
     let mut harness = AccessHarness::new(AccessMode::On);

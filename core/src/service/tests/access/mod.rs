@@ -9,6 +9,8 @@ use crate::replica::application::Application;
 use crate::types::{EntryMeta, WallTime};
 
 mod authentication;
+mod credentials;
+mod embedded;
 mod permissions;
 mod strangers;
 mod zookeeper;
@@ -48,6 +50,15 @@ fn change_op(command: AccessCommand) -> Op {
 
 fn set_key(key: &str) -> Command {
     Command::Set { path: path(key), value: b"x".as_slice().into() }
+}
+
+fn unenforced_watch_denial(key: &str) -> AuditKind {
+    let missing = Some(grant(Permission::Watch, key));
+    AuditKind::Denied { operation: "watch", missing, is_enforced: false }
+}
+
+fn is_written(result: &RequestResult<Response>) -> bool {
+    matches!(result, RequestResult::Done { response: Response::Written(Ok(_)), .. })
 }
 
 fn refused(refusal: Refusal) -> RequestResult<Response> {
@@ -156,7 +167,8 @@ impl AccessHarness {
                 return result;
             }
             let requests = self.node.read_all();
-            assert!(!requests.is_empty(), "the request waits for nothing");
+            let has_work = self.node.service.has_work(self.node.backlog);
+            assert!(has_work || !requests.is_empty(), "the request waits for nothing");
             self.execute(requests);
         }
     }

@@ -1,7 +1,9 @@
 //! The checks that the service makes itself, and the audit events.
 
 use super::*;
-use crate::api::{AccessError, AccessQuery, CommandError, Secret, SessionCommand, Txn};
+use crate::api::{
+    AccessError, AccessQuery, CommandError, Credential, Secret, SessionCommand, Txn, UserId,
+};
 
 fn watch_op(key: &str) -> Op {
     let watch = Watch { path: path(key), reach: WatchScope::Subtree, values: true };
@@ -63,7 +65,11 @@ fn clients_cannot_name_their_caller() {
     let mut harness = AccessHarness::new(AccessMode::On);
     let conn = harness.connect_as("ann");
     let read = |query| Op::Read { query, level: ReadLevel::Linearizable };
+    let token_id = Revision::new(2);
+    let credential = Credential::Token { user: UserId(token_id), token_id };
     for op in [
+        Op::Write(Command::WithCredential(credential, Box::new(set_key("a")))),
+        read(Query::WithCredential(credential, Box::new(Query::Get { path: path("a") }))),
         Op::Write(Command::AsCaller(Caller::Admin, Box::new(set_key("b")))),
         Op::Write(Command::Expiry(Txn::default())),
         read(Query::AsCaller(Caller::Admin, Box::new(Query::Get { path: path("b") }))),
@@ -191,4 +197,61 @@ fn change_is_audited_even_if_its_author_disconnects() {
     }
     let description = r#"add role r with grants [read "/a\nb"]"#.into();
     assert_eq!(harness.audit_kinds(), [AuditKind::Changed { description, is_confirmed: false }]);
+}
+
+#[test]
+fn with_access_on_only_admins_and_nodes_get_the_digest() {
+    for mode in [AccessMode::Off, AccessMode::LogOnly, AccessMode::On] {
+        let mut harness = AccessHarness::new(mode);
+        let [admin, node] = [VerifiedIdentity::Admin, VerifiedIdentity::Node]
+            .map(|identity| harness.connect_with_tls(identity));
+        let ann = harness.connect_as("ann");
+        let gets_digest = |harness: &mut AccessHarness, conn| {
+            let status = response(harness.call(conn, Op::Status));
+            matches!(status, Response::Status(status) if status.digest == node_status().digest)
+        };
+        assert!(gets_digest(&mut harness, admin) && gets_digest(&mut harness, node));
+        assert_eq!(gets_digest(&mut harness, ann), mode != AccessMode::On);
+        let grants = vec![grant(Permission::Admin, "")];
+        harness.change(AccessCommand::AddGrants { role: name("app"), grants });
+        assert!(gets_digest(&mut harness, ann));
+    }
+}
+
+#[test]
+fn log_only_reports_existing_watches_and_keeps_them() {
+    let mut harness = AccessHarness::new(AccessMode::Off);
+    let conn = harness.connect_as("ann");
+    for (id, key) in [(1, "a"), (2, "b")] {
+        harness.node.send(conn, id, watch_op(key));
+    }
+    harness.replies(conn);
+    harness.change(AccessCommand::SetMode(AccessMode::LogOnly));
+    harness.run_until_idle();
+    assert_eq!(harness.audit_kinds(), [unenforced_watch_denial("b")]);
+    harness.change(remove_grant(Permission::Read));
+    harness.run_until_idle();
+    assert_eq!(harness.audit_kinds(), ["a", "b"].map(unenforced_watch_denial));
+    assert_eq!(harness.node.service.conn_and_watch_counts(), (1, 2));
+}
+
+#[test]
+fn log_only_reports_clients_without_a_user_that_use_no_key() {
+    let mut harness = AccessHarness::new(AccessMode::Off);
+    let conn = harness.node.connect();
+    let secret = Secret::new([1; 16]);
+    let open = SessionCommand::Open { secret, timeout: 9_000, stores_results: true };
+    let opened = response(harness.call(conn, Op::Write(Command::Session(open))));
+    let Response::Session(Ok(info)) = opened else { panic!("{opened:?}") };
+    harness.change(AccessCommand::SetMode(AccessMode::LogOnly));
+    harness.run_until_idle();
+    let idle = AuditKind::Denied { operation: "connection", missing: None, is_enforced: false };
+    assert_eq!(harness.audit_kinds(), [idle]);
+    let keepalive =
+        Op::Read { query: Query::Session(info.attachment), level: ReadLevel::Linearizable };
+    for op in [Op::Status, keepalive, Op::Authenticate(None)] {
+        response(harness.call(conn, op));
+        let kinds = harness.audit_kinds();
+        assert!(matches!(*kinds, [AuditKind::Denied { is_enforced: false, .. }]), "{kinds:?}");
+    }
 }

@@ -117,3 +117,30 @@ fn lost_permission_closes_the_connection_before_the_next_event() {
         assert!(!harness.is_open(conn));
     }
 }
+
+#[test]
+fn log_only_reports_existing_watches_and_keeps_them() {
+    let mut harness = AccessHarness::new(AccessMode::Off);
+    let conn = harness.open_zookeeper_session();
+    for key in ["a/x", "b/x", "zookeeper/config"] {
+        harness.call_zookeeper(conn, ZkRequest::AddWatch(recursive_watch(key)));
+    }
+    harness.change(AccessCommand::SetMode(AccessMode::LogOnly));
+    harness.run_until_idle();
+    assert_eq!(harness.audit_kinds(), [unenforced_watch_denial("b/x")]);
+    assert_eq!(harness.node.service.zookeeper_watch_counts().watches, 3);
+}
+
+#[test]
+fn log_only_reports_pings_and_words_without_a_user() {
+    let mut harness = AccessHarness::new(AccessMode::LogOnly);
+    let conn = harness.accept_zookeeper(None);
+    response(harness.call(conn, handshake()));
+    harness.audit_kinds();
+    harness.call_zookeeper(conn, ZkRequest::Read { read: ZkRead::Nothing, watch: false });
+    assert_eq!(harness.audit_kinds().len(), 1);
+    for (word, count) in [(*b"ruok", 0), (*b"srvr", 1), (*b"dump", 1)] {
+        assert!(harness.answers_word(None, word));
+        assert_eq!(harness.audit_kinds().len(), count);
+    }
+}

@@ -4,7 +4,7 @@ use super::fixture::{
     access, grant, name, new_user, open_native, open_zookeeper, sent_by, sequenced,
 };
 use crate::api::{
-    AccessCommand, AccessMode, Attachment, Caller, Command, Permission, SessionCommand,
+    AccessCommand, AccessMode, Attachment, Caller, Command, Credential, Permission, SessionCommand,
     TokenDigest, UserId,
 };
 use crate::replica::LoadError;
@@ -14,6 +14,7 @@ use crate::store::tests::{checkpoint_changes, set};
 use crate::store::{DecodeError, Store};
 use crate::types::{Payload, Revision, SessionId};
 use crate::zab::SnapshotItem;
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -68,6 +69,13 @@ pub(in crate::store::tests) fn commands_with_users() -> Vec<Command> {
         sent_by(Caller::Node, set("a", "v")),
         sent_by(alice, open_zookeeper(SECRET)),
     ]);
+    let user = UserId(Revision::new(3));
+    let credentials = [
+        Credential::Token { user, token_id: Revision::new(4) },
+        Credential::CertificateNames { user, revision: Revision::new(6) },
+    ];
+    commands
+        .extend(credentials.map(|it| Command::WithCredential(it, Box::new(open_native(SECRET)))));
     commands
 }
 
@@ -130,7 +138,8 @@ fn missing_and_duplicate_elements_are_refused() {
 fn invalid_callers_and_names_are_refused() {
     for (bytes, error) in [
         (b"\x01\x0a\x00\x01\x03\x01a".as_slice(), DecodeError::Kind(10)),
-        (b"\x01\x0a\x05\x01\x03\x01a", DecodeError::Kind(10)),
+        (b"\x01\x0a\x07\x01\x03\x01a", DecodeError::Kind(10)),
+        (b"\x01\x0a\x05\x01", DecodeError::Kind(10)),
         (b"\x01\x0a\x01\x01\x0a\x02\x01\x03\x01a", DecodeError::Kind(10)),
         (b"\x01\x09\x01\x01\x01\x01\x01\x0a\x02\x01\x03\x01a", DecodeError::Kind(10)),
         (b"\x01\x0a\x02", DecodeError::Short),

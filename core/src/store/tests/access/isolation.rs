@@ -49,7 +49,7 @@ pub(super) struct InitialState {
 }
 
 /// The foreign sessions belong to bob, to a deleted user with the user's name, and to nobody. The
-/// user knows the secrets of all but the last kind.
+/// user knows the secrets of the native sessions of all but the last kind.
 pub(super) fn initial_state(grants: Vec<Grant>) -> InitialState {
     let mut fixture = TreeFixture::at_access_level();
     let bob = fixture.add_user("bob", Vec::new());
@@ -61,7 +61,7 @@ pub(super) fn initial_state(grants: Vec<Grant>) -> InitialState {
     {
         let native = fixture.open_as(owner, open_native(secret));
         fixture.apply_as(owner, sequenced(native, 1, Command::Txn(Txn::default())));
-        foreign.extend([native, fixture.open_as(owner, open_zookeeper(secret))]);
+        foreign.extend([native, fixture.open_as(owner, open_zookeeper(unknown_secret))]);
     }
     fixture.administer(AccessCommand::DeleteUser { user: name("alice") }).unwrap();
     fixture.administer(new_user("alice", &["alice"])).unwrap();

@@ -12,7 +12,7 @@ use crate::replica::application::Application;
 use crate::store::tests::fixture::{SECRET, TreeFixture, add, txn};
 use crate::store::tests::set;
 use crate::store::{ExpiryState, Keepalives, Store};
-use crate::types::{Instant, Micros, Now, WallTime};
+use crate::types::{Instant, Micros, Now, Revision, WallTime};
 use crate::zab::KeepaliveGrace;
 use alloc::boxed::Box;
 use alloc::vec;
@@ -101,6 +101,40 @@ fn a_zookeeper_client_claims_its_session_by_resuming_it() {
 }
 
 #[test]
+fn the_secret_lets_another_user_resume_only_a_zookeeper_session() {
+    let (mut fixture, alice, bob) = with_two_users();
+    fixture.set_mode(AccessMode::On);
+    let zookeeper = fixture.open_as(alice, open_zookeeper(SECRET)).session;
+    let native = fixture.open_as(alice, open_native(SECRET)).session;
+    let resume = |session, secret| {
+        let timeout_millis = TIMEOUT_MILLIS;
+        Command::ZooKeeper(ZkCommand::Resume { session, secret, timeout_millis, cluster: CLUSTER })
+    };
+    let attach = |session| {
+        let (timeout, max_attached_at) = (TIMEOUT_MILLIS, Revision::new(99));
+        Command::Session(SessionCommand::Attach {
+            session,
+            secret: SECRET,
+            timeout,
+            max_attached_at,
+        })
+    };
+    for (caller, command) in [
+        (bob, resume(native, SECRET)),
+        (bob, attach(native)),
+        (bob, attach(zookeeper)),
+        (bob, resume(zookeeper, Secret::new([0xee; 16]))),
+        (Caller::Anonymous, resume(zookeeper, SECRET)),
+    ] {
+        let (_, response) = split_audit(fixture.apply_as(caller, command));
+        assert_eq!(response, Response::Session(Err(SessionError::Denied)));
+    }
+    fixture.open_as(bob, resume(zookeeper, SECRET));
+    let owners = [zookeeper, native].map(|id| fixture.tree.access().session_owner(id));
+    assert_eq!(owners, [bob, alice]);
+}
+
+#[test]
 fn only_users_open_sessions_and_only_admins_end_those_of_deleted_users() {
     let (mut fixture, alice, _) = with_two_users();
     fixture.set_mode(AccessMode::On);
@@ -149,6 +183,13 @@ fn an_unanswered_open_is_undone_by_its_caller() {
         fixture.apply(&Command::decode(&undo).unwrap());
         assert_eq!(fixture.tree.session_count(), 0);
     }
+}
+
+#[test]
+fn without_a_caller_the_undo_of_an_open_is_readable_by_older_releases() {
+    let open = open_native(SECRET);
+    let undo = Store::undo_command(&open.encode(), &TreeFixture::new().apply(&open)).unwrap();
+    assert!(!Command::decode(&undo).unwrap().needs_access_level());
 }
 
 #[test]

@@ -30,22 +30,29 @@ trait Operation {
 }
 
 operations! {
-    Command: Add Set Delete Clear Txn DeleteExpired Session Sequenced ZooKeeper Expiry Access AsCaller;
+    Command: Add Set Delete Clear Txn DeleteExpired Session Sequenced ZooKeeper Expiry Access AsCaller
+        WithCredential;
     Step: Check Get Add AddSequential Set Delete;
     SessionCommand: Open Attach End Claim;
     ZkCommand: Open Resume Write;
     ZkOp: Create Delete SetData SetAcl Check Fail;
     AccessCommand: AddUser DeleteUser AddToken RevokeToken SetCertificateNames GrantRole RevokeRole
         AddRole DeleteRole AddGrants RemoveGrants SetMode;
-    Query: Get List Session Sessions Watch ZooKeeper Access AsCaller;
+    Query: Get List Session Sessions Watch ZooKeeper Access AsCaller WithCredential;
     ZkRead: Nothing Exists GetData GetChildren GetAcl GetAllChildrenNumber GetEphemerals Multi
         SetWatches Fail;
     AccessQuery: Users Roles Explain Identify;
 }
 
 /// No client protocol can express these.
-const VARIANTS_OF_NODES: [&str; 4] =
-    ["Command::Expiry", "Command::AsCaller", "Query::AsCaller", "AccessQuery::Identify"];
+const VARIANTS_OF_NODES: [&str; 6] = [
+    "Command::Expiry",
+    "Command::AsCaller",
+    "Command::WithCredential",
+    "Query::AsCaller",
+    "Query::WithCredential",
+    "AccessQuery::Identify",
+];
 
 fn record_command(command: &Command, seen: &mut BTreeSet<&'static str>) {
     seen.insert(command.variant());
