@@ -155,7 +155,11 @@ impl From<ClientOptions> for Options {
     }
 }
 
-/// Drops the options for which [`ClientOptions`] has no field, including TLS.
+/// Not a valid endpoint, so that opening a client fails with an error that quotes it.
+const LOST_TLS_ENDPOINT: &str = "(ClientOptions cannot hold TLS settings: pass Options to `open`)";
+
+/// [`ClientOptions`] has no field for TLS. So if the options use TLS, the endpoints are replaced by
+/// an invalid one: opening a client then fails, instead of connecting in plain text.
 impl From<Options> for ClientOptions {
     fn from(options: Options) -> Self {
         let Options {
@@ -167,8 +171,10 @@ impl From<Options> for ClientOptions {
             slow_call_notice: notice,
             hook,
             session,
-            connector: _,
+            connector,
         } = options;
+        let endpoints =
+            if connector.has_tls() { vec![LOST_TLS_ENDPOINT.to_owned()] } else { endpoints };
         Self { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session }
     }
 }
@@ -266,4 +272,26 @@ impl SessionOptions {
 /// Converts a duration to the type that the core uses.
 pub(super) fn to_micros(duration: Duration) -> Micros {
     Micros::new(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX))
+}
+
+#[cfg(all(test, feature = "tls"))]
+mod tests {
+    use super::*;
+    use crate::{Client, SharedClient};
+
+    #[test]
+    fn options_that_have_lost_their_tls_settings_open_no_client() {
+        let plain = Options::new("127.0.0.1:1").unwrap();
+        assert_eq!(ClientOptions::from(plain.clone()).endpoints, ["127.0.0.1:1"]);
+        let connector = Connector::from_fn(|_| unreachable!("nothing is dialled"));
+        let converted = ClientOptions::from(plain.connector(connector));
+        assert_eq!(converted.endpoints, [LOST_TLS_ENDPOINT]);
+        for error in [
+            Client::connect(converted.clone()).err(),
+            Client::open(converted.clone().into()).err(),
+            SharedClient::start(converted).err(),
+        ] {
+            assert!(error.unwrap().to_string().contains("cannot hold TLS settings"));
+        }
+    }
 }

@@ -46,6 +46,13 @@ impl Connector {
         Self { dial_config: Some(Arc::new(dial_config)) }
     }
 
+    pub(crate) const fn has_tls(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.dial_config.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
+    }
+
     /// True if [`Connector::connect`] would fall back to plain text for a node without TLS.
     #[cfg(feature = "tls")]
     pub fn allows_plain_text(&self, endpoint: &str) -> bool {

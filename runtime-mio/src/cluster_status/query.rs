@@ -36,7 +36,8 @@ impl ClusterStatus {
 
     /// Like [`Self::query`], with options that can contain TLS settings.
     pub fn query_with_options(options: &Options) -> Result<Self, ClientError> {
-        Self::query_cluster(None, Vec::new(), &options.clone().into(), &options.to_connector())
+        let without_tls = options.clone().connector(Connector::default()).into();
+        Self::query_cluster(None, Vec::new(), &without_tls, &options.to_connector())
     }
 
     /// Queries the other members of a node whose status is known. `addr` is its client address.
