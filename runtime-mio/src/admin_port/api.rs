@@ -33,8 +33,15 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) type QueryParams = BTreeMap<String, String>;
 
 /// The status of all nodes, in the format of `zabkeeper status --output json`.
-pub(super) async fn get_status(state: &Arc<AdminPortState>) -> Result<Value, HttpError> {
-    query_cluster_status(state).await.map(|cluster| cluster.to_json())
+pub(super) async fn get_status(
+    state: &Arc<AdminPortState>,
+    permit: &Permit<'_>,
+) -> Result<Value, HttpError> {
+    let mut cluster = query_cluster_status(state).await?;
+    if !permit.allows(Operation::ReadDigest) {
+        cluster.withhold_digests();
+    }
+    Ok(cluster.to_json())
 }
 
 /// The status of all nodes. The node is not asked for its own status over the network, because it

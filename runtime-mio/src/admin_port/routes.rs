@@ -95,7 +95,7 @@ pub(super) async fn route_request(
         "/readyz" => health_response(&health::check_readiness(&node.current_state().await), permit),
         "/v1/openapi.json" => response::static_json(OPENAPI_JSON),
         BACKUP_PATH => download::get_backup(state, permit).await,
-        "/v1/status" => response::json(api::get_status(state).await),
+        "/v1/status" => response::json(api::get_status(state, permit).await),
         "/v1/health" => response::json(Ok(api::get_health(&node.current_state().await))),
         "/v1/history" => response::json(api::get_history(state, permit).await),
         "/v1/topology" => response::json(api::get_topology(state, &query).await),

@@ -64,7 +64,7 @@ impl ClusterStatus {
             "committed": status.committed.to_string(),
             "applied": status.applied.to_string(),
             "revision": status.revision.get(),
-            "digest": status.digest.to_string(),
+            "digest": status.known_digest().map(|digest| digest.to_string()),
             "lag": self.lag(status),
             "same": self.has_matching_digest(status),
             "log_bytes": status.log_bytes,

@@ -92,15 +92,22 @@ impl ClusterStatus {
     }
 
     /// True if a node's state equals that of all other nodes that have applied the same entries.
-    /// `None` if there are no such nodes.
+    /// `None` if there are no such nodes, or if the nodes have withheld their digests.
     pub fn has_matching_digest(&self, status: &Status) -> Option<bool> {
+        let own_digest = status.known_digest()?;
         let mut digests: BTreeMap<Txid, Vec<Digest>> = BTreeMap::new();
         for other in self.statuses().filter(|other| is_same_ensemble(other, status)) {
-            digests.entry(other.applied).or_default().push(other.digest);
+            digests.entry(other.applied).or_default().extend(other.known_digest());
         }
         let same_position = digests.get(&status.applied)?;
-        (same_position.len() > 1)
-            .then(|| same_position.iter().all(|digest| *digest == status.digest))
+        (same_position.len() > 1).then(|| same_position.iter().all(|digest| *digest == own_digest))
+    }
+
+    /// Removes the digests, for a reader who may not see them.
+    pub(crate) fn withhold_digests(&mut self) {
+        for status in self.reports.iter_mut().filter_map(|report| report.said.as_mut().ok()) {
+            status.digest = Status::WITHHELD_DIGEST;
+        }
     }
 
     /// All nodes that were queried, sorted by id. Nodes that did not reply come last.
@@ -111,5 +118,31 @@ impl ClusterStatus {
     /// Members that did not reply and whose address is unknown.
     pub fn missing_members(&self) -> &[NodeId] {
         &self.missing_members
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use zabkeeper_core::zab::Membership;
+
+    fn comparisons(digests: [Digest; 3]) -> Vec<Option<bool>> {
+        let members = Arc::new(Membership::initial(BTreeMap::new()));
+        let report = |(id, digest)| {
+            let initial = Status::initial(NodeId::new(id), Incarnation::new(1), members.clone());
+            NodeReport { addr: format!("h{id}:1"), said: Ok(Status { digest, ..initial }) }
+        };
+        let cluster = ClusterStatus::from_reports((1..).zip(digests).map(report).collect());
+        cluster.statuses().map(|status| cluster.has_matching_digest(status)).collect()
+    }
+
+    #[test]
+    fn withheld_digests_are_not_compared() {
+        let (one, two, withheld) = (Digest::new(1), Digest::new(2), Status::WITHHELD_DIGEST);
+        assert_eq!(comparisons([withheld; 3]), [None; 3]);
+        assert_eq!(comparisons([one, withheld, withheld]), [None; 3]);
+        assert_eq!(comparisons([one, one, withheld]), [Some(true), Some(true), None]);
+        assert_eq!(comparisons([one, two, withheld]), [Some(false), Some(false), None]);
     }
 }

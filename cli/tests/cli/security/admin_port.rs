@@ -33,6 +33,7 @@ fn each_caller_gets_only_what_its_credentials_allow() {
     let node = AdminNode::configure(certs.path("n1"), settings).start();
     check_strangers(&certs, &node);
     check_certificates(&certs, &node);
+    check_digests(&certs, &node);
     check_tokens(&certs, &node);
     check_other_origins(&certs, &node);
     check_audit_lines(&certs, &node);
@@ -81,6 +82,18 @@ fn check_certificates(certs: &Certificates, node: &AdminNode) {
     assert_eq!(alice.status_codes(), [200, 403, 403, 403]);
     assert_eq!(certs.connect(node, Some("admin")).status_codes(), ALLOWED);
     assert_eq!(certs.connect(node, Some("node")).status_codes(), [200, 200, 403, 403]);
+}
+
+fn check_digests(certs: &Certificates, node: &AdminNode) {
+    for (user, gets_digest) in [("admin", true), ("alice", false)] {
+        let printed = node.execute(&certs.path(user), &["status", "--output", "json"]);
+        let served = certs.connect(node, Some(user)).get("/v1/status").1;
+        for text in [printed, served] {
+            let status: Value = serde_json::from_str(&text).unwrap();
+            assert_eq!(status["nodes"][0]["reached"], true, "{text}");
+            assert_eq!(status["nodes"][0]["digest"].is_string(), gets_digest, "{text}");
+        }
+    }
 }
 
 fn check_tokens(certs: &Certificates, node: &AdminNode) {

@@ -14,6 +14,8 @@ pub(in crate::admin_port) enum Operation {
     Read,
     /// The node's log, which the client port shows to nobody.
     ReadLog,
+    /// The digest of the state, with which guesses of any value can be tested.
+    ReadDigest,
     /// A read that makes nodes test their disks and ports.
     Diagnose,
     Change,
@@ -23,7 +25,7 @@ pub(in crate::admin_port) enum Operation {
 impl Operation {
     pub(super) const fn name(self) -> &'static str {
         match self {
-            Self::Probe | Self::Page | Self::Read | Self::ReadLog => "read",
+            Self::Probe | Self::Page | Self::Read | Self::ReadLog | Self::ReadDigest => "read",
             Self::Diagnose => "safe-to-stop request",
             Self::Change => "change of members",
             Self::Backup => "backup",
@@ -93,7 +95,9 @@ impl Policy {
         }
         let is_open = match operation {
             Operation::Probe | Operation::Page => true,
-            Operation::Read | Operation::ReadLog | Operation::Diagnose => !self.is_restricted(),
+            Operation::Read | Operation::ReadLog | Operation::ReadDigest | Operation::Diagnose => {
+                !self.is_restricted()
+            }
             Operation::Backup => !self.is_restricted() && self.is_local && !self.has_token_file,
             Operation::Change => false,
         };
@@ -101,9 +105,14 @@ impl Policy {
             _ if is_open => Ok(()),
             (_, Privilege::Admin) => Ok(()),
             (_, Privilege::None(problem)) => Err(Denial::Unauthenticated(problem)),
-            (Operation::Read | Operation::Diagnose, _) if !self.is_enforced() => Ok(()),
+            (Operation::Read | Operation::ReadDigest | Operation::Diagnose, _)
+                if !self.is_enforced() =>
+            {
+                Ok(())
+            }
             (Operation::Read, Privilege::Certificate) => Err(Denial::UserRequired),
-            (Operation::Read, _) | (Operation::Diagnose, Privilege::Node) => Ok(()),
+            (Operation::Read, _)
+            | (Operation::ReadDigest | Operation::Diagnose, Privilege::Node) => Ok(()),
             _ => Err(Denial::AdminRequired),
         }
     }

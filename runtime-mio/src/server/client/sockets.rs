@@ -171,7 +171,7 @@ impl ClientSockets {
             return;
         }
         self.announced_members_version = version;
-        let status = cx.status();
+        let status = service.public_status(cx.status());
         let result = RequestResult::Done {
             revision: status.revision,
             response: Response::Status(Box::new(status)),
