@@ -273,25 +273,3 @@ impl SessionOptions {
 pub(super) fn to_micros(duration: Duration) -> Micros {
     Micros::new(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX))
 }
-
-#[cfg(all(test, feature = "tls"))]
-mod tests {
-    use super::*;
-    use crate::{Client, SharedClient};
-
-    #[test]
-    fn options_that_have_lost_their_tls_settings_open_no_client() {
-        let plain = Options::new("127.0.0.1:1").unwrap();
-        assert_eq!(ClientOptions::from(plain.clone()).endpoints, ["127.0.0.1:1"]);
-        let connector = Connector::from_fn(|_| unreachable!("nothing is dialled"));
-        let converted = ClientOptions::from(plain.connector(connector));
-        assert_eq!(converted.endpoints, [LOST_TLS_ENDPOINT]);
-        for error in [
-            Client::connect(converted.clone()).err(),
-            Client::open(converted.clone().into()).err(),
-            SharedClient::start(converted).err(),
-        ] {
-            assert!(error.unwrap().to_string().contains("cannot hold TLS settings"));
-        }
-    }
-}

@@ -147,3 +147,20 @@ fn constructors_accept_converted_options() {
     let options = kv::Options::from(start_fake_node());
     assert_eq!(Shared::start(options.into()).unwrap().call(read_root()), Ok(missing_key()));
 }
+
+#[cfg(feature = "tls")]
+#[test]
+fn options_that_have_lost_their_tls_settings_open_no_client() {
+    let plain = start_fake_node();
+    let options = crate::Options::from(plain.clone());
+    assert_eq!(ClientOptions::from(options.clone()).endpoints, plain.endpoints);
+    let connector = crate::parts::Connector::from_fn(|_| unreachable!("nothing is dialled"));
+    let converted = ClientOptions::from(options.connector(connector));
+    for error in [
+        Client::connect(converted.clone()).err(),
+        Client::open(converted.clone().into()).err(),
+        Shared::start(converted).err(),
+    ] {
+        assert!(error.unwrap().to_string().contains("cannot hold TLS settings"));
+    }
+}

@@ -10,7 +10,7 @@ fn set_ann_names(names: &[&str]) -> AccessCommand {
     AccessCommand::SetCertificateNames { user: name("ann"), certificate_names }
 }
 
-/// For each mode and kind of credential: a connection of `ann`, who is an admin, and the command
+/// For each mode and kind of credential: a connection of the admin `ann`, and the command
 /// that revokes its credential.
 fn revocable_conns() -> Vec<(AccessHarness, ConnId, AccessCommand)> {
     let mut cases = Vec::new();
