@@ -1,8 +1,9 @@
 //! Creates a CA, issues certificates, and replaces the CA.
 //!
-//! A new CA is also signed by its predecessor, and every certificate that it issues comes with this
-//! cross-certificate. A node or client that trusts only the old CA therefore accepts the new
-//! certificates, and new files can be distributed in any order.
+//! A new CA is also signed by its predecessor. During the replacement, every certificate comes with
+//! this cross-certificate. A node or client that trusts only the old CA therefore accepts the new
+//! certificates, and new files can be distributed in any order. Afterwards, such a client must
+//! fail, because otherwise nobody would notice that it still accepts stolen keys of the old CA.
 
 use super::credentials::{Credentials, IssuedCertificate};
 use super::error::CertsError;
@@ -29,7 +30,7 @@ pub struct Authority {
     validity: Validity,
     key: KeyPair,
     root: CertificateDer<'static>,
-    /// This CA's name and key, signed by its predecessor.
+    /// This CA's name and key, signed by its predecessor. Present only with `previous_root`.
     cross_certificate: Option<CertificateDer<'static>>,
     /// The predecessor, while it is still trusted.
     previous_root: Option<CertificateDer<'static>>,
@@ -93,18 +94,20 @@ impl Authority {
             return None;
         }
         let info = CertificateInfo::parse(&root)?;
+        let (cross_certificate, previous_root) =
+            certificates.next().zip(certificates.next()).unzip();
         Some(Self {
             ensemble: info.ensemble()?,
             validity: Validity::of(&info),
             key,
             root,
-            cross_certificate: certificates.next(),
-            previous_root: certificates.next(),
+            cross_certificate,
+            previous_root,
         })
     }
 
-    /// Writes `ca.key` with mode 0600. Creates the directory if needed, and replaces an existing
-    /// file.
+    /// Writes `ca.key` as a [secret](StagedFile::secret). Creates the directory if needed, and
+    /// replaces an existing file.
     pub fn save(&self, dir: &Path) -> Result<(), CertsError> {
         let mut text = self.key.serialize_pem() + &certificate_pem(&self.root);
         let others = self.cross_certificate.iter().chain(&self.previous_root);
@@ -185,6 +188,13 @@ impl Authority {
         }
     }
 
+    /// True if a file like `ca.crt` contains this CA, or the one that it is replacing.
+    pub fn is_listed_in(&self, file: &Path) -> Result<bool, CertsError> {
+        let blocks = read_pem(file)?;
+        let mut roots = [&self.root].into_iter().chain(&self.previous_root);
+        Ok(roots.any(|root| blocks.iter().any(|block| block.contents() == root.as_ref())))
+    }
+
     /// Creates the CA that replaces this one. Its `ca.crt` has both, until
     /// [`Self::finish_replacement`] is called.
     pub fn start_replacement(&self, validity: Validity) -> Result<Self, CertsError> {
@@ -200,8 +210,10 @@ impl Authority {
         self.previous_root.is_some()
     }
 
-    /// Removes the previous CA from [`Self::ca_pem`].
+    /// Removes the previous CA from [`Self::ca_pem`], and the cross-certificate from certificates
+    /// that are issued later. For earlier ones, see [`IssuedCertificate::remove_chain`].
     pub fn finish_replacement(&mut self) {
+        self.cross_certificate = None;
         self.previous_root = None;
     }
 }

@@ -1,7 +1,9 @@
 //! The directory of a node or client: the trusted CAs, a certificate and its private key.
 
 use super::error::CertsError;
-use super::files::{CA_FILE, CERTIFICATE_TAG, StagedFile, create_private_dir, read_pem};
+use super::files::{
+    CA_FILE, CERTIFICATE_TAG, StagedFile, certificate_pem, create_private_dir, read_pem,
+};
 use super::subject::Subject;
 use super::validity::Validity;
 use std::fmt;
@@ -66,6 +68,13 @@ impl IssuedCertificate {
         block.and_then(|block| Self::parse(block.into_contents())).ok_or_else(|| {
             CertsError::invalid_file(file, "it has no certificate that `zabkeeper certs` issued")
         })
+    }
+
+    /// Replaces the certificate's file in `dir` by one without the cross-certificate. The private
+    /// key stays valid.
+    pub fn remove_chain(&self, dir: &Path) -> Result<(), CertsError> {
+        let file = dir.join(self.subject.certificate_file());
+        StagedFile::public(&file, &certificate_pem(&self.der))?.commit()
     }
 
     fn parse(der: Vec<u8>) -> Option<Self> {

@@ -2,7 +2,7 @@
 
 use super::error::CertsError;
 use pem::{EncodeConfig, LineEnding, Pem};
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ pub const CA_KEY_FILE: &str = "ca.key";
 pub(super) const CERTIFICATE_TAG: &str = "CERTIFICATE";
 const SECRET_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
+const GROUP_READ_BIT: u32 = 0o040;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A complete file under a temporary name. It is removed unless it is committed.
@@ -27,7 +28,7 @@ pub struct StagedFile {
 }
 
 impl StagedFile {
-    /// Prepares a file that only its owner can ever read.
+    /// Prepares a file that only its owner can read, and its group if that can read the target.
     pub fn secret(target: &Path, contents: &str) -> Result<Self, CertsError> {
         Self::create(target, contents, SECRET_MODE).map_err(|error| write_error(target, error))
     }
@@ -42,9 +43,7 @@ impl StagedFile {
         builder.prefix(".zabkeeper-").permissions(Permissions::from_mode(mode));
         let mut file = builder.tempfile_in(parent_dir(target))?;
         if let Ok(old) = fs::metadata(target) {
-            // If root renews a node's key, the node must still be able to read it. Other users
-            // cannot change the owner.
-            let _ = fchown(file.as_file(), Some(old.uid()), Some(old.gid()));
+            keep_readers(file.as_file(), &old, mode)?;
         }
         file.write_all(contents.as_bytes())?;
         file.as_file().sync_all()?;
@@ -75,6 +74,20 @@ impl StagedFile {
         }
         Ok(())
     }
+}
+
+/// If root renews a node's files, the node must still be able to read them, whatever the umask is.
+fn keep_readers(file: &File, old: &Metadata, mode: u32) -> io::Result<()> {
+    // Only root can choose any group and owner. Another group must not get to read a secret.
+    let has_old_group = fchown(file, None, Some(old.gid())).is_ok();
+    let allowed_bits = if has_old_group { mode | GROUP_READ_BIT } else { mode };
+    let current_mode = file.metadata()?.mode();
+    let kept_mode = current_mode | (old.mode() & allowed_bits);
+    if kept_mode != current_mode {
+        file.set_permissions(Permissions::from_mode(kept_mode))?;
+    }
+    let _ = fchown(file, Some(old.uid()), None);
+    Ok(())
 }
 
 /// Creates a directory that only its owner can enter, and its missing parents. An existing

@@ -78,7 +78,6 @@ fn only_the_owner_can_read_keys() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::create("main").unwrap();
     let node = authority.issue_node(&[], Validity::node()).unwrap();
-    fs::write(dir.path().join("node.key"), "readable by all").unwrap();
     authority.save(dir.path()).unwrap();
     node.write(dir.path()).unwrap();
     for file in ["ca.key", "node.key"] {
@@ -87,6 +86,19 @@ fn only_the_owner_can_read_keys() {
     }
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4, "a temporary file is left");
     assert!(!format!("{authority:?} {node:?}").contains("PRIVATE"));
+}
+
+#[test]
+fn a_replaced_key_stays_readable_for_its_group_but_not_for_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Authority::create("main").unwrap().issue_node(&[], Validity::node()).unwrap();
+    let key = dir.path().join("node.key");
+    node.write(dir.path()).unwrap();
+    for (old, new) in [(0o640, 0o640), (0o600, 0o600), (0o604, 0o600), (0o777, 0o640)] {
+        fs::set_permissions(&key, fs::Permissions::from_mode(old)).unwrap();
+        node.write(dir.path()).unwrap();
+        assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, new, "{old:o}");
+    }
 }
 
 #[test]
@@ -118,7 +130,8 @@ fn neighbouring_steps_of_a_replacement_trust_each_other() {
     for (one, other) in [(&before, &during), (&during, &after)] {
         assert!(is_trusted(&one.ca_pem, other) && is_trusted(&other.ca_pem, one));
     }
-    assert!(is_trusted(&before.ca_pem, &after));
+    assert!(!is_trusted(&before.ca_pem, &after));
+    assert_eq!(certificates(&after.chain_pem).len(), 1);
     assert!(!is_trusted(&after.ca_pem, &before));
     assert_eq!(authority.signer_of(&write_and_read(&before)), None);
 }

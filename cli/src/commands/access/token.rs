@@ -23,7 +23,7 @@ pub(super) struct TokenOutput {
     /// Write the token and ca.crt into this directory for --tls, instead of printing the token
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Replace a token in that directory. The old token stays valid until it is revoked
+    /// Replace the token and ca.crt in that directory. The old token stays valid until it is revoked
     #[arg(long, requires = "out")]
     force: bool,
 }
@@ -33,6 +33,8 @@ struct PendingDir<'a> {
     dir: &'a Path,
     /// The files and the directory that did not exist before, in the order of their removal.
     created: Vec<PathBuf>,
+    /// Replaces an existing `ca.crt` only with the token, because the old token may need that file.
+    new_ca_file: Option<StagedFile>,
 }
 
 impl<'a> PendingDir<'a> {
@@ -49,17 +51,19 @@ impl<'a> PendingDir<'a> {
                            file to token, or delete it";
             return Err(unreadable_file_error(&pending_file, problem));
         }
-        let ca_pem = if ca_file.exists() { None } else { Some(read_own_ca(connect)?) };
+        let has_ca_file = ca_file.exists();
+        let ca_pem = if has_ca_file && !force { None } else { Some(read_own_ca(connect)?) };
         let mut created = vec![pending_file.clone()];
         created.extend([ca_file.clone(), dir.to_owned()].into_iter().filter(|it| !it.exists()));
         create_private_dir(dir)?;
-        if let Some(ca_pem) = ca_pem {
-            StagedFile::public(&ca_file, &ca_pem)?.commit()?;
+        let mut new_ca_file = ca_pem.map(|pem| StagedFile::public(&ca_file, &pem)).transpose()?;
+        if let Some(file) = new_ca_file.take_if(|_| !has_ca_file) {
+            file.commit()?;
         }
         // Staging it for the final name gives the file the owner of the token that it replaces.
         let staged = StagedFile::secret(&dir.join(TOKEN_FILE), &format!("{token}\n"))?;
         staged.with_target(&pending_file).commit()?;
-        Ok(Self { dir, created })
+        Ok(Self { dir, created, new_ca_file })
     }
 
     fn accept(&self) -> io::Result<()> {
@@ -76,10 +80,15 @@ impl<'a> PendingDir<'a> {
     /// Keeps a token that may be valid, but never in place of one that is.
     fn keep_unconfirmed(&self) -> String {
         let dir = self.dir.display();
+        let ca_hint = if self.new_ca_file.is_some() { ". Its ca.crt was not replaced" } else { "" };
         if !self.dir.join(TOKEN_FILE).exists() && self.accept().is_ok() {
-            return format!("The token is in {dir}; test it with `zabkeeper access --tls {dir}`");
+            return format!(
+                "The token is in {dir}; test it with `zabkeeper access --tls {dir}`{ca_hint}"
+            );
         }
-        format!("If the user has a new token, rename {dir}/{PENDING_TOKEN_FILE} to {TOKEN_FILE}")
+        format!(
+            "If the user has a new token, rename {dir}/{PENDING_TOKEN_FILE} to {TOKEN_FILE}{ca_hint}"
+        )
     }
 }
 
@@ -131,6 +140,9 @@ pub(super) fn issue(
         let file = dir.join(PENDING_TOKEN_FILE);
         let text = format!("{} has the valid token, but cannot be renamed", file.display());
         Failure::new(OUTPUT_FAILED, format_args!("{text} to {TOKEN_FILE}: {error}"))
+    })?;
+    pending.new_ca_file.map(StagedFile::commit).transpose().map_err(|error| {
+        with_remedy(error.into(), "The new token is in place; copy ca.crt beside it")
     })?;
     Ok(print_dir(user, id, dir, connect.output)?)
 }

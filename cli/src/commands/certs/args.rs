@@ -115,8 +115,8 @@ pub(crate) struct IssueArgs {
 Steps:
   zabkeeper certs replace-ca               # a new CA, and new files in each directory
   (copy the directories to nodes and clients, in any order)
-  zabkeeper certs replace-ca --finish      # removes the old CA from each ca.crt
-  (copy ca.crt to nodes and clients, in any order)
+  zabkeeper certs replace-ca --finish      # removes the old CA from each directory
+  (copy ca.crt and node.crt to nodes, and ca.crt to clients, in any order)
 
 Old and new files accept each other, so no connection fails meanwhile. --finish first checks that
 every member uses a new certificate. It connects with a temporary certificate, and ignores --tls.")]

@@ -38,6 +38,12 @@ impl IssuedDir {
                            a new one with `zabkeeper certs node` or `certs client`, and --force";
             return Err(unreadable_file_error(path, problem));
         }
+        let ca_file = path.join(CA_FILE);
+        if certificate.is_none() && ca_file.exists() && !authority.is_listed_in(&ca_file)? {
+            let problem = "it has another CA, so the token may belong to another ensemble; leave \
+                           the directory out, or copy certs/ca.crt over this file";
+            return Err(unreadable_file_error(&ca_file, problem));
+        }
         Ok(Self { path: path.to_owned(), certificate })
     }
 
@@ -65,6 +71,13 @@ impl IssuedDir {
         credentials.write(&self.path)?;
         warn_if_outlives_ca(&credentials, authority);
         ignore_broken_pipe(report.credentials(&self.path, &credentials).map_err(Failure::from))
+    }
+
+    pub(super) fn remove_cross_certificate(&self, report: Report) -> Result<(), Failure> {
+        let Some(certificate) = &self.certificate else { return Ok(()) };
+        certificate.remove_chain(&self.path)?;
+        let file = self.path.join(certificate.subject.certificate_file());
+        ignore_broken_pipe(report.certificate_file(&file).map_err(Failure::from))
     }
 
     pub(super) fn update_ca_file(

@@ -48,8 +48,10 @@ pub(super) fn start(base: &CertsDir, args: &ReplaceArgs) -> Result<(), Failure> 
     }
     Ok(report.advice(&format!(
         "Both CAs are trusted now. Keep a copy of the new ca.key.\n\
-         Copy the directories to all nodes and clients, in any order. They need no restart. Then run:\n  \
+         Copy the directories to all nodes and clients, in any order. They need no restart.\n\
+         Clients with a token need {} too. Then run:\n  \
          zabkeeper certs replace-ca --finish{} --endpoints HOST:PORT",
+        base.ca_file().display(),
         base.option()
     ))?)
 }
@@ -87,12 +89,14 @@ pub(super) fn finish(base: &CertsDir, args: &ReplaceArgs) -> Result<(), Failure>
     let report = Report(args.connect.output);
     for dir in dirs {
         dir.update_ca_file(&authority, report)?;
+        dir.remove_cross_certificate(report)?;
     }
     base.save(&authority)?;
     report_saved(base, &authority, report)?;
     Ok(report.advice(
-        "Copy ca.crt to all nodes and clients, in any order. Each trusts the old CA until it has the file.\n\
-         Clients that still have a certificate of the old CA are then refused.",
+        "Copy ca.crt and node.crt to all nodes, and ca.crt to all clients, in any order. The keys are unchanged.\n\
+         Each trusts the old CA until it has the new ca.crt. Clients that still have a certificate of the\n\
+         old CA, or only the old ca.crt, fail once the nodes have both files.",
     )?)
 }
 
@@ -107,7 +111,7 @@ fn temporary_admin(authority: &Authority, dir: &Path) -> Result<Tls, Failure> {
     Tls::from_dir(dir).map_err(Failure::usage)
 }
 
-/// Fails unless every member presents a certificate of the new CA.
+/// Fails unless every member trusts the new CA, and presents a certificate of it.
 fn check_members(
     connect: &ConnectOptions,
     trusting_both: Tls,
@@ -137,7 +141,7 @@ fn check_members(
     Err(Failure::new(
         REFUSED,
         format_args!(
-            "nothing was changed, because these nodes present no certificate of the new CA: {}. \
+            "nothing was changed, because these nodes lack the new ca.crt, or present no certificate of the new CA: {}. \
              Copy the new files to them, and wait until they reload them. {FORCE_HINT}",
             problems.join(", ")
         ),

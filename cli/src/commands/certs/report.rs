@@ -48,6 +48,11 @@ impl Report {
         self.print(file, "the trusted CAs", &fields)
     }
 
+    pub(super) fn certificate_file(self, file: &Path) -> io::Result<()> {
+        let fields = json!({"kind": "certificate-file", "path": file.to_string_lossy()});
+        self.print(file, "the same certificate, without the old CA's signature", &fields)
+    }
+
     pub(super) fn advice(self, text: &str) -> io::Result<()> {
         match self.0 {
             OutputFormat::Text => writeln!(io::stdout().lock(), "\n{text}"),

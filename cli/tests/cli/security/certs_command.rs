@@ -82,6 +82,13 @@ fn renewal_keeps_names_and_lifetimes_and_refuses_foreign_certificates() {
     expect_success(certs(dir, "client admin --dir other --out certs/z"));
     expect_failure(&certs(dir, "renew"), 2, "certs/z: another CA has issued");
     assert!(read_key() == old_key, "a refused command has changed a key");
+    fs::remove_file(dir.join("certs/z/client.crt")).unwrap();
+    fs::write(dir.join("certs/z/token"), "").unwrap();
+    for args in ["renew", "replace-ca"] {
+        expect_failure(&certs(dir, args), 2, "certs/z/ca.crt: it has another CA");
+    }
+    let read = |file| fs::read_to_string(dir.join(file)).unwrap();
+    assert_eq!(read("certs/z/ca.crt"), read("other/certs/ca.crt"));
     fs::remove_dir_all(dir.join("certs/z")).unwrap();
     for (args, days) in [("renew", 30), ("renew certs/node-zk1 --valid-for 2d", 2)] {
         expect_success(certs(dir, args));
@@ -125,13 +132,23 @@ fn a_replacement_of_the_ca_cannot_finish_before_the_nodes_have_new_certificates(
     assert_eq!(show(dir, "certs/node/ca.crt").len(), 2);
 
     deploy();
+    let run_with_token = || ensemble.run_as(&token_dir, &["access"]);
     wait_until("the replacement finishes", || certs(dir, &finish).exit_code == 0);
     assert_eq!(show(dir, "certs/node/ca.crt").len(), 1);
+    assert_eq!(show(dir, "certs/node/node.crt").len(), 1);
     ensemble.succeed(&["user", "list"]);
+    expect_success(run_with_token());
     deploy();
     wait_until("the old CA is refused", || ensemble.run(&["user", "list"]).exit_code == 5);
     expect_success(ensemble.run_as(&dir.join("certs/admin"), &["user", "list"]));
     // This client still has only the old CA.
-    let output = ensemble.run(&["access", "--tls", path_str(&token_dir)]);
-    assert!(expect_success(output).contains("you are billing"));
+    wait_until("the client with the token fails", || run_with_token().exit_code == 5);
+    let add_token = |user| {
+        let args = ["user", "token", "add", user, "--force", "--out", path_str(&token_dir)];
+        ensemble.run_as(&dir.join("certs/admin"), &args)
+    };
+    expect_failure(&add_token("nobody"), 1, "nobody");
+    expect_failure(&run_with_token(), 5, "CA");
+    expect_success(add_token("billing"));
+    assert!(expect_success(run_with_token()).contains("you are billing"));
 }
