@@ -105,6 +105,8 @@ pub mod parts {
         pub use crate::net::tls::file_error::TlsFileError;
         pub use crate::net::tls::files::{Identity, Roots, TlsFile, read_identity, read_roots};
         pub use crate::net::tls::settings::DialConfig;
-        pub use crate::net::tls::token::{digest_token, format_token, generate_token, parse_token};
+        pub use crate::net::tls::token::{
+            TOKEN_PREFIX, digest_token, format_token, generate_token, parse_token,
+        };
     }
 }

@@ -16,7 +16,9 @@ use ureq::http::{HeaderValue, StatusCode};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, BodyReader};
-use zabkeeper_runtime_mio::client::parts::tls::{DialConfig, TlsFailure, format_token};
+use zabkeeper_runtime_mio::client::parts::tls::{
+    DialConfig, TOKEN_PREFIX, TlsFailure, format_token,
+};
 use zabkeeper_runtime_mio::config::{AdminConfig, parse_listen_address};
 use zabkeeper_runtime_mio::text;
 use zabkeeper_runtime_mio::tls::TlsConfig;
@@ -91,7 +93,7 @@ impl BackupSource {
             ));
         }
         let authorization = match (&token_file, tls.as_ref().and_then(|tls| tls.token)) {
-            (Some(file), _) => Some(read_auth_header(file)?),
+            (Some(file), _) => Some(read_auth_header(file, tls.is_some())?),
             (None, Some(token)) => auth_header(&format_token(&token)),
             (None, None) => None,
         };
@@ -229,7 +231,7 @@ fn default_address() -> Result<String, Failure> {
 }
 
 /// Reads a token file, and returns the value of the `Authorization` header.
-fn read_auth_header(file: &Path) -> Result<HeaderValue, Failure> {
+fn read_auth_header(file: &Path, is_encrypted: bool) -> Result<HeaderValue, Failure> {
     let invalid = |reason: String| {
         let name = excerpt(&file.to_string_lossy());
         Failure::usage(format_args!("the token file {name}: {reason}"))
@@ -239,6 +241,10 @@ fn read_auth_header(file: &Path) -> Result<HeaderValue, Failure> {
         .and_then(|file| file.take(MAX_TEXT_BYTES as u64).read_to_end(&mut bytes))
         .map_err(|error| invalid(error.to_string()))?;
     let token = text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    if !is_encrypted && token.trim().starts_with(TOKEN_PREFIX) {
+        let reason = "a user's token is sent only over TLS; add --tls DIR, or set ZABKEEPER_TLS";
+        return Err(invalid(reason.to_owned()));
+    }
     auth_header(&token).ok_or_else(|| invalid("the token must be a single line of text".to_owned()))
 }
 

@@ -49,6 +49,7 @@ fn check_credentials_of_backups(certs: &Certificates, node: &AdminNode) {
         |args: &[&str]| run(&[&["backup", &file, "--admin", &node.admin_addr], args].concat());
     let backup_as = |name: &str| backup(&["--tls", &certs.path(name)]);
     expect_failure(&backup(&["--token-file", &certs.path("file-token")]), 3, "requires TLS");
+    expect_failure(&backup(&["--token-file", &certs.path("carol/token")]), 2, "only over TLS");
     expect_failure(&backup_as("dave"), 3, "needs the permission admin");
     expect_failure(&backup_as("bob"), 3, "needs the permission admin");
     let foreign = Authority::create("main").unwrap().issue_client("admin", Validity::client());
@@ -64,6 +65,7 @@ fn check_credentials_of_backups(certs: &Certificates, node: &AdminNode) {
     for output in [
         backup_as("admin"),
         backup_as("carol"),
+        backup(&["--tls", &certs.path("dave"), "--token-file", &certs.path("carol/token")]),
         backup(&["--tls", &certs.path("dave"), "--token-file", &certs.path("file-token")]),
         to_run_output(&run_with_input(with_variable.env("ZABKEEPER_TLS", &admin), b"")),
         run(&["backup", &file, "--config", &node.config]),

@@ -6,8 +6,8 @@ use ring::digest::{SHA256, digest};
 use std::fmt;
 use zabkeeper_core::api::{TOKEN_BYTES, Token, TokenDigest};
 
-/// Lets people and secret scanners recognise a token.
-const TOKEN_PREFIX: &str = "zkt_";
+/// Begins every token, so that people and secret scanners recognise it.
+pub const TOKEN_PREFIX: &str = "zkt_";
 
 /// A text is not a token. The error does not contain the text, which may be a secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
