@@ -71,7 +71,7 @@ pub(super) async fn serve(
     let socket = HttpSocket::new(Arc::clone(&stream), WRITE_TIMEOUT);
     let client = HttpClient { addr: protection.client_addr, certificates: None };
     let mut connection = HttpConnection { state: &state, stream: &stream, protection, client };
-    let Some(handshakes) = &state.handshakes else {
+    let Some(handshakes) = state.handshakes.get() else {
         return connection.serve_requests(socket).await;
     };
     match timeout(HEADER_TIMEOUT, starts_with_handshake(&stream)).await {

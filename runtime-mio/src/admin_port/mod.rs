@@ -46,7 +46,7 @@ use socket2::SockRef;
 use state::AdminPortState;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use tokio::runtime;
 use tokio::sync::oneshot;
@@ -78,11 +78,12 @@ impl AdminPort {
         listener.set_nonblocking(true)?;
         SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
         let addr = listener.local_addr()?;
+        let handshakes = tls.clone().map(HandshakeThread::start).transpose()?;
         let state = Arc::new(AdminPortState {
             node: NodeMonitor::default(),
             history: RateHistory::default(),
-            access: AccessControl::new(config, tls.clone()),
-            handshakes: tls.map(HandshakeThread::start).transpose()?,
+            access: AccessControl::new(config, tls),
+            handshakes: handshakes.map_or_else(OnceLock::new, OnceLock::from),
             cluster_status: SharedLookup::default(),
             leader_members: SharedLookup::default(),
         });
@@ -118,8 +119,17 @@ impl AdminPort {
 
     /// Sets the node whose state the port reports. `endpoint` is the address at which this node
     /// serves clients. Further calls have no effect.
+    ///
+    /// If the node requires TLS, so does the port. Without [`AdminConfig::tls`], the port serves
+    /// HTTPS with the node's certificate from now on.
     pub fn attach(&self, node: Handle, endpoint: String) {
         self.state.node.attach(node, endpoint);
+        if let (None, Some(tls)) = (self.state.handshakes.get(), self.state.node.tls()) {
+            match HandshakeThread::start(tls.clone()) {
+                Ok(thread) => drop(self.state.handshakes.set(thread)),
+                Err(error) => log::error!("the admin port cannot serve HTTPS: {error}"),
+            }
+        }
     }
 }
 

@@ -79,6 +79,10 @@ impl NodeMonitor {
         self.attached_node.get()
     }
 
+    pub(super) fn tls(&self) -> Option<&NodeTls> {
+        self.attached_node()?.handle.tls()
+    }
+
     /// The state of the node. Simultaneous calls share one observation.
     pub(super) async fn current_state(&self) -> NodeState {
         let Some(running) = self.attached_node() else { return NodeState::Starting };

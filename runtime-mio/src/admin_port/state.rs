@@ -6,7 +6,7 @@ use super::history::RateHistory;
 use super::lookup::SharedLookup;
 use super::node::NodeMonitor;
 use crate::cluster_status::ClusterStatus;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use zabkeeper_core::zab::Membership;
 
 /// The data that all requests share.
@@ -15,8 +15,8 @@ pub(super) struct AdminPortState {
     pub node: NodeMonitor,
     pub history: RateHistory,
     pub access: AccessControl,
-    /// `None` if the node has no certificate.
-    pub handshakes: Option<HandshakeThread>,
+    /// Empty if neither the configuration nor the attached node has a certificate.
+    pub handshakes: OnceLock<HandshakeThread>,
     pub cluster_status: SharedLookup<ClusterStatus>,
     pub leader_members: SharedLookup<Arc<Membership>>,
 }

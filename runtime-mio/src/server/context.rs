@@ -40,7 +40,8 @@ pub(super) struct Context {
 
 impl Context {
     pub(super) fn publish_access_mode(&self) {
-        self.shared.access_mode.store(self.replica.app().access().mode());
+        let is_up_to_date = self.replica.node().is_serving() && !self.replica.is_applying();
+        self.shared.access_mode.store(self.replica.app().access().mode(), is_up_to_date);
     }
 
     pub(super) fn registry(&self) -> &Registry {

@@ -6,7 +6,7 @@ use super::monitoring::disk_space::disk_space;
 use super::monitoring::observation::Observation;
 use super::shared::ServerShared;
 use crate::metrics::Metrics;
-use crate::tls::NodeTls;
+use crate::tls::{NodeTls, TlsMode};
 use mio::Waker;
 use std::fmt;
 use std::net::SocketAddr;
@@ -150,9 +150,13 @@ impl Handle {
         Some(observation)
     }
 
-    /// The access mode in the node's state, as of the last iteration of the event loop.
-    pub(crate) fn access_mode(&self) -> AccessMode {
-        self.shared.access_mode.load()
+    /// The access mode in the node's state, as of the last iteration of the event loop. `None`
+    /// until the node has caught up, because an empty or old state says `off`. A node that accepts
+    /// members in plain text does not wait: it gives its state to anybody who poses as one.
+    pub(crate) fn access_mode(&self) -> Option<AccessMode> {
+        let mode = &self.shared.access_mode;
+        let accepts_any_member = self.tls().is_none_or(|tls| tls.mode() == TlsMode::Allow);
+        (accepts_any_member || mode.has_caught_up()).then(|| mode.load())
     }
 
     /// Looks up an identity in the node's state. Unlike a query, this never blocks the thread, and

@@ -55,6 +55,10 @@ impl Certificates {
 
     /// Connects to a node, with the certificate of `user` if there is one.
     pub(super) fn connect(&self, node: &AdminNode, user: Option<&str>) -> HttpsClient {
+        self.connect_to(&node.admin_addr, user)
+    }
+
+    pub(super) fn connect_to(&self, admin_addr: &str, user: Option<&str>) -> HttpsClient {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.path("node/ca.crt")).unwrap()).unwrap();
         let builder = ClientConfig::builder_with_provider(provider());
@@ -73,11 +77,11 @@ impl Certificates {
             }
         };
         let tls = ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap()).unwrap();
-        let socket = TcpStream::connect(&node.admin_addr).unwrap();
+        let socket = TcpStream::connect(admin_addr).unwrap();
         socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         socket.set_nodelay(true).unwrap();
         let stream = BufReader::new(StreamOwned::new(tls, socket));
-        HttpsClient { stream, headers: format!("Host: {}\r\n", node.admin_addr) }
+        HttpsClient { stream, headers: format!("Host: {admin_addr}\r\n") }
     }
 }
 

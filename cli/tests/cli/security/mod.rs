@@ -1,6 +1,7 @@
 //! Tests of TLS, users and roles with real processes.
 
 mod admin_port;
+mod admin_port_defaults;
 mod backup;
 mod certs_command;
 mod client_commands;

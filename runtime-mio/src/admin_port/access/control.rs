@@ -94,6 +94,9 @@ impl AccessRequest<'_> {
         let policy = self.policy();
         match policy.check(self.operation, sender.privilege) {
             Ok(()) => Ok((policy, sender)),
+            Err(_) if policy.may_allow_later(self.operation, sender.privilege) => {
+                Err(Policy::explain_assumed_mode())
+            }
             Err(denial) => {
                 self.audit(Counter::AdminRefused, "refused", &sender, denial);
                 Err(policy.explain(denial))
@@ -116,10 +119,14 @@ impl AccessRequest<'_> {
 
     fn policy(&self) -> Policy {
         let Authenticator { tls, token_file, .. } = &self.control.authenticator;
+        let handle = self.node.attached_node().map(|it| &it.handle);
+        let mut tls = tls.iter().chain(self.node.tls());
+        // Until a node is attached, the port has nothing to show.
+        let mode = handle.map_or(Some(AccessMode::Off), |it| it.access_mode());
         Policy {
-            requires_tls: tls.as_ref().is_some_and(|tls| tls.mode().requires_client_tls()),
-            // Until a node is attached, the port has nothing to show.
-            mode: self.node.attached_node().map(|it| it.handle.access_mode()).unwrap_or_default(),
+            requires_tls: tls.any(|tls| tls.mode().requires_client_tls()),
+            mode: mode.unwrap_or(AccessMode::On),
+            is_mode_assumed: mode.is_none(),
             has_token_file: token_file.is_some(),
             is_encrypted: self.client.certificates.is_some(),
             is_local: is_local(self.client.addr, self.head),

@@ -70,6 +70,8 @@ pub(super) struct Policy {
     /// True if `Tls.Mode` is `require`.
     pub(super) requires_tls: bool,
     pub(super) mode: AccessMode,
+    /// True if `mode` is `on` only because the node does not know it yet.
+    pub(super) is_mode_assumed: bool,
     pub(super) has_token_file: bool,
     pub(super) is_encrypted: bool,
     /// True if the request comes directly from this machine.
@@ -115,6 +117,18 @@ impl Policy {
             | (Operation::ReadDigest | Operation::Diagnose, Privilege::Node) => Ok(()),
             _ => Err(Denial::AdminRequired),
         }
+    }
+
+    /// True if a refused request may be allowed once the node knows the access mode.
+    pub(super) fn may_allow_later(self, operation: Operation, privilege: Privilege) -> bool {
+        self.is_mode_assumed
+            && Self { mode: AccessMode::Off, ..self }.check(operation, privilege).is_ok()
+    }
+
+    pub(super) fn explain_assumed_mode() -> HttpError {
+        let text = "the node has not caught up, so it does not know whether access control is on; \
+                    try again, or use the certificate of admin or the token in AdminTokenFile";
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text)
     }
 
     /// The response to a refused request.
@@ -192,6 +206,7 @@ mod tests {
     const OPEN: Policy = Policy {
         requires_tls: false,
         mode: AccessMode::Off,
+        is_mode_assumed: false,
         has_token_file: false,
         is_encrypted: true,
         is_local: true,

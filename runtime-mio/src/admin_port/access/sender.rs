@@ -100,7 +100,8 @@ impl Authenticator {
         request: &Parts,
     ) -> Result<Sender, HttpError> {
         let token = bearer_token(request);
-        if let (None, Some(tls), Some(chain)) = (token, &self.tls, &client.certificates)
+        let tls = self.tls.as_ref().or(node.tls());
+        if let (None, Some(tls), Some(chain)) = (token, tls, &client.certificates)
             && !chain.is_empty()
         {
             if is_cross_origin(request, |name| tls.has_host_name(name)) {
