@@ -152,6 +152,19 @@ pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::PingWithoutLeader, "M207"),
     (Mutant::AclChangeUntracked, "M208"),
     (Mutant::EventIgnoresAcl, "M209"),
+    (Mutant::UncheckedCondition, "M210"),
+    (Mutant::UncheckedParent, "M211"),
+    (Mutant::SequentialKeyCheckedByParent, "M212"),
+    (Mutant::BytewisePrefixMatch, "M213"),
+    (Mutant::UncheckedWatchHistory, "M214"),
+    (Mutant::WatchSurvivesRevocation, "M215"),
+    (Mutant::UncheckedSessionOwner, "M216"),
+    (Mutant::StoredReplyToOtherUser, "M217"),
+    (Mutant::FullDiskSkipsAccessCheck, "M218"),
+    (Mutant::CheckedOnReceipt, "M219"),
+    (Mutant::RecreatedUserInheritsSessions, "M220"),
+    (Mutant::SnapshotOmitsPermissions, "M221"),
+    (Mutant::LogOnlyModeRefuses, "M222"),
 ];
 
 /// Returns the mutant with this name.

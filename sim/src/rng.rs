@@ -35,6 +35,8 @@ pub(crate) enum RngStream {
     SoftwareRelease,
     /// Options and requests of ZooKeeper clients.
     ZooKeeper,
+    /// Options of runs with users, and the requests of these users.
+    Security,
 }
 
 /// Returns the random generator for one purpose.

@@ -7,14 +7,14 @@
 //!
 //! A second checker, which does not use revisions, is in [`super::linearizability`].
 
+use super::access::reads::is_correct_read;
 use super::global_log::{GlobalLog, without_session_seq};
 use super::sessions::is_same_response;
 use crate::clients::history::{CallHistory, ClientCall};
 use crate::plan::op::OpKind;
 use crate::violation::{CheckResult, ensure, fail};
-use zabkeeper_core::api::{Command, RequestResult, Response};
+use zabkeeper_core::api::{RequestResult, Response};
 use zabkeeper_core::types::Revision;
-use zabkeeper_core::zab::EntryBody;
 
 /// Checks a node's answer to a call.
 pub fn check_response(
@@ -27,11 +27,8 @@ pub fn check_response(
             revision,
             response: response @ (Response::Written(_) | Response::Txn(_)),
         } => {
-            let committed = log.entry_at_revision(*revision).and_then(|entry| match &entry.body {
-                EntryBody::Command(bytes) => Command::decode(bytes).ok(),
-                _ => None,
-            });
-            let committed = committed.map(|command| without_session_seq(command).encode());
+            let committed = log.command_at(*revision);
+            let committed = committed.map(|command| without_session_seq(&command).encode());
             ensure!(
                 committed.is_some() && committed == call.command,
                 "AnsweredIsCommitted (26)",
@@ -58,7 +55,13 @@ pub fn check_response(
                 call.op
             );
             ensure!(
-                log.is_correct_response(&call.query, *applied, response),
+                call.callers.iter().any(|it| is_correct_read(
+                    log,
+                    *it,
+                    &call.query,
+                    *applied,
+                    response
+                )),
                 "NoUncommittedRead (22)",
                 "{:?} at {applied} differs from the response to {:?}: {response:?}",
                 call.query,

@@ -5,7 +5,6 @@ use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use zabkeeper_core::api::{Command, Query, Response, Step};
-use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Request};
 use zabkeeper_core::service::Service;
 use zabkeeper_core::store::Store;
@@ -64,9 +63,11 @@ impl LargeDeletions {
 /// Number of children of the key that a transaction deletes recursively in its first step.
 fn deleted_child_count(tree: &Store, request: &Request<Query>) -> usize {
     if let Request::Write(body) = request
-        && let Ok(Command::Txn(txn)) = Command::decode(body)
+        && let Ok(command) = Command::decode(body)
+        && let Command::Txn(txn) = command.split_caller().1
         && let Some(Step::Delete { path, recursive: true }) = txn.then.first()
-        && let Response::KeyValue(Some(key)) = tree.query(&Query::Get { path: path.clone() })
+        && let Response::KeyValue(Some(key)) =
+            tree.query_ignoring_acls(&Query::Get { path: path.clone() })
     {
         return key.stat.children as usize;
     }

@@ -4,6 +4,8 @@
 //! The *chain* of an entry is a digest of all entries up to this one. Entries with the same chain
 //! therefore have the same history.
 
+use super::access::keys::AttributedCommand;
+use super::access::model::AccessModel;
 use super::lifetimes::TtlChecker;
 use super::members;
 use super::sessions::{AppliedEntry, SessionChecker};
@@ -14,7 +16,10 @@ use crate::violation::{CheckResult, ensure, fail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Effect, KeyValue, Path, Query, Response, ZkCommand, ZkOp};
+use zabkeeper_core::api::{
+    ACCESS_FEATURE_LEVEL, AccessDenial, Caller, Command, Effect, KeyValue, Path, Query, Response,
+    ZkCommand, ZkOp,
+};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, NodeId, Payload, Revision, Txid};
@@ -43,6 +48,7 @@ pub struct GlobalLog {
     /// Lifetimes of keys that can expire.
     pub ttls: TtlChecker,
     pub(crate) zookeeper: ZkModel,
+    pub(crate) access: AccessModel,
     key_history: BTreeMap<Path, Vec<(Revision, Response)>>,
 }
 
@@ -67,6 +73,7 @@ impl GlobalLog {
             sessions: SessionChecker::default(),
             ttls: TtlChecker::default(),
             zookeeper: ZkModel::default(),
+            access: AccessModel::default(),
             key_history: BTreeMap::from([(root, vec![(Revision::ZERO, empty)])]),
         }
     }
@@ -99,6 +106,14 @@ impl GlobalLog {
     pub fn entry_at_revision(&self, revision: Revision) -> Option<&Entry> {
         let index = usize::try_from(revision.get()).ok()?.checked_sub(1)?;
         self.committed.get(index)
+    }
+
+    /// Command of the committed entry with this revision.
+    pub(crate) fn command_at(&self, revision: Revision) -> Option<Command> {
+        match &self.entry_at_revision(revision)?.body {
+            EntryBody::Command(bytes) => Command::decode(bytes).ok(),
+            _ => None,
+        }
     }
 
     /// Position of the last committed entry that belongs to an epoch before `epoch`.
@@ -161,13 +176,12 @@ impl GlobalLog {
     }
 
     /// True if `response` is the correct answer to a query of the state after the entry `at`. A
-    /// listing may be cut short if it reports that more keys follow.
+    /// listing may be cut short if it reports that more keys follow. Permissions do not count.
     pub fn is_correct_response(&self, query: &Query, at: Revision, response: &Response) -> bool {
         match (query, response) {
             (Query::Get { path }, Response::KeyValue(found)) => {
-                self.key_at(path, at) == found.as_ref() && !self.zookeeper.is_hidden(path, at)
+                self.key_at(path, at) == found.as_ref()
             }
-            (Query::Get { path }, Response::PermissionDenied) => self.zookeeper.is_hidden(path, at),
             (Query::List { path, .. }, Response::List(None)) => self.key_at(path, at).is_none(),
             (
                 Query::List { path, recursive, after, limit, with_values },
@@ -336,6 +350,7 @@ impl GlobalLog {
         };
         let expired: Vec<Response> = expired.into_iter().map(before).collect();
         let response = self.reference_tree.apply_command(entry.position().meta(), bytes);
+        let (denial, response) = split_denial(&response);
         let effects: Arc<[Effect]> = self.reference_tree.drain_effects().collect();
         for effect in &*effects {
             // The state of the parent key may change as well, because it includes the number of
@@ -358,12 +373,18 @@ impl GlobalLog {
                 self.ttls.check_expired(entry, &key)?;
             }
         }
+        let (caller, command) = command.split_caller();
+        let has_users = self.membership().level() >= ACCESS_FEATURE_LEVEL;
+        let caller = if has_users { caller } else { Caller::Anonymous };
+        let sent = AttributedCommand { caller, command, denial };
         let tree = &self.reference_tree;
-        let applied = AppliedEntry { entry, response: &response, effects: &effects, tree };
-        self.sessions.apply(&command, &applied)?;
-        self.zookeeper.apply(&command, &applied)?;
+        let applied = AppliedEntry { entry, response, effects: &effects, tree };
+        if self.access.apply(&sent, &applied, &self.sessions, &self.zookeeper)? {
+            self.sessions.apply(command, &applied)?;
+            self.zookeeper.apply(command, &applied, self.access.latest().roles_of(caller))?;
+        }
         // A new ACL is not an effect, but changes the key's stat.
-        for path in paths_with_new_acl(&command) {
+        for path in paths_with_new_acl(command) {
             self.record_key(entry.revision, path);
         }
         // If the session refuses a command, the client may send it again. Only the entry that
@@ -371,7 +392,7 @@ impl GlobalLog {
         if !matches!(response, Response::Session(Err(_))) {
             self.txid_by_command.entry(without_session_seq(command).encode()).or_insert(entry.txid);
         }
-        self.responses.insert(entry.revision, response);
+        self.responses.insert(entry.revision, response.clone());
         Ok(())
     }
 
@@ -416,10 +437,18 @@ fn paths_with_new_acl(command: &Command) -> Vec<Path> {
     }
 }
 
-/// Removes the session's sequence number from a command, if it has one.
-pub(crate) fn without_session_seq(command: Command) -> Command {
-    match command {
-        Command::Sequenced(_, command) => *command,
+/// Separates what is meant for the audit log from what a client receives.
+pub(crate) fn split_denial(response: &Response) -> (Option<&AccessDenial>, &Response) {
+    match response {
+        Response::Audited(audited) => (Some(&audited.0), &audited.1),
+        response => (None, response),
+    }
+}
+
+/// Removes the caller and the session's sequence number from a command, if it has them.
+pub(crate) fn without_session_seq(command: &Command) -> &Command {
+    match command.split_caller().1 {
+        Command::Sequenced(_, command) => command,
         command => command,
     }
 }
@@ -430,7 +459,13 @@ fn is_session_command(encoded: &[u8]) -> bool {
     const SESSION_COMMAND_TAG: u8 = 8;
     // ZooKeeper's writes are sequenced, and therefore begin with another tag.
     const ZOOKEEPER_COMMAND_TAG: u8 = 11;
-    matches!(encoded.get(1), Some(&(SESSION_COMMAND_TAG | ZOOKEEPER_COMMAND_TAG)))
+    const CALLER_TAG: u8 = 10;
+    match encoded.get(1) {
+        Some(&CALLER_TAG) => Command::decode(encoded).is_ok_and(|it| {
+            matches!(it.split_caller().1, Command::Session(_) | Command::ZooKeeper(_))
+        }),
+        tag => matches!(tag, Some(&(SESSION_COMMAND_TAG | ZOOKEEPER_COMMAND_TAG))),
+    }
 }
 
 #[cfg(test)]
@@ -444,6 +479,8 @@ mod tests {
         let secret = Secret::new([0; Secret::BYTES]);
         let open = SessionCommand::Open { secret, timeout: 1_000, stores_results: true };
         assert!(is_session_command(&Command::Session(open).encode()));
+        let as_admin = Command::AsCaller(Caller::Admin, Box::new(Command::Session(open)));
+        assert!(is_session_command(&as_admin.encode()));
         let open = ZkCommand::Open { secret, timeout_millis: 1_000, cluster: ClusterId::new(1) };
         assert!(is_session_command(&Command::ZooKeeper(open).encode()));
         assert!(!is_session_command(&Command::Clear { path: Path::root() }.encode()));

@@ -63,7 +63,13 @@ pub fn histories_by_key(history: &CallHistory) -> BTreeMap<u32, Vec<KeyOp>> {
         let (ended_at, outcome) = match result {
             RequestResult::Refused(_)
             | RequestResult::Invalid(_)
-            | RequestResult::Done { response: Response::Session(_), .. } => {
+            | RequestResult::Done {
+                response:
+                    Response::Session(_)
+                    | Response::PermissionDenied
+                    | Response::Written(Err(CommandError::PermissionDenied)),
+                ..
+            } => {
                 continue;
             }
             RequestResult::Unknown => (None, None),

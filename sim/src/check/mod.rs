@@ -1,6 +1,7 @@
 //! Invariants that are checked after every event. Each file covers one property or a few related
 //! ones. `docs/internals/simulation.md` explains the numbers of the invariants.
 
+pub(crate) mod access;
 pub mod bounds;
 pub mod client;
 pub mod commit_quorum;

@@ -77,6 +77,20 @@ impl SessionChecker {
         self.open_sessions.contains_key(&session)
     }
 
+    /// True if the command with this number is the one that its session executes next.
+    pub(crate) fn is_next(&self, seq: SessionSeq) -> bool {
+        let open = self.open_sessions.get(&seq.attachment.session);
+        open.is_some_and(|open| seq.sequence == open.last_seq + 1)
+    }
+
+    /// The open sessions with this secret, each with the number of its last command.
+    pub(crate) fn sessions_with_secret(&self, secret: Secret) -> Vec<(Attachment, u64)> {
+        let sessions = self.open_sessions.iter().filter(|(_, open)| open.secret == secret);
+        sessions
+            .map(|(id, open)| (Attachment { session: *id, since: open.attached_at }, open.last_seq))
+            .collect()
+    }
+
     /// The open sessions, each with its longest timeout in milliseconds.
     pub fn timeouts(&self) -> impl Iterator<Item = (SessionId, u64)> {
         self.open_sessions.iter().map(|(id, open)| (*id, open.timeout_millis))
@@ -160,10 +174,27 @@ impl SessionChecker {
                 open.timeout_millis = timeout.max(open.timeout_millis);
                 expect_response(response.map(|info| info.attachment.since), Ok(at), applied)
             }
+            SessionCommand::Claim { attachment, secret } => {
+                let expected = self.expected_claim_result(attachment, secret);
+                expect_response(response.map(|info| info.attachment), expected, applied)
+            }
             SessionCommand::End(attachment) => {
                 self.check_session_end(attachment, response.map(|_| ()), proposed_at, applied)
             }
             _ => unknown_variant(),
+        }
+    }
+
+    fn expected_claim_result(
+        &self,
+        attachment: Attachment,
+        secret: Secret,
+    ) -> Result<Attachment, SessionError> {
+        match self.open_sessions.get(&attachment.session) {
+            None => Err(SessionError::Gone),
+            Some(open) if open.secret != secret => Err(SessionError::Denied),
+            Some(open) if open.attached_at != attachment.since => Err(SessionError::Moved),
+            Some(_) => Ok(attachment),
         }
     }
 
@@ -302,7 +333,7 @@ impl SessionChecker {
 }
 
 /// The native command with the same rules as a ZooKeeper client's handshake.
-fn to_session_command(command: &ZkCommand) -> SessionCommand {
+pub(crate) fn to_session_command(command: &ZkCommand) -> SessionCommand {
     match *command {
         ZkCommand::Open { secret, timeout_millis: timeout, .. } => {
             SessionCommand::Open { secret, timeout, stores_results: false }

@@ -172,6 +172,10 @@ impl WatchChecker {
         is_behind.then(|| format!("a watch {:?} has not heard of {missed:?}", self.watch))
     }
 
+    pub(crate) const fn path(&self) -> &Path {
+        &self.watch.path
+    }
+
     /// True if the watch must read the current state, but an ACL forbids that.
     pub(crate) fn is_blocked_by_acl(&self, log: &GlobalLog) -> bool {
         self.is_resyncing && log.zookeeper.has_hidden_key(&self.watch.path)

@@ -9,6 +9,7 @@ use crate::model::size;
 use crate::plan::fault::{HostileKind, ZkHostileKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
+use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_core::service::{Limits, Service};
 use zabkeeper_core::types::{ConnId, NodeId, RequestId, Revision};
 use zabkeeper_proto::client::ClientRequest;
@@ -41,6 +42,10 @@ pub struct ClientConnections {
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
     pub(crate) client: ClientKind,
+    /// What the client has proven, or will prove with its token.
+    pub(crate) identity: VerifiedIdentity,
+    /// Revision that the node had applied when the connection was opened.
+    pub(crate) opened_at: Revision,
     /// The input of a ZooKeeper connection, which does not use the three fields for requests below.
     pub(crate) zookeeper: Option<ZkSocket>,
     /// Requests that the process has not read, oldest first.

@@ -2,10 +2,10 @@
 
 use super::commands;
 use crate::plan::op::{OpKind, PlannedOp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::panic;
-use zabkeeper_core::api::{Command, Op, Query, RequestResult, Response};
+use zabkeeper_core::api::{Caller, Command, Op, Query, RequestResult, Response};
 use zabkeeper_core::types::{Micros, Operation, Payload, ReadLevel, Revision};
 
 /// Request of a simulated client, with its times and its result.
@@ -19,6 +19,8 @@ pub struct ClientCall {
     pub level: ReadLevel,
     /// Encoded command of a write.
     pub command: Option<Payload>,
+    /// The callers for which nodes have submitted the call.
+    pub(crate) callers: BTreeSet<Caller>,
     /// Time at which the call began; `None` until then.
     pub started_at: Option<u64>,
     /// Lowest revision that the answer may show. It depends on what clients had seen when the call
@@ -39,6 +41,8 @@ pub struct CallHistory {
     /// All calls. The id of a call is its index in this list.
     pub calls: Vec<ClientCall>,
     seen_revision_by_client: BTreeMap<u32, Revision>,
+    /// Last time at which a node has submitted a request of a client for a caller.
+    submission_times: BTreeMap<u32, BTreeMap<Caller, u64>>,
     /// Newest revision that any client had seen, over time. Local reads do not count. Each entry
     /// contains the time at which this revision increased, and its new value.
     seen_revision_timeline: Vec<(u64, Revision)>,
@@ -87,6 +91,7 @@ impl CallHistory {
             level: read_level(&op),
             query,
             op,
+            callers: BTreeSet::new(),
             started_at: None,
             min_revision: Revision::ZERO,
             seen_revision: Revision::ZERO,
@@ -129,6 +134,19 @@ impl CallHistory {
         call.min_revision = min_revision;
         call.seen_revision =
             self.seen_revision_by_client.get(&call.op.client).copied().unwrap_or_default();
+    }
+
+    pub(crate) fn record_submission(&mut self, client: u32, caller: Caller, now: u64) {
+        self.submission_times.entry(client).or_default().insert(caller, now);
+    }
+
+    /// Adds the callers of all requests that its client has sent during a call. The requests of a
+    /// client with a session do not show the call to which they belong.
+    pub(crate) fn add_callers_of_client(&mut self, id: usize) {
+        let call = &mut self.calls[id];
+        let submissions = self.submission_times.get(&call.op.client).into_iter().flatten();
+        let recent = submissions.filter(|(_, at)| Some(**at) >= call.started_at);
+        call.callers.extend(recent.map(|(caller, _)| *caller));
     }
 
     /// Operation of a call, including the newest revision that its client has seen.

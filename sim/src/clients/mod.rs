@@ -1,5 +1,6 @@
 //! Simulated clients: their operations, calls and connections.
 
+pub(crate) mod access;
 pub mod commands;
 pub mod connections;
 pub mod history;

@@ -1,5 +1,6 @@
 //! State of the simulated processes that use the production client.
 
+use super::access::credentials::APPLICATION_USER;
 use crate::check::global_log::GlobalLog;
 use crate::check::watches::WatchChecker;
 use crate::plan::Plan;
@@ -174,11 +175,27 @@ impl ClientProcess {
 /// any node. The client with the id `PROBE_CLIENT_ID + n` tests only node `n`.
 pub(crate) const PROBE_CLIENT_ID: u32 = 1_000;
 
+/// Id of the first watching client.
+pub(crate) const FIRST_WATCHER_ID: u32 = 2_000;
+
+/// True if a production client is subject to roles in a run with users. The others are `admin`,
+/// including those that test whether the ensemble has recovered.
+pub(crate) fn is_application_client(client: u32) -> bool {
+    client % 2 == 1 && !(PROBE_CLIENT_ID..FIRST_WATCHER_ID).contains(&client)
+}
+
 impl ClientProcesses {
     /// Describes the changes that a watching client has not received yet, if any.
     pub(crate) fn unreported_changes(&self, log: &GlobalLog) -> Option<String> {
-        let mut checkers = self.watch_checkers().filter(|checker| !checker.is_blocked_by_acl(log));
-        checkers.find_map(|checker| checker.describe_unreported_changes(log))
+        let roles = log.access.latest().roles_of_user(APPLICATION_USER);
+        self.by_client.iter().find_map(|(client, process)| {
+            let ClientMachine::Watcher(_, checker) = &process.machine else { return None };
+            let is_forbidden = is_application_client(*client) && roles.refuse_watch(checker.path());
+            if is_forbidden || checker.is_blocked_by_acl(log) {
+                return None;
+            }
+            checker.describe_unreported_changes(log)
+        })
     }
 
     /// Checks that the reported changes lead each watching client to the committed state. Clients

@@ -1,5 +1,6 @@
 //! The transport that the production service uses in place of sockets.
 
+use super::access::credentials::digest_token;
 use super::connections::{ClientConnection, ClientKind};
 use super::zookeeper::socket::NextPacket;
 use crate::model::net::pipe::Packet;
@@ -8,15 +9,16 @@ use crate::violation::{CheckResult, ensure, fail};
 use std::collections::BTreeMap;
 use std::slice;
 use zabkeeper_core::api::{
-    Command, Op, Query, RequestResult, Response, ZkRead, ZkRequest, ZkWatchCounts, ZkWatchKind,
+    Command, Op, Query, RequestResult, Response, Token, TokenDigest, ZkRead, ZkRequest,
+    ZkWatchCounts, ZkWatchKind,
 };
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::{
     ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult,
     Transport, ZkNodeState,
 };
-use zabkeeper_core::store::{Store, request_cost};
-use zabkeeper_core::types::{ConnId, Micros, NodeId, Payload, Rng, RngExt};
+use zabkeeper_core::store::{AccessTable, Store, request_cost};
+use zabkeeper_core::types::{ConnId, Micros, NodeId, Payload, Rng, RngExt, Version};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::ClientReply;
 
@@ -219,6 +221,18 @@ impl Transport for SimTransport<'_> {
 
     fn status(&mut self) -> Status {
         self.replica.status()
+    }
+
+    fn access(&self) -> &AccessTable {
+        self.replica.app().access()
+    }
+
+    fn feature_level(&self) -> Version {
+        self.replica.app().feature_level()
+    }
+
+    fn digest_token(&self, token: &Token) -> Option<TokenDigest> {
+        Some(digest_token(token))
     }
 
     fn page_bytes(&mut self, query: &Query) -> usize {

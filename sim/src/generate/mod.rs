@@ -6,6 +6,7 @@ mod ops;
 mod options;
 mod profiles;
 mod scenarios;
+mod security;
 pub mod swarm;
 mod zookeeper;
 
@@ -24,6 +25,7 @@ use scenarios::{
     maybe_add_member_changes, maybe_add_transfers, maybe_recreate_ensemble, maybe_replace_voters,
     maybe_use_absent_voter, maybe_use_suspensions, rival_candidate_faults,
 };
+use security::maybe_add_security;
 use swarm::SwarmConfig;
 use zabkeeper_core::types::{Rng, RngExt};
 use zookeeper::maybe_add_zookeeper_clients;
@@ -59,6 +61,7 @@ impl Plan {
         let mut plan = Self { seed, mutant: None, options: swarm.options.clone(), faults, ops };
         maybe_use_majority_scenario(&mut rng.split(MAJORITY_RNG_STREAM), swarm, &mut plan);
         maybe_add_zookeeper_clients(&mut stream_rng(seed, RngStream::ZooKeeper), &mut plan);
+        maybe_add_security(&mut stream_rng(seed, RngStream::Security), &mut plan);
         plan.faults.sort_by_key(|planned| planned.at);
         if swarm.options.clients.is_none() && swarm.options.wide.is_none() {
             plan.ops.extend(ops_around_suspensions(&plan.faults, swarm.options.nodes));

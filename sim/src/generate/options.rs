@@ -29,6 +29,7 @@ pub(super) fn random_options(seed: u64, rng: &mut Rng, service_rng: &mut Rng) ->
         service: service_rng.chance(400_000).then(|| ServiceOptions::generate(service_rng)),
         wide: None,
         zookeeper: None,
+        security: None,
     }
 }
 

@@ -40,6 +40,8 @@ pub enum WorldEvent {
     Datagram { to: NodeId, vote: Arc<Vote>, seq: u64 },
     /// A damaged datagram arrives.
     DamagedDatagram { to: NodeId, vote: Arc<Vote>, seed: u64, seq: u64 },
+    /// A process has tried to get a key for its datagrams to another node.
+    KeyExchange { from: NodeId, boot: u64, to: NodeId },
     /// A connection attempt arrives.
     ConnectAttempt { from: NodeId, boot: u64, to: NodeId, refused: bool, timeout_micros: u64 },
     /// A connection attempt has failed.
@@ -99,6 +101,8 @@ pub enum WorldEvent {
     ZooKeeperTick { client: u32, at: u64 },
     /// A ZooKeeper client's connection attempt from `address` arrives at a node.
     ZooKeeperConnect { client: u32, address: Ipv4Addr, node: NodeId, is_refused: bool },
+    /// A client that tests access control may connect or send requests.
+    UserTick { client: u32 },
     /// A client's request reaches its deadline. The request must have ended by then.
     CallDeadline { call: usize },
     /// The faults end and the quiet period begins.

@@ -4,6 +4,7 @@ use super::bandwidth::DiskSpeed;
 use super::disk::Disk;
 use super::disk::queue::DiskFile;
 use super::disk::space::FreeSpace;
+use super::vote_keys::VoteKey;
 use crate::clients::connections::ClientConnections;
 use crate::plan::options::SimOptions;
 use crate::rng::{RngStream, stream_rng};
@@ -123,6 +124,7 @@ pub struct Process {
     pub cancelled_requests: BTreeSet<RequestId>,
     /// Connections of clients.
     pub connections: ClientConnections,
+    pub(crate) vote_keys: BTreeMap<NodeId, VoteKey>,
 }
 
 impl Host {
@@ -304,6 +306,7 @@ impl Process {
             pending_requests: BTreeMap::new(),
             cancelled_requests: BTreeSet::new(),
             connections,
+            vote_keys: BTreeMap::new(),
         }
     }
 

@@ -9,3 +9,4 @@ pub mod net;
 pub mod queue;
 pub mod quiet_period;
 pub mod size;
+pub(crate) mod vote_keys;

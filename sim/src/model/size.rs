@@ -70,7 +70,7 @@ pub fn client_op_bytes(op: &Op) -> usize {
     let value = match op {
         Op::Write(command) => command.max_value_bytes(),
         Op::Read { query: Query::Get { path }, .. } => path.as_str().len(),
-        Op::Read { .. } | Op::Status => 0,
+        Op::Read { .. } | Op::Status | Op::Authenticate(_) => 0,
         _ => unknown_variant(),
     };
     (ITEM_OVERHEAD_BYTES as usize + value).max(MIN_TXN_ELEMENT_BYTES * txn_element_count(op))
@@ -87,7 +87,7 @@ pub fn txn_element_count(op: &Op) -> usize {
     }
     match op {
         Op::Write(command) => count_elements(command),
-        Op::Read { .. } | Op::Status => 0,
+        Op::Read { .. } | Op::Status | Op::Authenticate(_) => 0,
         _ => unknown_variant(),
     }
 }

@@ -5,6 +5,7 @@ pub mod bandwidth;
 pub mod fault;
 pub mod op;
 pub mod options;
+pub mod security;
 pub mod service;
 pub mod zookeeper;
 

@@ -1,6 +1,7 @@
 //! Options of a run: timeouts, limits, and the behaviour of the network and the disks.
 
 use super::bandwidth::{Bandwidth, transfer_micros};
+use super::security::SecurityOptions;
 use super::service::{self, ServiceOptions};
 use super::zookeeper::ZooKeeperOptions;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,9 @@ pub struct SimOptions {
     /// Options of the clients that use ZooKeeper's protocol; `None` if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<ZooKeeperOptions>,
+    /// Options of TLS, users and roles; `None` if the ensemble has no security settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityOptions>,
 }
 
 /// Options of the production client, see [`client::Config`].
@@ -242,6 +246,7 @@ impl SimOptions {
             service: None,
             wide: None,
             zookeeper: None,
+            security: None,
         }
     }
 
@@ -253,6 +258,10 @@ impl SimOptions {
             limits.zookeeper_watch_bytes = zookeeper.watch_bytes;
         }
         limits
+    }
+
+    pub(crate) fn requires_authentication(&self) -> bool {
+        self.security.as_ref().is_some_and(|options| options.requires_authentication)
     }
 
     /// Configuration of the core for a node.

@@ -176,7 +176,7 @@ impl Shrinker {
 
 /// Changes with which the search simplifies the options of a plan. Each change disables one kind of
 /// random fault or one feature.
-const OPTION_SIMPLIFIERS: [fn(&mut Plan); 14] = [
+const OPTION_SIMPLIFIERS: [fn(&mut Plan); 15] = [
     |plan| plan.options.net.slow = 0,
     |plan| plan.options.net.lose = 0,
     |plan| plan.options.net.twice = 0,
@@ -191,4 +191,5 @@ const OPTION_SIMPLIFIERS: [fn(&mut Plan); 14] = [
     |plan| plan.options.codec = false,
     |plan| plan.options.clients = None,
     |plan| plan.options.zookeeper = None,
+    |plan| plan.options.security = None,
 ];

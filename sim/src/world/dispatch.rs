@@ -98,6 +98,10 @@ impl World {
             WorldEvent::DamagedDatagram { to, vote, seed, seq } => {
                 self.on_damaged_datagram(to, &vote, seed, seq)
             }
+            WorldEvent::KeyExchange { from, boot, to } => {
+                self.on_key_exchange(from, boot, to);
+                Ok(())
+            }
             WorldEvent::ConnectAttempt { from, boot, to, refused, timeout_micros: timeout } => {
                 self.on_connect_attempt(from, boot, to, refused, timeout)
             }
@@ -164,6 +168,7 @@ impl World {
             WorldEvent::ZooKeeperConnect { client, address, node, is_refused } => {
                 self.on_zookeeper_connect(client, address, node, is_refused)
             }
+            WorldEvent::UserTick { client } => self.on_user_tick(client),
             WorldEvent::CallDeadline { call } => {
                 client::check_ended_by_deadline(&self.history.calls[call])
             }

@@ -12,6 +12,7 @@ mod setup;
 
 use crate::check::InvariantChecker;
 use crate::check::bounds::{ActionRates, QueueLimits};
+use crate::clients::access::client::UserClient;
 use crate::clients::history::CallHistory;
 use crate::clients::processes::ClientProcesses;
 use crate::clients::zookeeper::process::ZkProcess;
@@ -52,6 +53,7 @@ pub struct World {
     /// Virtual time in microseconds.
     pub now: u64,
     pub(crate) zookeeper_clients: BTreeMap<u32, ZkProcess>,
+    pub(crate) user_clients: BTreeMap<u32, UserClient>,
     pub(crate) queue_limits: QueueLimits,
     /// Size in bytes of the largest value that clients write.
     pub(crate) max_value_bytes: u64,

@@ -44,6 +44,7 @@ impl World {
             event_counts: BTreeMap::new(),
             peaks: BTreeMap::new(),
             zookeeper_clients: BTreeMap::new(),
+            user_clients: BTreeMap::new(),
             queue_limits: QueueLimits::new(&options_with_spares, max_value_bytes),
             max_value_bytes,
             action_rates: ActionRates::new(has_forged_messages(&plan)),
@@ -106,5 +107,6 @@ impl World {
         self.queue.push(self.plan.options.duration, WorldEvent::StartQuietPeriod);
         self.start_watchers();
         self.start_zookeeper_clients();
+        self.start_user_clients();
     }
 }

@@ -9,11 +9,12 @@ use super::model::ZkModel;
 use super::tree::{LATEST_REVISION, TreeView};
 use super::watches::WatchSet;
 use crate::check::global_log::GlobalLog;
+use crate::clients::access::credentials::ZOOKEEPER_USER;
 use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, ensure, fail};
 use std::collections::VecDeque;
 use zabkeeper_core::api::{
-    Permissions, ZkError, ZkEvent, ZkIds, ZkOpResult, ZkRead, ZkRequest, ZkResponse, ZkStat,
+    Path, Permissions, ZkError, ZkEvent, ZkIds, ZkOpResult, ZkRead, ZkRequest, ZkResponse, ZkStat,
 };
 use zabkeeper_core::types::{Revision, SessionId};
 
@@ -31,6 +32,8 @@ pub(crate) struct PendingRequest {
     earlier_write_count: usize,
     /// Last committed change when the request was sent.
     committed_when_sent: Revision,
+    /// A revision that the node had applied when the request was sent.
+    applied_when_sent: Revision,
 }
 
 /// What a client remembers across its connections.
@@ -51,6 +54,8 @@ pub(crate) struct ConnectionChecker {
     watches: WatchSet,
     /// Events that have arrived since the last reply.
     events: Vec<ZkEvent>,
+    /// The zxid of the last reply on this connection.
+    last_reply_zxid: Revision,
 }
 
 impl ConnectionChecker {
@@ -61,6 +66,7 @@ impl ConnectionChecker {
             write_count: 0,
             watches: WatchSet::default(),
             events: Vec::new(),
+            last_reply_zxid: Revision::ZERO,
         }
     }
 
@@ -88,6 +94,7 @@ impl ConnectionChecker {
             ids: self.ids.clone(),
             earlier_write_count,
             committed_when_sent: model.tree.last_change_revision(),
+            applied_when_sent: self.last_reply_zxid.max(model.opened_at(&self.ids)),
         });
     }
 
@@ -112,8 +119,9 @@ impl ConnectionChecker {
         }
         check_zxid(pending, zxid, memory.last_zxid, log)?;
         let model = &log.zookeeper;
-        let mut expected_events = self.fire_watches(memory.last_zxid, zxid, model);
-        let view = TreeView { history: &model.tree, at: zxid, session, ids: &pending.ids };
+        let mut expected_events = self.fire_watches(memory.last_zxid, zxid, log);
+        let roles = log.access.state_at(zxid).roles_of_user(ZOOKEEPER_USER);
+        let view = TreeView { history: &model.tree, at: zxid, session, ids: &pending.ids, roles };
         let mut expected = self.execute(pending, &view, model);
         if model.client_memory_bytes.is_some_and(|bytes| limited_bytes(&expected) > bytes / 4) {
             expected = ZkResponse::Error(ZkError::Marshalling);
@@ -138,6 +146,7 @@ impl ConnectionChecker {
             update_watches(watches, request, response);
         }
         memory.last_zxid = zxid;
+        self.last_reply_zxid = zxid;
         Ok(())
     }
 
@@ -147,7 +156,7 @@ impl ConnectionChecker {
         if self.events.is_empty() || self.is_restoring_watches() {
             return Ok(());
         }
-        let expected = self.fire_watches(last_zxid, LATEST_REVISION, &log.zookeeper);
+        let expected = self.fire_watches(last_zxid, LATEST_REVISION, log);
         ensure!(
             expected.starts_with(&self.events),
             WATCH_INVARIANT,
@@ -158,13 +167,18 @@ impl ConnectionChecker {
     }
 
     /// The events that the entries after `after` and up to `upto` cause for this connection.
-    fn fire_watches(&mut self, after: Revision, upto: Revision, model: &ZkModel) -> Vec<ZkEvent> {
+    fn fire_watches(&mut self, after: Revision, upto: Revision, log: &GlobalLog) -> Vec<ZkEvent> {
         if self.watches.is_empty() {
             return Vec::new();
         }
         let mut events = Vec::new();
-        for (_, change) in model.tree.changes_between(after, upto) {
-            if self.watches.fire(&change.event) && change.acl.permits(&self.ids, Permissions::READ)
+        for (at, change) in log.zookeeper.tree.changes_between(after, upto) {
+            // A node need not notice that a grant was lost, if it has got the grant back.
+            let mut roles =
+                log.access.states_in(at..=upto).map(|it| it.roles_of_user(ZOOKEEPER_USER));
+            if self.watches.fire(&change.event)
+                && change.acl.permits(&self.ids, Permissions::READ)
+                && roles.any(|roles| !roles.refuse_watch(&change.event.path))
             {
                 events.push(change.event.clone());
             }
@@ -179,6 +193,9 @@ impl ConnectionChecker {
         view: &TreeView<'_>,
         model: &ZkModel,
     ) -> ZkResponse {
+        if watched_path(&pending.request).is_some_and(|path| view.roles.refuse_watch(path)) {
+            return ZkResponse::Error(ZkError::NoAuth);
+        }
         match &pending.request {
             ZkRequest::Write(ops) => {
                 let executed = &model.executed_writes(&pending.ids)[pending.earlier_write_count];
@@ -205,10 +222,41 @@ impl ConnectionChecker {
     }
 }
 
+impl PendingRequest {
+    /// True if the request sets a watch, and the permission for it has changed on the request's way
+    /// through the node. The node may then have set the watch or not.
+    pub(crate) fn has_raced_with_roles(&self, zxid: Revision, log: &GlobalLog) -> bool {
+        let has_changed = |path: &Path| {
+            let states = log.access.states_in(self.applied_when_sent..=zxid);
+            let mut refusals = states.map(|it| it.roles_of_user(ZOOKEEPER_USER).refuse_watch(path));
+            let first = refusals.next();
+            refusals.any(|refusal| Some(refusal) != first)
+        };
+        match &self.request {
+            ZkRequest::Read { read: ZkRead::SetWatches { watches, .. }, .. } => {
+                watches.iter().any(|watch| has_changed(&watch.path))
+            }
+            request => watched_path(request).is_some_and(has_changed),
+        }
+    }
+}
+
+/// The path on which a request other than setWatches sets a watch.
+fn watched_path(request: &ZkRequest) -> Option<&Path> {
+    match request {
+        ZkRequest::Read {
+            read: ZkRead::Exists(path) | ZkRead::GetData(path) | ZkRead::GetChildren(path),
+            watch: true,
+        } => Some(path),
+        ZkRequest::AddWatch(watch) => Some(&watch.path),
+        _ => None,
+    }
+}
+
 fn update_watches(watches: &mut WatchSet, request: &ZkRequest, response: &ZkResponse) {
     match request {
         ZkRequest::Read { read, watch: true } => watches.add_for_read(read, response),
-        ZkRequest::AddWatch(watch) => watches.add(watch),
+        ZkRequest::AddWatch(watch) if *response == ZkResponse::Empty => watches.add(watch),
         ZkRequest::RemoveWatches(path, filter) => {
             watches.remove(path, *filter);
         }

@@ -2,14 +2,16 @@
 //! order and without gaps. AclEnforced (84): native clients change only what an ACL permits.
 
 use super::tree::{LATEST_REVISION, TreeDraft, TreeHistory, TreeUpdate};
-use super::writes::WriteExecution;
+use super::writes::{WriteExecution, sequential_path};
+use crate::check::access::state::CallerRoles;
 use crate::check::sessions::AppliedEntry;
 use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use zabkeeper_core::api::{
-    Command, Effect, Owner, Path, Permissions, Query, Response, SessionCommand, ZkCommand,
-    ZkEventKind, ZkId, ZkIds, ZkOp, ZkOpFailure, ZkOpResult, ZkResponse,
+    AclScheme, Command, Effect, Owner, Path, Permissions, Query, Response, SessionCommand,
+    ZkCommand, ZkEventKind, ZkId, ZkIds, ZkOp, ZkOpFailure, ZkOpResult, ZkResponse,
 };
 use zabkeeper_core::types::{Revision, SessionId};
 
@@ -21,6 +23,8 @@ pub(crate) struct ZkModel {
     pub(crate) client_memory_bytes: Option<usize>,
     /// Each connection of a regular client has an address of its own, which is its first id.
     writes_by_address: BTreeMap<ZkId, ConnectionWrites>,
+    /// Revision that its node had applied when a connection was opened.
+    opened_at_by_address: BTreeMap<ZkId, Revision>,
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +44,15 @@ impl ZkModel {
     pub(super) fn record_sent_write(&mut self, ids: &ZkIds, ops: &[ZkOp]) {
         let writes = self.writes_by_address.entry(ids.as_slice()[0].clone()).or_default();
         writes.sent.push((ids.clone(), ops.to_vec()));
+    }
+
+    pub(crate) fn record_opened(&mut self, address: IpAddr, at: Revision) {
+        let id = ZkId { scheme: AclScheme::Ip, id: address.to_string() };
+        self.opened_at_by_address.insert(id, at);
+    }
+
+    pub(super) fn opened_at(&self, ids: &ZkIds) -> Revision {
+        self.opened_at_by_address.get(&ids.as_slice()[0]).copied().unwrap_or_default()
     }
 
     /// The committed writes of the connection with these ids, in order.
@@ -84,22 +97,39 @@ impl ZkModel {
         self.tree.node_at(path, LATEST_REVISION).is_some_and(|node| node.is_container)
     }
 
+    /// `None` if the key does not exist.
+    pub(crate) fn is_ephemeral(&self, path: &Path) -> Option<bool> {
+        Some(self.tree.node_at(path, LATEST_REVISION)?.stat.ephemeral_owner != 0)
+    }
+
+    pub(crate) fn next_sequential_path(&self, parent: &Path, prefix: &str) -> Path {
+        let stat = self.tree.node_at(parent, LATEST_REVISION).map(|node| node.stat);
+        sequential_path(parent, prefix, &stat.unwrap_or_default())
+    }
+
     /// Checks a committed command, and applies it to the model.
-    pub(crate) fn apply(&mut self, command: &Command, applied: &AppliedEntry<'_>) -> CheckResult {
+    pub(crate) fn apply(
+        &mut self,
+        command: &Command,
+        applied: &AppliedEntry<'_>,
+        roles: CallerRoles<'_>,
+    ) -> CheckResult {
         if matches!(applied.response, Response::Session(Err(_))) {
             return Ok(());
         }
         match command {
             Command::Sequenced(seq, command) => match &**command {
                 Command::ZooKeeper(ZkCommand::Write { ids, ops }) => {
-                    self.apply_write(seq.attachment.session, ids, ops, applied)
+                    self.apply_write(seq.attachment.session, ids, ops, applied, roles)
                 }
-                _ => self.apply_effects(true, applied),
+                _ => self.apply_effects(!roles.bypass_acls(), applied),
             },
             Command::Session(SessionCommand::End(attachment)) => {
                 self.apply_session_end(attachment.session, applied)
             }
-            _ => self.apply_effects(applied.entry.origin.is_some(), applied),
+            _ => {
+                self.apply_effects(applied.entry.origin.is_some() && !roles.bypass_acls(), applied)
+            }
         }
     }
 
@@ -109,10 +139,11 @@ impl ZkModel {
         ids: &ZkIds,
         ops: &[ZkOp],
         applied: &AppliedEntry<'_>,
+        roles: CallerRoles<'_>,
     ) -> CheckResult {
         let revision = applied.entry.revision;
         let draft = TreeDraft::new(&self.tree, applied.entry);
-        let mut execution = WriteExecution { draft, session, ids };
+        let mut execution = WriteExecution { draft, session, ids, roles };
         let result = execution.run(ops);
         let update = result.is_ok().then_some(execution.draft.update);
         ensure!(
@@ -158,7 +189,11 @@ impl ZkModel {
     }
 
     /// Copies the changes of a native command, which other checks cover.
-    fn apply_effects(&mut self, is_from_client: bool, applied: &AppliedEntry<'_>) -> CheckResult {
+    fn apply_effects(
+        &mut self,
+        is_subject_to_acls: bool,
+        applied: &AppliedEntry<'_>,
+    ) -> CheckResult {
         let mut draft = TreeDraft::new(&self.tree, applied.entry);
         for effect in applied.effects {
             let path = effect.path();
@@ -170,7 +205,8 @@ impl ZkModel {
             };
             let acl = draft.node(guard).map(|node| &node.acl);
             ensure!(
-                !is_from_client || acl.is_some_and(|it| it.permits(&ZkIds::default(), permission)),
+                !is_subject_to_acls
+                    || acl.is_some_and(|it| it.permits(&ZkIds::default(), permission)),
                 "AclEnforced (84)",
                 "a native client causes {effect:?}, although {guard} has the ACL {acl:?}"
             );

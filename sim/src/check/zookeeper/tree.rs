@@ -1,11 +1,12 @@
 //! The tree at every revision, as ZooKeeper's clients must see it.
 
+use crate::check::access::state::CallerRoles;
 use crate::variants::unknown_variant;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use zabkeeper_core::api::{
-    Acl, AclScheme, NameList, Path, Permissions, ZkError, ZkEvent, ZkEventKind, ZkIds, ZkRead,
-    ZkResponse, ZkStat,
+    Acl, AclScheme, NameList, Path, Permission, Permissions, ZkError, ZkEvent, ZkEventKind, ZkIds,
+    ZkRead, ZkResponse, ZkStat,
 };
 use zabkeeper_core::types::{Payload, Revision, SessionId};
 use zabkeeper_core::zab::Entry;
@@ -192,6 +193,7 @@ pub(super) struct TreeView<'a> {
     pub(super) at: Revision,
     pub(super) session: SessionId,
     pub(super) ids: &'a ZkIds,
+    pub(super) roles: CallerRoles<'a>,
 }
 
 impl TreeView<'_> {
@@ -244,6 +246,9 @@ impl TreeView<'_> {
         path: &Path,
         wanted: Permissions,
     ) -> Result<&Znode, ZkError> {
+        if self.roles.refuse(Permission::Read, path) {
+            return Err(ZkError::NoAuth);
+        }
         permitted(self.history.node_at(path, self.at), self.ids, wanted)
     }
 }

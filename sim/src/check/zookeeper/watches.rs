@@ -85,7 +85,7 @@ impl WatchSet {
     ) -> Vec<ZkEvent> {
         let since = since.get() as i64;
         let mut missed = Vec::new();
-        for watch in watches {
+        for watch in watches.iter().filter(|watch| !view.roles.refuse_watch(&watch.path)) {
             let node = view.permitted_node(&watch.path, Permissions::READ);
             let kind = match (watch.kind, node.map(|node| node.stat)) {
                 (ZkWatchKind::Data | ZkWatchKind::Children, Err(ZkError::NoNode)) => {

@@ -2,9 +2,11 @@
 //! paths, and stay within the limits of the store.
 
 use super::tree::{TreeDraft, permitted};
+use crate::check::access::state::CallerRoles;
 use crate::variants::unknown_variant;
 use zabkeeper_core::api::{
-    ANY_VERSION, Path, Permissions, ZkError, ZkIds, ZkLifetime, ZkOp, ZkOpFailure, ZkOpResult,
+    ANY_VERSION, Path, Permission, Permissions, ZkError, ZkIds, ZkLifetime, ZkOp, ZkOpFailure,
+    ZkOpResult, ZkStat,
 };
 use zabkeeper_core::types::SessionId;
 
@@ -13,6 +15,7 @@ pub(super) struct WriteExecution<'a> {
     pub(super) draft: TreeDraft<'a>,
     pub(super) session: SessionId,
     pub(super) ids: &'a ZkIds,
+    pub(super) roles: CallerRoles<'a>,
 }
 
 impl WriteExecution<'_> {
@@ -35,8 +38,9 @@ impl WriteExecution<'_> {
                 Ok(ZkOpResult::Created(path, node.stat))
             }
             ZkOp::Delete { parent, name, version } => {
-                permitted(self.draft.node(parent), self.ids, Permissions::DELETE)?;
                 let path = parent.child(name).expect("a plain segment");
+                self.require(Permission::Write, &path)?;
+                permitted(self.draft.node(parent), self.ids, Permissions::DELETE)?;
                 let stat = self.draft.node(&path).ok_or(ZkError::NoNode)?.stat;
                 check_version(stat.version, *version)?;
                 if stat.num_children > 0 {
@@ -46,12 +50,14 @@ impl WriteExecution<'_> {
                 Ok(ZkOpResult::Done)
             }
             ZkOp::SetData { path, data, version } => {
+                self.require(Permission::Write, path)?;
                 let node = permitted(self.draft.node(path), self.ids, Permissions::WRITE)?;
                 check_version(node.stat.version, *version)?;
                 self.draft.set_data(path, data.clone());
                 Ok(ZkOpResult::Updated(self.draft.node_mut(path).stat))
             }
             ZkOp::SetAcl { path, acl, version } => {
+                self.require(Permission::Write, path)?;
                 let node = permitted(self.draft.node(path), self.ids, Permissions::ADMIN)?;
                 check_version(node.stat.aversion, *version)?;
                 let node = self.draft.node_mut(path);
@@ -60,6 +66,7 @@ impl WriteExecution<'_> {
                 Ok(ZkOpResult::Updated(node.stat))
             }
             ZkOp::Check { path, version } => {
+                self.require(Permission::Read, path)?;
                 let node = permitted(self.draft.node(path), self.ids, Permissions::READ)?;
                 check_version(node.stat.version, *version).map(|()| ZkOpResult::Done)
             }
@@ -70,19 +77,33 @@ impl WriteExecution<'_> {
 
     /// The path of a new node, if it can be created.
     fn new_path(&self, parent: &Path, name: &str, is_sequential: bool) -> Result<Path, ZkError> {
-        let stat = permitted(self.draft.node(parent), self.ids, Permissions::CREATE)?.stat;
-        let children_ever = (stat.cversion + stat.num_children) / 2;
-        let name =
-            if is_sequential { format!("{name}{children_ever:010}") } else { name.to_owned() };
-        let path = parent.child(&name).expect("a plain segment");
+        let node = self.draft.node(parent);
+        let stat = node.map(|node| node.stat).unwrap_or_default();
+        let path = match is_sequential {
+            true => sequential_path(parent, name, &stat),
+            false => parent.child(name).expect("a plain segment"),
+        };
+        // Only those who may write the parent learn that it is missing or ephemeral.
+        self.require(Permission::Write, if node.is_some() { &path } else { parent })?;
+        permitted(node, self.ids, Permissions::CREATE)?;
         if self.draft.node(&path).is_some() {
             return Err(ZkError::NodeExists);
         }
         if stat.ephemeral_owner != 0 {
+            self.require(Permission::Write, parent)?;
             return Err(ZkError::NoChildrenForEphemerals);
         }
         Ok(path)
     }
+
+    fn require(&self, permission: Permission, path: &Path) -> Result<(), ZkError> {
+        if self.roles.refuse(permission, path) { Err(ZkError::NoAuth) } else { Ok(()) }
+    }
+}
+
+pub(super) fn sequential_path(parent: &Path, prefix: &str, parent_stat: &ZkStat) -> Path {
+    let children_ever = (parent_stat.cversion + parent_stat.num_children) / 2;
+    parent.child(&format!("{prefix}{children_ever:010}")).expect("a plain segment")
 }
 
 fn check_version(actual: i32, expected: i32) -> Result<(), ZkError> {

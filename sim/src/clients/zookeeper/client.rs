@@ -349,6 +349,12 @@ impl ZkClient {
         if *response == ZkResponse::Error(ZkError::SessionExpired) {
             return self.on_session_ended(now, log);
         }
+        if pending.has_raced_with_roles(zxid, log) {
+            // The next connection starts with known watches.
+            self.link = None;
+            self.actions.extend([ZkAction::Count("zookeeper: watch uncertain"), ZkAction::Close]);
+            return Ok(());
+        }
         let (Some(link), Some(session)) = (&mut self.link, &self.session) else { return Ok(()) };
         link.checker.check_reply(pending, (zxid, response), session.id(), &mut self.memory, log)?;
         let is_idle = link.queue.is_empty() && link.checker.pending.is_empty();

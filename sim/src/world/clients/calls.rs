@@ -1,6 +1,8 @@
 //! Delivers the calls of clients to their nodes, and the answers back to the clients.
 
+use crate::check::access::reads::is_refused_keepalive;
 use crate::check::client;
+use crate::check::global_log::split_denial;
 use crate::clients::processes::PROBE_CLIENT_ID;
 use crate::model::event::WorldEvent;
 use crate::report::trace::TraceEventKind;
@@ -71,6 +73,12 @@ impl World {
         let led_epoch = process.replica.node().leader_epoch();
         let pending = process.replica.node().ensemble().pending().cloned();
         process.connections.service.on_result(request_id, result.clone());
+        let result = match result {
+            RequestResult::Done { revision, response } => {
+                RequestResult::Done { revision, response: split_denial(&response).1.clone() }
+            }
+            result => result,
+        };
         if let Some(call) = call {
             self.trace.record_event(now, node.get(), || {
                 TraceEventKind::Reply(format!("#{call} {result:?}"))
@@ -78,8 +86,9 @@ impl World {
             self.trace.record_diagram(|diagram| diagram.on_reply_sent(now, call));
             client::check_response(&self.history.calls[call], &result, &self.checks.log)?;
         }
-        if let (Some(accepted_at), RequestResult::Done { .. }) =
+        if let (Some(accepted_at), RequestResult::Done { response, .. }) =
             (self.checks.read_rounds.finish_read(request_id, led_epoch), &result)
+            && !is_refused_keepalive(response)
         {
             let committed = self.checks.log.memberships();
             let latest = committed[committed.len().saturating_sub(2)..].iter().cloned();

@@ -1,19 +1,21 @@
 //! Opens and closes the client connections of a process, and schedules its loop iterations.
 
 use crate::check::fairness;
+use crate::clients::access::credentials::{Credentials, ZOOKEEPER_USER, access_name};
 use crate::clients::connections::{ClientConnection, ClientConnections, ClientKind};
 use crate::clients::hostile::HostileClient;
 use crate::clients::zookeeper::hostile::initial_bytes;
 use crate::clients::zookeeper::socket::ZkSocket;
 use crate::model::disk::queue::DiskFile;
 use crate::model::event::WorldEvent;
-use crate::model::host::host_index;
+use crate::model::host::{Process, host_index};
 use crate::model::net::pipe::{Packet, PipeEnd};
 use crate::plan::fault::HostileKind;
 use crate::violation::{CheckResult, ensure};
 use crate::world::World;
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
+use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_core::service::{ClientFault, NodeBacklog};
 use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Revision, RngExt};
 use zabkeeper_zookeeper::MAX_PACKET_BYTES;
@@ -30,15 +32,22 @@ const SWEEP_INTERVAL_MICROS: u64 = 20_000;
 
 impl World {
     /// Opens a client's connection to a node.
-    pub(crate) fn accept_client(&mut self, node: NodeId, net_conn: ConnId, client: u32) {
+    pub(crate) fn accept_client(
+        &mut self,
+        node: NodeId,
+        net_conn: ConnId,
+        client: u32,
+        credentials: &Credentials,
+    ) {
         let [_, _, high, low] = client.to_be_bytes();
         let addr = IpAddr::V4(Ipv4Addr::new(10, 1, high, low));
-        let _ = self.admit_connection(node, ClientKind::Regular(net_conn), addr);
+        let _ = self.admit_connection(node, ClientKind::Regular(net_conn), addr, credentials);
     }
 
     /// Opens a ZooKeeper client's connection to a node.
     pub(crate) fn accept_zookeeper_client(&mut self, node: NodeId, net_conn: ConnId, addr: IpAddr) {
-        if let Some(conn) = self.admit_connection(node, ClientKind::Regular(net_conn), addr) {
+        let client = ClientKind::Regular(net_conn);
+        if let Some(conn) = self.admit_connection(node, client, addr, &Credentials::default()) {
             self.attach_zookeeper_codec(node, conn, addr, Vec::new());
             self.schedule_iteration(node);
         }
@@ -52,6 +61,9 @@ impl World {
         connections.service.mark_zookeeper(conn);
         if let Some(connection) = connections.by_id.get_mut(&conn) {
             connection.zookeeper = Some(socket);
+            connection.identity = VerifiedIdentity::UserName(access_name(ZOOKEEPER_USER));
+            let opened_at = connection.opened_at;
+            self.checks.log.zookeeper.record_opened(addr, opened_at);
         }
     }
 
@@ -64,9 +76,9 @@ impl World {
     ) {
         let requests = hostile.initial_requests();
         let HostileClient { kind, request_count } = hostile;
-        let Some(conn) = self.admit_connection(node, ClientKind::Hostile(hostile), addr) else {
-            return;
-        };
+        let credentials = self.hostile_credentials(node, kind);
+        let client = ClientKind::Hostile(hostile);
+        let Some(conn) = self.admit_connection(node, client, addr, &credentials) else { return };
         if let HostileKind::ZooKeeper(kind) = kind {
             let input = initial_bytes(kind, request_count, &mut self.host_mut(node).rng);
             self.attach_zookeeper_codec(node, conn, addr, input);
@@ -87,6 +99,7 @@ impl World {
         node: NodeId,
         client: ClientKind,
         addr: IpAddr,
+        credentials: &Credentials,
     ) -> Option<ConnId> {
         let now = self.now;
         let stall_timeout = self.plan.options.service.as_ref().map(|it| it.stall);
@@ -104,13 +117,18 @@ impl World {
                 _ => None,
             },
         };
-        let connections = &mut host.process.as_mut()?.connections;
+        let Process { connections, status, .. } = host.process.as_mut()?;
         let (conn, has_slot) = connections.service.on_opened(clock, addr);
+        if let Some(identity) = &credentials.certificate {
+            connections.service.set_identity(conn, identity.clone());
+        }
         if let ClientKind::Regular(net_conn) = client {
             connections.by_net_conn.insert(net_conn, conn);
         }
         let connection = ClientConnection {
             client,
+            identity: credentials.identity().unwrap_or_default(),
+            opened_at: status.revision,
             zookeeper: None,
             inbox: VecDeque::new(),
             partial_bytes: 0,
@@ -252,7 +270,8 @@ impl World {
             let unread_sizes: Vec<usize> =
                 connection.outbox.iter().map(|(_, bytes)| *bytes).collect();
             ensure!(
-                may_affect_regular_client(fault, connection.zookeeper.is_some()),
+                may_affect_regular_client(fault, connection.zookeeper.is_some())
+                    || matches!(fault, ClientFault::Refused(_)) && self.was_locked_out(connection),
                 "no client is dropped without cause",
                 "{node} drops a client as {fault:?}, which does all it should: it takes {:?} bytes a second, and \
                  answers of {unread_sizes:?} bytes wait",

@@ -10,7 +10,7 @@ use crate::model::net::pipe::{Packet, PipeEnd, machine_of};
 use crate::report::trace::TraceEventKind;
 use crate::violation::{CheckResult, Violation, ensure};
 use crate::world::World;
-use zabkeeper_core::api::{Op, RequestResult, Response, SessionError};
+use zabkeeper_core::api::{Op, Refusal, RequestResult, Response, SessionError};
 use zabkeeper_core::client::{
     Action, ClientConnection, Event, HANDSHAKE_TIMEOUT, NodeEnsemble, ReplyAction,
     Session as ClientSession, SessionState, WatchEvent,
@@ -307,7 +307,7 @@ impl World {
         if let Some(link) = process.and_then(|process| process.conns.get_mut(&conn)) {
             link.net_conn = Some(net_conn);
         }
-        self.accept_client(node, server_conn, client);
+        self.accept_client(node, server_conn, client, &self.credentials_of(client));
         Ok(())
     }
 
@@ -381,7 +381,17 @@ impl World {
                     .map_or(NodeEnsemble::Unknown, ClientConnection::ensemble);
                 return self.drive_client_with(client, Event::Connected(conn), ensemble);
             }
-            Some(ReplyAction::Refused(_)) => {
+            Some(ReplyAction::Refused(reason)) => {
+                ensure!(
+                    !matches!(
+                        reason,
+                        Refusal::TlsRequired
+                            | Refusal::AuthenticationRequired
+                            | Refusal::PermissionDenied
+                    ),
+                    "AuthenticCaller (93)",
+                    "client {client} has a valid certificate, but gets {reason:?}"
+                );
                 process.conns.remove(&conn);
                 self.net.close(net_conn, self.now, &mut self.queue);
                 return self.drive_client(client, Event::ConnectFailed(conn));
@@ -407,6 +417,7 @@ impl World {
     /// Checks the result that a client reports to its caller.
     fn finish_call(&mut self, id: RequestId, result: RequestResult<Response>) -> CheckResult {
         let call = id.get() as usize;
+        self.history.add_callers_of_client(call);
         let record = &self.history.calls[call];
         client::check_call_completes_once(record, self.now)?;
         client::check_response(record, &result, &self.checks.log)?;

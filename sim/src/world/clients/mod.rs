@@ -4,5 +4,6 @@ mod calls;
 mod connections;
 mod driver;
 mod serving;
+mod users;
 mod watchers;
 mod zookeeper;

@@ -6,11 +6,11 @@ use crate::clients::transport::{ConnChange, SimTransport};
 use crate::model::codec;
 use crate::model::event::WorldEvent;
 use crate::model::host::{Process, host_index};
-use crate::model::net::pipe::Packet;
+use crate::model::net::pipe::{Packet, client_of};
 use crate::plan::bandwidth::transfer_micros;
 use crate::violation::{CheckResult, Violation, ensure};
 use crate::world::World;
-use zabkeeper_core::api::{Command, Effect, Query, Response, Txn, TxnResult};
+use zabkeeper_core::api::{Caller, Command, Effect, Query, Response, Txn, TxnResult};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Input, Request};
@@ -118,19 +118,7 @@ impl World {
             return Ok(());
         }
         process.connections.next_iteration_at = now + 1;
-        for call in std::mem::take(&mut process.connections.local_calls) {
-            let op = &self.history.calls[call].op;
-            let timeout = Micros::new(op.timeout_micros);
-            let request = InboundRequest {
-                id: call as u64,
-                timeout,
-                bytes: 0,
-                op: Ok(self.history.op_with_revision(call)),
-            };
-            self.trace.record_diagram(|diagram| diagram.on_request_arrived(now, call));
-            let Process { connections, replica, .. } = process;
-            connections.service.submit_local(clocks.at, request, || replica.status());
-        }
+        self.submit_local_calls(node)?;
         self.with_service(node, |service, now, transport| {
             service.check_clocks(clocks);
             read_requests(service, now, backlog, transport)
@@ -150,10 +138,36 @@ impl World {
         Ok(())
     }
 
+    /// Passes the calls without a client connection to the service.
+    fn submit_local_calls(&mut self, node: NodeId) -> CheckResult {
+        if self.connections_mut(node).is_none_or(|it| it.local_calls.is_empty()) {
+            return Ok(());
+        }
+        self.with_service(node, |service, _, transport| service.refresh_access(transport))?;
+        let now = self.now;
+        let host = &mut self.hosts[host_index(node)];
+        let clocks = host.clock(now);
+        let Some(process) = &mut host.process else { return Ok(()) };
+        for call in std::mem::take(&mut process.connections.local_calls) {
+            let op = &self.history.calls[call].op;
+            let timeout = Micros::new(op.timeout_micros);
+            let request = InboundRequest {
+                id: call as u64,
+                timeout,
+                bytes: 0,
+                op: Ok(self.history.op_with_revision(call)),
+            };
+            self.trace.record_diagram(|diagram| diagram.on_request_arrived(now, call));
+            let Process { connections, replica, .. } = process;
+            connections.service.submit_local(clocks.at, request, || replica.status());
+        }
+        Ok(())
+    }
+
     /// Passes requests from the service to the replica.
     fn submit_requests(&mut self, node: NodeId) -> CheckResult {
         let now = self.now;
-        let host = self.host_mut(node);
+        let host = &mut self.hosts[host_index(node)];
         let boot = host.boot_count;
         let clock = host.clock(now);
         let Some(process) = &mut host.process else { return Ok(()) };
@@ -168,15 +182,22 @@ impl World {
         }
         for request in &requests {
             let origin = process.connections.service.request_origin(request.ticket);
-            // Before the service lists keys, it may have to wait until the replica's state is fresh
-            // enough. For this purpose, it sends the replica a query that returns nothing. Such a
-            // query belongs to no simulated call.
-            let is_barrier = |request: &Request<Query>| {
-                matches!(request, Request::Read { query: Query::Sessions { limit: 0, .. }, .. })
-            };
             let origin = origin.filter(|_| !is_barrier(&request.request));
             let call = origin.and_then(|(conn, id)| process.connections.call_of(conn, id));
             process.pending_requests.insert(request.ticket, call);
+            let caller = caller_of(&request.request);
+            if let Some(call) = call {
+                self.history.calls[call].callers.insert(caller);
+            }
+            if let Some(conn) = origin.and_then(|(conn, _)| process.connections.by_id.get(&conn?)) {
+                let revisions = conn.opened_at..=process.status.revision;
+                self.checks.log.access.check_caller(caller, &conn.identity, revisions)?;
+                if let ClientKind::Regular(net_conn) = conn.client
+                    && let Some(client) = self.net.peer(net_conn).and_then(client_of)
+                {
+                    self.history.record_submission(client, caller, now);
+                }
+            }
         }
         for request_id in &cancelled {
             process.pending_requests.remove(request_id);
@@ -256,6 +277,22 @@ impl World {
         self.schedule_slow_read(node, conn);
         self.schedule_iteration(node);
         Ok(())
+    }
+}
+
+/// True for a query that returns nothing, with which the service waits until the replica's state is
+/// fresh enough to list keys or to find a user. Such a query belongs to no simulated call.
+fn is_barrier(request: &Request<Query>) -> bool {
+    matches!(request, Request::Read { query, .. }
+        if matches!(query.split_caller().1, Query::Sessions { limit: 0, .. }))
+}
+
+fn caller_of(request: &Request<Query>) -> Caller {
+    match request {
+        Request::Write(body) => {
+            Command::decode(body).map(|it| it.split_caller().0).unwrap_or_default()
+        }
+        Request::Read { query, .. } => query.split_caller().0,
     }
 }
 

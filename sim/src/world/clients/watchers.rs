@@ -1,15 +1,12 @@
 //! Simulated clients that watch keys with the production client. Every reported event is checked.
 
 use crate::check::watches::WatchChecker;
-use crate::clients::processes::ClientMachine;
+use crate::clients::processes::{ClientMachine, FIRST_WATCHER_ID};
 use crate::model::event::WorldEvent;
 use crate::world::World;
 use zabkeeper_core::api::{Path, Watch, WatchScope};
 use zabkeeper_core::client::Watcher;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Revision, RngExt};
-
-/// Id of the first watching client.
-pub(crate) const FIRST_WATCHER_ID: u32 = 2_000;
 
 /// Paths that the clients watch. A watch covers the key itself, its children or its whole subtree.
 const WATCHED_PATHS: [(&str, WatchScope); 5] = [

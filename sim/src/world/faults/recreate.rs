@@ -43,6 +43,7 @@ impl World {
                 WorldEvent::StartProcess { node, boot },
             );
         }
+        self.disconnect_user_clients();
         self.break_zookeeper_connections()?;
         self.break_client_connections()
     }

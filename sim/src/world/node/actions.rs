@@ -107,6 +107,16 @@ impl World {
         if !self.is_datagram_routable(node, to) {
             return Ok(());
         }
+        if self.has_vote_key(node, to) {
+            self.transmit_vote(node, to, vote);
+        } else if let Some(key) = self.vote_key_mut(node, to) {
+            key.queue_vote(vote, now);
+        }
+        Ok(())
+    }
+
+    pub(super) fn transmit_vote(&mut self, node: NodeId, to: NodeId, vote: Vote) {
+        let now = self.now;
         let vote = if self.plan.options.codec { codec::round_trip_vote(vote) } else { vote };
         let text = self.trace.diagram.is_some().then(|| describe::vote(&vote));
         let in_transit = self.net.send_vote(to, vote, now, &mut self.queue);
@@ -116,7 +126,6 @@ impl World {
                 diagram.on_message_sent(seq, now, (node, to), "Vote", text, in_transit)
             });
         }
-        Ok(())
     }
 
     fn send_rejection(&mut self, node: NodeId, to: NodeId, why: Rejection) {
@@ -127,7 +136,7 @@ impl World {
             Rejection::Redirect { members } => WorldEvent::RedirectNotice { to, members },
             _ => WorldEvent::RejectionNotice { to, by: node },
         };
-        if !self.net.is_cut(node, to) {
+        if self.has_vote_key(node, to) && !self.net.is_cut(node, to) {
             self.queue.push(now + REJECTION_DELAY_MICROS, event);
         }
     }

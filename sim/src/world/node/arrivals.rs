@@ -69,6 +69,9 @@ impl World {
             if self.zookeeper_clients.contains_key(&client) {
                 return self.on_packet_to_zookeeper_client(client, &end, packet);
             }
+            if self.user_clients.contains_key(&client) {
+                return self.on_packet_to_user_client(client, &end, packet);
+            }
             return self.on_packet_to_client(client, &end, packet);
         }
         if !self.is_running(end.node, end.boot) {

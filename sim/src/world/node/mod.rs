@@ -12,3 +12,4 @@ mod start;
 mod step;
 mod step_checks;
 mod timers;
+mod vote_keys;

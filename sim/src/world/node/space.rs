@@ -69,7 +69,8 @@ impl World {
         let app = process.replica.app();
         let stores_data = |request: &&ClientRequest<Query>| match &request.request {
             Request::Write(body) => {
-                let is_sequenced = matches!(Command::decode(body), Ok(Command::Sequenced(..)));
+                let is_sequenced = Command::decode(body)
+                    .is_ok_and(|it| matches!(it.split_caller().1, Command::Sequenced(..)));
                 !is_sequenced && app.writes_data(body)
             }
             Request::Read { .. } => false,

@@ -1,5 +1,6 @@
 //! Start of a process, which recovers the data on its disk and restores its replica.
 
+use crate::clients::access::credentials::{ZOOKEEPER_USER, access_name};
 use crate::clients::connections::ClientConnections;
 use crate::model::codec;
 use crate::model::host::{Process, host_index};
@@ -21,7 +22,7 @@ impl World {
             .split(u64::from(node.get()))
             .split(boot)
             .next_u64();
-        let limits = self.plan.options.service_limits();
+        let connections = self.new_client_connections(node, boot);
         let versions = self.choose_versions(node, boot);
         let host = self.host_mut(node);
         let is_outside = host.is_spare || host.halt_reason == Some(HaltReason::NotMember);
@@ -54,10 +55,20 @@ impl World {
             .map_err(|error| Violation::new("recovery", format!("{node} cannot start: {error}")))?;
         replica.share_step_limits();
         let status = replica.status();
-        host.process = Some(Process::new(replica, ClientConnections::new(limits, node, boot)));
+        host.process = Some(Process::new(replica, connections));
         self.checks.on_start(&self.hosts[host_index(node)], &status)?;
         self.trace_event(node.get(), || "starts".to_string());
         self.after_step(node, out)
+    }
+
+    fn new_client_connections(&self, node: NodeId, boot: u64) -> ClientConnections {
+        let options = &self.plan.options;
+        let mut connections = ClientConnections::new(options.service_limits(), node, boot);
+        if options.security.is_some() {
+            connections.service.set_requires_authentication(options.requires_authentication());
+            connections.service.set_zookeeper_user(Some(access_name(ZOOKEEPER_USER)));
+        }
+        connections
     }
 
     /// Protocol versions of the release that a new process runs, or `None` if the run does not vary
@@ -72,7 +83,9 @@ impl World {
         let formed = self.hosts.iter().any(|host| host.formation_is_durable);
         let release_boot = if formed { boot + 1 } else { 1 };
         let zookeeper = self.plan.options.zookeeper.as_ref();
-        let release = if zookeeper.is_some_and(|options| self.now >= options.upgrade_at) {
+        // Users need the same feature level as ZooKeeper's clients.
+        let has_users = self.plan.options.security.is_some();
+        let release = if zookeeper.map_or(has_users, |options| self.now >= options.upgrade_at) {
             VersionRange::upto(ZOOKEEPER_FEATURE_LEVEL)
         } else if formed && self.has_spare_machines() {
             // The members can change only if all nodes support this feature level.

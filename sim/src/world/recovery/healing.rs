@@ -213,6 +213,7 @@ impl World {
             probes: BTreeMap::new(),
         });
         self.end_zookeeper_faults()?;
+        self.disconnect_user_clients();
         for node in &nodes {
             self.close_hostile_clients(*node);
             if self
