@@ -8,5 +8,6 @@ pub mod corpus;
 mod events;
 mod input;
 pub mod mutation;
+mod pki;
 pub mod targets;
 mod zookeeper_node;

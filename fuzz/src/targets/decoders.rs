@@ -5,7 +5,7 @@ use std::path::Path;
 use zabkeeper_core::types::Epoch;
 use zabkeeper_core::zab::{JournalState, LogBase, Position};
 use zabkeeper_proto::record;
-use zabkeeper_runtime_mio::config::{ClientConfig, ServerConfig};
+use zabkeeper_runtime_mio::config::{ClientConfig, ServerConfig, ServerOptions};
 use zabkeeper_runtime_mio::storage::fs::{JournalFile, JournalFs};
 use zabkeeper_runtime_mio::storage::inspect_journal;
 
@@ -13,6 +13,9 @@ use zabkeeper_runtime_mio::storage::inspect_journal;
 pub fn configuration(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     if let Err(error) = ServerConfig::parse("file", text) {
+        assert!(!error.to_string().is_empty());
+    }
+    if let Err(error) = ServerOptions::parse("file", text) {
         assert!(!error.to_string().is_empty());
     }
     if let Err(error) = ClientConfig::parse("file", text) {

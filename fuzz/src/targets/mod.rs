@@ -1,12 +1,20 @@
 //! List of all fuzz targets.
 
+mod access_checks;
+mod authenticated_datagrams;
+mod connection_start;
 mod decoders;
+mod key_files;
 mod state;
 mod wire;
 mod zookeeper;
 
 pub use crate::events::{node_events, reached_transitions};
+pub use access_checks::access_checks;
+pub use authenticated_datagrams::authenticated_datagrams;
+pub use connection_start::connection_start;
 pub use decoders::{configuration, journal_files, journal_records};
+pub use key_files::key_files;
 pub use state::{snapshots, tree_commands};
 pub use wire::{client_frames, datagrams, peer_frames};
 pub use zookeeper::{zookeeper_config, zookeeper_packets};
@@ -27,6 +35,10 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("node_events", node_events),
     ("zookeeper_packets", zookeeper_packets),
     ("zookeeper_config", zookeeper_config),
+    ("connection_start", connection_start),
+    ("authenticated_datagrams", authenticated_datagrams),
+    ("access_checks", access_checks),
+    ("key_files", key_files),
 ];
 
 /// Finds the fuzz target with this name.

@@ -10,7 +10,8 @@ use zabkeeper_core::types::{ConnId, EntryMeta, Revision, WallTime};
 /// Fuzz target for a log of commands. A byte before each command contains its length. Loading a
 /// snapshot of the final tree must give an equal tree.
 ///
-/// The log is applied at the first feature level, and at the one that adds ZooKeeper's commands.
+/// The log is applied at the first feature level, and at the one that adds users and ZooKeeper's
+/// commands.
 pub fn tree_commands(input: &[u8]) {
     apply_log(Store::empty(), input);
     let mut tree = Store::empty();
@@ -30,10 +31,9 @@ fn apply_log(mut tree: Store, input: &[u8]) {
     }
     tree.begin_checkpoint();
     let _ = tree.read_checkpoint(usize::MAX);
-    assert_eq!(
-        reload_from_snapshot(&mut tree).as_ref().map(Application::digest),
-        Some(tree.digest())
-    );
+    let reloaded = reload_from_snapshot(&mut tree).expect("a good tree makes a good snapshot");
+    assert_eq!(reloaded.digest(), tree.digest());
+    assert_eq!(reloaded.access(), tree.access());
 }
 
 /// Fuzz target for the elements of a snapshot. A byte before each key and each value contains its
@@ -49,6 +49,7 @@ pub fn snapshots(input: &[u8]) {
         let reloaded = reload_from_snapshot(&mut tree).expect("a good tree makes a good snapshot");
         assert_eq!(reloaded.digest(), digest);
         assert_eq!(reloaded.len(), tree.len());
+        assert_eq!(reloaded.access(), tree.access());
     }
 }
 

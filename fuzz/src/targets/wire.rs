@@ -3,7 +3,7 @@
 use zabkeeper_core::types::Version;
 use zabkeeper_core::zab::SUPPORTED_VERSIONS;
 use zabkeeper_proto::frame::{self, Kind};
-use zabkeeper_proto::{client, decode_datagram, encode_datagram, peer};
+use zabkeeper_proto::{authenticated, client, decode_datagram, encode_datagram, peer};
 
 /// Size limit of a frame in bytes. It is lower than the limit of the servers, so that inputs can
 /// exceed it.
@@ -33,6 +33,12 @@ pub fn peer_frames(input: &[u8]) {
     for_each_frame(input, Kind::Peer, |bytes| {
         let frame = frame::parse(bytes, Kind::Peer, MAX_BODY_BYTES).ok()??;
         let size = frame.encoded_len();
+        if let Some(sender) = authenticated::decode_key_exchange(&frame) {
+            let mut reencoded = Vec::new();
+            authenticated::encode_key_exchange(sender, &mut reencoded);
+            let frame = frame::parse(&reencoded, Kind::Peer, usize::MAX).expect("a good frame");
+            assert_eq!(frame.as_ref().and_then(authenticated::decode_key_exchange), Some(sender));
+        }
         if let Ok(message) = peer::decode(&frame, SUPPORTED_VERSIONS) {
             let mut reencoded = Vec::new();
             peer::encode(&message, Version::FIRST, &mut reencoded);

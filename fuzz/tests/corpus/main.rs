@@ -1,6 +1,7 @@
 //! Runs every target with its committed corpus. Also checks that the corpus contains the current
 //! output of the real encoders. `UPDATE=1` writes this output to the corpus.
 
+mod security_seeds;
 mod zookeeper_seeds;
 
 use rand::SeedableRng;
@@ -9,7 +10,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 use zabkeeper_core::api::{
-    Command, Op, Path, Query, RequestResult, Response, ZOOKEEPER_FEATURE_LEVEL, ZkResponse,
+    ACCESS_FEATURE_LEVEL, AccessQuery, Caller, Command, Op, Path, Query, Refusal, RequestResult,
+    Response, VerifiedIdentity, ZOOKEEPER_FEATURE_LEVEL, ZkResponse,
 };
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
@@ -26,7 +28,7 @@ use zabkeeper_fuzz::corpus::{corpus_dir, load_inputs};
 use zabkeeper_fuzz::mutation::mutate_random_input;
 use zabkeeper_fuzz::targets::TARGETS;
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
-use zabkeeper_proto::{Datagram, encode_datagram, peer, record};
+use zabkeeper_proto::{Datagram, authenticated, encode_datagram, peer, record};
 use zabkeeper_runtime_mio::storage::{self, BootstrapConfig, JournalOptions, Options};
 use zookeeper_seeds::length_prefixed;
 
@@ -112,15 +114,22 @@ fn seed_corpus() -> BTreeMap<&'static str, SeedFiles> {
     BTreeMap::from([
         ("datagrams", datagram_seeds()),
         ("peer_frames", peer_frame_seeds()),
-        ("client_frames", client_frame_seeds()),
+        ("client_frames", [client_frame_seeds(), access_frame_seeds()].concat()),
         ("journal_records", journal_record_seeds()),
         ("journal_files", journal_file_seeds()),
         ("configuration", configuration_seeds()),
-        ("snapshots", snapshot_seeds()),
+        (
+            "snapshots",
+            [snapshot_seeds("tree", tree()), snapshot_seeds("users", tree_with_users())].concat(),
+        ),
         ("tree_commands", tree_command_seeds()),
-        ("node_events", node_event_seeds()),
+        ("node_events", random_seeds(24)),
         ("zookeeper_packets", numbered_seed_files("stream", zookeeper_seeds::packet_inputs())),
         ("zookeeper_config", numbered_seed_files("file", zookeeper_seeds::config_inputs())),
+        ("connection_start", numbered_seed_files("start", security_seeds::connection_starts())),
+        ("authenticated_datagrams", random_seeds(6)),
+        ("access_checks", random_seeds(12)),
+        ("key_files", numbered_seed_files("file", security_seeds::key_files())),
     ])
 }
 
@@ -169,6 +178,18 @@ fn tree() -> Store {
     for entry in entries() {
         let EntryBody::Command(command) = &entry.body else { continue };
         let _ = tree.apply(entry.position().meta(), command);
+    }
+    tree
+}
+
+fn tree_with_users() -> Store {
+    let mut tree = Store::empty();
+    tree.set_feature_level(ACCESS_FEATURE_LEVEL);
+    let [log, _] = security_seeds::command_logs();
+    for (command, number) in log.iter().zip(1..) {
+        let meta = EntryMeta { revision: Revision::new(number), time: WallTime::from_millis(1) };
+        let response = tree.apply(meta, &command.encode());
+        assert!(!matches!(response, Response::Audited(_)), "{command:?}: {response:?}");
     }
     tree
 }
@@ -261,6 +282,9 @@ fn peer_frame_seeds() -> SeedFiles {
         raw.push([&[0][..], &bytes].concat());
     }
     raw[0].insert(0, 0);
+    let mut key_exchange = Vec::new();
+    authenticated::encode_key_exchange(NodeId::new(2), &mut key_exchange);
+    bodies.push([&[1][..], &key_exchange[10..]].concat());
     [numbered_seed_files("raw", raw), numbered_seed_files("body", bodies)].concat()
 }
 
@@ -303,6 +327,33 @@ fn client_frame_seeds() -> SeedFiles {
     };
     let requests = numbered_seed_files("request", raw_and_body_inputs(0, requests.collect()));
     [requests, numbered_seed_files("reply", raw_and_body_inputs(1, replies.collect()))].concat()
+}
+
+/// The bodies of requests about users and roles, and of replies to them.
+fn access_frame_seeds() -> SeedFiles {
+    let tree = tree_with_users();
+    let mut results: Vec<RequestResult<Response>> =
+        [Refusal::TlsRequired, Refusal::AuthenticationRequired].map(RequestResult::Refused).into();
+    let mut queries = vec![Query::Access(Box::new(AccessQuery::Identify(VerifiedIdentity::Admin)))];
+    let mut inputs = Vec::new();
+    for op in security_seeds::client_ops() {
+        if let Op::Read { query, .. } = &op {
+            queries.push(query.clone());
+        }
+        let mut bytes = Vec::new();
+        client::encode_request(&ClientRequest { id: 1, timeout_ms: 5000, op }, &mut bytes);
+        inputs.push([&[0, 1][..], &bytes[10..]].concat());
+    }
+    for query in queries {
+        let response = tree.query(&Query::AsCaller(Caller::Admin, Box::new(query)));
+        results.push(RequestResult::Done { revision: Revision::new(6), response });
+    }
+    for result in results {
+        let mut bytes = Vec::new();
+        client::encode_reply(&ClientReply { id: 1, result }, &mut bytes);
+        inputs.push([&[1, 1][..], &bytes[10..]].concat());
+    }
+    numbered_seed_files("access", inputs)
 }
 
 fn records() -> Vec<Record> {
@@ -405,11 +456,11 @@ fn configuration_seeds() -> SeedFiles {
         r#"{"Peer": [{"RequestAddr": "localhost:5003"}, {"RequestAddr": "[::1]:6003"}]}"#.into(),
         r#"{"Host": 7, "Peer": {}, "x": [null, true, 1e400, "\ud800"]}"#.into(),
     ];
-    numbered_seed_files("file", texts.into_iter().map(String::into_bytes).collect())
+    let texts = texts.into_iter().map(String::into_bytes);
+    numbered_seed_files("file", texts.chain([security_seeds::configuration()]).collect())
 }
 
-fn snapshot_seeds() -> SeedFiles {
-    let mut tree = tree();
+fn snapshot_seeds(kind: &str, mut tree: Store) -> SeedFiles {
     tree.open_snapshot(ConnId::new(1));
     let (items, _) = tree.read_snapshot(ConnId::new(1), 10_000);
     let all: Vec<Vec<u8>> = items
@@ -418,7 +469,7 @@ fn snapshot_seeds() -> SeedFiles {
         .collect();
     let mut backwards = all.clone();
     backwards.reverse();
-    numbered_seed_files("tree", vec![all.concat(), backwards.concat(), all[1..].concat()])
+    numbered_seed_files(kind, vec![all.concat(), backwards.concat(), all[1..].concat()])
 }
 
 fn tree_command_seeds() -> SeedFiles {
@@ -426,18 +477,22 @@ fn tree_command_seeds() -> SeedFiles {
         commands().iter().map(|command| length_prefixed(&command.encode())).collect();
     let mut inputs = all.clone();
     inputs.push(all.concat());
-    let logs = zookeeper_seeds::command_logs()
-        .into_iter()
-        .map(|log| log.iter().flat_map(|command| length_prefixed(&command.encode())).collect());
-    [numbered_seed_files("commands", inputs), numbered_seed_files("zookeeper", logs.collect())]
-        .concat()
+    let encode =
+        |log: Vec<Command>| log.iter().flat_map(|it| length_prefixed(&it.encode())).collect();
+    let zookeeper = zookeeper_seeds::command_logs().into_iter().map(encode).collect();
+    let users = security_seeds::command_logs().map(encode).into();
+    [
+        numbered_seed_files("commands", inputs),
+        numbered_seed_files("zookeeper", zookeeper),
+        numbered_seed_files("users", users),
+    ]
+    .concat()
 }
 
-/// Creates random inputs for the target `node_event_seeds`, which derives its events from the
-/// input.
-fn node_event_seeds() -> SeedFiles {
+/// Creates random inputs for the targets that derive their choices from the input.
+fn random_seeds(count: usize) -> SeedFiles {
     let mut rng = Rng::new(1);
-    let inputs = (0..24).map(|number| {
+    let inputs = (0..count).map(|number| {
         let length = 100 << (number % 5);
         (0..length).map(|_| rng.next_u64() as u8).collect()
     });

@@ -41,5 +41,12 @@ pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
 pub(crate) use sniff::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
 pub(crate) use trust::{describe_refusal, unix_time};
 
+/// What a connection passes before it reaches the event loop. Public only for fuzzing.
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use super::handshake::exchange::{Exchange, ExchangeError};
+    pub use super::sniff::{SNIFF_BYTES, is_client_hello};
+}
+
 #[cfg(test)]
 mod tests;

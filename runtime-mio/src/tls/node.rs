@@ -139,12 +139,14 @@ impl NodeTls {
     }
 
     /// Accepts clients with or without a certificate.
-    pub(crate) fn accept_clients_config(&self) -> Arc<ServerConfig> {
+    #[doc(hidden)]
+    pub fn accept_clients_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.credentials().accept_clients)
     }
 
     /// Accepts only the certificates of nodes.
-    pub(crate) fn accept_nodes_config(&self) -> Arc<ServerConfig> {
+    #[doc(hidden)]
+    pub fn accept_nodes_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.credentials().accept_nodes)
     }
 
@@ -156,7 +158,8 @@ impl NodeTls {
     }
 
     /// Verifies a chain with the current CAs and time. An empty or refused one is anonymous.
-    pub(crate) fn identify(&self, chain: &[CertificateDer<'_>]) -> VerifiedIdentity {
+    #[doc(hidden)]
+    pub fn identify(&self, chain: &[CertificateDer<'_>]) -> VerifiedIdentity {
         self.credentials().trust.identify(chain, UnixTime::now()).unwrap_or_default()
     }
 

@@ -2,7 +2,7 @@
 
 /// Number of bytes that always decide. A frame has its kind (1, 2 or 4) in the last of them, and a
 /// ClientHello the major version of TLS (3).
-pub(crate) const SNIFF_BYTES: usize = 10;
+pub const SNIFF_BYTES: usize = 10;
 
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 const TLS_MAJOR_VERSION: u8 = 3;
@@ -13,7 +13,7 @@ pub(crate) const UNEXPECTED_CLIENT_HELLO: &str = "it starts a TLS handshake, but
     ZABKEEPER_TLS";
 
 /// Returns `None` if more bytes are needed.
-pub(crate) fn is_client_hello(first_bytes: &[u8]) -> Option<bool> {
+pub fn is_client_hello(first_bytes: &[u8]) -> Option<bool> {
     if *first_bytes.first()? != HANDSHAKE_RECORD_TYPE {
         return Some(false);
     }

@@ -7,23 +7,32 @@ use std::net::Shutdown;
 /// Enough for a chain of several large certificates. It bounds the memory of a handshake.
 const MAX_RECEIVED_BYTES: usize = 64 << 10;
 
-pub(super) struct Exchange {
-    pub(super) connection: rustls::Connection,
-    pub(super) received_bytes: usize,
+/// A handshake in progress.
+#[derive(Debug)]
+pub struct Exchange {
+    /// The state of the protocol.
+    pub connection: rustls::Connection,
+    /// Number of bytes read from the socket so far.
+    pub received_bytes: usize,
 }
 
-pub(super) enum ExchangeError {
+/// The reason why a handshake has failed.
+#[derive(Debug)]
+pub enum ExchangeError {
+    /// One side has refused the other, or has broken the protocol.
     Tls(rustls::Error),
+    /// The socket has failed, or the handshake is too long.
     Socket(io::Error),
 }
 
 impl Exchange {
-    pub(super) const fn new(connection: rustls::Connection) -> Self {
+    /// Begins a handshake.
+    pub const fn new(connection: rustls::Connection) -> Self {
         Self { connection, received_bytes: 0 }
     }
 
     /// Returns true if the handshake is complete, and false if it waits for the socket.
-    pub(super) fn advance(&mut self, stream: &mut TcpStream) -> Result<bool, ExchangeError> {
+    pub fn advance(&mut self, stream: &mut TcpStream) -> Result<bool, ExchangeError> {
         loop {
             let result = if self.connection.wants_write() {
                 self.connection.write_tls(stream).map(drop)

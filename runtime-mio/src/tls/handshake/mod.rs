@@ -2,7 +2,7 @@
 //! take seconds of CPU time, which would cost a leader its position if the event loop spent them.
 
 mod admission;
-mod exchange;
+pub(super) mod exchange;
 mod outcome;
 mod queues;
 mod worker;
