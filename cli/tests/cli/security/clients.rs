@@ -9,7 +9,8 @@ use std::path::Path;
 #[path = "../../../../client/examples/access.rs"]
 mod access_example;
 
-const SHORT_LOAD: [&str; 7] = ["bench", "--keys", "20", "--duration", "300ms", "--warmup", "0s"];
+/// `bench` fails if no request is answered in this time, which includes the handshakes.
+const SHORT_LOAD: [&str; 7] = ["bench", "--keys", "20", "--duration", "2s", "--warmup", "0s"];
 
 #[test]
 fn the_library_and_bench_authenticate_and_name_the_cause_of_a_refusal() {
