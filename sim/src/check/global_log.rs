@@ -373,10 +373,11 @@ impl GlobalLog {
                 self.ttls.check_expired(entry, &key)?;
             }
         }
+        let credential = command.credential();
         let (caller, command) = command.split_caller();
         let has_users = self.membership().level() >= ACCESS_FEATURE_LEVEL;
         let caller = if has_users { caller } else { Caller::Anonymous };
-        let sent = AttributedCommand { caller, command, denial };
+        let sent = AttributedCommand { caller, credential, command, denial };
         let tree = &self.reference_tree;
         let applied = AppliedEntry { entry, response, effects: &effects, tree };
         if self.access.apply(&sent, &applied, &self.sessions, &self.zookeeper)? {
@@ -387,9 +388,10 @@ impl GlobalLog {
         for path in paths_with_new_acl(command) {
             self.record_key(entry.revision, path);
         }
-        // If the session refuses a command, the client may send it again. Only the entry that
+        // If the session or a role refuses a command, it may be sent again. Only the entry that
         // executes the command is recorded.
-        if !matches!(response, Response::Session(Err(_))) {
+        if !matches!(response, Response::Session(Err(_))) && denial.is_none_or(|it| !it.is_enforced)
+        {
             self.txid_by_command.entry(without_session_seq(command).encode()).or_insert(entry.txid);
         }
         self.responses.insert(entry.revision, response.clone());

@@ -17,10 +17,10 @@ use crate::violation::{CheckResult, Violation, ensure, fail};
 use std::collections::BTreeMap;
 use zabkeeper_core::api::{
     ACCESS_FEATURE_LEVEL, AccessCommand, AccessError, AccessMode, AccessResponse, Caller, Command,
-    Op, Query, Refusal, RequestResult, Response, Watch, WatchReport, WatchStatus,
+    Credential, Op, Query, Refusal, RequestResult, Response, Watch, WatchReport, WatchStatus,
 };
 use zabkeeper_core::client::WatchEvent;
-use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_core::types::{Operation, ReadLevel, Revision};
 use zabkeeper_proto::client::ClientReply;
 
 const LATEST_REVISION: Revision = Revision::new(u64::MAX);
@@ -85,6 +85,11 @@ impl ReplyChecker {
         match &reply.result {
             RequestResult::Done { revision, response } => {
                 self.check_response(&request, *revision, response, log)?;
+                if request.op.is_write()
+                    && matches!(response, Response::Written(_) | Response::Txn(_))
+                {
+                    self.check_credential(&request, *revision, log)?;
+                }
                 if let (
                     Op::Read { query: Query::Watch { watch, after }, .. },
                     Response::Changes(_),
@@ -124,6 +129,32 @@ impl ReplyChecker {
         state.admitted_caller(&self.credentials.identity()?, self.requires_authentication)
     }
 
+    fn credential(&self, state: &AccessState) -> Option<Credential> {
+        state.credential_of(&self.credentials.identity()?)
+    }
+
+    /// Checks that a user's write has carried the connection's credential, if it has one.
+    fn check_credential(
+        &self,
+        request: &PendingRequest,
+        at: Revision,
+        log: &GlobalLog,
+    ) -> CheckResult {
+        let Some(command) = log.command_at(at) else { return Ok(()) };
+        let has_sender = |state: &AccessState| {
+            self.admitted_caller(state) == Some(command.split_caller().0)
+                && self.credential(state) == command.credential()
+        };
+        ensure!(
+            command.split_caller().0 == Caller::Anonymous
+                || Self::lookup_states(request, log).any(has_sender),
+            CALLER_INVARIANT,
+            "a write of {:?} is committed as {command:?}",
+            self.credentials
+        );
+        Ok(())
+    }
+
     fn check_refusal(
         &self,
         request: &PendingRequest,
@@ -141,11 +172,10 @@ impl ReplyChecker {
                 log.access.states_in(request.acknowledged..=LATEST_REVISION).any(is_locked_out)
             }
             (Refusal::AuthenticationRequired | Refusal::PermissionDenied, _) => {
-                // A waiting read is also refused if its connection's caller changes.
-                let first = self.admitted_caller(log.access.state_at(request.node_revision));
-                let mut callers =
-                    Self::lookup_states(request, log).map(|it| self.admitted_caller(it));
-                first.is_none() || callers.any(|caller| caller != first)
+                // A request is also refused if its sender changes before it is executed.
+                let sender = |state| (self.admitted_caller(state), self.credential(state));
+                let first = sender(log.access.state_at(request.node_revision));
+                first.0.is_none() || Self::lookup_states(request, log).any(|it| sender(it) != first)
             }
             _ => true,
         };

@@ -10,14 +10,15 @@ use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, ensure};
 use std::iter;
 use zabkeeper_core::api::{
-    AccessDenial, AccessMode, Caller, Command, CommandError, CreateMode, ParentPolicy, Path,
-    Permission, Response, Step, Txn, TxnResult,
+    AccessDenial, AccessMode, Caller, Command, CommandError, CreateMode, Credential, ParentPolicy,
+    Path, Permission, Response, Step, Txn, TxnResult,
 };
 use zabkeeper_core::types::SessionId;
 
 /// A committed command with its sender.
 pub(crate) struct AttributedCommand<'a> {
     pub(crate) caller: Caller,
+    pub(crate) credential: Option<Credential>,
     pub(crate) command: &'a Command,
     /// What the store has reported for the audit log.
     pub(crate) denial: Option<&'a AccessDenial>,
@@ -31,7 +32,7 @@ pub(super) fn check_command(
     applied: &AppliedEntry<'_>,
     tree: &ZkModel,
 ) -> CheckResult {
-    let AttributedCommand { caller, command, denial } = *sent;
+    let AttributedCommand { caller, command, denial, .. } = *sent;
     let is_enforced = state.mode == AccessMode::On;
     let unpermitted = match state.mode {
         AccessMode::Off => None,

@@ -1,10 +1,12 @@
 //! Follows the committed log.
 //!
 //! - SessionOwner (92): with access `on`, only its user or an admin uses a session.
-//! - AuthenticCaller (93): a node submits a request only for the user of its connection.
+//! - AuthenticCaller (93): a node submits a request only for the user of its connection, and a
+//!   command with a revoked credential has no effect.
 //! - AccessChange (94): only an admin changes users, roles or the mode, and by the model's rules.
 
 use super::keys::AttributedCommand;
+use super::reads::is_revocation_notice;
 use super::state::AccessState;
 use super::{ADMIN_INVARIANT, CALLER_INVARIANT, SESSION_INVARIANT, keys};
 use crate::check::sessions::{AppliedEntry, SessionChecker, to_session_command};
@@ -75,7 +77,8 @@ impl AccessModel {
     }
 
     /// Checks a committed command before the other models apply it. Returns true if they must apply
-    /// it, and false if it changes only users and roles, or its session is not the caller's.
+    /// it, and false if it changes only users and roles, or if its
+    /// credential or session is refused.
     pub(crate) fn apply(
         &mut self,
         sent: &AttributedCommand<'_>,
@@ -84,6 +87,18 @@ impl AccessModel {
         tree: &ZkModel,
     ) -> Result<bool, Violation> {
         let caller = sent.caller;
+        let is_revoked = sent.credential.is_some_and(|it| self.latest().is_revoked(it));
+        if is_revoked || is_revocation_notice(applied.response) {
+            ensure!(
+                is_revoked && is_revocation_notice(applied.response) && applied.effects.is_empty(),
+                CALLER_INVARIANT,
+                "a command with {:?} leads to {:?}, with {:?}",
+                sent.credential,
+                applied.response,
+                self.latest()
+            );
+            return Ok(false);
+        }
         match sent.command {
             Command::Access(command) => self.apply_change(caller, command, applied).map(|()| false),
             Command::Session(command) => self.apply_session(caller, *command, applied, sessions),

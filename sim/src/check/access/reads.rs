@@ -79,5 +79,11 @@ fn describes(state: &AccessState, query: &AccessQuery, response: &AccessResponse
 
 /// A node refuses a keepalive for the session of another user without asking a quorum.
 pub(crate) fn is_refused_keepalive(response: &Response) -> bool {
-    *response == Response::Session(Err(SessionError::Denied))
+    *response == Response::Session(Err(SessionError::Denied)) || is_revocation_notice(response)
+}
+
+/// The store's response to a request whose credential was revoked.
+pub(super) fn is_revocation_notice(response: &Response) -> bool {
+    matches!(response, Response::Access(response)
+        if **response == AccessResponse::Failed(AccessError::UnknownCredentials))
 }

@@ -3,8 +3,8 @@
 use crate::variants::unknown_variant;
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::api::{
-    AccessCommand, AccessMode, AccessName, Caller, Grant, Path, Permission, TokenDigest, UserId,
-    VerifiedIdentity,
+    AccessCommand, AccessMode, AccessName, Caller, Credential, Grant, Path, Permission,
+    TokenDigest, UserId, VerifiedIdentity,
 };
 use zabkeeper_core::types::{Revision, SessionId};
 
@@ -16,6 +16,8 @@ pub(crate) struct User {
     pub(crate) roles: BTreeSet<AccessName>,
     pub(crate) tokens: BTreeMap<Revision, TokenDigest>,
     certificate_names: Vec<String>,
+    /// The revision that has created the user, or has last removed one of its names.
+    names_revision: Revision,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -62,6 +64,31 @@ impl AccessState {
             return None;
         }
         self.resolve(identity).filter(|it| *it != Caller::Anonymous || self.mode != AccessMode::On)
+    }
+
+    /// The credential that the requests of this identity must carry, if it can be revoked.
+    pub(super) fn credential_of(&self, identity: &VerifiedIdentity) -> Option<Credential> {
+        let caller = self.resolve(identity)?;
+        let user = self.users.values().find(|user| caller == Caller::User(user.id))?;
+        match identity {
+            VerifiedIdentity::TokenDigest(digest) => {
+                let (token_id, _) = user.tokens.iter().find(|(_, token)| *token == digest)?;
+                Some(Credential::Token { user: user.id, token_id: *token_id })
+            }
+            VerifiedIdentity::CertificateNames(_) => {
+                Some(Credential::CertificateNames { user: user.id, revision: user.names_revision })
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_revoked(&self, credential: Credential) -> bool {
+        let user = self.users.values().find(|user| credential.caller() == Caller::User(user.id));
+        user.is_none_or(|user| match credential {
+            Credential::Token { token_id, .. } => !user.tokens.contains_key(&token_id),
+            Credential::CertificateNames { revision, .. } => revision != user.names_revision,
+            _ => unknown_variant(),
+        })
     }
 
     pub(crate) const fn roles_of(&self, caller: Caller) -> CallerRoles<'_> {
@@ -170,6 +197,7 @@ impl AccessState {
                     roles: roles.iter().cloned().collect(),
                     tokens: token.iter().map(|token| (at, *token)).collect(),
                     certificate_names: certificate_names.clone(),
+                    names_revision: at,
                 };
                 return Some(self.users.insert(user.clone(), record).is_none());
             }
@@ -181,7 +209,11 @@ impl AccessState {
                 self.users.get_mut(user)?.tokens.remove(token_id)?;
             }
             AccessCommand::SetCertificateNames { user, certificate_names } => {
-                self.users.get_mut(user)?.certificate_names.clone_from(certificate_names);
+                let user = self.users.get_mut(user)?;
+                if user.certificate_names.iter().any(|name| !certificate_names.contains(name)) {
+                    user.names_revision = at;
+                }
+                user.certificate_names.clone_from(certificate_names);
             }
             AccessCommand::GrantRole { user, role } => {
                 self.users.get_mut(user)?.roles.insert(role.clone());
