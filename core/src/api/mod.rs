@@ -22,7 +22,7 @@ mod zookeeper;
 
 pub use access::audit::AccessDenial;
 pub use access::identity::{
-    Caller, Credential, TOKEN_BYTES, Token, TokenDigest, UserId, VerifiedIdentity,
+    CallerId, Credential, TOKEN_BYTES, Token, TokenDigest, UserId, VerifiedIdentity,
 };
 pub use access::name::{AccessName, AccessNameError};
 pub use access::request::{AccessCommand, AccessQuery};

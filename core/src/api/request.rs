@@ -1,6 +1,6 @@
 //! The requests of clients.
 
-use super::access::identity::{Caller, Credential, Token};
+use super::access::identity::{CallerId, Credential, Token};
 use super::access::request::{AccessCommand, AccessQuery};
 use super::operator::OperatorRequest;
 use super::path::Path;
@@ -65,8 +65,8 @@ pub enum Command {
     /// Changes users, roles or the access mode.
     Access(Box<AccessCommand>),
     /// A command with its sender, which the node adds: no client protocol can express it. It is
-    /// always the outermost command. All other commands come from [`Caller::Anonymous`].
-    AsCaller(Caller, Box<Self>),
+    /// always the outermost command. All other commands come from [`CallerId::Anonymous`].
+    AsCaller(CallerId, Box<Self>),
     /// Replaces [`Command::AsCaller`] if the sender's credential can be revoked. The command has no
     /// effect unless the credential is still valid when the command is applied.
     WithCredential(Credential, Box<Self>),
@@ -74,11 +74,11 @@ pub enum Command {
 
 impl Command {
     /// The sender, and the command without it.
-    pub fn split_caller(&self) -> (Caller, &Self) {
+    pub fn split_caller(&self) -> (CallerId, &Self) {
         match self {
             Self::AsCaller(caller, command) => (*caller, command),
             Self::WithCredential(credential, command) => (credential.caller(), command),
-            command => (Caller::Anonymous, command),
+            command => (CallerId::Anonymous, command),
         }
     }
 
@@ -87,8 +87,8 @@ impl Command {
         if let Self::WithCredential(credential, _) = self { Some(*credential) } else { None }
     }
 
-    /// True if only an ensemble at the [`ACCESS_FEATURE_LEVEL`](super::ACCESS_FEATURE_LEVEL) may log
-    /// this command.
+    /// True if only an ensemble at the [`ACCESS_FEATURE_LEVEL`](super::ACCESS_FEATURE_LEVEL) may
+    /// log this command.
     pub fn needs_access_level(&self) -> bool {
         match self {
             Self::Access(_)
@@ -145,18 +145,18 @@ pub enum Query {
     /// Reads users or roles.
     Access(Box<AccessQuery>),
     /// A query with its sender, like [`Command::AsCaller`].
-    AsCaller(Caller, Box<Self>),
+    AsCaller(CallerId, Box<Self>),
     /// A query with its sender's credential, like [`Command::WithCredential`].
     WithCredential(Credential, Box<Self>),
 }
 
 impl Query {
     /// The sender, and the query without it.
-    pub fn split_caller(&self) -> (Caller, &Self) {
+    pub fn split_caller(&self) -> (CallerId, &Self) {
         match self {
             Self::AsCaller(caller, query) => (*caller, query),
             Self::WithCredential(credential, query) => (credential.caller(), query),
-            query => (Caller::Anonymous, query),
+            query => (CallerId::Anonymous, query),
         }
     }
 

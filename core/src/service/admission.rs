@@ -12,7 +12,7 @@ use super::conn::{
 use super::limits::NodeBacklog;
 use super::transport::Transport;
 use super::zookeeper::requests::ZkInterruption;
-use crate::api::{Caller, Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
+use crate::api::{CallerId, Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
 use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
 
@@ -353,7 +353,7 @@ impl Service {
     fn dispatch(
         &mut self,
         conn_id: ConnId,
-        caller: Caller,
+        caller: CallerId,
         request: ReceivedRequest,
         pending: &mut PendingRequest,
         transport: &mut impl Transport,

@@ -1,5 +1,6 @@
 //! Requests of this process itself. They have no connection, are queued for the replica
-//! immediately, and do not count against the memory budget. Roles do not restrict them, but ACLs do.
+//! immediately, and do not count against the memory budget. Roles do not restrict them, but ACLs
+//! do.
 
 use super::Service;
 use super::access::operations::{
@@ -8,7 +9,7 @@ use super::access::operations::{
 use super::delayed_writes::{DelayedWrite, DelayedWrites, LocalWrite};
 use super::outbox::LOCAL_REQUEST_SLOT;
 use super::transport::{InboundRequest, status_result};
-use crate::api::{Caller, Command, Op, Refusal, RequestResult, Response, WatchStatus};
+use crate::api::{CallerId, Command, Op, Refusal, RequestResult, Response, WatchStatus};
 use crate::types::{Instant, ReadLevel, RequestId, Revision};
 use crate::zab::Status;
 
@@ -37,7 +38,7 @@ impl Service {
                 self.accept_local_write(LocalWrite { caller_id, deadline, command });
             }
             Ok(Op::Read { query, level }) => {
-                let query = query_as(Caller::Process, query);
+                let query = query_as(CallerId::Process, query);
                 let request_id =
                     self.outbox.submit_read(LOCAL_REQUEST_SLOT, deadline, query, level);
                 self.local_requests.insert(request_id, caller_id);
@@ -76,7 +77,7 @@ impl Service {
 
     fn is_ready(&self, delayed: &DelayedWrite) -> bool {
         let could_overtake = !self.delayed_local_writes.anonymous.is_empty()
-            && self.local_caller(&delayed.write.command) != Caller::Anonymous;
+            && self.local_caller(&delayed.write.command) != CallerId::Anonymous;
         delayed.awaited_read.is_none() && !could_overtake
     }
 
@@ -93,11 +94,11 @@ impl Service {
     }
 
     /// Without security settings, the log remains as it was.
-    fn local_caller(&self, command: &Command) -> Caller {
+    fn local_caller(&self, command: &Command) -> CallerId {
         let needs_caller = access_command(command).is_some()
             || self.access.policy.requires_authentication
             || self.access.table_version != Revision::ZERO;
-        if needs_caller { self.logged_caller(Caller::Process) } else { Caller::Anonymous }
+        if needs_caller { self.logged_caller(CallerId::Process) } else { CallerId::Anonymous }
     }
 
     fn submit_local_write(&mut self, write: LocalWrite) {
@@ -113,7 +114,7 @@ impl Service {
         if let Some(change) = access_command(command) {
             self.audit_local_change(request_id, change);
         }
-        if caller == Caller::Anonymous {
+        if caller == CallerId::Anonymous {
             self.delayed_local_writes.anonymous.push_back((request_id, write));
         }
     }

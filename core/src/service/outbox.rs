@@ -1,6 +1,6 @@
 //! Collects the service's input for the replica, and numbers the requests.
 
-use crate::api::{Caller, Command, Credential, Query};
+use crate::api::{CallerId, Command, Credential, Query};
 use crate::replica::{ClientRequest, Request};
 use crate::types::{Instant, ReadLevel, RequestId, SessionId};
 use alloc::vec::Vec;
@@ -40,7 +40,7 @@ impl ReplicaOutbox {
         &mut self,
         slot: usize,
         deadline: Instant,
-        caller: Caller,
+        caller: CallerId,
         credential: Option<Credential>,
         command: &Command,
     ) -> RequestId {

@@ -10,7 +10,7 @@ use super::snapshot::frozen::FrozenSnapshot;
 use super::tree::Store;
 use super::watch::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
 use super::zookeeper;
-use crate::api::{Attachment, Caller, Command, Effect, Key, Query, Response, SessionCommand};
+use crate::api::{Attachment, CallerId, Command, Effect, Key, Query, Response, SessionCommand};
 use crate::replica::application::Application;
 use crate::replica::{LoadError, Request};
 use crate::types::{
@@ -42,7 +42,7 @@ impl Application for Store {
     type LeaderState = ExpiryState;
     type Keepalives = Keepalives;
     // Includes the caller, so that nobody gets the result of another caller's copy of a command.
-    type CommandId = (Caller, Attachment, u64);
+    type CommandId = (CallerId, Attachment, u64);
 
     fn empty() -> Self {
         Self::default()

@@ -8,7 +8,7 @@ use super::tree::Store;
 use super::tree::access::{AuthorizedTree, Principal};
 use super::watch::history::MAX_EVENTS_PER_ENTRY;
 use crate::api::{
-    ACCESS_FEATURE_LEVEL, AccessError, AccessResponse, Acl, Caller, CommandError, Path, Query,
+    ACCESS_FEATURE_LEVEL, AccessError, AccessResponse, Acl, CallerId, CommandError, Path, Query,
     Response, SessionError, ZkResponse,
 };
 use crate::types::EntryMeta;
@@ -29,7 +29,8 @@ impl Store {
         self.effects.shrink_to(MAX_EVENTS_PER_ENTRY);
         // Without a caller, no command writes anything that older releases cannot read.
         let has_callers = self.feature_level >= ACCESS_FEATURE_LEVEL;
-        let sender = if has_callers { self.valid_caller(command) } else { Some(Caller::Anonymous) };
+        let sender =
+            if has_callers { self.valid_caller(command) } else { Some(CallerId::Anonymous) };
         let Some(caller) = sender else { return revoked_credential_response() };
         mutant!(FullDiskSkipsAccessCheck: caller = self.caller_on_full_disk_path(caller, command));
         let roles = RoleChecker::new(caller);
@@ -46,7 +47,7 @@ impl Store {
 
     /// The sender of a command. `None` if its credential is no longer valid.
     #[inline]
-    pub(super) fn valid_caller(&self, command: &[u8]) -> Option<Caller> {
+    pub(super) fn valid_caller(&self, command: &[u8]) -> Option<CallerId> {
         let (caller, credential, _) = command::split_sender(command);
         credential.is_none_or(|credential| self.access().is_valid(credential)).then_some(caller)
     }
@@ -69,7 +70,7 @@ impl Store {
                 Response::Txn(tree.apply_txn(meta, &txn, issuer))
             }
             CommandRef::Expiry(txn) => {
-                let roles = RoleChecker::new(Caller::Process);
+                let roles = RoleChecker::new(CallerId::Process);
                 let mut tree = AuthorizedTree::new(self, &roles, Principal::System);
                 Response::Txn(tree.apply_txn(meta, &txn, None))
             }
@@ -90,9 +91,9 @@ impl Store {
 
     /// The identity that ACLs see in a native request.
     #[inline]
-    pub(super) fn native_principal(&self, caller: Caller) -> Principal<'static> {
+    pub(super) fn native_principal(&self, caller: CallerId) -> Principal<'static> {
         let bypasses_acls = !self.indexes.acls.is_empty()
-            && caller != Caller::Process
+            && caller != CallerId::Process
             && self.access().is_admin(caller);
         if bypasses_acls { Principal::System } else { Principal::Anyone }
     }
@@ -148,14 +149,14 @@ impl Store {
     /// of the state anyway: never pass the query of a client.
     #[doc(hidden)]
     pub fn query_ignoring_acls(&self, query: &Query) -> Response {
-        let roles = RoleChecker::new(Caller::Process);
+        let roles = RoleChecker::new(CallerId::Process);
         self.answer_as(query.split_caller().1, &roles, Principal::System)
     }
 
     /// The ACL of a key, without a check of permissions. `None` if the key does not exist.
     #[doc(hidden)]
     pub fn acl(&self, path: &Path) -> Option<Acl> {
-        let roles = RoleChecker::new(Caller::Process);
+        let roles = RoleChecker::new(CallerId::Process);
         let tree = AuthorizedTree::new(self, &roles, Principal::System);
         tree.read_acl(&path.to_key()).ok().map(|(acl, _)| acl)
     }

@@ -3,7 +3,7 @@
 use super::access::records::User;
 use super::tree::Store;
 use super::watch::history::History;
-use crate::api::{Caller, UserId};
+use crate::api::{CallerId, UserId};
 use crate::replica::application::Application;
 use crate::types::{Digest, Digester, Revision};
 
@@ -20,10 +20,10 @@ impl History {
 impl Store {
     /// Planted bug: the deletions that a node accepts with a full disk have a path of their own,
     /// which checks no permissions.
-    pub(super) fn caller_on_full_disk_path(&self, caller: Caller, command: &[u8]) -> Caller {
+    pub(super) fn caller_on_full_disk_path(&self, caller: CallerId, command: &[u8]) -> CallerId {
         let is_session_command = super::codec::command::is_session_command(command);
         let is_checked = is_session_command || self.writes_data(command);
-        if is_checked || caller == Caller::Anonymous { caller } else { Caller::Process }
+        if is_checked || caller == CallerId::Anonymous { caller } else { CallerId::Process }
     }
 }
 

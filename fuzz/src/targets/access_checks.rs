@@ -2,7 +2,7 @@
 
 use crate::input::FuzzInput;
 use zabkeeper_core::api::{
-    ACCESS_FEATURE_LEVEL, AccessCommand, AccessMode, AccessName, Caller, Check, Command,
+    ACCESS_FEATURE_LEVEL, AccessCommand, AccessMode, AccessName, CallerId, Check, Command,
     CreateMode, Effect, ExpectedState, Grant, ParentPolicy, Path, Permission, Query, Response,
     Step, Txn, UserId, Watch, WatchScope,
 };
@@ -17,7 +17,7 @@ const KEYS: [&str; 9] = ["a", "a/b", "a/b/c", "a/bc", "a/d", "ab", "ab/b", "a-b"
 struct TwinStores {
     stores: [Store; 2],
     revision: Revision,
-    user: Caller,
+    user: CallerId,
     grants: Vec<Grant>,
 }
 
@@ -40,7 +40,7 @@ impl TwinStores {
     fn new(grants: Vec<Grant>) -> Self {
         let mut store = Store::empty();
         store.set_feature_level(ACCESS_FEATURE_LEVEL);
-        let user = Caller::User(UserId(Revision::new(2)));
+        let user = CallerId::User(UserId(Revision::new(2)));
         let stores = [store.clone(), store];
         let mut twins = Self { stores, revision: Revision::ZERO, user, grants: grants.clone() };
         let name = AccessName::parse("user").expect("a DNS label");
@@ -59,14 +59,14 @@ impl TwinStores {
         let parents = grants.iter().filter_map(|grant| grant.prefix.parent());
         let parents = parents.map(|path| Command::Add { path, value: Vec::new().into() });
         for command in changes.map(|it| Command::Access(Box::new(it))).into_iter().chain(parents) {
-            twins.apply(Caller::Admin, [command.clone(), command]);
+            twins.apply(CallerId::Admin, [command.clone(), command]);
         }
         assert_eq!(twins.stores[0].access().mode(), AccessMode::On);
         assert!(twins.stores[0].access().name_of(user).is_some());
         twins
     }
 
-    fn apply(&mut self, caller: Caller, commands: [Command; 2]) -> Vec<(Response, Vec<Effect>)> {
+    fn apply(&mut self, caller: CallerId, commands: [Command; 2]) -> Vec<(Response, Vec<Effect>)> {
         self.revision = self.revision.next();
         let meta = EntryMeta { revision: self.revision, time: WallTime::from_millis(1) };
         let apply = |(store, command): (&mut Store, Command)| {
@@ -95,7 +95,7 @@ impl TwinStores {
         } else {
             Command::Delete { path, recursive: true }
         };
-        self.apply(Caller::Admin, [change, Command::Txn(Txn::default())]);
+        self.apply(CallerId::Admin, [change, Command::Txn(Txn::default())]);
     }
 
     fn check_command(&mut self, command: Command) {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 use zabkeeper_core::api::{
-    ACCESS_FEATURE_LEVEL, AccessQuery, Caller, Command, Op, Path, Query, Refusal, RequestResult,
+    ACCESS_FEATURE_LEVEL, AccessQuery, CallerId, Command, Op, Path, Query, Refusal, RequestResult,
     Response, VerifiedIdentity, ZOOKEEPER_FEATURE_LEVEL, ZkResponse,
 };
 use zabkeeper_core::replica::application::Application;
@@ -345,7 +345,7 @@ fn access_frame_seeds() -> SeedFiles {
         inputs.push([&[0, 1][..], &bytes[10..]].concat());
     }
     for query in queries {
-        let response = tree.query(&Query::AsCaller(Caller::Admin, Box::new(query)));
+        let response = tree.query(&Query::AsCaller(CallerId::Admin, Box::new(query)));
         results.push(RequestResult::Done { revision: Revision::new(6), response });
     }
     for result in results {

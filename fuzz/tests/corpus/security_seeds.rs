@@ -1,7 +1,7 @@
 //! Seeds with TLS, users and roles. None contains a private key or a token that is valid anywhere.
 
 use zabkeeper_core::api::{
-    AccessCommand, AccessMode, AccessName, AccessQuery, Attachment, Caller, Command, Grant, Op,
+    AccessCommand, AccessMode, AccessName, AccessQuery, Attachment, CallerId, Command, Grant, Op,
     Path, Permission, Query, Secret, SessionCommand, SessionSeq, Token, TokenDigest, UserId,
 };
 use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
@@ -42,8 +42,8 @@ const ATTACHMENT: Attachment = Attachment { session: SessionId::new(4), since: R
 
 /// Logs whose commands all succeed. The first leaves a user with a session in the state.
 pub(crate) fn command_logs() -> [Vec<Command>; 2] {
-    let as_admin = |command| Command::AsCaller(Caller::Admin, Box::new(command));
-    let as_user = |it| Command::AsCaller(Caller::User(UserId(Revision::new(2))), Box::new(it));
+    let as_admin = |command| Command::AsCaller(CallerId::Admin, Box::new(command));
+    let as_user = |it| Command::AsCaller(CallerId::User(UserId(Revision::new(2))), Box::new(it));
     let changes: Vec<Command> = access_commands().into_iter().map(as_admin).collect();
     let set = Command::Set { path: path("a/b"), value: b"v".as_slice().into() };
     let seq = SessionSeq { attachment: ATTACHMENT, sequence: 1, first_unacked: 1 };
@@ -123,7 +123,8 @@ pub(crate) fn connection_starts() -> Vec<Vec<u8>> {
     inputs
 }
 
-/// The target replaces the bytes from 0xf8 on with files that it generates, and with changes to them.
+/// The target replaces the bytes from 0xf8 on with files that it generates, and with changes to
+/// them.
 pub(crate) fn key_files() -> Vec<Vec<u8>> {
     let inputs: [&[u8]; 8] = [
         b"\xf8",

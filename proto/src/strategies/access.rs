@@ -6,7 +6,7 @@ use proptest::option;
 use proptest::prelude::*;
 use zabkeeper_core::api::{
     AccessCommand, AccessError, AccessMode, AccessName, AccessQuery, AccessResponse,
-    Authentication, Caller, Explanation, Grant, Path, Permission, RoleInfo, Token, TokenDigest,
+    Authentication, CallerId, Explanation, Grant, Path, Permission, RoleInfo, Token, TokenDigest,
     UserId, UserInfo,
 };
 use zabkeeper_core::types::Revision;
@@ -101,10 +101,10 @@ fn user() -> BoxedStrategy<UserInfo> {
 
 fn authentication() -> BoxedStrategy<Authentication> {
     let caller = prop_oneof![
-        Just(Caller::Anonymous),
-        Just(Caller::Node),
-        Just(Caller::Admin),
-        user_id().prop_map(Caller::User),
+        Just(CallerId::Anonymous),
+        Just(CallerId::Node),
+        Just(CallerId::Admin),
+        user_id().prop_map(CallerId::User),
     ];
     (caller, option::of(name()), any::<bool>(), mode())
         .prop_map(|(caller, name, is_admin, mode)| {

@@ -7,8 +7,8 @@ use crate::frame::{self, Kind};
 use crate::{DecodeError, client, peer, record, wire};
 use prost::Message as _;
 use zabkeeper_core::api::{
-    AccessQuery, Caller, Command, CommandError, Op, Path, PathError, Query, Refusal, RequestResult,
-    Response, VerifiedIdentity,
+    AccessQuery, CallerId, Command, CommandError, Op, Path, PathError, Query, Refusal,
+    RequestResult, Response, VerifiedIdentity,
 };
 use zabkeeper_core::types::{ReadLevel, Revision, Version};
 use zabkeeper_core::zab::{Message, SUPPORTED_VERSIONS};
@@ -328,8 +328,8 @@ fn requests_that_name_their_own_caller_cannot_be_encoded() {
     let read = |query| Op::Read { query, level: ReadLevel::Linearizable };
     let clear = Box::new(Command::Clear { path: Path::root() });
     for op in [
-        Op::Write(Command::AsCaller(Caller::Admin, clear)),
-        read(Query::AsCaller(Caller::Admin, Box::new(Query::Get { path: Path::root() }))),
+        Op::Write(Command::AsCaller(CallerId::Admin, clear)),
+        read(Query::AsCaller(CallerId::Admin, Box::new(Query::Get { path: Path::root() }))),
         read(Query::Access(Box::new(AccessQuery::Identify(VerifiedIdentity::Admin)))),
     ] {
         let request =

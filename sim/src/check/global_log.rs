@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::api::{
-    ACCESS_FEATURE_LEVEL, AccessDenial, Caller, Command, Effect, KeyValue, Path, Query, Response,
+    ACCESS_FEATURE_LEVEL, AccessDenial, CallerId, Command, Effect, KeyValue, Path, Query, Response,
     ZkCommand, ZkOp,
 };
 use zabkeeper_core::replica::application::Application;
@@ -376,7 +376,7 @@ impl GlobalLog {
         let credential = command.credential();
         let (caller, command) = command.split_caller();
         let has_users = self.membership().level() >= ACCESS_FEATURE_LEVEL;
-        let caller = if has_users { caller } else { Caller::Anonymous };
+        let caller = if has_users { caller } else { CallerId::Anonymous };
         let sent = AttributedCommand { caller, credential, command, denial };
         let tree = &self.reference_tree;
         let applied = AppliedEntry { entry, response, effects: &effects, tree };
@@ -481,7 +481,7 @@ mod tests {
         let secret = Secret::new([0; Secret::BYTES]);
         let open = SessionCommand::Open { secret, timeout: 1_000, stores_results: true };
         assert!(is_session_command(&Command::Session(open).encode()));
-        let as_admin = Command::AsCaller(Caller::Admin, Box::new(Command::Session(open)));
+        let as_admin = Command::AsCaller(CallerId::Admin, Box::new(Command::Session(open)));
         assert!(is_session_command(&as_admin.encode()));
         let open = ZkCommand::Open { secret, timeout_millis: 1_000, cluster: ClusterId::new(1) };
         assert!(is_session_command(&Command::ZooKeeper(open).encode()));

@@ -5,7 +5,7 @@ use crate::plan::op::{OpKind, PlannedOp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::panic;
-use zabkeeper_core::api::{Caller, Command, Op, Query, RequestResult, Response};
+use zabkeeper_core::api::{CallerId, Command, Op, Query, RequestResult, Response};
 use zabkeeper_core::types::{Micros, Operation, Payload, ReadLevel, Revision};
 
 /// Request of a simulated client, with its times and its result.
@@ -20,7 +20,7 @@ pub struct ClientCall {
     /// Encoded command of a write.
     pub command: Option<Payload>,
     /// The callers for which nodes have submitted the call.
-    pub(crate) callers: BTreeSet<Caller>,
+    pub(crate) callers: BTreeSet<CallerId>,
     /// Time at which the call began; `None` until then.
     pub started_at: Option<u64>,
     /// Lowest revision that the answer may show. It depends on what clients had seen when the call
@@ -42,7 +42,7 @@ pub struct CallHistory {
     pub calls: Vec<ClientCall>,
     seen_revision_by_client: BTreeMap<u32, Revision>,
     /// Last time at which a node has submitted a request of a client for a caller.
-    submission_times: BTreeMap<u32, BTreeMap<Caller, u64>>,
+    submission_times: BTreeMap<u32, BTreeMap<CallerId, u64>>,
     /// Newest revision that any client had seen, over time. Local reads do not count. Each entry
     /// contains the time at which this revision increased, and its new value.
     seen_revision_timeline: Vec<(u64, Revision)>,
@@ -136,7 +136,7 @@ impl CallHistory {
             self.seen_revision_by_client.get(&call.op.client).copied().unwrap_or_default();
     }
 
-    pub(crate) fn record_submission(&mut self, client: u32, caller: Caller, now: u64) {
+    pub(crate) fn record_submission(&mut self, client: u32, caller: CallerId, now: u64) {
         self.submission_times.entry(client).or_default().insert(caller, now);
     }
 

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io::{self, Write};
 use zabkeeper_core::api::{
-    AccessCommand, AccessMode, AccessName, Authentication, Caller, Explanation, Path, Permission,
+    AccessCommand, AccessMode, AccessName, Authentication, CallerId, Explanation, Path, Permission,
 };
 use zabkeeper_runtime_mio::client::{AccessOperations, ClientError};
 
@@ -85,9 +85,9 @@ fn show(connect: &ConnectOptions) -> Result<(), Failure> {
     let Authentication { caller, name, is_admin, mode, .. } = &authentication;
     if connect.output == OutputFormat::Json {
         let kind = match caller {
-            Caller::Admin => "admin",
-            Caller::User(_) => "user",
-            Caller::Node => "node",
+            CallerId::Admin => "admin",
+            CallerId::User(_) => "user",
+            CallerId::Node => "node",
             _ => "anonymous",
         };
         let name = name.as_ref().map(AccessName::as_str);
@@ -110,12 +110,12 @@ fn describe_mode(mode: AccessMode) -> String {
 
 fn describe_caller(authentication: &Authentication) -> String {
     match (authentication.caller, &authentication.name) {
-        (Caller::Admin, _) => "admin, with all permissions".to_owned(),
-        (Caller::Node, _) => "a node, with no permissions on keys".to_owned(),
-        (Caller::User(_), Some(name)) if authentication.is_admin => {
+        (CallerId::Admin, _) => "admin, with all permissions".to_owned(),
+        (CallerId::Node, _) => "a node, with no permissions on keys".to_owned(),
+        (CallerId::User(_), Some(name)) if authentication.is_admin => {
             format!("{name}, with all permissions")
         }
-        (Caller::User(_), Some(name)) => name.to_string(),
+        (CallerId::User(_), Some(name)) => name.to_string(),
         (_, Some(name)) => format!(
             "{name}, with no permissions until an admin runs `zabkeeper user add {name} --no-token \
              --role ROLE`"

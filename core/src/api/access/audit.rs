@@ -1,6 +1,6 @@
 //! What the store reports about a request that lacks a permission.
 
-use super::identity::Caller;
+use super::identity::CallerId;
 use super::role::Permission;
 use crate::api::path::Path;
 
@@ -8,7 +8,7 @@ use crate::api::path::Path;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct AccessDenial {
     /// The sender of the request.
-    pub caller: Caller,
+    pub caller: CallerId,
     /// The missing permission. [`Permission::Admin`] also stands for the session of another user.
     pub permission: Permission,
     /// The key, or the root if the request is not about a key.

@@ -93,7 +93,7 @@ pub struct UserId(pub Revision);
 /// The one whose permissions apply to a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 #[non_exhaustive]
-pub enum Caller {
+pub enum CallerId {
     /// A client that is no user. It has no permissions.
     #[default]
     Anonymous,
@@ -122,8 +122,8 @@ pub enum Credential {
 
 impl Credential {
     /// The user to whom the credential belongs.
-    pub const fn caller(self) -> Caller {
+    pub const fn caller(self) -> CallerId {
         let (Self::Token { user, .. } | Self::CertificateNames { user, .. }) = self;
-        Caller::User(user)
+        CallerId::User(user)
     }
 }

@@ -1,6 +1,6 @@
 //! The responses to requests about users, roles and the access mode.
 
-use super::identity::{Caller, UserId};
+use super::identity::{CallerId, UserId};
 use super::name::AccessName;
 use super::role::{AccessMode, Grant};
 use crate::types::Revision;
@@ -108,8 +108,8 @@ pub struct Explanation {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Authentication {
-    /// [`Caller::Anonymous`] without credentials, or if a certificate's user has no record.
-    pub caller: Caller,
+    /// [`CallerId::Anonymous`] without credentials, or if a certificate's user has no record.
+    pub caller: CallerId,
     /// The name of the user, even if it has no record.
     pub name: Option<AccessName>,
     /// True if the caller has [`Permission::Admin`](crate::api::Permission::Admin).

@@ -3,7 +3,7 @@
 use super::audit_queue::{AuditActor, AuditEvent, AuditKind, PendingChange};
 use super::change_text::describe_change;
 use crate::api::{
-    AccessCommand, AccessMode, Caller, Grant, Refusal, RequestResult, Response, VerifiedIdentity,
+    AccessCommand, AccessMode, CallerId, Grant, Refusal, RequestResult, Response, VerifiedIdentity,
 };
 use crate::service::Service;
 use crate::store::AccessTable;
@@ -123,7 +123,7 @@ impl Service {
         request_id: RequestId,
         command: &AccessCommand,
     ) {
-        let actor = AuditActor { caller: Caller::Process, ..AuditActor::default() };
+        let actor = AuditActor { caller: CallerId::Process, ..AuditActor::default() };
         let description = describe_change(command);
         let change = PendingChange { description, actor, is_from_admin: true };
         self.access.audit.pending_changes.insert(request_id, change);

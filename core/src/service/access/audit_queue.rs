@@ -1,6 +1,6 @@
 //! The events for the audit log, and their queue, from which the runtime takes them.
 
-use crate::api::{AccessName, AccessResponse, Caller, Grant, RequestResult, Response};
+use crate::api::{AccessName, AccessResponse, CallerId, Grant, RequestResult, Response};
 use crate::types::{RequestId, Revision};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -36,7 +36,7 @@ impl AuditEvent {
 #[non_exhaustive]
 pub struct AuditActor {
     /// The caller whose permissions applied.
-    pub caller: Caller,
+    pub caller: CallerId,
     /// The name of the user, even if it has no record.
     pub name: Option<AccessName>,
     /// The client's address. `None` for this process itself.
@@ -68,7 +68,8 @@ pub enum AuditKind {
 pub(super) struct PendingChange {
     pub(super) description: String,
     pub(super) actor: AuditActor,
-    /// The changes of others are only logged if they succeed. Otherwise, anybody could fill the log.
+    /// The changes of others are only logged if they succeed. Otherwise, anybody could fill the
+    /// log.
     pub(super) is_from_admin: bool,
 }
 

@@ -2,15 +2,15 @@
 //! request could make others wait, and its delay would reveal the size of a forbidden subtree.
 
 use super::operations::{query_as, without_sequence};
-use crate::api::{Caller, Command, Path, Permission, Query, ZkRead};
+use crate::api::{CallerId, Command, Path, Permission, Query, ZkRead};
 use crate::service::Service;
 use crate::service::transport::Transport;
 use crate::types::ConnId;
 use alloc::boxed::Box;
 
 impl Service {
-    fn caller_of(&self, conn_id: ConnId) -> Caller {
-        self.conns.get(conn_id).map_or(Caller::Anonymous, |conn| conn.access.caller())
+    fn caller_of(&self, conn_id: ConnId) -> CallerId {
+        self.conns.get(conn_id).map_or(CallerId::Anonymous, |conn| conn.access.caller())
     }
 
     /// See [`Transport::page_bytes`].
@@ -27,7 +27,7 @@ impl Service {
         {
             return 0;
         }
-        if caller == Caller::Anonymous {
+        if caller == CallerId::Anonymous {
             return transport.page_bytes(query);
         }
         transport.page_bytes(&query_as(caller, query.clone()))

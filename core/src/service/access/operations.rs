@@ -1,6 +1,6 @@
 //! Classifies requests for access control and for the audit log.
 
-use crate::api::{AccessCommand, AccessQuery, Caller, Command, Op, Query};
+use crate::api::{AccessCommand, AccessQuery, CallerId, Command, Op, Query};
 use alloc::boxed::Box;
 
 /// The reason why a request with [`is_forged`] is invalid.
@@ -37,8 +37,8 @@ pub(in crate::service) fn access_command(command: &Command) -> Option<&AccessCom
     }
 }
 
-pub(in crate::service) fn query_as(caller: Caller, query: Query) -> Query {
-    if caller == Caller::Anonymous { query } else { Query::AsCaller(caller, Box::new(query)) }
+pub(in crate::service) fn query_as(caller: CallerId, query: Query) -> Query {
+    if caller == CallerId::Anonymous { query } else { Query::AsCaller(caller, Box::new(query)) }
 }
 
 /// The kind of a request, for the audit log.

@@ -2,7 +2,7 @@
 //! send another request that the store could report.
 
 use super::zookeeper::may_watch_node;
-use crate::api::{Caller, Grant, Path, Permission};
+use crate::api::{CallerId, Grant, Path, Permission};
 use crate::service::Service;
 use crate::service::conn::{Conn, ZkStage};
 use crate::store::AccessTable;
@@ -15,7 +15,7 @@ const MAX_REPORTED_WATCHES_PER_CONN: usize = 16;
 impl Service {
     pub(super) fn audit_effects_of_enforcement(&mut self, conn_id: ConnId, table: &AccessTable) {
         let Some(conn) = self.conns.get(conn_id).filter(|conn| is_in_use(conn)) else { return };
-        if conn.access.caller() == Caller::Anonymous {
+        if conn.access.caller() == CallerId::Anonymous {
             self.deny_if_enforced(conn_id, "connection", None);
             return;
         }

@@ -1,6 +1,6 @@
 //! Checks connections again after their identities, the settings, or users and roles have changed.
 
-use crate::api::{ACCESS_FEATURE_LEVEL, AccessMode, Caller, Permission, Refusal, RequestResult};
+use crate::api::{ACCESS_FEATURE_LEVEL, AccessMode, CallerId, Permission, Refusal, RequestResult};
 use crate::service::transport::Transport;
 use crate::service::{Service, WatcherId};
 use crate::store::AccessTable;
@@ -79,7 +79,7 @@ impl Service {
             }
             return;
         }
-        let has_lost_caller = caller != previous_caller && previous_caller != Caller::Anonymous;
+        let has_lost_caller = caller != previous_caller && previous_caller != CallerId::Anonymous;
         if refusal.is_some() || policy.is_enforced() && has_lost_caller {
             self.refuse_pending_reads(conn_id, refusal.unwrap_or(Refusal::PermissionDenied));
         }

@@ -5,8 +5,8 @@ use super::operations::{
     FORGED_REQUEST_MESSAGE, access_command, is_forged, operation_name, query_as, without_sequence,
 };
 use crate::api::{
-    AccessCommand, AccessError, AccessMode, AccessResponse, Caller, Command, Credential, Grant, Op,
-    Path, Permission, Query, Refusal, RequestResult, Response, SessionCommand, Token,
+    AccessCommand, AccessError, AccessMode, AccessResponse, CallerId, Command, Credential, Grant,
+    Op, Path, Permission, Query, Refusal, RequestResult, Response, SessionCommand, Token,
     VerifiedIdentity,
 };
 use crate::service::Service;
@@ -152,7 +152,7 @@ impl Service {
         if self.access.policy.mode == AccessMode::Off {
             return query;
         }
-        query_as(Caller::Process, query)
+        query_as(CallerId::Process, query)
     }
 
     fn check_caller(
@@ -181,10 +181,10 @@ impl Service {
         }
         let supports_users = self.access.policy.supports_users;
         match op {
-            Op::Status | Op::Authenticate(_) if caller == Caller::Anonymous => {
+            Op::Status | Op::Authenticate(_) if caller == CallerId::Anonymous => {
                 self.deny_if_enforced(conn_id, operation_name(op), None);
             }
-            Op::Operator(_) if caller != Caller::Node && !table.is_admin(caller) => {
+            Op::Operator(_) if caller != CallerId::Node && !table.is_admin(caller) => {
                 let missing = Grant { prefix: Path::root(), permission: Permission::Admin };
                 if self.deny_if_enforced(conn_id, operation_name(op), Some(missing)) {
                     return Err(Refusal::PermissionDenied.into());
@@ -248,11 +248,11 @@ impl Service {
     /// The reply to a request for the status.
     pub(in crate::service) fn status_for(
         &self,
-        caller: Caller,
+        caller: CallerId,
         transport: &mut impl Transport,
     ) -> RequestResult<Response> {
         let status = transport.status();
-        let may_see_digest = caller == Caller::Node || transport.access().is_admin(caller);
+        let may_see_digest = caller == CallerId::Node || transport.access().is_admin(caller);
         status_result(if may_see_digest { status } else { self.public_status(status) })
     }
 
@@ -261,29 +261,29 @@ impl Service {
     pub(in crate::service) fn credential_of(
         &self,
         conn_id: ConnId,
-        caller: Caller,
+        caller: CallerId,
     ) -> Option<Credential> {
-        let Caller::User(_) = caller else { return None };
+        let CallerId::User(_) = caller else { return None };
         self.conns.get(conn_id)?.access.credential()
     }
 
     /// The caller to encode with a command. Older nodes would stop at a command that has one.
-    pub(in crate::service) const fn logged_caller(&self, caller: Caller) -> Caller {
-        if self.access.policy.supports_users { caller } else { Caller::Anonymous }
+    pub(in crate::service) const fn logged_caller(&self, caller: CallerId) -> CallerId {
+        if self.access.policy.supports_users { caller } else { CallerId::Anonymous }
     }
 }
 
 /// A planted bug: gives a write all permissions if this node's state allows it.
 #[cfg(feature = "mutants")]
 pub(in crate::service) fn caller_after_check_on_receipt(
-    caller: Caller,
+    caller: CallerId,
     command: &Command,
     table: &AccessTable,
-) -> Caller {
+) -> CallerId {
     let is_simple = matches!(
         without_sequence(command),
         Command::Add { .. } | Command::Set { .. } | Command::Delete { .. }
     );
     let is_allowed = |path: &&Path| table.allows(caller, Permission::Write, path);
-    if is_simple && command.paths().iter().all(is_allowed) { Caller::Process } else { caller }
+    if is_simple && command.paths().iter().all(is_allowed) { CallerId::Process } else { caller }
 }

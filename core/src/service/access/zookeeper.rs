@@ -5,7 +5,7 @@
 
 use super::audit_queue::AuditKind;
 use crate::api::{
-    AccessMode, Caller, Grant, Key, Op, Path, Permission, Query, Refusal, SEPARATOR, ZkError,
+    AccessMode, CallerId, Grant, Key, Op, Path, Permission, Query, Refusal, SEPARATOR, ZkError,
     ZkQuery, ZkRead,
 };
 use crate::service::Service;
@@ -74,7 +74,7 @@ impl Service {
             let missing = Grant { prefix: Path::root(), permission: Permission::Admin };
             return !self.deny_if_enforced(conn_id, OPERATION, Some(missing));
         }
-        conn.access.caller() != Caller::Anonymous
+        conn.access.caller() != CallerId::Anonymous
             || !self.deny_if_enforced(conn_id, OPERATION, None)
     }
 
@@ -121,7 +121,7 @@ fn grants_on_all_keys() -> Vec<Grant> {
 }
 
 /// `/zookeeper` and the nodes below it need no permission.
-pub(super) fn may_watch_node(table: &AccessTable, caller: Caller, key: &Key) -> bool {
+pub(super) fn may_watch_node(table: &AccessTable, caller: CallerId, key: &Key) -> bool {
     let has = |permission| table.has_grant(caller, permission, key.as_bytes());
     key.split(SEPARATOR).next() == Some("zookeeper")
         || has(Permission::Watch) && has(Permission::Read)

@@ -1,7 +1,7 @@
 //! Who the client of a connection is, and whether it may send requests at all.
 
 use crate::api::{
-    AccessMode, AccessName, Caller, Credential, Refusal, TokenDigest, VerifiedIdentity,
+    AccessMode, AccessName, CallerId, Credential, Refusal, TokenDigest, VerifiedIdentity,
 };
 use crate::store::AccessTable;
 
@@ -27,7 +27,7 @@ impl AccessPolicy {
 pub(crate) struct ConnAccess {
     is_encrypted: bool,
     identity: VerifiedIdentity,
-    caller: Caller,
+    caller: CallerId,
     credential: Option<Credential>,
     name: Option<AccessName>,
     /// The reply to every request, while the client may do nothing.
@@ -47,7 +47,7 @@ impl ConnAccess {
         &self.identity
     }
 
-    pub(crate) const fn caller(&self) -> Caller {
+    pub(crate) const fn caller(&self) -> CallerId {
         self.caller
     }
 
@@ -102,7 +102,7 @@ impl ConnAccess {
         self.caller = authentication.caller;
         self.credential = table.credential_of(&self.identity);
         self.name = authentication.name;
-        if self.caller != Caller::Anonymous && policy.supports_users {
+        if self.caller != CallerId::Anonymous && policy.supports_users {
             self.needs_lookup = false;
         }
         self.refusal = self.find_refusal(is_valid, policy);
@@ -116,7 +116,7 @@ impl ConnAccess {
         if !is_valid || needs_credentials && self.identity == VerifiedIdentity::Anonymous {
             return Some(Refusal::AuthenticationRequired);
         }
-        let lacks_user = policy.is_enforced() && self.caller == Caller::Anonymous;
+        let lacks_user = policy.is_enforced() && self.caller == CallerId::Anonymous;
         lacks_user.then_some(Refusal::PermissionDenied)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::records::{Role, User};
 use crate::api::{
-    AccessError, AccessMode, AccessName, Authentication, Caller, Credential, Grant, Path,
+    AccessError, AccessMode, AccessName, Authentication, CallerId, Credential, Grant, Path,
     Permission, TokenDigest, UserId, VerifiedIdentity,
 };
 use crate::types::{Revision, SessionId};
@@ -22,9 +22,9 @@ pub struct AccessTable {
     users_by_certificate_name: BTreeMap<String, UserId>,
     /// Each user with the [`search_prefix`] of each of its tokens.
     users_by_token: BTreeSet<(u64, UserId)>,
-    /// Omits the sessions of [`Caller::Anonymous`].
-    session_owners: BTreeMap<SessionId, Caller>,
-    sessions_by_owner: BTreeSet<(Caller, SessionId)>,
+    /// Omits the sessions of [`CallerId::Anonymous`].
+    session_owners: BTreeMap<SessionId, CallerId>,
+    sessions_by_owner: BTreeSet<(CallerId, SessionId)>,
     /// Approximate memory of the users and roles.
     memory_bytes: usize,
 }
@@ -78,18 +78,18 @@ impl AccessTable {
     }
 
     /// Finds the caller for an identity. A certificate whose user has no record is
-    /// [`Caller::Anonymous`].
+    /// [`CallerId::Anonymous`].
     ///
     /// Fails for an unknown token, and for a certificate with the names of several users.
     pub fn authenticate(&self, identity: &VerifiedIdentity) -> Result<Authentication, AccessError> {
         let caller = match identity {
-            VerifiedIdentity::Anonymous => Caller::Anonymous,
-            VerifiedIdentity::Node => Caller::Node,
-            VerifiedIdentity::Admin => Caller::Admin,
+            VerifiedIdentity::Anonymous => CallerId::Anonymous,
+            VerifiedIdentity::Node => CallerId::Node,
+            VerifiedIdentity::Admin => CallerId::Admin,
             VerifiedIdentity::UserName(name) => self.caller_named(name).unwrap_or_default(),
             VerifiedIdentity::CertificateNames(names) => self.caller_with_certificate(names)?,
             VerifiedIdentity::TokenDigest(digest) => {
-                Caller::User(self.user_with_token(digest).ok_or(AccessError::UnknownCredentials)?)
+                CallerId::User(self.user_with_token(digest).ok_or(AccessError::UnknownCredentials)?)
             }
         };
         let name = match identity {
@@ -108,7 +108,7 @@ impl AccessTable {
                 Some(Credential::Token { user, token_id: token.id })
             }
             VerifiedIdentity::CertificateNames(names) => {
-                let Ok(Caller::User(user)) = self.caller_with_certificate(names) else {
+                let Ok(CallerId::User(user)) = self.caller_with_certificate(names) else {
                     return None;
                 };
                 let revision = self.users.get(&user)?.certificate_names_revision;
@@ -134,37 +134,37 @@ impl AccessTable {
         }
     }
 
-    fn caller_with_certificate(&self, names: &[String]) -> Result<Caller, AccessError> {
+    fn caller_with_certificate(&self, names: &[String]) -> Result<CallerId, AccessError> {
         let exact_names = names.iter().filter(|name| !name.contains('*'));
         let mut users = exact_names.filter_map(|name| self.user_with_certificate_name(name));
-        let Some(first) = users.next() else { return Ok(Caller::Anonymous) };
+        let Some(first) = users.next() else { return Ok(CallerId::Anonymous) };
         if users.any(|other| other != first) {
             return Err(AccessError::UnknownCredentials);
         }
-        Ok(Caller::User(first))
+        Ok(CallerId::User(first))
     }
 
     /// True if the caller has a permission on a key, whatever the mode. [`Permission::Watch`]
     /// counts only together with [`Permission::Read`].
-    pub fn allows(&self, caller: Caller, permission: Permission, path: &Path) -> bool {
+    pub fn allows(&self, caller: CallerId, permission: Permission, path: &Path) -> bool {
         let key = path.to_key();
         let has = |permission| self.has_grant(caller, permission, key.as_bytes());
         has(permission) && (permission != Permission::Watch || has(Permission::Read))
     }
 
     /// True if the caller has [`Permission::Admin`].
-    pub fn is_admin(&self, caller: Caller) -> bool {
+    pub fn is_admin(&self, caller: CallerId) -> bool {
         self.has_grant(caller, Permission::Admin, b"")
     }
 
     /// The grants of all roles of a caller.
-    pub(crate) fn grants_of_caller(&self, caller: Caller) -> Vec<Grant> {
+    pub(crate) fn grants_of_caller(&self, caller: CallerId) -> Vec<Grant> {
         match caller {
-            Caller::Anonymous | Caller::Node => Vec::new(),
-            Caller::Admin | Caller::Process => {
+            CallerId::Anonymous | CallerId::Node => Vec::new(),
+            CallerId::Admin | CallerId::Process => {
                 alloc::vec![Grant { prefix: Path::root(), permission: Permission::Admin }]
             }
-            Caller::User(id) => {
+            CallerId::User(id) => {
                 let names = self.users.get(&id).into_iter().flat_map(|user| &user.roles);
                 let roles = names.filter_map(|name| self.roles.get(name));
                 roles.flat_map(Role::grants).cloned().collect()
@@ -173,40 +173,40 @@ impl AccessTable {
     }
 
     /// The name of a user that exists, or of `admin`.
-    pub fn name_of(&self, caller: Caller) -> Option<AccessName> {
+    pub fn name_of(&self, caller: CallerId) -> Option<AccessName> {
         match caller {
-            Caller::Anonymous | Caller::Node => None,
-            Caller::Admin | Caller::Process => AccessName::parse(AccessName::ADMIN).ok(),
-            Caller::User(id) => self.users.get(&id).map(|user| user.name.clone()),
+            CallerId::Anonymous | CallerId::Node => None,
+            CallerId::Admin | CallerId::Process => AccessName::parse(AccessName::ADMIN).ok(),
+            CallerId::User(id) => self.users.get(&id).map(|user| user.name.clone()),
         }
     }
 
     /// False if access is `on`, and the caller is neither the session's user nor an admin.
     #[inline]
-    pub fn may_use_session(&self, caller: Caller, session: SessionId) -> bool {
+    pub fn may_use_session(&self, caller: CallerId, session: SessionId) -> bool {
         self.mode != AccessMode::On || self.has_session_permission(caller, session)
     }
 
     /// Like [`Self::may_use_session`], whatever the mode.
-    pub(crate) fn has_session_permission(&self, caller: Caller, session: SessionId) -> bool {
+    pub(crate) fn has_session_permission(&self, caller: CallerId, session: SessionId) -> bool {
         mutant!(UncheckedSessionOwner => return self.is_user(caller));
         self.session_owner(session) == caller && self.is_user(caller) || self.is_admin(caller)
     }
 
     /// True for `admin`, and for a user that has not been deleted.
-    pub(crate) fn is_user(&self, caller: Caller) -> bool {
+    pub(crate) fn is_user(&self, caller: CallerId) -> bool {
         match caller {
-            Caller::Anonymous | Caller::Node => false,
-            Caller::Admin | Caller::Process => true,
-            Caller::User(id) => self.has_user(id),
+            CallerId::Anonymous | CallerId::Node => false,
+            CallerId::Admin | CallerId::Process => true,
+            CallerId::User(id) => self.has_user(id),
         }
     }
 
-    pub(crate) fn has_grant(&self, caller: Caller, permission: Permission, key: &[u8]) -> bool {
+    pub(crate) fn has_grant(&self, caller: CallerId, permission: Permission, key: &[u8]) -> bool {
         match caller {
-            Caller::Anonymous | Caller::Node => false,
-            Caller::Admin | Caller::Process => true,
-            Caller::User(id) => self.users.get(&id).is_some_and(|user| {
+            CallerId::Anonymous | CallerId::Node => false,
+            CallerId::Admin | CallerId::Process => true,
+            CallerId::User(id) => self.users.get(&id).is_some_and(|user| {
                 let mut roles = user.roles.iter().filter_map(|name| self.roles.get(name));
                 roles.any(|role| role.allows(permission, key))
             }),
@@ -220,11 +220,11 @@ impl AccessTable {
 
 /// Searches.
 impl AccessTable {
-    pub(super) fn caller_named(&self, name: &AccessName) -> Option<Caller> {
+    pub(super) fn caller_named(&self, name: &AccessName) -> Option<CallerId> {
         if name.as_str() == AccessName::ADMIN {
-            return Some(Caller::Admin);
+            return Some(CallerId::Admin);
         }
-        self.users_by_name.get(name).copied().map(Caller::User)
+        self.users_by_name.get(name).copied().map(CallerId::User)
     }
 
     pub(super) fn has_user(&self, id: UserId) -> bool {
@@ -238,8 +238,8 @@ impl AccessTable {
     /// Fails if the name or a credential of the user `id` belongs to somebody else.
     pub(super) fn check_identity(&self, id: UserId, user: &User) -> Result<(), AccessError> {
         match self.caller_named(&user.name) {
-            Some(Caller::Admin) => return Err(AccessError::ReservedName),
-            Some(other) if other != Caller::User(id) => return Err(AccessError::UserExists),
+            Some(CallerId::Admin) => return Err(AccessError::ReservedName),
+            Some(other) if other != CallerId::User(id) => return Err(AccessError::UserExists),
             _ => {}
         }
         let by_token = user.tokens.iter().filter_map(|token| self.user_with_token(&token.digest));
@@ -286,14 +286,14 @@ impl AccessTable {
         &self.roles
     }
 
-    pub(crate) fn session_owner(&self, session: SessionId) -> Caller {
+    pub(crate) fn session_owner(&self, session: SessionId) -> CallerId {
         self.session_owners.get(&session).copied().unwrap_or_default()
     }
 
     /// The sessions of `owner` from the id `first` on, in order.
     pub(crate) fn sessions_of(
         &self,
-        owner: Caller,
+        owner: CallerId,
         first: SessionId,
     ) -> impl Iterator<Item = SessionId> {
         let range = (owner, first)..=(owner, SessionId::new(u64::MAX));
@@ -346,12 +346,12 @@ impl AccessTable {
         }
     }
 
-    /// [`Caller::Anonymous`] removes the session from the table.
-    pub(crate) fn set_session_owner(&mut self, session: SessionId, owner: Caller) {
+    /// [`CallerId::Anonymous`] removes the session from the table.
+    pub(crate) fn set_session_owner(&mut self, session: SessionId, owner: CallerId) {
         if let Some(previous) = self.session_owners.remove(&session) {
             self.sessions_by_owner.remove(&(previous, session));
         }
-        if owner != Caller::Anonymous {
+        if owner != CallerId::Anonymous {
             self.session_owners.insert(session, owner);
             self.sessions_by_owner.insert((owner, session));
         }

@@ -2,7 +2,7 @@
 
 use super::access_table::AccessTable;
 use crate::api::{
-    AccessDenial, AccessMode, Caller, CommandError, Path, Permission, Response, SEPARATOR,
+    AccessDenial, AccessMode, CallerId, CommandError, Path, Permission, Response, SEPARATOR,
 };
 use crate::types::SessionId;
 use alloc::boxed::Box;
@@ -10,16 +10,16 @@ use alloc::string::String;
 use core::cell::OnceCell;
 
 pub(crate) struct RoleChecker {
-    caller: Caller,
+    caller: CallerId,
     first_denial: OnceCell<Box<AccessDenial>>,
 }
 
 impl RoleChecker {
-    pub(crate) const fn new(caller: Caller) -> Self {
+    pub(crate) const fn new(caller: CallerId) -> Self {
         Self { caller, first_denial: OnceCell::new() }
     }
 
-    pub(crate) const fn caller(&self) -> Caller {
+    pub(crate) const fn caller(&self) -> CallerId {
         self.caller
     }
 
@@ -86,7 +86,7 @@ impl RoleChecker {
         table: &AccessTable,
         session: SessionId,
     ) -> Result<(), CommandError> {
-        if table.session_owner(session) == Caller::Anonymous {
+        if table.session_owner(session) == CallerId::Anonymous {
             return self.require_user(table);
         }
         if table.has_session_permission(self.caller, session) {

@@ -5,8 +5,8 @@ use super::checker::RoleChecker;
 use super::limits::{self, MAX_ROLES, MAX_USERS};
 use super::records::{Role, User, UserToken};
 use crate::api::{
-    AccessCommand, AccessError, AccessMode, AccessName, AccessResponse, Caller, Grant, Permission,
-    Response, UserId,
+    AccessCommand, AccessError, AccessMode, AccessName, AccessResponse, CallerId, Grant,
+    Permission, Response, UserId,
 };
 use crate::store::tree::Store;
 use crate::store::tree::edit::NODE_SCANS_PER_COST_UNIT;
@@ -62,7 +62,11 @@ impl Store {
 
     /// False for the commands that take permissions away, and for a change of the mode. They must
     /// work even if the state or the disk is full.
-    pub(crate) fn may_access_command_grow(&self, caller: Caller, command: &AccessCommand) -> bool {
+    pub(crate) fn may_access_command_grow(
+        &self,
+        caller: CallerId,
+        command: &AccessCommand,
+    ) -> bool {
         match command {
             AccessCommand::DeleteUser { .. }
             | AccessCommand::RevokeToken { .. }
@@ -92,7 +96,7 @@ impl AccessTable {
     fn plan(
         &self,
         revision: Revision,
-        caller: Caller,
+        caller: CallerId,
         command: AccessCommand,
     ) -> Result<AccessChange, AccessError> {
         let new_token = |digest| UserToken { id: revision, digest };
@@ -214,8 +218,8 @@ fn plan_role(name: AccessName, grants: BTreeSet<Grant>) -> Result<AccessChange, 
 }
 
 /// The built-in admin cannot lose its permissions, so it can always turn access off again.
-fn plan_mode(caller: Caller, mode: AccessMode) -> Result<AccessChange, AccessError> {
-    let is_built_in = matches!(caller, Caller::Admin | Caller::Process);
+fn plan_mode(caller: CallerId, mode: AccessMode) -> Result<AccessChange, AccessError> {
+    let is_built_in = matches!(caller, CallerId::Admin | CallerId::Process);
     ensure(is_built_in || mode != AccessMode::On, AccessError::CertificateRequired)?;
     Ok(AccessChange::SetMode(mode))
 }

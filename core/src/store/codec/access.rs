@@ -5,7 +5,7 @@ use super::primitives::{
     DecodeError, Reader, put_bytes, put_varint, read_flag, read_path, read_text,
 };
 use crate::api::{
-    AccessCommand, AccessMode, AccessName, Caller, Credential, Grant, Path, Permission,
+    AccessCommand, AccessMode, AccessName, CallerId, Credential, Grant, Path, Permission,
     TokenDigest, UserId,
 };
 use crate::store::access::records::{Role, User, UserToken};
@@ -37,26 +37,26 @@ const OP_SET_MODE: u8 = 12;
 /// First byte of a user, of a role, and of the access mode.
 const ELEMENT_FORMAT: u8 = 1;
 
-/// [`Caller::Anonymous`] has no encoding: it is the caller wherever none is stored.
-pub(crate) fn put_caller(out: &mut Vec<u8>, caller: Caller) {
+/// [`CallerId::Anonymous`] has no encoding: it is the caller wherever none is stored.
+pub(crate) fn put_caller(out: &mut Vec<u8>, caller: CallerId) {
     match caller {
-        Caller::Anonymous => {}
-        Caller::Node => out.push(CALLER_NODE),
-        Caller::Admin => out.push(CALLER_ADMIN),
-        Caller::Process => out.push(CALLER_PROCESS),
-        Caller::User(UserId(id)) => {
+        CallerId::Anonymous => {}
+        CallerId::Node => out.push(CALLER_NODE),
+        CallerId::Admin => out.push(CALLER_ADMIN),
+        CallerId::Process => out.push(CALLER_PROCESS),
+        CallerId::User(UserId(id)) => {
             out.push(CALLER_USER);
             put_varint(out, id.get());
         }
     }
 }
 
-pub(crate) fn read_caller(reader: &mut Reader<'_>) -> Result<Caller, DecodeError> {
+pub(crate) fn read_caller(reader: &mut Reader<'_>) -> Result<CallerId, DecodeError> {
     Ok(match reader.byte()? {
-        CALLER_NODE => Caller::Node,
-        CALLER_ADMIN => Caller::Admin,
-        CALLER_PROCESS => Caller::Process,
-        CALLER_USER => Caller::User(UserId(reader.revision()?)),
+        CALLER_NODE => CallerId::Node,
+        CALLER_ADMIN => CallerId::Admin,
+        CALLER_PROCESS => CallerId::Process,
+        CALLER_USER => CallerId::User(UserId(reader.revision()?)),
         kind => return Err(DecodeError::Kind(kind)),
     })
 }
@@ -76,7 +76,7 @@ pub(super) fn put_credential(out: &mut Vec<u8>, credential: Credential) {
 /// Reads a caller, or a credential and the caller to whom it belongs.
 pub(super) fn read_sender(
     reader: &mut Reader<'_>,
-) -> Result<(Caller, Option<Credential>), DecodeError> {
+) -> Result<(CallerId, Option<Credential>), DecodeError> {
     let Some(&(CREDENTIAL_TOKEN | CREDENTIAL_CERTIFICATE_NAMES)) = reader.0.first() else {
         return Ok((read_caller(reader)?, None));
     };

@@ -7,7 +7,7 @@ use super::primitives::{
 use super::txn::TxnRef;
 use super::zookeeper::{COMMAND_OPEN, ZkCommandRef};
 use crate::api::{
-    Caller, Command, Credential, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp,
+    CallerId, Command, Credential, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp,
 };
 use crate::store::tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
 use crate::types::{Payload, Revision};
@@ -124,9 +124,9 @@ impl Command {
     }
 
     /// Appends the encoding of [`Command::AsCaller`] with this command to `out`. For
-    /// [`Caller::Anonymous`], it is the encoding of the command alone.
-    pub fn encode_as(&self, caller: Caller, out: &mut Vec<u8>) {
-        if caller != Caller::Anonymous {
+    /// [`CallerId::Anonymous`], it is the encoding of the command alone.
+    pub fn encode_as(&self, caller: CallerId, out: &mut Vec<u8>) {
+        if caller != CallerId::Anonymous {
             out.extend([FORMAT_VERSION, OP_AS_CALLER]);
             put_caller(out, caller);
         }
@@ -155,7 +155,7 @@ impl Command {
         };
         Ok(match split_sender(bytes) {
             (_, Some(credential), _) => Self::WithCredential(credential, Box::new(command)),
-            (Caller::Anonymous, ..) => command,
+            (CallerId::Anonymous, ..) => command,
             (caller, ..) => Self::AsCaller(caller, Box::new(command)),
         })
     }
@@ -224,19 +224,19 @@ pub(crate) enum CommandRef<'a> {
 /// The sender of a command, its credential, and the encoded command without both. A malformed
 /// sender is not removed, so the rest fails to decode.
 #[inline]
-pub(crate) fn split_sender(bytes: &[u8]) -> (Caller, Option<Credential>, &[u8]) {
+pub(crate) fn split_sender(bytes: &[u8]) -> (CallerId, Option<Credential>, &[u8]) {
     if let [FORMAT_VERSION, OP_AS_CALLER, rest @ ..] = bytes {
         let mut reader = Reader(rest);
         if let Ok((caller, credential)) = read_sender(&mut reader) {
             return (caller, credential, reader.0);
         }
     }
-    (Caller::Anonymous, None, bytes)
+    (CallerId::Anonymous, None, bytes)
 }
 
 /// Like [`split_sender`], for code that need not check the credential.
 #[inline]
-pub(crate) fn split_caller(bytes: &[u8]) -> (Caller, &[u8]) {
+pub(crate) fn split_caller(bytes: &[u8]) -> (CallerId, &[u8]) {
     let (caller, _, command) = split_sender(bytes);
     (caller, command)
 }

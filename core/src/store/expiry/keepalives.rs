@@ -2,7 +2,7 @@
 
 use super::earlier_timeouts::EarlierLeases;
 use super::timers::ExpiryTimers;
-use crate::api::{Attachment, Caller, Key};
+use crate::api::{Attachment, CallerId, Key};
 use crate::types::{Instant, Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -42,7 +42,7 @@ pub struct ExpiryState {
     pub(crate) session_timers: BTreeSet<(Instant, SessionId)>,
     /// The latest attachments whose end the leader has proposed, oldest first.
     pub(super) pending_session_ends: VecDeque<Attachment>,
-    pub(super) caller_of_session_ends: Caller,
+    pub(super) caller_of_session_ends: CallerId,
     /// Expired keys whose deletion the leader has proposed, each with the revision of its last
     /// change.
     pub(super) proposed_deletions: BTreeMap<(Key, Revision), DeletionProposal>,

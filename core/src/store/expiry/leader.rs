@@ -8,7 +8,7 @@
 
 use super::keepalives::{DeletionProposal, ExpiryState, Keepalives, TrackedSession};
 use crate::api::{
-    Attachment, Caller, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat,
+    Attachment, CallerId, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat,
     Step, Txn, ZOOKEEPER_FEATURE_LEVEL,
 };
 use crate::replica::Request;
@@ -96,7 +96,7 @@ impl Store {
 
     /// A replica that lags may not know the session yet, so it cannot tell who its user is.
     #[inline]
-    pub(crate) fn accepts_keepalive(&self, caller: Caller, session: SessionId) -> bool {
+    pub(crate) fn accepts_keepalive(&self, caller: CallerId, session: SessionId) -> bool {
         self.access().may_use_session(caller, session) || self.get_session(session).is_none()
     }
 
@@ -279,10 +279,10 @@ impl Store {
     /// then returns, once, the sessions that these should have ended.
     fn ends_to_repeat_with_caller(&self, expiry: &mut ExpiryState) -> Vec<Attachment> {
         let has_access_settings = self.access().version() != Revision::ZERO;
-        if !has_access_settings || expiry.caller_of_session_ends == Caller::Process {
+        if !has_access_settings || expiry.caller_of_session_ends == CallerId::Process {
             return Vec::new();
         }
-        expiry.caller_of_session_ends = Caller::Process;
+        expiry.caller_of_session_ends = CallerId::Process;
         let is_attached =
             |it: &Attachment| self.indexes.session_attached_at(it.since) == Some(it.session);
         expiry.pending_session_ends.iter().copied().filter(is_attached).collect()

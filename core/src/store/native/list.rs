@@ -1,7 +1,7 @@
 //! Listings, page by page. The cost of a page depends on its own size, not on the number of keys
 //! below the listed keys.
 
-use crate::api::{Caller, CommandError, Key, KeyValue, Page, Path, Query};
+use crate::api::{CallerId, CommandError, Key, KeyValue, Page, Path, Query};
 use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
 use crate::store::tree::access::AuthorizedTree;
@@ -60,7 +60,7 @@ impl Store {
     #[doc(hidden)]
     pub fn page_bytes(&self, query: &Query) -> usize {
         let (caller, query) = query.split_caller();
-        let roles = RoleChecker::new(Caller::Process);
+        let roles = RoleChecker::new(CallerId::Process);
         let principal = self.native_principal(caller);
         if let Query::ZooKeeper(query) = query {
             return self.zk_reply_bytes(query);

@@ -2,7 +2,7 @@
 
 use super::record::{IssuingSession, SessionKind, SessionState};
 use crate::api::{
-    AccessMode, Attachment, Caller, CommandError, Key, Response, Secret, SessionCommand,
+    AccessMode, Attachment, CallerId, CommandError, Key, Response, Secret, SessionCommand,
     SessionError, SessionInfo, SessionSeq, TxnFailure, TxnResult, ZOOKEEPER_FEATURE_LEVEL,
 };
 use crate::replica::LoadError;
@@ -237,12 +237,12 @@ impl Store {
     /// already received the result of that command, and this replica is only lagging behind.
     pub(crate) fn result_without_logging(
         &self,
-        caller: Caller,
+        caller: CallerId,
         SessionSeq { attachment, sequence, first_unacked }: SessionSeq,
-        is_in_flight: impl Fn(&(Caller, Attachment, u64)) -> bool,
+        is_in_flight: impl Fn(&(CallerId, Attachment, u64)) -> bool,
     ) -> Option<(Revision, Response)> {
         let roles = RoleChecker::new(caller);
-        mutant!(StoredReplyToOtherUser: roles = RoleChecker::new(Caller::Process));
+        mutant!(StoredReplyToOtherUser: roles = RoleChecker::new(CallerId::Process));
         // A command that lacks a permission is logged, so that it is refused and audited in order.
         let session =
             self.attached_session(&roles, attachment).ok().filter(|_| !roles.has_denial())?;
@@ -279,7 +279,7 @@ impl Store {
     /// the command does not confirm any of them.
     pub(crate) fn has_result_backlog(
         &self,
-        caller: Caller,
+        caller: CallerId,
         SessionSeq { attachment, first_unacked, .. }: SessionSeq,
     ) -> bool {
         let has_backlog = |session: SessionState| {
@@ -303,7 +303,7 @@ impl Store {
         }
         self.remove_element(&session_key(id));
         self.indexes.detach_session(session.attached_at);
-        self.indexes.access.set_session_owner(id, Caller::Anonymous);
+        self.indexes.access.set_session_owner(id, CallerId::Anonymous);
         self.earlier_timeouts.remove(id);
     }
 

@@ -1,7 +1,8 @@
 //! The replicated state of a session, and the encoding of sessions and their commands.
 
 use crate::api::{
-    Attachment, Caller, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionSeq,
+    Attachment, CallerId, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand,
+    SessionSeq,
 };
 use crate::store::codec::access::{put_caller, read_caller};
 use crate::store::codec::primitives::{DecodeError, Reader, put_varint, read_flag};
@@ -32,7 +33,7 @@ pub(crate) enum SessionKind {
 pub(crate) struct SessionState {
     pub(crate) kind: SessionKind,
     /// The caller who last proved the secret.
-    pub(crate) owner: Caller,
+    pub(crate) owner: CallerId,
     pub(crate) secret: Secret,
     pub(crate) timeout_millis: u64,
     /// Revision at which the session was opened or last attached.
@@ -69,7 +70,7 @@ impl SessionState {
     ) -> Self {
         Self {
             kind,
-            owner: Caller::Anonymous,
+            owner: CallerId::Anonymous,
             secret,
             timeout_millis,
             attached_at,
@@ -87,7 +88,7 @@ impl SessionState {
             SessionKind::ZooKeeper(None) => FLAG_ZOOKEEPER,
             SessionKind::ZooKeeper(Some(_)) => FLAG_ZOOKEEPER | FLAG_HAS_CLUSTER,
         };
-        let owner_flag = if self.owner == Caller::Anonymous { 0 } else { FLAG_HAS_OWNER };
+        let owner_flag = if self.owner == CallerId::Anonymous { 0 } else { FLAG_HAS_OWNER };
         let extended_flags = kind_flags | owner_flag;
         let format = if extended_flags == 0 { NATIVE_FORMAT } else { EXTENDED_FORMAT };
         [format, extended_flags | if self.stores_results { FLAG_STORES_RESULTS } else { 0 }]
@@ -108,7 +109,7 @@ impl SessionState {
         if let SessionKind::ZooKeeper(Some(cluster)) = self.kind {
             put_varint(out, cluster.get());
         }
-        if self.owner != Caller::Anonymous {
+        if self.owner != CallerId::Anonymous {
             put_caller(out, self.owner);
         }
     }
@@ -122,7 +123,7 @@ impl SessionState {
         let flags = reader.byte()?;
         let mut session = Self {
             kind: SessionKind::Native,
-            owner: Caller::Anonymous,
+            owner: CallerId::Anonymous,
             stores_results: flags & FLAG_STORES_RESULTS != 0,
             secret: read_secret(&mut reader)?,
             timeout_millis: reader.varint()?,
@@ -261,7 +262,7 @@ mod tests {
     fn a_stored_session_has_one_encoding() {
         let session = SessionState {
             kind: SessionKind::Native,
-            owner: Caller::Anonymous,
+            owner: CallerId::Anonymous,
             secret: Secret::new([9; 16]),
             timeout_millis: 3000,
             attached_at: Revision::new(300),

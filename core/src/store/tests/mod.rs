@@ -21,7 +21,7 @@ mod zookeeper;
 use super::Store;
 use super::access::checker::RoleChecker;
 use super::tree::access::{AuthorizedTree, Principal};
-use crate::api::{Caller, Command, KeyValue, Page, Path, Response, WriteResult};
+use crate::api::{CallerId, Command, KeyValue, Page, Path, Response, WriteResult};
 use crate::replica::application::Application;
 use crate::zab::{ItemChange, SnapshotItem};
 use alloc::string::String;
@@ -32,7 +32,7 @@ use reference_tree::{ReferenceTree, entry_meta};
 /// Reads that ignore ACLs.
 impl Store {
     fn get(&self, path: &Path) -> Option<KeyValue> {
-        AuthorizedTree::new(self, &RoleChecker::new(Caller::Process), Principal::System)
+        AuthorizedTree::new(self, &RoleChecker::new(CallerId::Process), Principal::System)
             .get(path)
             .unwrap()
     }
@@ -45,7 +45,7 @@ impl Store {
         limit: u32,
         with_values: bool,
     ) -> Option<Page> {
-        let roles = RoleChecker::new(Caller::Process);
+        let roles = RoleChecker::new(CallerId::Process);
         let tree = AuthorizedTree::new(self, &roles, Principal::System);
         tree.list(path, recursive, after, limit, with_values).ok()
     }

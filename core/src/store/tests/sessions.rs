@@ -4,7 +4,7 @@ use super::fixture::{SECRET, TreeFixture, add, add_sequential, txn, txn_failure}
 use super::reference_tree::entry_meta;
 use super::{checkpoint_changes, path, set, snapshot_items};
 use crate::api::{
-    Attachment, Caller, Command, CommandError, CreateMode, Owner, Query, Response, Secret,
+    Attachment, CallerId, Command, CommandError, CreateMode, Owner, Query, Response, Secret,
     SessionCommand, SessionError, SessionInfo, SessionSeq, Step,
 };
 use crate::replica::Request;
@@ -66,7 +66,7 @@ fn out_of_order_command_is_answered_without_logging() {
         let command = Command::Sequenced(seq, Box::new(set("a", "2"))).encode();
         fixture
             .tree
-            .known_response(&command, |id| *id == (Caller::Anonymous, attachment, in_flight))
+            .known_response(&command, |id| *id == (CallerId::Anonymous, attachment, in_flight))
             .map(|(_, response)| response)
     };
     assert_eq!(known_response(2, 1, 0), None, "the previous command was applied");

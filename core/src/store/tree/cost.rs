@@ -2,7 +2,7 @@
 
 use super::Store;
 use crate::api::{
-    AccessMode, Caller, Command, Key, Path, Permission, SessionCommand, Step, ZkCommand,
+    AccessMode, CallerId, Command, Key, Path, Permission, SessionCommand, Step, ZkCommand,
 };
 
 /// Minimum cost of each check and each step of a transaction, in bytes. An element can be encoded
@@ -37,7 +37,7 @@ impl Command {
 impl Store {
     /// True if setting a key to a value of this size may need more memory. The result decides
     /// whether a full node refuses the write, so it must reveal nothing about a forbidden key.
-    pub(crate) fn may_value_grow(&self, caller: Caller, path: &str, value_bytes: usize) -> bool {
+    pub(crate) fn may_value_grow(&self, caller: CallerId, path: &str, value_bytes: usize) -> bool {
         let key = Key::from_path(path);
         let table = self.access();
         let is_forbidden = table.mode() == AccessMode::On
@@ -51,10 +51,10 @@ impl Store {
     /// If the command names its caller, the deletions that access control forbids do not count.
     #[doc(hidden)]
     pub fn implicit_key_count(&self, command: &Command, limit: usize) -> usize {
-        self.implicit_key_count_as(Caller::Process, command, limit)
+        self.implicit_key_count_as(CallerId::Process, command, limit)
     }
 
-    fn implicit_key_count_as(&self, caller: Caller, command: &Command, limit: usize) -> usize {
+    fn implicit_key_count_as(&self, caller: CallerId, command: &Command, limit: usize) -> usize {
         match command {
             Command::Delete { path, recursive: true } | Command::Clear { path } => {
                 self.count_deletable_descendants(caller, path, limit)
@@ -84,7 +84,7 @@ impl Store {
 
     fn implicit_key_count_of_steps<'a>(
         &self,
-        caller: Caller,
+        caller: CallerId,
         steps: impl Iterator<Item = &'a Step>,
         limit: usize,
     ) -> usize {
@@ -104,7 +104,7 @@ impl Store {
         deleted + skipped_names
     }
 
-    fn count_deletable_descendants(&self, caller: Caller, path: &Path, limit: usize) -> usize {
+    fn count_deletable_descendants(&self, caller: CallerId, path: &Path, limit: usize) -> usize {
         let table = self.access();
         if table.mode() == AccessMode::On && !table.allows(caller, Permission::Write, path) {
             return 0;

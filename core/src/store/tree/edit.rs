@@ -1,8 +1,8 @@
 //! The writes of an [`AuthorizedTree`]. A write that fails has changed nothing, unless its
 //! documentation says otherwise.
 //!
-//! Each needs the role permission `write` on its key, and none on an existing parent. If a parent is
-//! missing or ephemeral, only a caller who may write that parent learns the reason.
+//! Each needs the role permission `write` on its key, and none on an existing parent. If a parent
+//! is missing or ephemeral, only a caller who may write that parent learns the reason.
 
 use super::access::AuthorizedTree;
 use super::acl_table::OPEN_ACL_ID;
@@ -23,7 +23,8 @@ use alloc::vec::Vec;
 /// Number of nodes that can be examined in the time it takes to change one node.
 pub(crate) const NODE_SCANS_PER_COST_UNIT: usize = 8;
 
-/// Number of bytes of an ACL that can be decoded and indexed in the time it takes to change one node.
+/// Number of bytes of an ACL that can be decoded and indexed in the time it takes to change one
+/// node.
 const ACL_BYTES_PER_COST_UNIT: usize = 64;
 
 /// The content of a node that is about to be created.
@@ -65,7 +66,7 @@ impl AuthorizedTree<'_, &mut Store> {
         &mut self,
         action: impl FnOnce(&mut AuthorizedTree<'_, &mut Store>) -> T,
     ) -> T {
-        let roles = crate::store::access::checker::RoleChecker::new(crate::api::Caller::Process);
+        let roles = crate::store::access::checker::RoleChecker::new(crate::api::CallerId::Process);
         action(&mut AuthorizedTree::new(self.store, &roles, super::access::Principal::Anyone))
     }
 

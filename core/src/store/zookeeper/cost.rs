@@ -1,6 +1,6 @@
 //! The memory and time that the requests of ZooKeeper's clients need.
 
-use crate::api::{Caller, Path, ZkOp, ZkQuery, ZkRead, ZkResponse};
+use crate::api::{CallerId, Path, ZkOp, ZkQuery, ZkRead, ZkResponse};
 use crate::store::codec::zookeeper::{ZkOpRef, ZkWriteRef};
 use crate::store::tree::Store;
 
@@ -62,7 +62,7 @@ impl ZkWriteRef<'_> {
 
 impl Store {
     /// True if a write may increase the memory usage of the current state.
-    pub(crate) fn may_zk_write_grow(&self, caller: Caller, write: &ZkWriteRef<'_>) -> bool {
+    pub(crate) fn may_zk_write_grow(&self, caller: CallerId, write: &ZkWriteRef<'_>) -> bool {
         write.ops().any(|op| match op {
             ZkOpRef::Create(_) => true,
             ZkOpRef::SetData { path, data, .. } => {

@@ -7,7 +7,7 @@ use crate::convert::{decode_repeated, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
 use zabkeeper_core::api::{
-    AccessError, AccessResponse, Authentication, Caller, Explanation, RoleInfo, UserId, UserInfo,
+    AccessError, AccessResponse, Authentication, CallerId, Explanation, RoleInfo, UserId, UserInfo,
 };
 use zabkeeper_core::types::Revision;
 
@@ -98,10 +98,10 @@ impl From<&Authentication> for wire::Authenticated {
         use wire::authenticated::Caller as Wire;
         Self {
             caller: match authentication.caller {
-                Caller::Anonymous => None,
-                Caller::Node => Some(Wire::Node(wire::Empty {})),
-                Caller::Admin | Caller::Process => Some(Wire::Admin(wire::Empty {})),
-                Caller::User(id) => Some(Wire::UserId(id.0.get())),
+                CallerId::Anonymous => None,
+                CallerId::Node => Some(Wire::Node(wire::Empty {})),
+                CallerId::Admin | CallerId::Process => Some(Wire::Admin(wire::Empty {})),
+                CallerId::User(id) => Some(Wire::UserId(id.0.get())),
                 _ => unknown_variant(),
             },
             name: authentication.name.as_ref().map(ToString::to_string),
@@ -118,10 +118,10 @@ impl TryFrom<wire::Authenticated> for Authentication {
         use wire::authenticated::Caller as Wire;
         let mut authentication = Self::default();
         authentication.caller = match wire.caller {
-            None => Caller::Anonymous,
-            Some(Wire::Node(wire::Empty {})) => Caller::Node,
-            Some(Wire::Admin(wire::Empty {})) => Caller::Admin,
-            Some(Wire::UserId(id)) => Caller::User(UserId(Revision::new(id))),
+            None => CallerId::Anonymous,
+            Some(Wire::Node(wire::Empty {})) => CallerId::Node,
+            Some(Wire::Admin(wire::Empty {})) => CallerId::Admin,
+            Some(Wire::UserId(id)) => CallerId::User(UserId(Revision::new(id))),
         };
         authentication.name = wire.name.map(|name| decode_name(&name, "user")).transpose()?;
         authentication.is_admin = wire.is_admin;

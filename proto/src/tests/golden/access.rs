@@ -3,7 +3,7 @@
 use super::values::path;
 use zabkeeper_core::api::{
     AccessCommand, AccessError, AccessMode, AccessName, AccessQuery, AccessResponse,
-    Authentication, Caller, Command, Explanation, Grant, Op, Permission, Query, Refusal,
+    Authentication, CallerId, Command, Explanation, Grant, Op, Permission, Query, Refusal,
     RequestResult, Response, RoleInfo, Token, TokenDigest, UserId, UserInfo,
 };
 use zabkeeper_core::types::{ReadLevel, Revision};
@@ -75,7 +75,7 @@ fn responses() -> Vec<AccessResponse> {
         AccessResponse::Roles { roles, has_more: true },
         AccessResponse::Explanation(explanation),
     ];
-    for caller in [Caller::Anonymous, Caller::Node, Caller::Admin, Caller::User(USER_ID)] {
+    for caller in [CallerId::Anonymous, CallerId::Node, CallerId::Admin, CallerId::User(USER_ID)] {
         let mut authentication = Authentication::default();
         authentication.caller = caller;
         authentication.name = Some(user());

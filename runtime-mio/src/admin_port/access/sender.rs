@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
 use zabkeeper_core::api::{
-    AccessError, Authentication, Caller, Op, Path, Query, RequestResult, VerifiedIdentity,
+    AccessError, Authentication, CallerId, Op, Path, Query, RequestResult, VerifiedIdentity,
 };
 use zabkeeper_core::types::ReadLevel;
 
@@ -65,7 +65,7 @@ impl Sender {
     }
 
     fn from_authentication(authentication: &Authentication) -> Self {
-        let has_record = matches!(authentication.caller, Caller::User(_));
+        let has_record = matches!(authentication.caller, CallerId::User(_));
         let privilege = match has_record {
             _ if authentication.is_admin => Privilege::Admin,
             true => Privilege::User,
@@ -146,7 +146,7 @@ impl Authenticator {
             _ => {}
         }
         let mut found = look_up(node, identity.clone()).await?;
-        let is_known = found.as_ref().is_ok_and(|found| found.caller != Caller::Anonymous);
+        let is_known = found.as_ref().is_ok_and(|found| found.caller != CallerId::Anonymous);
         if !is_known && self.catch_up(node).await.is_ok() {
             found = look_up(node, identity).await?;
         }

@@ -6,7 +6,7 @@ use crate::metrics::{Counter, Metrics};
 use log::Level;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use zabkeeper_core::api::{AccessName, Caller, Grant, Permission};
+use zabkeeper_core::api::{AccessName, CallerId, Grant, Permission};
 use zabkeeper_core::service::{AuditActor, AuditEvent, AuditKind};
 use zabkeeper_core::types::{Instant, Micros};
 
@@ -180,7 +180,7 @@ fn describe_actor(actor: &AuditActor) -> String {
     let Some(addr) = actor.addr else { return "this process".to_owned() };
     match (&actor.name, actor.caller) {
         (Some(name), _) => format!("user {name} from {addr}"),
-        (None, Caller::Node) => format!("a node from {addr}"),
+        (None, CallerId::Node) => format!("a node from {addr}"),
         (None, _) => format!("a client from {addr}"),
     }
 }

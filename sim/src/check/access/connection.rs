@@ -16,8 +16,9 @@ use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, Violation, ensure, fail};
 use std::collections::BTreeMap;
 use zabkeeper_core::api::{
-    ACCESS_FEATURE_LEVEL, AccessCommand, AccessError, AccessMode, AccessResponse, Caller, Command,
-    Credential, Op, Query, Refusal, RequestResult, Response, Watch, WatchReport, WatchStatus,
+    ACCESS_FEATURE_LEVEL, AccessCommand, AccessError, AccessMode, AccessResponse, CallerId,
+    Command, Credential, Op, Query, Refusal, RequestResult, Response, Watch, WatchReport,
+    WatchStatus,
 };
 use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::types::{Operation, ReadLevel, Revision};
@@ -125,7 +126,7 @@ impl ReplyChecker {
     }
 
     /// The caller with which the node accepts requests in this state, if it does.
-    fn admitted_caller(&self, state: &AccessState) -> Option<Caller> {
+    fn admitted_caller(&self, state: &AccessState) -> Option<CallerId> {
         state.admitted_caller(&self.credentials.identity()?, self.requires_authentication)
     }
 
@@ -146,7 +147,7 @@ impl ReplyChecker {
                 && self.credential(state) == command.credential()
         };
         ensure!(
-            command.split_caller().0 == Caller::Anonymous
+            command.split_caller().0 == CallerId::Anonymous
                 || Self::lookup_states(request, log).any(has_sender),
             CALLER_INVARIANT,
             "a write of {:?} is committed as {command:?}",
@@ -196,10 +197,10 @@ impl ReplyChecker {
         log: &GlobalLog,
     ) -> CheckResult {
         let states = Self::lookup_states(request, log);
-        let mut callers: Vec<Caller> = states.filter_map(|it| self.admitted_caller(it)).collect();
+        let mut callers: Vec<CallerId> = states.filter_map(|it| self.admitted_caller(it)).collect();
         callers.dedup();
         if self.predates_users && !callers.is_empty() && matches!(request.op, Op::Write(_)) {
-            callers.push(Caller::Anonymous);
+            callers.push(CallerId::Anonymous);
         }
         let (invariant, is_correct) = match &request.op {
             Op::Authenticate(_) => (CALLER_INVARIANT, is_authenticated_as(&callers, response)),
@@ -213,7 +214,7 @@ impl ReplyChecker {
                     "{request:?} is answered at {at}"
                 );
                 let is_correct =
-                    |caller: &Caller| is_correct_read(log, *caller, query, at, response);
+                    |caller: &CallerId| is_correct_read(log, *caller, query, at, response);
                 (READ_INVARIANT, callers.iter().any(is_correct))
             }
             _ => unknown_variant(),
@@ -279,7 +280,7 @@ impl ActiveWatch {
     }
 }
 
-fn is_authenticated_as(callers: &[Caller], response: &Response) -> bool {
+fn is_authenticated_as(callers: &[CallerId], response: &Response) -> bool {
     let Response::Access(response) = response else { return false };
     matches!(&**response, AccessResponse::Authenticated(it) if callers.contains(&it.caller))
 }
@@ -289,13 +290,13 @@ fn is_authenticated_as(callers: &[Caller], response: &Response) -> bool {
 fn check_write(
     request: &PendingRequest,
     command: &Command,
-    callers: &[Caller],
+    callers: &[CallerId],
     (at, response): (Revision, &Response),
     log: &GlobalLog,
 ) -> (&'static str, bool) {
     // The node itself rejects this command, unless the admin has a certificate.
     if *command == Command::Access(Box::new(AccessCommand::SetMode(AccessMode::On)))
-        && !callers.contains(&Caller::Admin)
+        && !callers.contains(&CallerId::Admin)
     {
         let failure = AccessResponse::Failed(AccessError::CertificateRequired);
         return (ADMIN_INVARIANT, *response == Response::Access(Box::new(failure)));

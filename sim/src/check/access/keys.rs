@@ -1,5 +1,6 @@
 //! AuthorizedWrite (90): with access `on`, roles refuse a command exactly if its sender lacks a
-//! permission at its revision. With `log-only`, the same commands are reported, but none is refused.
+//! permission at its revision. With `log-only`, the same commands are reported, but none is
+//! refused.
 
 use super::WRITE_INVARIANT;
 use super::state::AccessState;
@@ -10,14 +11,14 @@ use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, ensure};
 use std::iter;
 use zabkeeper_core::api::{
-    AccessDenial, AccessMode, Caller, Command, CommandError, CreateMode, Credential, ParentPolicy,
-    Path, Permission, Response, Step, Txn, TxnResult,
+    AccessDenial, AccessMode, CallerId, Command, CommandError, CreateMode, Credential,
+    ParentPolicy, Path, Permission, Response, Step, Txn, TxnResult,
 };
 use zabkeeper_core::types::SessionId;
 
 /// A committed command with its sender.
 pub(crate) struct AttributedCommand<'a> {
-    pub(crate) caller: Caller,
+    pub(crate) caller: CallerId,
     pub(crate) credential: Option<Credential>,
     pub(crate) command: &'a Command,
     /// What the store has reported for the audit log.
@@ -87,7 +88,7 @@ enum KeyChange {
 /// Follows a command as far as the store has executed it.
 struct Execution<'a> {
     state: &'a AccessState,
-    caller: Caller,
+    caller: CallerId,
     tree: &'a ZkModel,
     changes: Vec<(Path, KeyChange)>,
 }

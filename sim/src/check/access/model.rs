@@ -15,7 +15,7 @@ use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, Violation, ensure};
 use std::ops::RangeInclusive;
 use zabkeeper_core::api::{
-    AccessCommand, AccessResponse, Caller, Command, Response, SessionCommand, SessionError,
+    AccessCommand, AccessResponse, CallerId, Command, Response, SessionCommand, SessionError,
     VerifiedIdentity, ZkCommand,
 };
 use zabkeeper_core::types::{Revision, SessionId};
@@ -63,12 +63,12 @@ impl AccessModel {
     /// `revisions` are those that the node has had since the connection was opened.
     pub(crate) fn check_caller(
         &self,
-        caller: Caller,
+        caller: CallerId,
         identity: &VerifiedIdentity,
         revisions: RangeInclusive<Revision>,
     ) -> CheckResult {
         ensure!(
-            caller == Caller::Anonymous
+            caller == CallerId::Anonymous
                 || self.states_in(revisions.clone()).any(|it| it.resolve(identity) == Some(caller)),
             CALLER_INVARIANT,
             "a request of {identity:?} is submitted for {caller:?} at {revisions:?}"
@@ -127,7 +127,7 @@ impl AccessModel {
 
     fn apply_change(
         &mut self,
-        caller: Caller,
+        caller: CallerId,
         command: &AccessCommand,
         applied: &AppliedEntry<'_>,
     ) -> CheckResult {
@@ -155,7 +155,7 @@ impl AccessModel {
 
     fn apply_session(
         &mut self,
-        caller: Caller,
+        caller: CallerId,
         command: SessionCommand,
         applied: &AppliedEntry<'_>,
         sessions: &SessionChecker,
@@ -174,7 +174,7 @@ impl AccessModel {
             }
             SessionCommand::End(attachment) => {
                 let session = attachment.session;
-                (session, state.refuses_session(caller, session), Caller::Anonymous)
+                (session, state.refuses_session(caller, session), CallerId::Anonymous)
             }
             _ => unknown_variant(),
         };
@@ -185,7 +185,7 @@ impl AccessModel {
         if matches!(applied.response, Response::Session(Ok(_))) && owner != new_owner {
             let mut next = state.clone();
             match new_owner {
-                Caller::Anonymous => next.session_owners.remove(&session),
+                CallerId::Anonymous => next.session_owners.remove(&session),
                 user => next.session_owners.insert(session, user),
             };
             self.states.push((at, next));
@@ -194,7 +194,7 @@ impl AccessModel {
     }
 }
 
-fn check_session_refused(caller: Caller, applied: &AppliedEntry<'_>) -> CheckResult {
+fn check_session_refused(caller: CallerId, applied: &AppliedEntry<'_>) -> CheckResult {
     let is_refusal = matches!(
         applied.response,
         Response::PermissionDenied

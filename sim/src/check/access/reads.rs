@@ -4,7 +4,7 @@ use super::state::AccessState;
 use crate::check::global_log::GlobalLog;
 use crate::variants::unknown_variant;
 use zabkeeper_core::api::{
-    AccessError, AccessQuery, AccessResponse, Caller, Permission, Query, Response, SessionError,
+    AccessError, AccessQuery, AccessResponse, CallerId, Permission, Query, Response, SessionError,
     SessionInfo,
 };
 use zabkeeper_core::types::Revision;
@@ -12,7 +12,7 @@ use zabkeeper_core::types::Revision;
 /// True if `response` is what the caller must get from the state after the entry `at`.
 pub(crate) fn is_correct_read(
     log: &GlobalLog,
-    caller: Caller,
+    caller: CallerId,
     query: &Query,
     at: Revision,
     response: &Response,
@@ -28,7 +28,7 @@ pub(crate) fn is_correct_read(
         Query::Session(_) => false,
         Query::Access(query) => {
             let is_about_caller = matches!(&**query, AccessQuery::Explain { user, .. }
-                if state.users.get(user).is_some_and(|user| caller == Caller::User(user.id)));
+                if state.users.get(user).is_some_and(|user| caller == CallerId::User(user.id)));
             !is_about_caller && !state.is_admin(caller)
         }
         _ => unknown_variant(),
@@ -67,7 +67,7 @@ fn describes(state: &AccessState, query: &AccessQuery, response: &AccessResponse
             match (state.users.get(user), response) {
                 (None, AccessResponse::Failed(AccessError::UserNotFound)) => true,
                 (Some(user), AccessResponse::Explanation(explanation)) => {
-                    let is_allowed = state.allows(Caller::User(user.id), *permission, path);
+                    let is_allowed = state.allows(CallerId::User(user.id), *permission, path);
                     (explanation.mode, explanation.is_allowed) == (state.mode, is_allowed)
                 }
                 _ => false,

@@ -3,7 +3,7 @@
 use crate::variants::unknown_variant;
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::api::{
-    AccessCommand, AccessMode, AccessName, Caller, Credential, Grant, Path, Permission,
+    AccessCommand, AccessMode, AccessName, CallerId, Credential, Grant, Path, Permission,
     TokenDigest, UserId, VerifiedIdentity,
 };
 use zabkeeper_core::types::{Revision, SessionId};
@@ -26,17 +26,17 @@ pub(crate) struct AccessState {
     pub(crate) users: BTreeMap<AccessName, User>,
     pub(crate) roles: BTreeMap<AccessName, BTreeSet<Grant>>,
     /// Omits the sessions without a user.
-    pub(super) session_owners: BTreeMap<SessionId, Caller>,
+    pub(super) session_owners: BTreeMap<SessionId, CallerId>,
 }
 
 impl AccessState {
     /// The caller that an identity stands for. `None` if a node must reject the identity.
-    pub(crate) fn resolve(&self, identity: &VerifiedIdentity) -> Option<Caller> {
+    pub(crate) fn resolve(&self, identity: &VerifiedIdentity) -> Option<CallerId> {
         let mut users = self.users.values();
         let user = match identity {
             VerifiedIdentity::Anonymous => None,
-            VerifiedIdentity::Node => return Some(Caller::Node),
-            VerifiedIdentity::Admin => return Some(Caller::Admin),
+            VerifiedIdentity::Node => return Some(CallerId::Node),
+            VerifiedIdentity::Admin => return Some(CallerId::Admin),
             VerifiedIdentity::UserName(name) => self.users.get(name),
             VerifiedIdentity::CertificateNames(names) => {
                 let mut matches = users.filter(|user| user.has_any_name(names));
@@ -51,7 +51,7 @@ impl AccessState {
             }
             _ => unknown_variant(),
         };
-        Some(user.map_or(Caller::Anonymous, |user| Caller::User(user.id)))
+        Some(user.map_or(CallerId::Anonymous, |user| CallerId::User(user.id)))
     }
 
     /// The caller for which a node accepts requests with this identity, if it does.
@@ -59,17 +59,18 @@ impl AccessState {
         &self,
         identity: &VerifiedIdentity,
         requires_authentication: bool,
-    ) -> Option<Caller> {
+    ) -> Option<CallerId> {
         if requires_authentication && *identity == VerifiedIdentity::Anonymous {
             return None;
         }
-        self.resolve(identity).filter(|it| *it != Caller::Anonymous || self.mode != AccessMode::On)
+        self.resolve(identity)
+            .filter(|it| *it != CallerId::Anonymous || self.mode != AccessMode::On)
     }
 
     /// The credential that the requests of this identity must carry, if it can be revoked.
     pub(super) fn credential_of(&self, identity: &VerifiedIdentity) -> Option<Credential> {
         let caller = self.resolve(identity)?;
-        let user = self.users.values().find(|user| caller == Caller::User(user.id))?;
+        let user = self.users.values().find(|user| caller == CallerId::User(user.id))?;
         match identity {
             VerifiedIdentity::TokenDigest(digest) => {
                 let (token_id, _) = user.tokens.iter().find(|(_, token)| *token == digest)?;
@@ -83,7 +84,7 @@ impl AccessState {
     }
 
     pub(super) fn is_revoked(&self, credential: Credential) -> bool {
-        let user = self.users.values().find(|user| credential.caller() == Caller::User(user.id));
+        let user = self.users.values().find(|user| credential.caller() == CallerId::User(user.id));
         user.is_none_or(|user| match credential {
             Credential::Token { token_id, .. } => !user.tokens.contains_key(&token_id),
             Credential::CertificateNames { revision, .. } => revision != user.names_revision,
@@ -91,28 +92,28 @@ impl AccessState {
         })
     }
 
-    pub(crate) const fn roles_of(&self, caller: Caller) -> CallerRoles<'_> {
+    pub(crate) const fn roles_of(&self, caller: CallerId) -> CallerRoles<'_> {
         CallerRoles { state: self, caller }
     }
 
     /// The roles of a user with a certificate.
     pub(crate) fn roles_of_user(&self, name: &str) -> CallerRoles<'_> {
         let user = self.users.iter().find(|(other, _)| other.as_str() == name);
-        self.roles_of(user.map_or(Caller::Anonymous, |(_, user)| Caller::User(user.id)))
+        self.roles_of(user.map_or(CallerId::Anonymous, |(_, user)| CallerId::User(user.id)))
     }
 
-    fn grants_of(&self, caller: Caller) -> impl Iterator<Item = &Grant> {
-        let user = self.users.values().find(|user| caller == Caller::User(user.id));
+    fn grants_of(&self, caller: CallerId) -> impl Iterator<Item = &Grant> {
+        let user = self.users.values().find(|user| caller == CallerId::User(user.id));
         user.into_iter().flat_map(|user| &user.roles).flat_map(|role| &self.roles[role])
     }
 
-    pub(crate) fn is_admin(&self, caller: Caller) -> bool {
-        matches!(caller, Caller::Admin | Caller::Process)
+    pub(crate) fn is_admin(&self, caller: CallerId) -> bool {
+        matches!(caller, CallerId::Admin | CallerId::Process)
             || self.grants_of(caller).any(|grant| grant.permission == Permission::Admin)
     }
 
     /// True if the caller has a permission, whatever the mode is.
-    pub(crate) fn allows(&self, caller: Caller, permission: Permission, path: &Path) -> bool {
+    pub(crate) fn allows(&self, caller: CallerId, permission: Permission, path: &Path) -> bool {
         let covers = |grant: &Grant| {
             let mut segments = path.segments();
             grant.permission == permission
@@ -122,47 +123,47 @@ impl AccessState {
     }
 
     /// True if a request that needs this permission must be refused.
-    pub(crate) fn refuses(&self, caller: Caller, permission: Permission, path: &Path) -> bool {
+    pub(crate) fn refuses(&self, caller: CallerId, permission: Permission, path: &Path) -> bool {
         self.mode == AccessMode::On && !self.allows(caller, permission, path)
     }
 
-    pub(crate) fn refuses_watch(&self, caller: Caller, path: &Path) -> bool {
+    pub(crate) fn refuses_watch(&self, caller: CallerId, path: &Path) -> bool {
         self.refuses(caller, Permission::Read, path)
             || self.refuses(caller, Permission::Watch, path)
     }
 
-    pub(crate) fn bypasses_acls(&self, caller: Caller) -> bool {
-        caller != Caller::Process && self.is_admin(caller)
+    pub(crate) fn bypasses_acls(&self, caller: CallerId) -> bool {
+        caller != CallerId::Process && self.is_admin(caller)
     }
 
-    fn is_user(&self, caller: Caller) -> bool {
-        self.is_admin(caller) || self.users.values().any(|user| caller == Caller::User(user.id))
+    fn is_user(&self, caller: CallerId) -> bool {
+        self.is_admin(caller) || self.users.values().any(|user| caller == CallerId::User(user.id))
     }
 
     /// True if the caller may do nothing, not even open a session.
-    pub(crate) fn refuses_caller(&self, caller: Caller) -> bool {
+    pub(crate) fn refuses_caller(&self, caller: CallerId) -> bool {
         self.mode == AccessMode::On && !self.is_user(caller)
     }
 
-    pub(crate) fn refuses_session(&self, caller: Caller, session: SessionId) -> bool {
+    pub(crate) fn refuses_session(&self, caller: CallerId, session: SessionId) -> bool {
         let needs_claim = !self.session_owners.contains_key(&session) && !self.is_admin(caller);
         self.mode == AccessMode::On && (needs_claim || !self.allows_takeover(caller, session))
     }
 
     /// True if the caller may use a session after it has proven the secret, whatever the mode is.
-    pub(super) fn allows_takeover(&self, caller: Caller, session: SessionId) -> bool {
+    pub(super) fn allows_takeover(&self, caller: CallerId, session: SessionId) -> bool {
         let is_foreign = self.session_owners.get(&session).is_some_and(|owner| *owner != caller);
         self.is_user(caller) && (!is_foreign || self.is_admin(caller))
     }
 
-    pub(super) fn refuses_takeover(&self, caller: Caller, session: SessionId) -> bool {
+    pub(super) fn refuses_takeover(&self, caller: CallerId, session: SessionId) -> bool {
         self.mode == AccessMode::On && !self.allows_takeover(caller, session)
     }
 
     /// The state after an admin's command at the revision `at`. `None` if the command must fail.
     pub(super) fn after(
         &self,
-        caller: Caller,
+        caller: CallerId,
         command: &AccessCommand,
         at: Revision,
     ) -> Option<Self> {
@@ -170,7 +171,7 @@ impl AccessState {
         let has_succeeded = match command {
             AccessCommand::SetMode(mode) => {
                 next.mode = *mode;
-                *mode != AccessMode::On || matches!(caller, Caller::Admin | Caller::Process)
+                *mode != AccessMode::On || matches!(caller, CallerId::Admin | CallerId::Process)
             }
             AccessCommand::AddRole { role, grants } => {
                 next.roles.insert(role.clone(), grants.iter().cloned().collect()).is_none()
@@ -245,7 +246,7 @@ impl AccessState {
 #[derive(Clone, Copy)]
 pub(crate) struct CallerRoles<'a> {
     state: &'a AccessState,
-    caller: Caller,
+    caller: CallerId,
 }
 
 impl CallerRoles<'_> {

@@ -10,7 +10,7 @@ use crate::model::net::pipe::{Packet, client_of};
 use crate::plan::bandwidth::transfer_micros;
 use crate::violation::{CheckResult, Violation, ensure};
 use crate::world::World;
-use zabkeeper_core::api::{Caller, Command, Effect, Query, Response, Txn, TxnResult};
+use zabkeeper_core::api::{CallerId, Command, Effect, Query, Response, Txn, TxnResult};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Input, Request};
@@ -287,7 +287,7 @@ fn is_barrier(request: &Request<Query>) -> bool {
         if matches!(query.split_caller().1, Query::Sessions { limit: 0, .. }))
 }
 
-fn caller_of(request: &Request<Query>) -> Caller {
+fn caller_of(request: &Request<Query>) -> CallerId {
     match request {
         Request::Write(body) => {
             Command::decode(body).map(|it| it.split_caller().0).unwrap_or_default()

@@ -22,7 +22,7 @@ fn pipelined_requests_wait_for_the_lookup_of_a_new_token() {
     let [authenticated, written] = harness.replies(conn).try_into().unwrap();
     let Response::Access(authenticated) = response(authenticated) else { panic!() };
     let AccessResponse::Authenticated(found) = *authenticated else { panic!() };
-    assert_eq!(found.caller, Caller::User(UserId(Revision::new(4))));
+    assert_eq!(found.caller, CallerId::User(UserId(Revision::new(4))));
     assert!(is_written(&written));
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::api::{
-    ACCESS_FEATURE_LEVEL, AccessCommand, AccessMode, AccessName, AccessResponse, Caller, Grant,
+    ACCESS_FEATURE_LEVEL, AccessCommand, AccessMode, AccessName, AccessResponse, CallerId, Grant,
     Permission, VerifiedIdentity,
 };
 use crate::replica::application::Application;
@@ -107,7 +107,7 @@ impl AccessHarness {
 
     /// Applies a command that another node has received.
     fn apply_as_admin(&mut self, command: Command) -> Response {
-        self.apply(&Command::AsCaller(Caller::Admin, Box::new(command)).encode())
+        self.apply(&Command::AsCaller(CallerId::Admin, Box::new(command)).encode())
     }
 
     #[track_caller]

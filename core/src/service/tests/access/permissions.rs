@@ -54,8 +54,8 @@ fn only_the_certificate_of_admin_or_the_process_turns_access_on() {
     response(harness.call(admin, turn_on()));
     response(harness.call_locally(turn_on()));
     let events = harness.node.service.take_audit_events();
-    let authors: Vec<Caller> = events.iter().map(|event| event.actor.caller).collect();
-    assert_eq!(authors, [Caller::Admin, Caller::Process]);
+    let authors: Vec<CallerId> = events.iter().map(|event| event.actor.caller).collect();
+    assert_eq!(authors, [CallerId::Admin, CallerId::Process]);
     let changed = AuditKind::Changed { description: "set access on".into(), is_confirmed: true };
     assert!(events.iter().all(|event| event.kind == changed));
 }
@@ -70,9 +70,9 @@ fn clients_cannot_name_their_caller() {
     for op in [
         Op::Write(Command::WithCredential(credential, Box::new(set_key("a")))),
         read(Query::WithCredential(credential, Box::new(Query::Get { path: path("a") }))),
-        Op::Write(Command::AsCaller(Caller::Admin, Box::new(set_key("b")))),
+        Op::Write(Command::AsCaller(CallerId::Admin, Box::new(set_key("b")))),
         Op::Write(Command::Expiry(Txn::default())),
-        read(Query::AsCaller(Caller::Admin, Box::new(Query::Get { path: path("b") }))),
+        read(Query::AsCaller(CallerId::Admin, Box::new(Query::Get { path: path("b") }))),
         read(Query::Access(Box::new(AccessQuery::Identify(VerifiedIdentity::Admin)))),
     ] {
         assert!(matches!(harness.call(conn, op.clone()), RequestResult::Invalid(_)));

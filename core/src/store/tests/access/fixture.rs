@@ -2,7 +2,7 @@
 
 use crate::api::{
     ACCESS_FEATURE_LEVEL, AccessCommand, AccessDenial, AccessError, AccessMode, AccessName,
-    AccessResponse, Attachment, Caller, Command, Grant, Permission, Query, Response, Secret,
+    AccessResponse, Attachment, CallerId, Command, Grant, Permission, Query, Response, Secret,
     SessionCommand, SessionSeq, VerifiedIdentity, ZkCommand,
 };
 use crate::replica::LoadError;
@@ -36,9 +36,9 @@ pub(super) fn access(command: AccessCommand) -> Command {
     Command::Access(Box::new(command))
 }
 
-pub(super) fn sent_by(caller: Caller, command: Command) -> Command {
+pub(super) fn sent_by(caller: CallerId, command: Command) -> Command {
     match caller {
-        Caller::Anonymous => command,
+        CallerId::Anonymous => command,
         caller => Command::AsCaller(caller, Box::new(command)),
     }
 }
@@ -71,16 +71,16 @@ impl TreeFixture {
         fixture
     }
 
-    pub(super) fn apply_as(&mut self, caller: Caller, command: Command) -> Response {
+    pub(super) fn apply_as(&mut self, caller: CallerId, command: Command) -> Response {
         self.apply(&sent_by(caller, command))
     }
 
-    pub(super) fn query_as(&self, caller: Caller, query: Query) -> Response {
+    pub(super) fn query_as(&self, caller: CallerId, query: Query) -> Response {
         self.tree.query(&Query::AsCaller(caller, Box::new(query)))
     }
 
     pub(super) fn administer(&mut self, command: AccessCommand) -> Result<(), AccessError> {
-        match self.apply_as(Caller::Admin, access(command)) {
+        match self.apply_as(CallerId::Admin, access(command)) {
             Response::Access(response) => match *response {
                 AccessResponse::Changed => Ok(()),
                 AccessResponse::Failed(error) => Err(error),
@@ -95,17 +95,17 @@ impl TreeFixture {
     }
 
     /// Adds a user with a role of the same name.
-    pub(super) fn add_user(&mut self, user: &str, grants: Vec<Grant>) -> Caller {
+    pub(super) fn add_user(&mut self, user: &str, grants: Vec<Grant>) -> CallerId {
         self.administer(AccessCommand::AddRole { role: name(user), grants }).unwrap();
         self.administer(new_user(user, &[user])).unwrap();
         self.caller_named(user)
     }
 
-    pub(super) fn caller_named(&self, user: &str) -> Caller {
+    pub(super) fn caller_named(&self, user: &str) -> CallerId {
         self.tree.access().authenticate(&VerifiedIdentity::UserName(name(user))).unwrap().caller
     }
 
-    pub(super) fn open_as(&mut self, caller: Caller, open: Command) -> Attachment {
+    pub(super) fn open_as(&mut self, caller: CallerId, open: Command) -> Attachment {
         match self.apply_as(caller, open) {
             Response::Session(Ok(info)) => info.attachment,
             other => panic!("{other:?}"),

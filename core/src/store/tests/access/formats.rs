@@ -4,8 +4,8 @@ use super::fixture::{
     access, grant, name, new_user, open_native, open_zookeeper, sent_by, sequenced,
 };
 use crate::api::{
-    AccessCommand, AccessMode, Attachment, Caller, Command, Credential, Permission, SessionCommand,
-    TokenDigest, UserId,
+    AccessCommand, AccessMode, Attachment, CallerId, Command, Credential, Permission,
+    SessionCommand, TokenDigest, UserId,
 };
 use crate::replica::LoadError;
 use crate::replica::application::Application;
@@ -20,12 +20,12 @@ use alloc::vec;
 use alloc::vec::Vec;
 use proptest::prelude::*;
 
-/// Commands that cover every caller, every change of users and roles, and each result that a session
-/// stores for them. They are applied at the revisions 1, 2, 3 and so on.
+/// Commands that cover every caller, every change of users and roles, and each result that a
+/// session stores for them. They are applied at the revisions 1, 2, 3 and so on.
 pub(in crate::store::tests) fn commands_with_users() -> Vec<Command> {
     let user = || name("alice");
     let role = || name("app");
-    let alice = Caller::User(UserId(Revision::new(3)));
+    let alice = CallerId::User(UserId(Revision::new(3)));
     let session = Attachment { session: SessionId::new(1), since: Revision::new(1) };
     let grants =
         [Permission::Read, Permission::Write, Permission::Watch].map(|it| grant(it, "a/b"));
@@ -56,7 +56,7 @@ pub(in crate::store::tests) fn commands_with_users() -> Vec<Command> {
         AccessCommand::SetMode(AccessMode::On),
     ];
     let mut commands = vec![open_native(SECRET)];
-    commands.extend(changes.map(|change| sent_by(Caller::Admin, access(change))));
+    commands.extend(changes.map(|change| sent_by(CallerId::Admin, access(change))));
     let add_carol = |sequence| sequenced(session, sequence, access(new_user("carol", &[])));
     commands.extend([
         sent_by(
@@ -64,9 +64,9 @@ pub(in crate::store::tests) fn commands_with_users() -> Vec<Command> {
             Command::Session(SessionCommand::Claim { attachment: session, secret: SECRET }),
         ),
         sent_by(alice, add_carol(1)),
-        sent_by(Caller::Admin, add_carol(2)),
-        sent_by(Caller::Process, add_carol(3)),
-        sent_by(Caller::Node, set("a", "v")),
+        sent_by(CallerId::Admin, add_carol(2)),
+        sent_by(CallerId::Process, add_carol(3)),
+        sent_by(CallerId::Node, set("a", "v")),
         sent_by(alice, open_zookeeper(SECRET)),
     ]);
     let user = UserId(Revision::new(3));
@@ -157,7 +157,7 @@ fn below_the_feature_level_callers_leave_no_trace() {
     let mut with_callers = TreeFixture::new();
     let mut without_callers = TreeFixture::new();
     for command in [open_native(SECRET), access(new_user("alice", &[]))] {
-        with_callers.apply_as(Caller::Admin, command.clone());
+        with_callers.apply_as(CallerId::Admin, command.clone());
         without_callers.apply(&command);
     }
     assert_eq!(with_callers.tree, without_callers.tree);

@@ -10,7 +10,7 @@ use super::fixture::{
 };
 use super::strategies::{self, NEXT_SEQUENCE, NUMBERED_NAME, Sessions};
 use crate::api::{
-    AccessCommand, AccessDenial, AccessMode, Acl, Attachment, Caller, Command, Effect, Grant,
+    AccessCommand, AccessDenial, AccessMode, Acl, Attachment, CallerId, Command, Effect, Grant,
     KeyValue, Owner, Path, Permission, Query, Response, Secret, SessionError, Stat, Txn, Watch,
     WatchStatus,
 };
@@ -44,7 +44,7 @@ enum Action {
 
 pub(super) struct InitialState {
     fixture: TreeFixture,
-    user: Caller,
+    user: CallerId,
     pub(super) sessions: Sessions,
 }
 
@@ -57,7 +57,7 @@ pub(super) fn initial_state(grants: Vec<Grant>) -> InitialState {
     let mut foreign = Vec::new();
     let unknown_secret = Secret::new([8; 16]);
     for (owner, secret) in
-        [(bob, SECRET), (predecessor, SECRET), (Caller::Anonymous, unknown_secret)]
+        [(bob, SECRET), (predecessor, SECRET), (CallerId::Anonymous, unknown_secret)]
     {
         let native = fixture.open_as(owner, open_native(secret));
         fixture.apply_as(owner, sequenced(native, 1, Command::Txn(Txn::default())));
@@ -104,7 +104,7 @@ fn numbered(fixture: &TreeFixture, mut command: Command) -> Command {
     if let Command::Sequenced(seq, _) = &mut command
         && seq.sequence == NEXT_SEQUENCE
     {
-        seq.sequence = match fixture.query_as(Caller::Admin, Query::Session(seq.attachment)) {
+        seq.sequence = match fixture.query_as(CallerId::Admin, Query::Session(seq.attachment)) {
             Response::Session(Ok(info)) => info.last + 1,
             _ => 1,
         };
@@ -112,7 +112,11 @@ fn numbered(fixture: &TreeFixture, mut command: Command) -> Command {
     command
 }
 
-fn apply(fixture: &mut TreeFixture, caller: Caller, command: Command) -> (Response, Arc<[Effect]>) {
+fn apply(
+    fixture: &mut TreeFixture,
+    caller: CallerId,
+    command: Command,
+) -> (Response, Arc<[Effect]>) {
     let response = fixture.apply_as(caller, command);
     (response, fixture.tree.drain_effects().collect())
 }
@@ -126,7 +130,7 @@ fn all_keys(fixture: &TreeFixture) -> Vec<(KeyValue, Acl)> {
 
 /// The user, and what it may do. Shares no code with the checks of the store.
 struct Subject {
-    caller: Caller,
+    caller: CallerId,
     grants: Vec<Grant>,
     foreign_sessions: Vec<Attachment>,
 }
@@ -335,8 +339,8 @@ fn check_isolation((grants, actions): (Vec<Grant>, Vec<Action>)) -> TestCaseResu
             }
             Action::Change(first, second) => {
                 let [mut a, mut b] = stores.clone();
-                let (_, effects_a) = apply(&mut a, Caller::Admin, numbered(&stores[0], first));
-                let (_, effects_b) = apply(&mut b, Caller::Admin, numbered(&stores[1], second));
+                let (_, effects_a) = apply(&mut a, CallerId::Admin, numbered(&stores[0], first));
+                let (_, effects_b) = apply(&mut b, CallerId::Admin, numbered(&stores[1], second));
                 if subject.knowledge(&a, &effects_a) == subject.knowledge(&b, &effects_b) {
                     stores = [a, b];
                     for watch in &watches {

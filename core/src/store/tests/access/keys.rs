@@ -2,7 +2,7 @@
 
 use super::fixture::{grant, name, open_native, open_zookeeper, sent_by, sequenced, split_audit};
 use crate::api::{
-    AccessCommand, AccessDenial, AccessMode, Acl, AclEntry, Caller, Command, CommandError,
+    AccessCommand, AccessDenial, AccessMode, Acl, AclEntry, CallerId, Command, CommandError,
     CreateMode, ParentPolicy, Permission, Permissions, Query, Response, Step, Txn, ZkCommand,
     ZkError, ZkId, ZkIds, ZkOp, ZkOpFailure, ZkQuery, ZkRead, ZkResponse, ZkWatch, ZkWatchKind,
 };
@@ -14,7 +14,7 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-fn with_user(grants: &[(Permission, &str)]) -> (TreeFixture, Caller) {
+fn with_user(grants: &[(Permission, &str)]) -> (TreeFixture, CallerId) {
     let mut fixture = TreeFixture::at_access_level();
     let grants = grants.iter().map(|(permission, prefix)| grant(*permission, prefix)).collect();
     let user = fixture.add_user("alice", grants);
@@ -64,18 +64,20 @@ fn a_parent_outside_the_grants_does_not_reveal_why_it_can_have_no_child() {
     assert_eq!(create(&mut fixture, ParentPolicy::Make), denied);
     assert_eq!(create(&mut fixture, ParentPolicy::Need), denied);
     let mut ephemeral = fixture.clone();
-    let session = ephemeral.open_as(Caller::Admin, open_native(SECRET));
-    ephemeral
-        .apply_as(Caller::Admin, sequenced(session, 1, txn(vec![add("p", CreateMode::Ephemeral)])));
+    let session = ephemeral.open_as(CallerId::Admin, open_native(SECRET));
+    ephemeral.apply_as(
+        CallerId::Admin,
+        sequenced(session, 1, txn(vec![add("p", CreateMode::Ephemeral)])),
+    );
     assert_eq!((create(&mut ephemeral, ParentPolicy::Need), ephemeral.tree.len()), (denied, 2));
-    fixture.apply_as(Caller::Admin, set("p", ""));
+    fixture.apply_as(CallerId::Admin, set("p", ""));
     assert_eq!(create(&mut fixture, ParentPolicy::Need), None);
 }
 
 #[test]
 fn a_sequential_key_needs_a_grant_for_its_name() {
     let (mut fixture, user) = with_user(&[(Permission::Write, "q/n0000000000")]);
-    fixture.apply_as(Caller::Admin, set("q", ""));
+    fixture.apply_as(CallerId::Admin, set("q", ""));
     let mut create = || split_audit(fixture.apply_as(user, txn(vec![add_sequential("q", "n")]))).0;
     assert_eq!(create(), None);
     assert_eq!(create().unwrap().path, path("q/n0000000001"));
@@ -84,7 +86,7 @@ fn a_sequential_key_needs_a_grant_for_its_name() {
 #[test]
 fn expiry_needs_no_permission() {
     let (mut fixture, _) = with_user(&[]);
-    fixture.apply_as(Caller::Admin, set("a", ""));
+    fixture.apply_as(CallerId::Admin, set("a", ""));
     let then = vec![Step::Delete { path: path("a"), recursive: false }];
     fixture.apply(&Command::Expiry(Txn { then, ..Txn::default() }));
     assert!(fixture.tree.is_empty());
@@ -93,18 +95,18 @@ fn expiry_needs_no_permission() {
 #[test]
 fn admins_bypass_acls_only_on_the_native_port() {
     let (mut fixture, user_with_admin_role) = with_user(&[(Permission::Admin, "")]);
-    fixture.apply_as(Caller::Admin, set("a", ""));
-    let session = fixture.open_as(Caller::Admin, open_zookeeper(SECRET));
+    fixture.apply_as(CallerId::Admin, set("a", ""));
+    let session = fixture.open_as(CallerId::Admin, open_zookeeper(SECRET));
     let acl = Acl::new(vec![AclEntry { permissions: Permissions::READ, id: ZkId::anyone() }]);
     let mut set_acl = |sequence| {
         let ops = vec![ZkOp::SetAcl { path: path("a"), acl: acl.clone(), version: -1 }];
         let write = Command::ZooKeeper(ZkCommand::Write { ids: ZkIds::default(), ops });
-        fixture.apply_as(Caller::Admin, sequenced(session, sequence, write))
+        fixture.apply_as(CallerId::Admin, sequenced(session, sequence, write))
     };
     assert!(matches!(set_acl(1), Response::ZooKeeper(ZkResponse::Written(Ok(_)))));
     let failure = ZkOpFailure { index: 0, error: ZkError::NoAuth };
     assert_eq!(set_acl(2), Response::ZooKeeper(ZkResponse::Written(Err(failure))));
-    let errors = [Caller::Admin, user_with_admin_role, Caller::Process]
+    let errors = [CallerId::Admin, user_with_admin_role, CallerId::Process]
         .map(|caller| fixture.apply_as(caller, set("a", "1")).command_error());
     assert_eq!(errors, [None, None, Some(CommandError::PermissionDenied)]);
 }

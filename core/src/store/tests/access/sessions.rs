@@ -5,8 +5,8 @@ use super::fixture::{
     sequenced, split_audit,
 };
 use crate::api::{
-    AccessCommand, AccessMode, AccessResponse, Attachment, Caller, Command, CreateMode, Permission,
-    Query, Response, Secret, SessionCommand, SessionError, ZkCommand, ZkIds,
+    AccessCommand, AccessMode, AccessResponse, Attachment, CallerId, Command, CreateMode,
+    Permission, Query, Response, Secret, SessionCommand, SessionError, ZkCommand, ZkIds,
 };
 use crate::replica::application::Application;
 use crate::store::tests::fixture::{SECRET, TreeFixture, add, txn};
@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 
 const DENIED: Response = Response::Session(Err(SessionError::Denied));
 
-fn with_two_users() -> (TreeFixture, Caller, Caller) {
+fn with_two_users() -> (TreeFixture, CallerId, CallerId) {
     let mut fixture = TreeFixture::at_access_level();
     let alice = fixture.add_user("alice", vec![grant(Permission::Write, "")]);
     let bob = fixture.add_user("bob", vec![grant(Permission::Write, "")]);
@@ -34,7 +34,7 @@ const fn claim(attachment: Attachment, secret: Secret) -> Command {
 #[test]
 fn a_session_without_a_user_survives_the_migration() {
     let (mut fixture, alice, bob) = with_two_users();
-    let session = fixture.open_as(Caller::Anonymous, open_native(SECRET));
+    let session = fixture.open_as(CallerId::Anonymous, open_native(SECRET));
     let lock = sequenced(session, 1, txn(vec![add("lock", CreateMode::Ephemeral)]));
     let locked = fixture.apply(&lock);
     fixture.set_mode(AccessMode::LogOnly);
@@ -62,7 +62,7 @@ fn a_session_without_a_user_survives_the_migration() {
 #[test]
 fn a_delayed_claim_does_not_take_a_session_from_a_later_client() {
     let (mut fixture, alice, bob) = with_two_users();
-    let old = fixture.open_as(Caller::Anonymous, open_native(SECRET));
+    let old = fixture.open_as(CallerId::Anonymous, open_native(SECRET));
     let attach = SessionCommand::Attach {
         session: old.session,
         secret: SECRET,
@@ -80,7 +80,7 @@ fn a_delayed_claim_does_not_take_a_session_from_a_later_client() {
 #[test]
 fn a_zookeeper_client_claims_its_session_by_resuming_it() {
     let (mut fixture, alice, _) = with_two_users();
-    let old = fixture.open_as(Caller::Anonymous, open_zookeeper(SECRET));
+    let old = fixture.open_as(CallerId::Anonymous, open_zookeeper(SECRET));
     fixture.set_mode(AccessMode::On);
     let write = |attachment| {
         sequenced(
@@ -124,7 +124,7 @@ fn the_secret_lets_another_user_resume_only_a_zookeeper_session() {
         (bob, attach(native)),
         (bob, attach(zookeeper)),
         (bob, resume(zookeeper, Secret::new([0xee; 16]))),
-        (Caller::Anonymous, resume(zookeeper, SECRET)),
+        (CallerId::Anonymous, resume(zookeeper, SECRET)),
     ] {
         let (_, response) = split_audit(fixture.apply_as(caller, command));
         assert_eq!(response, Response::Session(Err(SessionError::Denied)));
@@ -140,15 +140,15 @@ fn only_users_open_sessions_and_only_admins_end_those_of_deleted_users() {
     fixture.set_mode(AccessMode::On);
     let session = fixture.open_as(alice, open_native(SECRET));
     fixture.administer(AccessCommand::DeleteUser { user: name("alice") }).unwrap();
-    for caller in [Caller::Anonymous, Caller::Node, alice] {
+    for caller in [CallerId::Anonymous, CallerId::Node, alice] {
         assert!(!fixture.tree.access().may_use_session(caller, session.session));
         for open in [open_native(SECRET), open_zookeeper(SECRET)] {
             assert_eq!(split_audit(fixture.apply_as(caller, open)).1, Response::PermissionDenied);
         }
     }
-    fixture.open_as(Caller::Admin, Command::Session(SessionCommand::End(session)));
+    fixture.open_as(CallerId::Admin, Command::Session(SessionCommand::End(session)));
     assert_eq!(fixture.tree.session_count(), 0);
-    assert_eq!(fixture.tree.access().session_owner(session.session), Caller::Anonymous);
+    assert_eq!(fixture.tree.access().session_owner(session.session), CallerId::Anonymous);
 }
 
 #[test]
@@ -159,8 +159,8 @@ fn stored_results_contain_no_audit_record() {
     assert!(matches!(fixture.apply_as(alice, add_user(1)), Response::Audited(_)));
     assert_eq!(fixture.apply_as(alice, add_user(1)), Response::PermissionDenied);
     let changed = Response::Access(Box::new(AccessResponse::Changed));
-    assert_eq!(fixture.apply_as(Caller::Admin, add_user(2)), changed);
-    assert_eq!(fixture.apply_as(Caller::Admin, add_user(2)), changed, "executed once");
+    assert_eq!(fixture.apply_as(CallerId::Admin, add_user(2)), changed);
+    assert_eq!(fixture.apply_as(CallerId::Admin, add_user(2)), changed, "executed once");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn copies_of_a_command_from_different_callers_are_not_merged() {
 #[test]
 fn an_unanswered_open_is_undone_by_its_caller() {
     let (mut fixture, alice, _) = with_two_users();
-    for (mode, caller) in [(AccessMode::On, alice), (AccessMode::LogOnly, Caller::Anonymous)] {
+    for (mode, caller) in [(AccessMode::On, alice), (AccessMode::LogOnly, CallerId::Anonymous)] {
         fixture.set_mode(mode);
         let open = sent_by(caller, open_native(SECRET));
         assert!(Store::needs_undo_if_unanswered(&open.encode()));
@@ -195,7 +195,7 @@ fn without_a_caller_the_undo_of_an_open_is_readable_by_older_releases() {
 #[test]
 fn a_session_expires_although_access_is_turned_on_while_its_end_is_proposed() {
     let mut fixture = TreeFixture::at_access_level();
-    let session = fixture.open_as(Caller::Anonymous, open_native(SECRET));
+    let session = fixture.open_as(CallerId::Anonymous, open_native(SECRET));
     let mut expiry = ExpiryState::default();
     let mut keepalives = Keepalives::default();
     let mut millis = 0;
@@ -217,7 +217,7 @@ fn a_session_expires_although_access_is_turned_on_while_its_end_is_proposed() {
     assert_eq!(run_leader(&fixture.tree), core::slice::from_ref(&end));
     fixture.set_mode(AccessMode::On);
     assert_eq!(split_audit(fixture.apply(&end)).1, DENIED);
-    let end = sent_by(Caller::Process, end);
+    let end = sent_by(CallerId::Process, end);
     assert_eq!(run_leader(&fixture.tree), core::slice::from_ref(&end));
     fixture.apply(&end);
     assert_eq!(fixture.tree.session_count(), 0);

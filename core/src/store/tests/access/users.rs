@@ -2,7 +2,7 @@
 
 use super::fixture::{access, grant, name, new_user, sent_by, split_audit};
 use crate::api::{
-    AccessCommand, AccessError, AccessMode, AccessName, AccessQuery, AccessResponse, Caller,
+    AccessCommand, AccessError, AccessMode, AccessName, AccessQuery, AccessResponse, CallerId,
     Permission, Query, Response, RoleInfo, TokenDigest, VerifiedIdentity,
 };
 use crate::replica::application::Application;
@@ -50,7 +50,7 @@ fn with_two_users() -> TreeFixture {
     fixture
 }
 
-fn answer(fixture: &TreeFixture, caller: Caller, query: AccessQuery) -> Option<AccessResponse> {
+fn answer(fixture: &TreeFixture, caller: CallerId, query: AccessQuery) -> Option<AccessResponse> {
     match split_audit(fixture.query_as(caller, Query::Access(Box::new(query)))) {
         (None, Response::Access(response)) => Some(*response),
         (Some(_), Response::PermissionDenied) => None,
@@ -76,9 +76,9 @@ fn credentials_identify_exactly_one_user() {
         (token(3), unknown),
         (names(&["x", "a"]), alice),
         (names(&["a", "b"]), unknown),
-        (names(&["x", "*.a"]), Ok(Caller::Anonymous)),
-        (VerifiedIdentity::UserName(name("carol")), Ok(Caller::Anonymous)),
-        (VerifiedIdentity::UserName(name("admin")), Ok(Caller::Admin)),
+        (names(&["x", "*.a"]), Ok(CallerId::Anonymous)),
+        (VerifiedIdentity::UserName(name("carol")), Ok(CallerId::Anonymous)),
+        (VerifiedIdentity::UserName(name("admin")), Ok(CallerId::Admin)),
     ] {
         assert_eq!(identify(&fixture, identity.clone()), expected, "{identity:?}");
     }
@@ -87,7 +87,7 @@ fn credentials_identify_exactly_one_user() {
     assert_eq!([1, 2].map(|byte| identify(&fixture, token(byte))), [unknown, bob]);
     fixture.administer(AccessCommand::DeleteUser { user: name("bob") }).unwrap();
     assert_eq!(identify(&fixture, token(2)), unknown);
-    assert_eq!(identify(&fixture, names(&["b"])), Ok(Caller::Anonymous));
+    assert_eq!(identify(&fixture, names(&["b"])), Ok(CallerId::Anonymous));
     assert!(!fixture.tree.access().is_admin(bob.unwrap()));
 }
 
@@ -140,7 +140,7 @@ fn only_admins_manage_access_in_every_mode() {
     for mode in [AccessMode::Off, AccessMode::LogOnly, AccessMode::On] {
         fixture.set_mode(mode);
         assert_eq!(fixture.tree.access().version().get(), fixture.applied_revision);
-        for caller in [Caller::Anonymous, Caller::Node, fixture.caller_named("alice")] {
+        for caller in [CallerId::Anonymous, CallerId::Node, fixture.caller_named("alice")] {
             let (denial, response) =
                 split_audit(fixture.apply_as(caller, access(new_user("eve", &[]))));
             assert_eq!(response, Response::PermissionDenied);
@@ -187,7 +187,7 @@ fn permissions_can_be_taken_away_on_a_full_node() {
     let fixture = with_two_users();
     let user = || name("alice");
     let needs_space = |command| {
-        let bytes = sent_by(Caller::Admin, access(command)).encode();
+        let bytes = sent_by(CallerId::Admin, access(command)).encode();
         [fixture.tree.may_grow(&bytes), fixture.tree.writes_data(&bytes)]
     };
     for command in [
@@ -259,7 +259,7 @@ fn pages_of_large_roles_are_small_and_complete() {
     }
     let page = |from: usize, limit| match answer(
         &fixture,
-        Caller::Admin,
+        CallerId::Admin,
         AccessQuery::Roles { from: Some(names[from].clone()), limit },
     ) {
         Some(AccessResponse::Roles { roles, has_more }) => {

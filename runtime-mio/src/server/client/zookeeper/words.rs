@@ -6,7 +6,7 @@ use crate::metrics::Counter;
 use crate::server::client::sockets::{ClientSocket, ClientSockets};
 use crate::server::context::Context;
 use std::time::Duration;
-use zabkeeper_core::api::{Caller, Path, Query, Response, ZkWatchCounts};
+use zabkeeper_core::api::{CallerId, Path, Query, Response, ZkWatchCounts};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::SessionId;
 use zabkeeper_zookeeper::words::{
@@ -91,7 +91,7 @@ impl WordSource for NodeFacts<'_> {
         let read_page = |after| {
             let query = Query::Sessions { after, limit: SESSIONS_PER_PAGE };
             // The service has checked the permission for the word.
-            let query = Query::AsCaller(Caller::Process, Box::new(query));
+            let query = Query::AsCaller(CallerId::Process, Box::new(query));
             match self.cx.replica.app().query(&query) {
                 Response::Sessions { sessions, .. } => Some(sessions),
                 _ => None,
