@@ -1,8 +1,9 @@
 //! Seeds with TLS, users and roles. None contains a private key or a token that is valid anywhere.
 
 use zabkeeper_core::api::{
-    AccessCommand, AccessMode, AccessName, AccessQuery, Attachment, CallerId, Command, Grant, Op,
-    Path, Permission, Query, Secret, SessionCommand, SessionSeq, Token, TokenDigest, UserId,
+    AccessCommand, AccessMode, AccessName, AccessQuery, Attachment, CallerId, Command, Credential,
+    Grant, Op, Path, Permission, Query, Secret, SessionCommand, SessionSeq, Token, TokenDigest,
+    UserId,
 };
 use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
 
@@ -43,7 +44,8 @@ const ATTACHMENT: Attachment = Attachment { session: SessionId::new(4), since: R
 /// Logs whose commands all succeed. The first leaves a user with a session in the state.
 pub(crate) fn command_logs() -> [Vec<Command>; 2] {
     let as_admin = |command| Command::AsCaller(CallerId::Admin, Box::new(command));
-    let as_user = |it| Command::AsCaller(CallerId::User(UserId(Revision::new(2))), Box::new(it));
+    let token = Credential::Token { user: UserId(Revision::new(2)), token_id: Revision::new(2) };
+    let as_user = |command| Command::WithCredential(token, Box::new(command));
     let changes: Vec<Command> = access_commands().into_iter().map(as_admin).collect();
     let set = Command::Set { path: path("a/b"), value: b"v".as_slice().into() };
     let seq = SessionSeq { attachment: ATTACHMENT, sequence: 1, first_unacked: 1 };
