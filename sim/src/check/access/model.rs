@@ -6,7 +6,6 @@
 //! - AccessChange (94): only an admin changes users, roles or the mode, and by the model's rules.
 
 use super::keys::AttributedCommand;
-use super::reads::is_revocation_notice;
 use super::state::AccessState;
 use super::{ADMIN_INVARIANT, CALLER_INVARIANT, SESSION_INVARIANT, keys};
 use crate::check::sessions::{AppliedEntry, SessionChecker, to_session_command};
@@ -15,8 +14,8 @@ use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, Violation, ensure};
 use std::ops::RangeInclusive;
 use zabkeeper_core::api::{
-    AccessCommand, AccessResponse, CallerId, Command, Response, SessionCommand, SessionError,
-    VerifiedIdentity, ZkCommand,
+    AccessCommand, AccessError, AccessResponse, CallerId, Command, Response, SessionCommand,
+    SessionError, VerifiedIdentity, ZkCommand,
 };
 use zabkeeper_core::types::{Revision, SessionId};
 
@@ -208,4 +207,10 @@ fn check_session_refused(caller: CallerId, applied: &AppliedEntry<'_>) -> CheckR
         applied.response
     );
     Ok(())
+}
+
+/// The store's response to a request whose credential was revoked.
+pub(super) fn is_revocation_notice(response: &Response) -> bool {
+    matches!(response, Response::Access(response)
+        if **response == AccessResponse::Failed(AccessError::UnknownCredentials))
 }

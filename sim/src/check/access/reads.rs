@@ -1,5 +1,6 @@
 //! The correct responses to the queries of a caller.
 
+use super::model::is_revocation_notice;
 use super::state::AccessState;
 use crate::check::global_log::GlobalLog;
 use crate::variants::unknown_variant;
@@ -80,10 +81,4 @@ fn describes(state: &AccessState, query: &AccessQuery, response: &AccessResponse
 /// A node refuses a keepalive for the session of another user without asking a quorum.
 pub(crate) fn is_refused_keepalive(response: &Response) -> bool {
     *response == Response::Session(Err(SessionError::Denied)) || is_revocation_notice(response)
-}
-
-/// The store's response to a request whose credential was revoked.
-pub(super) fn is_revocation_notice(response: &Response) -> bool {
-    matches!(response, Response::Access(response)
-        if **response == AccessResponse::Failed(AccessError::UnknownCredentials))
 }
