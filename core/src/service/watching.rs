@@ -125,11 +125,7 @@ impl Service {
 
     /// Reports the outstanding changes of a watch until the send buffer of its connection is full.
     /// Returns the size of the reported changes in bytes.
-    pub(super) fn report_changes(
-        &mut self,
-        watcher: WatcherId,
-        transport: &mut impl Transport,
-    ) -> usize {
+    fn report_changes(&mut self, watcher: WatcherId, transport: &mut impl Transport) -> usize {
         let mut reported_bytes = 0;
         while let Some(conn) = self.conns.get_mut(watcher.conn_id)
             && let Some(ReportingTopic { topic_id, is_revoked }) =

@@ -83,8 +83,9 @@ impl Service {
         if refusal.is_some() || policy.is_enforced() && has_lost_caller {
             self.refuse_pending_reads(conn_id, refusal.unwrap_or(Refusal::PermissionDenied));
         }
-        for wire_id in self.revoke_forbidden_watches(conn_id, table) {
-            self.report_changes(WatcherId { conn_id, wire_id }, transport);
+        // One change can end all watches of the node, so they must take turns.
+        for topic_id in self.revoke_forbidden_watches(conn_id, table) {
+            self.fanout.visit_watchers(topic_id, self.applied_revision);
         }
     }
 
@@ -108,7 +109,7 @@ impl Service {
         self.queue_for_writing(conn_id);
     }
 
-    /// Returns the ids of the watches that must report their end.
+    /// Returns the topics of the watches that must report their end.
     fn revoke_forbidden_watches(&mut self, conn_id: ConnId, table: &AccessTable) -> Vec<u64> {
         mutant!(WatchSurvivesRevocation => return Vec::new());
         let Some(conn) = self.conns.get_mut(conn_id) else { return Vec::new() };

@@ -104,16 +104,16 @@ impl ConnWatches {
         }
     }
 
-    /// Marks the forbidden watches, and returns their ids.
+    /// Marks the forbidden watches, and returns their topics.
     pub(crate) fn revoke(&mut self, is_forbidden: impl Fn(&Watch) -> bool) -> Vec<u64> {
-        let mut wire_ids = Vec::new();
-        for (wire_id, active) in &mut self.by_wire_id {
+        let mut topic_ids = Vec::new();
+        for active in self.by_wire_id.values_mut() {
             if is_forbidden(&active.watch) {
                 active.is_revoked = true;
-                wire_ids.push(*wire_id);
+                topic_ids.extend(active.topic_id());
             }
         }
-        wire_ids
+        topic_ids
     }
 
     /// Adds a watch whose id is not in use.

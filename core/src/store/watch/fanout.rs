@@ -272,6 +272,13 @@ impl<T: Copy + Ord> WatchFanout<T> {
         }
     }
 
+    /// Makes [`Self::next_watcher`] return the watches of a topic, even if it has no changes.
+    pub(crate) fn visit_watchers(&mut self, id: u64, revision: Revision) {
+        if let Some(topic) = self.topics.get_mut(&id) {
+            self.pending.begin_round(id, topic, revision);
+        }
+    }
+
     /// Takes the next watches that may have changes to report: at most `max`.
     pub fn next_watchers(&mut self, max: usize) -> Vec<T> {
         core::iter::from_fn(|| self.next_watcher()).take(max).collect()
