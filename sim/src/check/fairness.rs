@@ -4,7 +4,7 @@
 use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use zabkeeper_core::api::{Command, Query, Response, Step};
+use zabkeeper_core::api::{AccessMode, Command, Permission, Query, Response, Step};
 use zabkeeper_core::replica::{ClientRequest, Request};
 use zabkeeper_core::service::Service;
 use zabkeeper_core::store::Store;
@@ -60,12 +60,15 @@ impl LargeDeletions {
     }
 }
 
-/// Number of children of the key that a transaction deletes recursively in its first step.
+/// Number of children of the key that a transaction deletes recursively in its first step. A
+/// transaction that access control refuses deletes nothing.
 fn deleted_child_count(tree: &Store, request: &Request<Query>) -> usize {
     if let Request::Write(body) = request
         && let Ok(command) = Command::decode(body)
-        && let Command::Txn(txn) = command.split_caller().1
+        && let (caller, Command::Txn(txn)) = command.split_caller()
         && let Some(Step::Delete { path, recursive: true }) = txn.then.first()
+        && (tree.access().mode() != AccessMode::On
+            || tree.access().allows(caller, Permission::Write, path))
         && let Response::KeyValue(Some(key)) =
             tree.query_ignoring_acls(&Query::Get { path: path.clone() })
     {
