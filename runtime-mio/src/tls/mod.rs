@@ -38,7 +38,7 @@ pub(crate) use handshake::{
 };
 pub(crate) use node::node_connector;
 pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
-pub(crate) use sniff::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
+pub(crate) use sniff::{LATE_CLIENT_HELLO, UNEXPECTED_CLIENT_HELLO, is_client_hello};
 pub(crate) use trust::{describe_refusal, unix_time};
 
 /// What a connection passes before it reaches the event loop. Public only for fuzzing.

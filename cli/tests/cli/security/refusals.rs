@@ -37,6 +37,7 @@ fn strangers_and_wrong_certificates_are_refused_with_the_reason() {
     let ensemble = ConfiguredEnsemble::start(Some("require"));
     let admin = kv::Client::open(ensemble.options().tls(ensemble.tls("admin"))).unwrap();
     admin.set("/secret", "kept").unwrap();
+    check_late_handshake(&ensemble);
     check_strangers(&ensemble, &ensemble.endpoint(0));
     assert_eq!(admin.get("/secret").unwrap().unwrap().value(), b"kept");
     check_wrong_certificates(&ensemble);
@@ -124,6 +125,23 @@ fn check_wrong_certificates(ensemble: &ConfiguredEnsemble) {
         assert!(error.to_string().contains("our certificate"), "{error}");
         ensemble.wait_for_log(0, &["WARN", "audit: refused the connection from 127.0.0.1", reason]);
     }
+}
+
+/// A reply in plain text would make a client that was paused believe that the node has no TLS.
+fn check_late_handshake(ensemble: &ConfiguredEnsemble) {
+    let endpoint = ensemble.endpoint(0);
+    let mut stream = TcpStream::connect(&endpoint).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    let admin = Connector::from(ensemble.tls("admin"));
+    wait_until("the silent connection counts as plain text", || {
+        let (_, details) = admin.request_details(&endpoint, TEST_TIMEOUT).unwrap();
+        details.tls.is_some_and(|tls| tls.plain_text_clients > 0)
+    });
+    stream.write_all(&TLS_1_2_HELLO.concat()).unwrap();
+    let mut reply = Vec::new();
+    stream.read_to_end(&mut reply).unwrap();
+    assert!(reply.is_empty(), "{reply:?}");
+    ensemble.wait_for_log(0, &["silent for too long before its TLS handshake"]);
 }
 
 fn check_old_protocol(ensemble: &ConfiguredEnsemble) {

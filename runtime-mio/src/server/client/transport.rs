@@ -7,6 +7,7 @@ use super::{latency, operator};
 use crate::metrics::{Counter, Timer};
 use crate::net::ReadStatus;
 use crate::server::context::Context;
+use crate::tls::{LATE_CLIENT_HELLO, is_client_hello};
 use log::Level;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
@@ -211,7 +212,14 @@ impl Transport for ClientTransport<'_> {
 
 /// Prepares a connection for being closed because of invalid input.
 fn reject_input(cx: &mut Context, socket: &mut ClientSocket, invalid: &InvalidInput) {
-    socket.conn.output().extend_from_slice(&invalid.final_reply);
+    let is_late_hello = cx.tls.is_some()
+        && socket.zookeeper_stats.is_none()
+        && is_client_hello(socket.conn.unread()) == Some(true);
+    // A reply would tell the client that this node has no TLS, and the client would give up.
+    if !is_late_hello {
+        socket.conn.output().extend_from_slice(&invalid.final_reply);
+    }
+    let reason = if is_late_hello { LATE_CLIENT_HELLO } else { &invalid.reason };
     // The reply is lost if the socket does not accept it now.
     let _ = socket.conn.write();
     // Discard the input, so that it does not also count as a truncated request.
@@ -220,7 +228,7 @@ fn reject_input(cx: &mut Context, socket: &mut ClientSocket, invalid: &InvalidIn
         stats.has_sent_invalid_packet = true;
     }
     let client_addr = socket.conn.peer();
-    let text = format!("closed the connection of the client {client_addr}: {}", invalid.reason);
+    let text = format!("closed the connection of the client {client_addr}: {reason}");
     cx.telemetry.log_and_count(invalid.counter, Level::Warn, cx.now, &text);
 }
 

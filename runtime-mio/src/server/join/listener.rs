@@ -5,8 +5,8 @@ use crate::event_log::LogRateLimiter;
 use crate::metrics::Counter;
 use crate::net::canonical_addr;
 use crate::tls::{
-    Established, Failure, Handshakes, Lane, NodeTls, Outcome, UNEXPECTED_CLIENT_HELLO,
-    is_client_hello,
+    Established, Failure, Handshakes, LATE_CLIENT_HELLO, Lane, NodeTls, Outcome,
+    UNEXPECTED_CLIENT_HELLO, is_client_hello,
 };
 use log::Level;
 use mio::net::TcpStream;
@@ -72,7 +72,12 @@ impl JoinListener {
                 if connection.serve(status, is_tls_required).is_ok() {
                     self.connections.push_back(connection);
                 } else if is_client_hello(&connection.input) == Some(true) {
-                    let text = format!("closed a client's connection: {UNEXPECTED_CLIENT_HELLO}");
+                    let reason = if self.tls.is_some() {
+                        LATE_CLIENT_HELLO
+                    } else {
+                        UNEXPECTED_CLIENT_HELLO
+                    };
+                    let text = format!("closed a client's connection: {reason}");
                     self.warn(Counter::TlsRefusedProtocol, &text);
                 }
             }

@@ -294,6 +294,7 @@ impl PeerHandler {
                 Err(error) => {
                     let from = peer.conn.peer();
                     let reason = match tls::is_client_hello(peer.conn.unread()) {
+                        Some(true) if cx.tls.is_some() => tls::LATE_CLIENT_HELLO.to_owned(),
                         Some(true) => tls::UNEXPECTED_CLIENT_HELLO.to_owned(),
                         _ => error.to_string(),
                     };
