@@ -180,6 +180,16 @@ fn commands_of_the_page_on_security_work() {
 }
 
 #[test]
+fn commands_of_the_manual_work_with_tls() {
+    let pages =
+        ["recipes", "transactions", "sessions", "watches"].map(|it| format!("docs/{it}.md"));
+    for page in pages.iter().map(String::as_str).chain(["README.md"]) {
+        let commands = parse_commands(&read_document(page));
+        run_commands_against(&DevEnsemble::start(&["--tls"]), &commands);
+    }
+}
+
+#[test]
 fn commands_of_the_readme_work() {
     // `.ci/readme` runs the commands that build the program or need three machines.
     let commands = parse_commands(&read_document("README.md"));
