@@ -11,6 +11,16 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use zabkeeper_proto::frame::{Frame, Kind};
 
+/// The users of a port. Each class has its own queues and limits, so clients cannot delay nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PortClass {
+    /// Other nodes. They are served first. If no file descriptor is free for a node's connection, a
+    /// client is disconnected.
+    Nodes,
+    /// Clients. They are served in the remaining time.
+    Clients,
+}
+
 /// Sends `request` to a message port, and passes the first frame of the reply to `decode`.
 /// `timeout` applies to the name lookup, to each address of the name, and to the reply.
 pub(crate) fn exchange_with_peer<T>(

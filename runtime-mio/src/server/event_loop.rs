@@ -32,10 +32,11 @@ use super::monitoring::loop_timing::LoopPhase;
 use super::node_tls::{self, TlsWatcher};
 use super::peer::handler::PeerHandler;
 use super::port_handler::PortHandler;
-use super::ports::{self, PORT_SPECS, Port, PortClass, PortSpec, handler_specs};
+use super::ports::{self, PORT_SPECS, Port, PortSpec, handler_specs};
 use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage};
 use crate::event_log::halt_level;
 use crate::metrics::Counter;
+use crate::net::PortClass;
 use crate::storage::StorageCommand;
 use crate::tls::Handshakes;
 use mio::Events;
@@ -288,8 +289,10 @@ impl EventLoop {
         for _ in 0..spec.max_accepts_per_iteration {
             match self.listeners.accept(&mut self.cx, spec.port) {
                 AcceptResult::Connection(stream, from) => {
-                    if let (Some(handshakes), Some(lane)) = (&self.cx.handshakes, spec.tls_lane) {
-                        handshakes.accept(lane, stream, from);
+                    if let Some(handshakes) = &self.cx.handshakes
+                        && spec.accepts_tls
+                    {
+                        handshakes.accept(spec.class, stream, from);
                         continue;
                     }
                     self.handlers.for_port(spec.port).accept(&mut self.cx, spec.port, stream, from);

@@ -126,8 +126,9 @@ impl Listeners {
 }
 
 fn has_handshake_capacity(cx: &Context, port: Port) -> bool {
-    match (&cx.handshakes, port.spec().tls_lane) {
-        (Some(handshakes), Some(lane)) => handshakes.has_capacity(lane),
+    let spec = port.spec();
+    match &cx.handshakes {
+        Some(handshakes) if spec.accepts_tls => handshakes.has_capacity(spec.class),
         _ => true,
     }
 }

@@ -15,8 +15,10 @@ pub(super) fn deliver_outcome(
     spec: &PortSpec,
     handler: &mut dyn PortHandler,
 ) -> bool {
-    let (Some(handshakes), Some(lane)) = (&cx.handshakes, spec.tls_lane) else { return false };
-    let Some(outcome) = handshakes.take_outcome(lane) else { return false };
+    let Some(handshakes) = cx.handshakes.as_ref().filter(|_| spec.accepts_tls) else {
+        return false;
+    };
+    let Some(outcome) = handshakes.take_outcome(spec.class) else { return false };
     if matches!(outcome, Outcome::Accepted(_) | Outcome::Dialed(_, Ok(_))) {
         cx.telemetry.metrics().increment(Counter::TlsHandshakes);
     }

@@ -2,7 +2,7 @@
 //! configuration, and a handler in the event loop's `PortHandlers`.
 
 use crate::config::ServerConfig;
-use crate::tls::Lane;
+use crate::net::PortClass;
 use mio::Token;
 use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::Member;
@@ -17,7 +17,7 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: true,
         class: PortClass::Nodes,
         max_accepts_per_iteration: 0,
-        tls_lane: None,
+        accepts_tls: false,
     },
     PortSpec {
         port: Port::Messages,
@@ -30,7 +30,7 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         // displaces an older one. Accept only a quarter of the limit per loop iteration, so that a
         // new peer has several loop iterations to identify itself.
         max_accepts_per_iteration: 16,
-        tls_lane: Some(Lane::Nodes),
+        accepts_tls: true,
     },
     PortSpec {
         port: Port::Requests,
@@ -40,7 +40,7 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: true,
         class: PortClass::Clients,
         max_accepts_per_iteration: 64,
-        tls_lane: Some(Lane::Clients),
+        accepts_tls: true,
     },
     PortSpec {
         port: Port::ZooKeeper,
@@ -50,7 +50,7 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: false,
         class: PortClass::Clients,
         max_accepts_per_iteration: 64,
-        tls_lane: None,
+        accepts_tls: false,
     },
 ];
 
@@ -61,16 +61,6 @@ pub(super) enum Port {
     Messages,
     Requests,
     ZooKeeper,
-}
-
-/// Who connects to a port. The event loop serves the ports for nodes first.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum PortClass {
-    /// Other nodes. They are served first. If no file descriptor is free for a node's connection, a
-    /// client is disconnected.
-    Nodes,
-    /// Clients. They are served in the remaining time.
-    Clients,
 }
 
 /// Returns a port's address as `host:port`, from the configuration or from the node's own entry in
@@ -92,8 +82,8 @@ pub(super) struct PortSpec {
     /// Maximum number of connections accepted per loop iteration. 0 for UDP, which has no
     /// connections.
     pub(super) max_accepts_per_iteration: usize,
-    /// The port's queue in the handshake thread. `None` if the port never speaks TLS.
-    pub(super) tls_lane: Option<Lane>,
+    /// True if the port's connections go through the handshake thread on a node with TLS.
+    pub(super) accepts_tls: bool,
 }
 
 /// The connection id that stands for the port itself.

@@ -34,7 +34,7 @@ pub use node::NodeTls;
 pub use zabkeeper_proto::{TlsMode, TlsStatus};
 
 pub(crate) use handshake::{
-    DialError, Established, Failure, HANDSHAKE_RESERVED_FDS, Handshakes, Lane, Outcome, TlsSession,
+    DialError, Established, Failure, HANDSHAKE_RESERVED_FDS, Handshakes, Outcome, TlsSession,
 };
 pub(crate) use node::node_connector;
 pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};

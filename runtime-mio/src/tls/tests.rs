@@ -1,9 +1,10 @@
 //! Tests of a node's TLS with real files and certificates.
 
 use super::reload::{Reloader, SettingsSource};
-use super::{DialError, Handshakes, Lane, NodeTls, Outcome, TlsConfig, TlsMode, TlsSettings};
+use super::{DialError, Handshakes, NodeTls, Outcome, TlsConfig, TlsMode, TlsSettings};
 use crate::certs::{Authority, Credentials, Validity};
 use crate::config::{ServerOptions, ZooKeeperConfig};
+use crate::net::PortClass;
 use crate::server::{Server, Sockets, StartError};
 use mio::{Poll, Token, Waker};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
@@ -212,22 +213,22 @@ impl TestPort {
         self.listener.local_addr().unwrap()
     }
 
-    fn accept(&self, lane: Lane) {
+    fn accept(&self, class: PortClass) {
         let (stream, from) = self.listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        self.handshakes.accept(lane, mio::net::TcpStream::from_std(stream), from);
+        self.handshakes.accept(class, mio::net::TcpStream::from_std(stream), from);
     }
 
     fn connect_client(&self, first_bytes: &[u8]) -> TcpStream {
         let mut stream = TcpStream::connect(self.addr()).unwrap();
         stream.write_all(first_bytes).unwrap();
-        self.accept(Lane::Clients);
+        self.accept(PortClass::Clients);
         stream
     }
 
-    fn next_outcome(&self, lane: Lane) -> Outcome {
+    fn next_outcome(&self, class: PortClass) -> Outcome {
         loop {
-            if let Some(outcome) = self.handshakes.take_outcome(lane) {
+            if let Some(outcome) = self.handshakes.take_outcome(class) {
                 return outcome;
             }
             self.notifications.recv_timeout(TIMEOUT).unwrap();
@@ -244,28 +245,31 @@ fn plain_text_and_nodes_pass_clients_that_stall_their_handshakes() {
     let _stalled: Vec<_> = (0..250).map(|_| port.connect_client(&hello[..20])).collect();
 
     let _plain = port.connect_client(b"\0plain");
-    let Outcome::Plain(mut stream, _) = port.next_outcome(Lane::Clients) else {
+    let Outcome::Plain(mut stream, _) = port.next_outcome(PortClass::Clients) else {
         panic!("plain text has waited until a handshake timed out")
     };
     assert_eq!(stream.read(&mut [0; 100]).unwrap(), 6, "no byte was consumed");
 
     port.handshakes.dial(ConnId::new(1), port.addr());
-    port.accept(Lane::Nodes);
+    port.accept(PortClass::Nodes);
     for _ in 0..2 {
-        let (Outcome::Accepted(end) | Outcome::Dialed(_, Ok(end))) = port.next_outcome(Lane::Nodes)
+        let (Outcome::Accepted(end) | Outcome::Dialed(_, Ok(end))) =
+            port.next_outcome(PortClass::Nodes)
         else {
             panic!("the handshake has failed")
         };
         assert_eq!(end.session.identity, VerifiedIdentity::Node);
     }
-    let Outcome::Failed(failure) = port.next_outcome(Lane::Clients) else { panic!("no timeout") };
+    let Outcome::Failed(failure) = port.next_outcome(PortClass::Clients) else {
+        panic!("no timeout")
+    };
     assert!(failure.text.ends_with("it took too long"), "{}", failure.text);
 }
 
 #[test]
 fn dial_tells_a_node_without_tls_from_a_closed_port() {
     let port = TestPort::start();
-    let dial_error = || match port.next_outcome(Lane::Nodes) {
+    let dial_error = || match port.next_outcome(PortClass::Nodes) {
         Outcome::Dialed(_, result) => result.err(),
         _ => None,
     };

@@ -3,10 +3,11 @@
 
 use crate::event_log::LogRateLimiter;
 use crate::metrics::Counter;
+use crate::net::PortClass;
 use crate::net::canonical_addr;
 use crate::tls::{
-    Established, Failure, Handshakes, LATE_CLIENT_HELLO, Lane, NodeTls, Outcome,
-    UNEXPECTED_CLIENT_HELLO, is_client_hello,
+    Established, Failure, Handshakes, LATE_CLIENT_HELLO, NodeTls, Outcome, UNEXPECTED_CLIENT_HELLO,
+    is_client_hello,
 };
 use log::Level;
 use mio::net::TcpStream;
@@ -88,7 +89,7 @@ impl JoinListener {
 
     /// Returns false if no connection was accepted.
     fn accept(&mut self) -> bool {
-        if self.handshakes.as_ref().is_some_and(|it| !it.has_capacity(Lane::Clients)) {
+        if self.handshakes.as_ref().is_some_and(|it| !it.has_capacity(PortClass::Clients)) {
             return false;
         }
         let Ok((stream, from)) = self.listener.accept() else { return false };
@@ -100,14 +101,14 @@ impl JoinListener {
 
     fn open(&mut self, stream: TcpStream, from: SocketAddr) {
         match &self.handshakes {
-            Some(handshakes) => handshakes.accept(Lane::Clients, stream, from),
+            Some(handshakes) => handshakes.accept(PortClass::Clients, stream, from),
             None => self.add(stream, Some(Refusal::TlsRequired)),
         }
     }
 
     /// Returns false if the handshake thread has no outcome.
     fn take_outcome(&mut self) -> bool {
-        match self.handshakes.as_ref().and_then(|it| it.take_outcome(Lane::Clients)) {
+        match self.handshakes.as_ref().and_then(|it| it.take_outcome(PortClass::Clients)) {
             None => return false,
             Some(Outcome::Plain(stream, _)) => self.add(stream, Some(Refusal::TlsRequired)),
             Some(Outcome::Accepted(Established { stream, session, .. })) => {

@@ -7,9 +7,10 @@ mod outcome;
 mod queues;
 mod worker;
 
-pub(crate) use outcome::{DialError, Established, Failure, Lane, Outcome, TlsSession};
+pub(crate) use outcome::{DialError, Established, Failure, Outcome, TlsSession};
 
 use super::node::NodeTls;
+use crate::net::PortClass;
 use mio::net::TcpStream;
 use mio::{Poll, Waker};
 use queues::{Job, MAX_QUEUED_CONNECTIONS, Queues};
@@ -49,29 +50,29 @@ impl Handshakes {
     }
 
     /// False if further connections should stay in the listener's queue for now.
-    pub(crate) fn has_capacity(&self, lane: Lane) -> bool {
-        self.queues.has_capacity(lane)
+    pub(crate) fn has_capacity(&self, class: PortClass) -> bool {
+        self.queues.has_capacity(class)
     }
 
-    pub(crate) fn accept(&self, lane: Lane, stream: TcpStream, from: SocketAddr) {
-        self.submit(lane, Job::Accept(stream, from));
+    pub(crate) fn accept(&self, class: PortClass, stream: TcpStream, from: SocketAddr) {
+        self.submit(class, Job::Accept(stream, from));
     }
 
     /// Connects to a message port. Exactly one [`Outcome::Dialed`] follows.
     pub(crate) fn dial(&self, id: ConnId, addr: SocketAddr) {
-        self.submit(Lane::Nodes, Job::Dial(id, addr));
+        self.submit(PortClass::Nodes, Job::Dial(id, addr));
     }
 
-    pub(crate) fn take_outcome(&self, lane: Lane) -> Option<Outcome> {
-        self.queues.take_outcome(lane)
+    pub(crate) fn take_outcome(&self, class: PortClass) -> Option<Outcome> {
+        self.queues.take_outcome(class)
     }
 
     pub(crate) fn has_outcomes(&self) -> bool {
         self.queues.has_outcomes()
     }
 
-    fn submit(&self, lane: Lane, job: Job) {
-        self.queues.push_job(lane, job);
+    fn submit(&self, class: PortClass, job: Job) {
+        self.queues.push_job(class, job);
         // If this fails, the next job wakes the thread.
         let _ = self.waker.wake();
     }

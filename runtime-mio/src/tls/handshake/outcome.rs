@@ -1,30 +1,24 @@
 //! What the handshake thread returns.
 
 use crate::metrics::Counter;
+use crate::net::PortClass;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
 use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_core::types::ConnId;
 
-/// The port of a connection. Each has its own queues and limits, so clients cannot delay nodes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Lane {
-    Nodes,
-    Clients,
-}
-
-/// One value for each [`Lane`].
+/// One value for each [`PortClass`].
 #[derive(Default)]
-pub(super) struct PerLane<T> {
+pub(super) struct PerPortClass<T> {
     pub(super) nodes: T,
     pub(super) clients: T,
 }
 
-impl<T> PerLane<T> {
-    pub(super) const fn get_mut(&mut self, lane: Lane) -> &mut T {
-        match lane {
-            Lane::Nodes => &mut self.nodes,
-            Lane::Clients => &mut self.clients,
+impl<T> PerPortClass<T> {
+    pub(super) const fn get_mut(&mut self, class: PortClass) -> &mut T {
+        match class {
+            PortClass::Nodes => &mut self.nodes,
+            PortClass::Clients => &mut self.clients,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The queues between the event loop and the handshake thread.
 
-use super::outcome::{Lane, Outcome, PerLane};
+use super::outcome::{Outcome, PerPortClass};
+use crate::net::PortClass;
 use mio::net::TcpStream;
 use std::collections::VecDeque;
 use std::mem;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use zabkeeper_core::types::ConnId;
 
-/// No connection is accepted while a lane has this number of jobs and outcomes.
+/// No connection is accepted while a class has this number of jobs and outcomes.
 pub(super) const MAX_QUEUED_CONNECTIONS: usize = 64;
 
 pub(super) enum Job {
@@ -19,7 +20,7 @@ pub(super) enum Job {
 
 #[derive(Default)]
 pub(super) struct Queues {
-    lanes: Mutex<PerLane<LaneQueues>>,
+    classes: Mutex<PerPortClass<LaneQueues>>,
     /// Saves the event loop from locking in every iteration.
     outcome_count: AtomicUsize,
     is_stopped: AtomicBool,
@@ -32,31 +33,31 @@ struct LaneQueues {
 }
 
 impl Queues {
-    pub(super) fn has_capacity(&self, lane: Lane) -> bool {
-        let mut lanes = self.lock();
-        let queues = lanes.get_mut(lane);
+    pub(super) fn has_capacity(&self, class: PortClass) -> bool {
+        let mut classes = self.lock();
+        let queues = classes.get_mut(class);
         queues.jobs.len() + queues.outcomes.len() < MAX_QUEUED_CONNECTIONS
     }
 
-    pub(super) fn push_job(&self, lane: Lane, job: Job) {
-        self.lock().get_mut(lane).jobs.push(job);
+    pub(super) fn push_job(&self, class: PortClass, job: Job) {
+        self.lock().get_mut(class).jobs.push(job);
     }
 
-    pub(super) fn take_jobs(&self, lane: Lane) -> Vec<Job> {
-        mem::take(&mut self.lock().get_mut(lane).jobs)
+    pub(super) fn take_jobs(&self, class: PortClass) -> Vec<Job> {
+        mem::take(&mut self.lock().get_mut(class).jobs)
     }
 
-    pub(super) fn push_outcome(&self, lane: Lane, outcome: Outcome) {
-        let mut lanes = self.lock();
-        lanes.get_mut(lane).outcomes.push_back(outcome);
+    pub(super) fn push_outcome(&self, class: PortClass, outcome: Outcome) {
+        let mut classes = self.lock();
+        classes.get_mut(class).outcomes.push_back(outcome);
         self.outcome_count.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub(super) fn take_outcome(&self, lane: Lane) -> Option<Outcome> {
+    pub(super) fn take_outcome(&self, class: PortClass) -> Option<Outcome> {
         if !self.has_outcomes() {
             return None;
         }
-        let outcome = self.lock().get_mut(lane).outcomes.pop_front()?;
+        let outcome = self.lock().get_mut(class).outcomes.pop_front()?;
         self.outcome_count.fetch_sub(1, Ordering::AcqRel);
         Some(outcome)
     }
@@ -73,7 +74,7 @@ impl Queues {
         self.is_stopped.load(Ordering::Acquire)
     }
 
-    fn lock(&self) -> MutexGuard<'_, PerLane<LaneQueues>> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, PerPortClass<LaneQueues>> {
+        self.classes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,9 +3,10 @@
 
 use super::admission::{Admission, EvictionPolicy};
 use super::exchange::{Exchange, ExchangeError};
-use super::outcome::{DialError, Established, Failure, Lane, Outcome, PerLane, TlsSession};
+use super::outcome::{DialError, Established, Failure, Outcome, PerPortClass, TlsSession};
 use super::queues::{Job, Queues};
 use crate::metrics::Counter;
+use crate::net::PortClass;
 use crate::tls::node::NodeTls;
 use crate::tls::sniff::{SNIFF_BYTES, is_client_hello};
 use crate::tls::trust::{chain_expires_at, describe_refusal, is_certificate_error};
@@ -33,7 +34,8 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A younger handshake is not evicted: it probably only waits for this thread.
 const STALL_TIME: Duration = Duration::from_millis(250);
 /// Clients get a step in each iteration, because strangers can also connect to the message port.
-const STEPS_PER_ITERATION: [(Lane, usize); 2] = [(Lane::Nodes, 4), (Lane::Clients, 1)];
+const STEPS_PER_ITERATION: [(PortClass, usize); 2] =
+    [(PortClass::Nodes, 4), (PortClass::Clients, 1)];
 
 pub(super) struct Worker {
     tls: NodeTls,
@@ -42,16 +44,16 @@ pub(super) struct Worker {
     connections: BTreeMap<usize, PendingConnection>,
     last_id: usize,
     deadlines: BTreeSet<(Instant, usize)>,
-    admission: PerLane<Admission>,
+    admission: PerPortClass<Admission>,
     /// Handshakes whose sockets may be ready.
-    ready: PerLane<VecDeque<usize>>,
+    ready: PerPortClass<VecDeque<usize>>,
     should_notify: bool,
 }
 
 struct PendingConnection {
     stream: TcpStream,
     addr: SocketAddr,
-    lane: Lane,
+    class: PortClass,
     /// The event loop's id of a connection that this node opens. Admission does not apply to those.
     dial_id: Option<ConnId>,
     stage: Stage,
@@ -76,7 +78,7 @@ impl Worker {
             connections: BTreeMap::new(),
             last_id: 0,
             deadlines: BTreeSet::new(),
-            admission: PerLane {
+            admission: PerPortClass {
                 nodes: Admission::new(
                     EvictionPolicy::OldestFirst,
                     MAX_NODE_CONNECTIONS,
@@ -88,7 +90,7 @@ impl Worker {
                     MAX_CLIENT_HANDSHAKES,
                 ),
             },
-            ready: PerLane::default(),
+            ready: PerPortClass::default(),
             should_notify: false,
         }
     }
@@ -101,19 +103,19 @@ impl Worker {
             for event in &events {
                 self.on_event(event.token().0, event.is_read_closed());
             }
-            for (lane, steps) in STEPS_PER_ITERATION {
-                for job in self.queues.take_jobs(lane) {
-                    self.begin_job(lane, job);
+            for (class, steps) in STEPS_PER_ITERATION {
+                for job in self.queues.take_jobs(class) {
+                    self.begin_job(class, job);
                 }
-                self.start_queued(lane);
+                self.start_queued(class);
                 for _ in 0..steps {
-                    let Some(id) = self.ready.get_mut(lane).pop_front() else { break };
+                    let Some(id) = self.ready.get_mut(class).pop_front() else { break };
                     self.advance(id);
                 }
             }
             self.expire();
-            self.start_queued(Lane::Nodes);
-            self.start_queued(Lane::Clients);
+            self.start_queued(PortClass::Nodes);
+            self.start_queued(PortClass::Clients);
             if std::mem::take(&mut self.should_notify) {
                 notify();
             }
@@ -130,12 +132,12 @@ impl Worker {
         Some(if may_evict { timeout.min(STALL_TIME / 4) } else { timeout })
     }
 
-    fn begin_job(&mut self, lane: Lane, job: Job) {
+    fn begin_job(&mut self, class: PortClass, job: Job) {
         self.should_notify = true;
         match job {
             Job::Accept(stream, addr) => {
-                let Ok(id) = self.insert(stream, addr, lane, None) else { return };
-                let evicted = self.admission.get_mut(lane).add(addr.ip(), id);
+                let Ok(id) = self.insert(stream, addr, class, None) else { return };
+                let evicted = self.admission.get_mut(class).add(addr.ip(), id);
                 self.sniff(id, false);
                 // Plain text has left again, and needs no space.
                 if let Some(evicted) = evicted
@@ -146,10 +148,10 @@ impl Worker {
             }
             Job::Dial(dial_id, addr) => {
                 let stream = TcpStream::connect(addr);
-                match stream.and_then(|stream| self.insert(stream, addr, lane, Some(dial_id))) {
+                match stream.and_then(|stream| self.insert(stream, addr, class, Some(dial_id))) {
                     Ok(id) => self.start(id),
                     Err(error) => {
-                        self.emit(lane, Outcome::Dialed(dial_id, Err(dial_error(&error))))
+                        self.emit(class, Outcome::Dialed(dial_id, Err(dial_error(&error))))
                     }
                 }
             }
@@ -160,7 +162,7 @@ impl Worker {
         &mut self,
         mut stream: TcpStream,
         addr: SocketAddr,
-        lane: Lane,
+        class: PortClass,
         dial_id: Option<ConnId>,
     ) -> io::Result<usize> {
         self.last_id += 1;
@@ -172,7 +174,7 @@ impl Worker {
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
         let stage = Stage::Sniffing;
         let connection =
-            PendingConnection { stream, addr, lane, dial_id, stage, deadline, is_ready: false };
+            PendingConnection { stream, addr, class, dial_id, stage, deadline, is_ready: false };
         self.connections.insert(id, connection);
         self.deadlines.insert((deadline, id));
         Ok(id)
@@ -181,7 +183,7 @@ impl Worker {
     fn remove(&mut self, id: usize) -> Option<PendingConnection> {
         let mut connection = self.connections.remove(&id)?;
         self.deadlines.remove(&(connection.deadline, id));
-        self.admission.get_mut(connection.lane).remove(connection.addr.ip(), id);
+        self.admission.get_mut(connection.class).remove(connection.addr.ip(), id);
         // If this fails, events with the old token are ignored.
         let _ = self.poll.registry().deregister(&mut connection.stream);
         Some(connection)
@@ -210,7 +212,7 @@ impl Worker {
             return;
         };
         connection.is_ready = true;
-        let ready = self.ready.get_mut(connection.lane);
+        let ready = self.ready.get_mut(connection.class);
         if connection.dial_id.is_some() { ready.push_front(id) } else { ready.push_back(id) }
     }
 
@@ -222,24 +224,24 @@ impl Worker {
         let count = connection.stream.peek(&mut first_bytes).unwrap_or(0);
         match is_client_hello(first_bytes.get(..count).unwrap_or_default()) {
             Some(true) => {
-                self.admission.get_mut(connection.lane).enqueue(connection.addr.ip(), id);
+                self.admission.get_mut(connection.class).enqueue(connection.addr.ip(), id);
                 self.set_stage(id, Stage::Queued, QUEUE_TIMEOUT);
             }
             None if !is_final => {}
             Some(false) | None => {
-                if let Some(PendingConnection { stream, addr, lane, .. }) = self.remove(id) {
-                    self.emit(lane, Outcome::Plain(stream, addr));
+                if let Some(PendingConnection { stream, addr, class, .. }) = self.remove(id) {
+                    self.emit(class, Outcome::Plain(stream, addr));
                 }
             }
         }
     }
 
-    fn start_queued(&mut self, lane: Lane) {
+    fn start_queued(&mut self, class: PortClass) {
         let stalled_deadline = Instant::now() + HANDSHAKE_TIMEOUT - STALL_TIME;
         loop {
             let is_stalled =
                 |id| self.connections.get(&id).is_some_and(|it| it.deadline < stalled_deadline);
-            let Some(turn) = self.admission.get_mut(lane).next_turn(is_stalled) else { return };
+            let Some(turn) = self.admission.get_mut(class).next_turn(is_stalled) else { return };
             if let Some(evicted) = turn.evicted {
                 self.abort(evicted, "its address has the most unfinished handshakes");
             }
@@ -249,15 +251,15 @@ impl Worker {
 
     fn start(&mut self, id: usize) {
         let Some(connection) = self.connections.get(&id) else { return };
-        let created = match (connection.dial_id, connection.lane) {
+        let created = match (connection.dial_id, connection.class) {
             (Some(_), _) => {
                 let (config, name) = self.tls.dial_config();
                 ClientConnection::new(config, name).map(rustls::Connection::from)
             }
-            (None, Lane::Nodes) => {
+            (None, PortClass::Nodes) => {
                 ServerConnection::new(self.tls.accept_nodes_config()).map(Into::into)
             }
-            (None, Lane::Clients) => {
+            (None, PortClass::Clients) => {
                 ServerConnection::new(self.tls.accept_clients_config()).map(Into::into)
             }
         };
@@ -294,18 +296,18 @@ impl Worker {
 
     fn finish(&mut self, id: usize) {
         let Some(connection) = self.remove(id) else { return };
-        let PendingConnection { stream, addr, lane, dial_id, stage, .. } = connection;
+        let PendingConnection { stream, addr, class, dial_id, stage, .. } = connection;
         let Stage::Handshaking(exchange) = stage else { return };
-        match self.verify_session(exchange.connection, lane) {
+        match self.verify_session(exchange.connection, class) {
             Ok(session) => {
                 let established = Established { stream, addr, session };
                 let outcome = match dial_id {
                     Some(dial_id) => Outcome::Dialed(dial_id, Ok(established)),
                     None => Outcome::Accepted(established),
                 };
-                self.emit(lane, outcome);
+                self.emit(class, outcome);
             }
-            Err(error) => self.report(lane, dial_id, refusal(addr, dial_id.is_some(), &error)),
+            Err(error) => self.report(class, dial_id, refusal(addr, dial_id.is_some(), &error)),
         }
     }
 
@@ -314,15 +316,15 @@ impl Worker {
     fn verify_session(
         &self,
         connection: rustls::Connection,
-        lane: Lane,
+        class: PortClass,
     ) -> Result<Box<TlsSession>, rustls::Error> {
         let generation = self.tls.generation();
         let trust = &self.tls.credentials().trust;
         let chain = connection.peer_certificates().unwrap_or_default();
-        let identity = match lane {
-            Lane::Nodes => trust.identify_node(chain, UnixTime::now())?,
-            Lane::Clients if chain.is_empty() => VerifiedIdentity::Anonymous,
-            Lane::Clients => trust.identify(chain, UnixTime::now())?,
+        let identity = match class {
+            PortClass::Nodes => trust.identify_node(chain, UnixTime::now())?,
+            PortClass::Clients if chain.is_empty() => VerifiedIdentity::Anonymous,
+            PortClass::Clients => trust.identify(chain, UnixTime::now())?,
         };
         let expires_at = chain_expires_at(chain);
         Ok(Box::new(TlsSession { connection, identity, generation, expires_at }))
@@ -334,7 +336,7 @@ impl Worker {
             && TlsFailure::Protocol(error.clone()).suggests_plain_text()
         {
             self.remove(id);
-            self.emit(Lane::Nodes, Outcome::Dialed(dial_id, Err(DialError::NoTls)));
+            self.emit(PortClass::Nodes, Outcome::Dialed(dial_id, Err(DialError::NoTls)));
             return;
         }
         if let Stage::Handshaking(exchange) =
@@ -342,8 +344,8 @@ impl Worker {
         {
             connection.stage = Stage::Closing(exchange);
         }
-        let PendingConnection { addr, lane, dial_id, .. } = *connection;
-        self.report(lane, dial_id, refusal(addr, dial_id.is_some(), error));
+        let PendingConnection { addr, class, dial_id, .. } = *connection;
+        self.report(class, dial_id, refusal(addr, dial_id.is_some(), error));
         self.mark_ready(id);
     }
 
@@ -355,7 +357,7 @@ impl Worker {
             // Elections dial nodes that are down all the time, so this is not logged.
             Some(dial_id) if is_silent => {
                 self.remove(id);
-                self.emit(Lane::Nodes, Outcome::Dialed(dial_id, Err(dial_error(error))));
+                self.emit(PortClass::Nodes, Outcome::Dialed(dial_id, Err(dial_error(error))));
             }
             _ => self.abort(id, &error.to_string()),
         }
@@ -373,24 +375,24 @@ impl Worker {
     }
 
     fn abort(&mut self, id: usize, reason: &str) {
-        let Some(PendingConnection { addr, lane, dial_id, stage, .. }) = self.remove(id) else {
+        let Some(PendingConnection { addr, class, dial_id, stage, .. }) = self.remove(id) else {
             return;
         };
         if !matches!(stage, Stage::Closing(_)) {
             let text = format!("the TLS handshake with {addr} was not completed: {reason}");
-            self.report(lane, dial_id, Failure { counter: Counter::TlsHandshakeDropped, text });
+            self.report(class, dial_id, Failure { counter: Counter::TlsHandshakeDropped, text });
         }
     }
 
-    fn report(&mut self, lane: Lane, dial_id: Option<ConnId>, failure: Failure) {
-        self.emit(lane, Outcome::Failed(failure));
+    fn report(&mut self, class: PortClass, dial_id: Option<ConnId>, failure: Failure) {
+        self.emit(class, Outcome::Failed(failure));
         if let Some(dial_id) = dial_id {
-            self.emit(lane, Outcome::Dialed(dial_id, Err(DialError::Failed)));
+            self.emit(class, Outcome::Dialed(dial_id, Err(DialError::Failed)));
         }
     }
 
-    fn emit(&mut self, lane: Lane, outcome: Outcome) {
-        self.queues.push_outcome(lane, outcome);
+    fn emit(&mut self, class: PortClass, outcome: Outcome) {
+        self.queues.push_outcome(class, outcome);
         self.should_notify = true;
     }
 }
