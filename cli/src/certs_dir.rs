@@ -10,7 +10,7 @@ use zabkeeper_runtime_mio::certs::{
 
 /// The file with the token, in a client's directory.
 pub(crate) const TOKEN_FILE: &str = "token";
-/// The files that decide who the owner of a directory is.
+/// The files that identify the owner of a directory.
 const IDENTITY_FILES: [&str; 7] =
     ["node.crt", "node.key", "client.crt", "client.key", "tls.crt", "tls.key", TOKEN_FILE];
 

@@ -16,7 +16,7 @@ use zabkeeper_client::parts::tls::{Identity, Roots, TlsFile, client_config_build
 use zabkeeper_core::api::{AccessName, VerifiedIdentity};
 use zabkeeper_proto::frame::{self, Kind};
 use zabkeeper_runtime_mio::certs::Credentials;
-use zabkeeper_runtime_mio::tls::fuzzing::{Exchange, SNIFF_BYTES, is_client_hello};
+use zabkeeper_runtime_mio::tls::fuzzing::{PendingHandshake, SNIFF_BYTES, is_client_hello};
 
 /// A stranger repeats the end of its input until it has sent this much.
 const FLOOD_BYTES: usize = 160 << 10;
@@ -40,7 +40,8 @@ pub fn connection_start(input: &[u8]) {
     }
 }
 
-/// Checks that the decision does not depend on how the bytes arrive, and that no frame counts as TLS.
+/// Checks that the decision does not depend on how the bytes arrive, and that no frame counts as
+/// TLS.
 fn sniff(bytes: &[u8]) -> bool {
     let decision = is_client_hello(bytes);
     for length in 0..=bytes.len().min(SNIFF_BYTES) {
@@ -56,7 +57,7 @@ fn sniff(bytes: &[u8]) -> bool {
 
 /// Returns the node's end with its handshake, and the other end. A pair of local sockets stands in
 /// for TCP, which would run out of ports.
-fn accept(is_message_port: bool) -> (Exchange, TcpStream, UnixStream) {
+fn accept(is_message_port: bool) -> (PendingHandshake, TcpStream, UnixStream) {
     let (node_end, other_end) = UnixStream::pair().expect("two free descriptors");
     for end in [&node_end, &other_end] {
         end.set_nonblocking(true).expect("an open socket");
@@ -67,7 +68,7 @@ fn accept(is_message_port: bool) -> (Exchange, TcpStream, UnixStream) {
     };
     let connection = ServerConnection::new(config).expect("a valid configuration");
     let stream = TcpStream::from_std(OwnedFd::from(node_end).into());
-    (Exchange::new(connection.into()), stream, other_end)
+    (PendingHandshake::new(connection.into()), stream, other_end)
 }
 
 fn run_stranger(is_message_port: bool, bytes: &[u8], is_flood: bool) {

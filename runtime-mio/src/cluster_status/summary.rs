@@ -103,7 +103,7 @@ impl ClusterStatus {
         (same_position.len() > 1).then(|| same_position.iter().all(|digest| *digest == own_digest))
     }
 
-    /// Removes the digests, for a reader who may not see them.
+    /// Removes the digests, which only admins and nodes may see.
     pub(crate) fn withhold_digests(&mut self) {
         for status in self.reports.iter_mut().filter_map(|report| report.said.as_mut().ok()) {
             status.digest = Status::WITHHELD_DIGEST;

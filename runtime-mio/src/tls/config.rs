@@ -1,6 +1,6 @@
 //! The TLS configuration of a node.
 
-use super::credentials::{CertificateSummary, Credentials, Files};
+use super::credentials::{CertificateSummary, CredentialFiles, Credentials};
 use super::error::TlsError;
 use super::node::NodeTls;
 use super::reload::{self, SettingsSource};
@@ -109,7 +109,7 @@ impl TlsConfig {
 
     fn load(&self) -> Result<Credentials, TlsError> {
         self.settings.validate()?;
-        Credentials::new(Files::read(&self.settings)?, &self.settings, None)
+        Credentials::new(CredentialFiles::read(&self.settings)?, &self.settings, None)
     }
 }
 

@@ -21,14 +21,14 @@ const DEFAULT_ENSEMBLE: &str = "main";
 
 /// The contents of a node's files.
 #[derive(PartialEq, Eq)]
-pub(super) struct Files {
+pub(super) struct CredentialFiles {
     ca: TlsFile,
     cert: TlsFile,
     key: TlsFile,
     client_ca: Option<TlsFile>,
 }
 
-impl Files {
+impl CredentialFiles {
     pub(super) fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
         let read = |field, path: &Path| TlsFile::read(path).map_err(|it| TlsError::new(field, it));
         let client_ca = settings.client_ca.as_deref().map(|path| read("Tls.ClientCa", path));
@@ -73,7 +73,7 @@ impl fmt::Display for CertificateSummary {
 }
 
 pub(super) struct Credentials {
-    pub(super) files: Files,
+    pub(super) files: CredentialFiles,
     pub(super) certificate: CertificateDer<'static>,
     pub(super) summary: CertificateSummary,
     pub(super) trust: Arc<Trust>,
@@ -88,7 +88,7 @@ impl Credentials {
     /// Fails unless other nodes with the same files and settings would accept this one.
     /// `previous_ensemble` applies if the settings name none.
     pub(super) fn new(
-        files: Files,
+        files: CredentialFiles,
         settings: &TlsSettings,
         previous_ensemble: Option<&str>,
     ) -> Result<Self, TlsError> {

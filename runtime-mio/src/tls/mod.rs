@@ -44,7 +44,7 @@ pub(crate) use trust::{describe_refusal, unix_time};
 /// What a connection passes before it reaches the event loop. Public only for fuzzing.
 #[doc(hidden)]
 pub mod fuzzing {
-    pub use super::handshake::exchange::{Exchange, ExchangeError};
+    pub use super::handshake::exchange::{ExchangeError, PendingHandshake};
     pub use super::sniff::{SNIFF_BYTES, is_client_hello};
 }
 

@@ -1,4 +1,4 @@
-//! Decides from the names in a verified certificate who its owner is.
+//! Maps the names in a verified certificate to an identity.
 
 use super::settings::is_exact_name;
 use zabkeeper_client::parts::tls::node_name;
@@ -11,7 +11,7 @@ const MAX_QUOTED_NAMES: usize = 4;
 
 /// What the issuer and the usages of a certificate allow it to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Eligibility {
+pub(super) struct AllowedIdentities {
     /// True if it is from `Ca`, not from `ClientCa`, and also valid for servers.
     pub(super) may_be_node: bool,
     /// True if it is from the CA for clients, so that names of another PKI count.
@@ -38,7 +38,7 @@ impl NamePolicy {
     pub(super) fn classify(
         &self,
         names: Vec<String>,
-        eligibility: Eligibility,
+        allowed: AllowedIdentities,
     ) -> Result<VerifiedIdentity, String> {
         let users: Vec<AccessName> = names.iter().filter_map(|name| self.user_of(name)).collect();
         let has_node_name = names.iter().any(|name| self.node_names.contains(name));
@@ -49,7 +49,7 @@ impl NamePolicy {
                 quote(&names)
             ));
         }
-        if has_node_name && eligibility.may_be_node {
+        if has_node_name && allowed.may_be_node {
             return Ok(VerifiedIdentity::Node);
         }
         if has_node_name {
@@ -59,20 +59,20 @@ impl NamePolicy {
                     .to_owned(),
             );
         }
-        if eligibility.has_client_issuer && names.iter().any(|name| self.admins.contains(name)) {
+        if allowed.has_client_issuer && names.iter().any(|name| self.admins.contains(name)) {
             return Ok(VerifiedIdentity::Admin);
         }
         match users.into_iter().next() {
             Some(user) if user.as_str() == AccessName::ADMIN => Ok(VerifiedIdentity::Admin),
             Some(user) => Ok(VerifiedIdentity::UserName(user)),
-            None => self.classify_other_names(names, eligibility),
+            None => self.classify_other_names(names, allowed),
         }
     }
 
     fn classify_other_names(
         &self,
         names: Vec<String>,
-        eligibility: Eligibility,
+        allowed: AllowedIdentities,
     ) -> Result<VerifiedIdentity, String> {
         if names.is_empty() {
             return Err("the certificate has no exact DNS or URI name; put the name into its \
@@ -88,7 +88,7 @@ impl NamePolicy {
                 self.ensemble
             ));
         }
-        if !eligibility.has_client_issuer {
+        if !allowed.has_client_issuer {
             return Err(format!(
                 "the certificate for {} is from Tls.Ca, but is not a node's; add its name to \
                  Tls.NodeNames, or issue it from Tls.ClientCa",
@@ -144,7 +144,7 @@ mod tests {
 
     const NODE: &str = "node.main.zabkeeper.internal";
     const BILLING: &str = "billing.user.main.zabkeeper.internal";
-    const ANY: Eligibility = Eligibility { may_be_node: true, has_client_issuer: true };
+    const ANY: AllowedIdentities = AllowedIdentities { may_be_node: true, has_client_issuer: true };
 
     fn strings(names: &[&str]) -> Vec<String> {
         names.iter().map(|name| (*name).to_owned()).collect()
@@ -196,9 +196,9 @@ mod tests {
         assert_eq!(classify(&policy, &[ops]), Ok(VerifiedIdentity::Admin));
         assert_ne!(classify(&policy, &["spiffe://example/ops"]), Ok(VerifiedIdentity::Admin));
 
-        let from_client_ca = Eligibility { may_be_node: false, ..ANY };
+        let from_client_ca = AllowedIdentities { may_be_node: false, ..ANY };
         assert!(policy.classify(strings(&["zk1.example"]), from_client_ca).is_err());
-        let from_node_ca = Eligibility { has_client_issuer: false, ..ANY };
+        let from_node_ca = AllowedIdentities { has_client_issuer: false, ..ANY };
         assert!(policy.classify(strings(&[ops]), from_node_ca).is_err());
         assert!(policy.classify(strings(&[BILLING]), from_node_ca).is_ok());
     }

@@ -1,7 +1,7 @@
 //! The thread that reads a node's certificates and TLS settings again, and warns of their expiry.
 //! It compares contents, not timestamps, because orchestrators replace symbolic links.
 
-use super::credentials::{Credentials, Files};
+use super::credentials::{CredentialFiles, Credentials};
 use super::error::TlsError;
 use super::node::NodeTls;
 use super::settings::TlsSettings;
@@ -119,7 +119,7 @@ fn load_if_changed(
     has_new_settings: bool,
 ) -> Result<(), TlsError> {
     let current = tls.credentials();
-    let files = Files::read(settings)?;
+    let files = CredentialFiles::read(settings)?;
     if has_new_settings || files != current.files {
         // A certificate of another ensemble must not move the node there.
         let credentials = Credentials::new(files, settings, Some(&current.summary.ensemble))?;

@@ -1,7 +1,7 @@
-//! Verifies the certificate of the other side, and determines who that is.
+//! Verifies the certificate of the other side, and determines its identity.
 
 use super::error::TlsError;
-use super::names::{Eligibility, NamePolicy, normalize};
+use super::names::{AllowedIdentities, NamePolicy, normalize};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -76,10 +76,10 @@ impl Trust {
 
     /// Never returns [`VerifiedIdentity::Anonymous`].
     pub(super) fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
-        let mut eligibility = self.verify_issuer(chain, now)?;
+        let mut allowed = self.verify_issuer(chain, now)?;
         let holder = parse_holder(chain)?;
-        eligibility.may_be_node &= holder.allows_server_auth;
-        self.names.classify(normalize(&holder.names), eligibility).map_err(wrong_name)
+        allowed.may_be_node &= holder.allows_server_auth;
+        self.names.classify(normalize(&holder.names), allowed).map_err(wrong_name)
     }
 
     /// Refuses all certificates except those of nodes.
@@ -108,10 +108,12 @@ impl Trust {
         &self,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<Eligibility, Error> {
+    ) -> Result<AllowedIdentities, Error> {
         // `ClientCa` comes first, because `Ca` may have signed it as well.
         let client_error = match self.client_only_issuers.as_ref().map(|it| it.verify(chain, now)) {
-            Some(Ok(())) => return Ok(Eligibility { may_be_node: false, has_client_issuer: true }),
+            Some(Ok(())) => {
+                return Ok(AllowedIdentities { may_be_node: false, has_client_issuer: true });
+            }
             Some(Err(error)) => Some(error),
             None => None,
         };
@@ -126,7 +128,7 @@ impl Trust {
                 issuers.as_ref().is_some_and(|issuers| issuers.verify(chain, now).is_ok())
             }
         };
-        Ok(Eligibility { may_be_node: true, has_client_issuer })
+        Ok(AllowedIdentities { may_be_node: true, has_client_issuer })
     }
 }
 

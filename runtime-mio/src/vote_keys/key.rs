@@ -51,8 +51,8 @@ pub enum OpenError {
 
 /// A key for the datagrams between this process and one other.
 pub struct VoteKey {
-    outbound: Direction,
-    inbound: Direction,
+    outbound: DirectionalKey,
+    inbound: DirectionalKey,
     last_sent_sequence: u32,
     replay_window: ReplayWindow,
     /// The certificates of the owner, to check them again if the CA changes.
@@ -60,7 +60,7 @@ pub struct VoteKey {
 }
 
 /// Each direction has its own key, since two nodes may claim the same id.
-struct Direction {
+struct DirectionalKey {
     key_id: u64,
     hmac_key: hmac::Key,
     from: NodeId,
@@ -98,8 +98,8 @@ impl VoteKey {
             Side::Acceptor => (from_acceptor, from_dialer),
         };
         Self {
-            outbound: Direction::new(outbound, local, owner),
-            inbound: Direction::new(inbound, owner, local),
+            outbound: DirectionalKey::new(outbound, local, owner),
+            inbound: DirectionalKey::new(inbound, owner, local),
             last_sent_sequence: 0,
             replay_window: ReplayWindow::default(),
             owner_chain: Vec::new(),
@@ -153,7 +153,7 @@ impl fmt::Debug for VoteKey {
     }
 }
 
-impl Direction {
+impl DirectionalKey {
     fn new(secret: &[u8], from: NodeId, to: NodeId) -> Self {
         let (key_id, hmac_key) = secret.split_at(KEY_ID_BYTES);
         Self {

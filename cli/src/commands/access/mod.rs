@@ -1,4 +1,4 @@
-//! `user`, `role` and `access`: who may connect, and what they may do.
+//! `user`, `role` and `access`: the commands that manage users, roles and the access mode.
 
 mod grants;
 pub(crate) mod mode;

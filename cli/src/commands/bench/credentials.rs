@@ -22,7 +22,7 @@ pub(super) fn load_tls(endpoint_names: Vec<String>, tls: Option<&Tls>) -> Option
     tls.map(|tls| LoadTls { connector: tls.clone().into(), endpoint_names })
 }
 
-/// Creates a user who may only read and write the keys of the load, and turns access on. Returns
+/// Creates a user with `read` and `write` on the keys of the load, and turns access on. Returns
 /// the user's settings, whose directory is `dir`.
 pub(super) fn create_user(
     endpoints: Vec<String>,

@@ -24,7 +24,7 @@ pub fn user_name(user: &str, ensemble: &str) -> String {
 pub struct EnsembleName {
     /// The name of the ensemble, in lower case.
     pub ensemble: String,
-    /// The one who has this name.
+    /// The node, user or CA that the name identifies.
     pub holder: NameHolder,
 }
 

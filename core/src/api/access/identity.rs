@@ -1,4 +1,4 @@
-//! Who sends a request: what a client has proven, and the caller that this makes it.
+//! Tokens, verified identities, and the callers that these resolve to.
 
 use super::name::AccessName;
 use crate::types::Revision;
@@ -90,7 +90,7 @@ pub enum VerifiedIdentity {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct UserId(pub Revision);
 
-/// The one whose permissions apply to a request.
+/// The sender of a request, as access control sees it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 #[non_exhaustive]
 pub enum CallerId {
@@ -103,7 +103,7 @@ pub enum CallerId {
     Admin,
     /// The process of the node itself. It has all permissions, but ACLs apply to it.
     Process,
-    /// A user, who has the permissions of its roles.
+    /// A user with the permissions of its roles.
     User(UserId),
 }
 

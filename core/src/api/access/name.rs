@@ -16,7 +16,7 @@ pub struct AccessNameError;
 impl AccessName {
     /// Maximum length of a name in bytes.
     pub const MAX_BYTES: usize = 63;
-    /// The user who has all permissions, needs no record, and cannot be removed.
+    /// The built-in user. It has all permissions, needs no record, and cannot be removed.
     pub const ADMIN: &str = "admin";
 
     /// Accepts lower-case letters, digits, and hyphens between them.

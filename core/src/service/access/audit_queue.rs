@@ -18,7 +18,7 @@ const MAX_QUEUED_EVENTS: usize = 4096;
 pub struct AuditEvent {
     /// What has happened.
     pub kind: AuditKind,
-    /// Who has caused it.
+    /// The client that caused the event.
     pub actor: AuditActor,
     /// The revision at which the decision was made.
     pub revision: Revision,

@@ -1,4 +1,4 @@
-//! Who the client of a connection is, and whether it may send requests at all.
+//! The identity and caller of a connection, and the reason to refuse its requests, if any.
 
 use crate::api::{
     AccessMode, AccessName, CallerId, Credential, Refusal, TokenDigest, VerifiedIdentity,

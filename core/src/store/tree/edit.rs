@@ -2,7 +2,7 @@
 //! documentation says otherwise.
 //!
 //! Each needs the role permission `write` on its key, and none on an existing parent. If a parent
-//! is missing or ephemeral, only a caller who may write that parent learns the reason.
+//! is missing or ephemeral, the error says so only if the caller has `write` on that parent.
 
 use super::access::AuthorizedTree;
 use super::acl_table::OPEN_ACL_ID;

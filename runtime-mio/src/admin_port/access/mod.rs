@@ -1,4 +1,4 @@
-//! Decides who may read, change the ensemble and download backups.
+//! Authenticates and authorises the requests to the admin port.
 
 mod audit;
 mod control;

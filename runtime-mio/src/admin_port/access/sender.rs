@@ -1,4 +1,4 @@
-//! Finds out who has sent a request. Nothing is kept between requests, so that a revocation also
+//! Authenticates a request. Nothing is kept between requests, so that a revocation also
 //! applies to open connections.
 
 use super::headers::{bearer_token, is_cross_origin};

@@ -1,7 +1,7 @@
 //! Decides which connections of a port may shake hands now, and which must give way.
 //!
-//! A connection that waits for its turn costs only a descriptor, so a crowd from one address waits
-//! and is not refused. Addresses take turns, so no crowd delays another address for long.
+//! A connection that waits for its turn costs only a descriptor, so a burst from one address waits
+//! and is not refused. Addresses take turns, so a burst does not delay other addresses for long.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -57,10 +57,10 @@ impl AddressGroups {
 /// Which connections give way at a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum EvictionPolicy {
-    /// For clients, who come in crowds. The older connections of a crowd are about to finish.
+    /// For the client port: closes the newest connection, since the older ones are about to finish.
     FairShare,
-    /// For nodes, which are few and quick. An old connection belongs to a stranger, who may share
-    /// the address of a node.
+    /// For the message port: nodes finish quickly, so an old connection is not a node's, even if it
+    /// comes from the same address.
     OldestFirst,
 }
 

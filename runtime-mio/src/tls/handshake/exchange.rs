@@ -9,7 +9,7 @@ const MAX_RECEIVED_BYTES: usize = 64 << 10;
 
 /// A handshake in progress.
 #[derive(Debug)]
-pub struct Exchange {
+pub struct PendingHandshake {
     /// The state of the protocol.
     pub connection: rustls::Connection,
     /// Number of bytes read from the socket so far.
@@ -25,7 +25,7 @@ pub enum ExchangeError {
     Socket(io::Error),
 }
 
-impl Exchange {
+impl PendingHandshake {
     /// Begins a handshake.
     pub const fn new(connection: rustls::Connection) -> Self {
         Self { connection, received_bytes: 0 }

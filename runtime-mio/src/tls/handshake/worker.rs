@@ -2,7 +2,7 @@
 //! TLS, but advances only a few handshakes, so plain text never waits long.
 
 use super::admission::{Admission, EvictionPolicy};
-use super::exchange::{Exchange, ExchangeError};
+use super::exchange::{ExchangeError, PendingHandshake};
 use super::outcome::{DialError, Established, Failure, Outcome, PerPortClass, TlsSession};
 use super::queues::{Job, Queues};
 use crate::metrics::Counter;
@@ -64,9 +64,9 @@ struct PendingConnection {
 enum Stage {
     Sniffing,
     Queued,
-    Handshaking(Box<Exchange>),
+    Handshaking(Box<PendingHandshake>),
     /// The handshake has failed, and the failure is reported.
-    Closing(Box<Exchange>),
+    Closing(Box<PendingHandshake>),
 }
 
 impl Worker {
@@ -265,7 +265,7 @@ impl Worker {
         };
         match created {
             Ok(tls) => {
-                let stage = Stage::Handshaking(Box::new(Exchange::new(tls)));
+                let stage = Stage::Handshaking(Box::new(PendingHandshake::new(tls)));
                 self.set_stage(id, stage, HANDSHAKE_TIMEOUT);
                 self.mark_ready(id);
             }

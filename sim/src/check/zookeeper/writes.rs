@@ -83,7 +83,7 @@ impl WriteExecution<'_> {
             true => sequential_path(parent, name, &stat),
             false => parent.child(name).expect("a plain segment"),
         };
-        // Only those who may write the parent learn that it is missing or ephemeral.
+        // Reporting a missing or ephemeral parent needs `write` on that parent.
         self.require(Permission::Write, if node.is_some() { &path } else { parent })?;
         permitted(node, self.ids, Permissions::CREATE)?;
         if self.draft.node(&path).is_some() {

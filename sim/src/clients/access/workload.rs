@@ -1,4 +1,4 @@
-//! Random requests of users, who do not care whether they have the permissions.
+//! Random requests of users, inside and outside their grants.
 //!
 //! The users only read and watch the keys that the linearizability search covers, because it must
 //! know every write to them.
