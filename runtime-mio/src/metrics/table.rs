@@ -1,4 +1,5 @@
-//! The table of all counters, measured durations and gauges. To add one, add a row.
+//! The table of all counters, measured durations and gauges. Add new rows at the end of their
+//! table, because programs may have cast the released variants to numbers.
 
 /// The description of a counter or measured duration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,11 +72,6 @@ table! {
         ElectionTooLong "election.too_long" Times "Datagrams above the size limit."
         ElectionShort "election.short" Times "Incomplete datagrams."
         ElectionMalformed "election.malformed" Times "Datagrams with invalid content."
-        ElectionPlainText "election.plain_text" Times "Datagrams dropped because they have no MAC."
-        ElectionUnknownKey "election.unknown_key" Times "Datagrams with a key that this process does not have. A few are normal after a restart."
-        ElectionWrongMac "election.wrong_mac" Times "Datagrams whose MAC is wrong, or not that of their sender."
-        ElectionReplayed "election.replayed" Times "Datagrams with a MAC that have arrived before."
-        ElectionKeyFailed "election.key_failed" Times "Failed attempts to get a key for votes from another node."
 
         PeerReceived "peer.received" Times "Messages received from other nodes."
         PeerSent "peer.sent" Times "Messages sent to other nodes."
@@ -88,8 +84,6 @@ table! {
         PeerTruncated "peer.truncated" Times "Peer connections that ended in the middle of a message."
         PeerVersion "peer.version" Times "Peer connections closed because of an unsupported version."
         PeerWrongPort "peer.wrong_port" Times "Peer connections closed because the other side is not a node."
-        PeerPlainText "peer.plain_text" Times "Peer connections refused or closed because they do not use TLS."
-        PeerReplaced "peer.replaced" Times "Peer connections closed after a change of the CA, or to move them to TLS."
         PeerTooLong "peer.too_long" Times "Peer connections closed because of a message above the size limit."
         PeerChecksum "peer.checksum" Times "Peer connections closed because of a wrong checksum."
         PeerMalformed "peer.malformed" Times "Peer connections closed because of an invalid message."
@@ -114,14 +108,6 @@ table! {
         ClientTooLong "client.too_long" Times "Client connections closed because of an impossible request length."
         ClientChecksum "client.checksum" Times "Client connections closed because of a wrong checksum."
         ClientMalformed "client.malformed" Times "Client connections closed because of an invalid message."
-
-        AuditDenied "audit.denied" Times "Requests refused for lack of a permission."
-        AuditUnenforced "audit.unenforced" Times "Requests that lacked a permission, but were executed because access is log-only."
-        AuditInvalidCredentials "audit.invalid_credentials" Times "Requests refused because their token or certificate belongs to no user."
-        AuditMissingCredentials "audit.missing_credentials" Times "Requests refused because their client has no certificate or token."
-        AuditPlainText "audit.plain_text" Times "Requests refused because their connection is not encrypted."
-        AuditChanges "audit.changes" Times "Changes of users, roles or the access mode that this node has received."
-        AuditDropped "audit.dropped" Times "Audit events that came too fast to be logged or counted by kind."
 
         RequestReadDone "request.read_done" Times "Reads that were answered."
         RequestReadRefused "request.read_refused" Times "Reads that were refused."
@@ -207,6 +193,23 @@ table! {
         TlsRefusedProtocol "tls.refused_protocol" Times "Connections refused because of their TLS version or messages, or because the node has no TLS."
         TlsClientClosed "tls.client_closed" Times "Client connections closed because their certificates expired or lost their CA."
         TlsReloadFailed "tls.reload_failed" Times "Reloads that kept the previous certificates or TLS settings because of an error."
+
+        ElectionPlainText "election.plain_text" Times "Datagrams dropped because they have no MAC."
+        ElectionUnknownKey "election.unknown_key" Times "Datagrams with a key that this process does not have. A few are normal after a restart."
+        ElectionWrongMac "election.wrong_mac" Times "Datagrams whose MAC is wrong, or not that of their sender."
+        ElectionReplayed "election.replayed" Times "Datagrams with a MAC that have arrived before."
+        ElectionKeyFailed "election.key_failed" Times "Failed attempts to get a key for votes from another node."
+
+        PeerPlainText "peer.plain_text" Times "Peer connections refused or closed because they do not use TLS."
+        PeerReplaced "peer.replaced" Times "Peer connections closed after a change of the CA, or to move them to TLS."
+
+        AuditDenied "audit.denied" Times "Requests refused for lack of a permission."
+        AuditUnenforced "audit.unenforced" Times "Requests that lacked a permission, but were executed because access is log-only."
+        AuditInvalidCredentials "audit.invalid_credentials" Times "Requests refused because their token or certificate belongs to no user."
+        AuditMissingCredentials "audit.missing_credentials" Times "Requests refused because their client has no certificate or token."
+        AuditPlainText "audit.plain_text" Times "Requests refused because their connection is not encrypted."
+        AuditChanges "audit.changes" Times "Changes of users, roles or the access mode that this node has received."
+        AuditDropped "audit.dropped" Times "Audit events that came too fast to be logged or counted by kind."
     }
 }
 

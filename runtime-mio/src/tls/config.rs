@@ -5,6 +5,7 @@ use super::error::TlsError;
 use super::node::NodeTls;
 use super::reload::{self, SettingsSource};
 use super::settings::TlsSettings;
+use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -38,7 +39,7 @@ impl TlsConfig {
     /// Creates a configuration that follows a file, which `read` reads again.
     pub(crate) fn following(
         settings: TlsSettings,
-        read: impl Fn() -> Result<TlsSettings, String> + Send + Sync + 'static,
+        read: impl Fn() -> Result<TlsSettings, String> + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
         let source = Some(SettingsSource::new(settings.clone(), read));
         Self { source, ..Self::from_settings(settings) }

@@ -5,6 +5,7 @@ use super::credentials::{CredentialFiles, Credentials};
 use super::error::TlsError;
 use super::node::NodeTls;
 use super::settings::TlsSettings;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
@@ -19,13 +20,13 @@ pub(super) struct SettingsSource {
     /// Settings are adopted only when they change in the file, so that a reload does not undo what
     /// the program has set.
     last_adopted: TlsSettings,
-    read: Arc<dyn Fn() -> Result<TlsSettings, String> + Send + Sync>,
+    read: Arc<dyn Fn() -> Result<TlsSettings, String> + Send + Sync + RefUnwindSafe>,
 }
 
 impl SettingsSource {
     pub(super) fn new(
         settings: TlsSettings,
-        read: impl Fn() -> Result<TlsSettings, String> + Send + Sync + 'static,
+        read: impl Fn() -> Result<TlsSettings, String> + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
         Self { last_adopted: settings, read: Arc::new(read) }
     }
