@@ -7,6 +7,7 @@
 
 pub mod client;
 mod codec;
+pub mod data_tree;
 mod digest;
 pub mod jute;
 mod opcode;
