@@ -1,7 +1,8 @@
-//! The ids of the scheme `digest`.
+//! The ids of the scheme `digest`, and the comparison of hashes.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use sha1::{Digest, Sha1};
+use std::hint::black_box;
 
 /// The id that the credentials `user:password` give a connection: the user, a colon, and the hash
 /// of the credentials.
@@ -11,4 +12,10 @@ pub fn digest_id(credentials: &[u8]) -> String {
     id.push(':');
     BASE64_STANDARD.encode_string(Sha1::digest(credentials), &mut id);
     id
+}
+
+/// Takes the same time wherever the texts differ.
+pub(crate) fn is_same_secret(a: &[u8], b: &[u8]) -> bool {
+    let differences = a.iter().zip(b).fold(0, |sum, (a, b)| sum | (a ^ b));
+    black_box(differences) == 0 && a.len() == b.len()
 }

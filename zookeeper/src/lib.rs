@@ -12,10 +12,14 @@ mod digest;
 pub mod jute;
 mod opcode;
 mod records;
+mod sasl;
 pub mod words;
 pub mod zoo_cfg;
 
-pub use codec::{Codec, CodecConfig, ConnStats, Decoded, FOUR_LETTER_WORDS, ProtocolError};
+pub use codec::{
+    AuthFailure, Codec, CodecConfig, ConnStats, Decoded, FOUR_LETTER_WORDS, ProtocolError,
+};
 pub use digest::digest_id;
 pub use opcode::Opcode;
 pub use records::{AUTH_XID, EVENT_XID, MAX_PACKET_BYTES, PING_XID, SET_WATCHES_XID};
+pub use sasl::{SaslFailure, SaslUsers, SaslUsersError};

@@ -37,6 +37,7 @@ mod file;
 mod json;
 mod nodes;
 mod options;
+pub(crate) mod sasl_users;
 mod server;
 mod settings;
 mod syntax;

@@ -4,6 +4,7 @@ use super::admin::{AdminConfig, read_single_line, take_listen_address};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::file::resolve_path_field;
 use super::json::{JsonValue, ObjectFields};
+use super::sasl_users::read_sasl_users;
 use super::server::ServerConfig;
 use std::io;
 use std::net::IpAddr;
@@ -15,8 +16,15 @@ use zabkeeper_core::zab::Member;
 use zabkeeper_zookeeper::CodecConfig;
 use zabkeeper_zookeeper::words::Whitelist;
 
-const KNOWN_FIELDS: [&str; 6] =
-    ["MinSessionMs", "MaxSessionMs", "Words", "WatchBytes", "SuperDigestFile", "User"];
+const KNOWN_FIELDS: [&str; 7] = [
+    "MinSessionMs",
+    "MaxSessionMs",
+    "Words",
+    "WatchBytes",
+    "SuperDigestFile",
+    "SaslUsersFile",
+    "User",
+];
 /// The timeouts that the store allows for a session.
 const SESSION_TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=86_400_000;
 pub(crate) const MIN_WATCH_BYTES: usize = 1 << 20;
@@ -49,6 +57,8 @@ pub struct ZooKeeperConfig {
     pub watch_bytes: usize,
     /// The file with the digest of the user who passes all ACLs, as `name:hash`.
     pub super_digest_file: Option<PathBuf>,
+    /// The file with the users of SASL DIGEST-MD5, as lines of `name:password`.
+    pub sasl_users_file: Option<PathBuf>,
     /// The user whose roles apply to all clients of the port. Without one, the port serves no
     /// clients while access is `on`. It cannot be `admin`.
     pub user: Option<AccessName>,
@@ -65,6 +75,7 @@ impl ZooKeeperConfig {
             words: Whitelist::default(),
             watch_bytes: Limits::default().zookeeper_watch_bytes,
             super_digest_file: None,
+            sasl_users_file: None,
             user: None,
         }
     }
@@ -79,6 +90,12 @@ impl ZooKeeperConfig {
         })
     }
 
+    /// Reads [`Self::sasl_users_file`], if that is set, and returns the number of its users.
+    pub fn check_sasl_users(&self) -> io::Result<Option<usize>> {
+        let users = self.sasl_users_file.as_deref().map(read_sasl_users).transpose()?;
+        Ok(users.map(|users| users.count()))
+    }
+
     /// The settings for the codecs of all connections, or the reason why they are invalid.
     pub(crate) fn codec_config(&self) -> Result<CodecConfig, String> {
         self.check_session_timeouts()?;
@@ -87,6 +104,8 @@ impl ZooKeeperConfig {
         codec.min_session_millis = self.min_session_millis;
         codec.max_session_millis = self.max_session_millis;
         codec.super_digest = self.read_super_digest().map_err(|error| error.to_string())?;
+        let sasl_users = self.sasl_users_file.as_deref().map(read_sasl_users).transpose();
+        codec.sasl_users = sasl_users.map_err(|error| error.to_string())?;
         Ok(codec)
     }
 
@@ -153,6 +172,7 @@ impl ZooKeeperConfig {
             self.words = words;
         }
         self.super_digest_file = fields.take_string("SuperDigestFile")?.map(PathBuf::from);
+        self.sasl_users_file = fields.take_string("SaslUsersFile")?.map(PathBuf::from);
         let user = fields.take_string("User")?.map(|text| AccessName::parse(&text)).transpose();
         self.user = user.map_err(|error| fields.contradiction("User", &error.to_string()))?;
         self.check_user().map_err(|why| fields.contradiction("User", why))
@@ -161,6 +181,9 @@ impl ZooKeeperConfig {
     pub(super) fn resolve_digest_file(&mut self, config_file: &Path) -> Result<(), ConfigError> {
         if let Some(file) = &mut self.super_digest_file {
             *file = resolve_path_field(config_file, "ZooKeeper.SuperDigestFile", file)?;
+        }
+        if let Some(file) = &mut self.sasl_users_file {
+            *file = resolve_path_field(config_file, "ZooKeeper.SaslUsersFile", file)?;
         }
         Ok(())
     }

@@ -210,6 +210,8 @@ table! {
         AuditPlainText "audit.plain_text" Times "Requests refused because their connection is not encrypted."
         AuditChanges "audit.changes" Times "Changes of users, roles or the access mode that this node has received."
         AuditDropped "audit.dropped" Times "Audit events that came too fast to be logged or counted by kind."
+
+        ZooKeeperAuthFailed "zookeeper.auth_failed" Times "Connections of the ZooKeeper port on which SASL or addauth failed."
     }
 }
 

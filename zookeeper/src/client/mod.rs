@@ -20,6 +20,7 @@ mod request;
 mod response;
 
 pub use crate::records::{CreateFlags, ReplyHeader};
+pub use crate::sasl::{SaslClientError, SaslProof};
 pub use handshake::{ConnectRequest, ConnectResponse};
 pub use request::{AclItem, Create, Request, SetWatches};
 pub use response::{Event, Response};

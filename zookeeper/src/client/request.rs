@@ -88,6 +88,7 @@ pub enum Request {
     CheckWatches { path: String, watch_type: i32 },
     RemoveWatches { path: String, watch_type: i32 },
     Auth { scheme: String, credentials: Vec<u8> },
+    Sasl { token: Vec<u8> },
     SetWatches(SetWatches),
     GetEphemerals { prefix: String },
     GetAllChildrenNumber { path: String },
@@ -117,6 +118,7 @@ impl Request {
             Self::CheckWatches { .. } => Opcode::CheckWatches,
             Self::RemoveWatches { .. } => Opcode::RemoveWatches,
             Self::Auth { .. } => Opcode::Auth,
+            Self::Sasl { .. } => Opcode::Sasl,
             Self::SetWatches(it) if it.persistent.is_empty() && it.recursive.is_empty() => {
                 Opcode::SetWatches
             }
@@ -174,6 +176,9 @@ impl Request {
             }
             Self::Auth { scheme, credentials } => {
                 writer.int(0).string(scheme).buffer(Some(credentials));
+            }
+            Self::Sasl { token } => {
+                writer.buffer(Some(token));
             }
             Self::SetWatches(watches) => write_set_watches(writer, self.opcode(), watches),
             Self::AddWatch { path, is_recursive } => {

@@ -1,6 +1,8 @@
 //! Validation and normalisation of the ACLs in a request.
 
+use super::config::CodecConfig;
 use super::identity::{Identity, MAX_IDS_BYTES, acl_entry_bytes};
+use super::principals::{is_distinguished_name, is_sasl_name};
 use crate::jute::{MalformedRecord, Reader};
 use crate::records::{MAX_PACKET_BYTES, MIN_ACL_ENTRY_BYTES};
 use std::collections::BTreeSet;
@@ -31,13 +33,17 @@ impl<'a> RawEntry<'a> {
         })
     }
 
-    fn valid_id(&self) -> Option<ZkId> {
+    /// As in ZooKeeper, a scheme is valid only if the node can authenticate its ids, so that a
+    /// client does not lock everybody out. Stored entries are enforced whatever the configuration.
+    fn valid_id(&self, config: &CodecConfig) -> Option<ZkId> {
         let id = str::from_utf8(self.id).ok()?;
         let scheme = match self.scheme {
             b"world" if id == "anyone" => AclScheme::World,
             // ZooKeeper requires two parts, and Java's `split` drops empty parts at the end.
             b"digest" if id.trim_end_matches(':').matches(':').count() == 1 => AclScheme::Digest,
             b"ip" if ZkId::parse_network(id).is_some() => AclScheme::Ip,
+            b"sasl" if config.sasl_users.is_some() && is_sasl_name(id) => AclScheme::Sasl,
+            b"x509" if config.accepts_x509 && is_distinguished_name(id) => AclScheme::X509,
             _ => return None,
         };
         Some(ZkId { scheme, id: id.into() })
@@ -47,13 +53,18 @@ impl<'a> RawEntry<'a> {
 /// Reads the ACLs of one request.
 pub(super) struct AclParser<'a> {
     identity: &'a Identity,
+    config: &'a CodecConfig,
     record_bytes: usize,
     expansion_bytes: usize,
 }
 
 impl<'a> AclParser<'a> {
-    pub(super) const fn new(identity: &'a Identity, record_bytes: usize) -> Self {
-        Self { identity, record_bytes, expansion_bytes: 0 }
+    pub(super) const fn new(
+        identity: &'a Identity,
+        config: &'a CodecConfig,
+        record_bytes: usize,
+    ) -> Self {
+        Self { identity, config, record_bytes, expansion_bytes: 0 }
     }
 
     /// Size of the entries that have replaced `auth` entries so far.
@@ -91,7 +102,7 @@ impl<'a> AclParser<'a> {
             if raw.scheme == b"auth" {
                 self.expand_auth(raw.permissions, &mut entries)?;
             } else {
-                let id = raw.valid_id().ok_or(ZkError::InvalidAcl)?;
+                let id = raw.valid_id(self.config).ok_or(ZkError::InvalidAcl)?;
                 entries.push(AclEntry { permissions: raw.permissions, id });
             }
         }

@@ -1,5 +1,6 @@
 //! The settings that all connections share.
 
+use crate::sasl::SaslUsers;
 use std::fmt;
 
 /// The settings of a [`Codec`](crate::Codec). The defaults are ZooKeeper's.
@@ -12,15 +13,26 @@ pub struct CodecConfig {
     pub max_session_millis: u64,
     /// The digest id, `user:base64(SHA-1(user:password))`, that passes every ACL.
     pub super_digest: Option<String>,
+    /// The users that SASL can authenticate. Without them, a request's ACL cannot have `sasl`
+    /// entries.
+    pub sasl_users: Option<SaslUsers>,
+    /// True if a request's ACL can have `x509` entries, because the server has a TLS port.
+    pub accepts_x509: bool,
 }
 
 impl Default for CodecConfig {
     fn default() -> Self {
-        Self { min_session_millis: 4_000, max_session_millis: 40_000, super_digest: None }
+        Self {
+            min_session_millis: 4_000,
+            max_session_millis: 40_000,
+            super_digest: None,
+            sasl_users: None,
+            accepts_x509: false,
+        }
     }
 }
 
-/// Leaves out the digest, from which a weak password could be found.
+/// Leaves out the digest and the users, from which a weak password could be found.
 impl fmt::Debug for CodecConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CodecConfig")

@@ -8,6 +8,7 @@ mod config;
 mod handshake;
 mod identity;
 mod paths;
+mod principals;
 mod reads;
 mod reply;
 mod request;
@@ -15,6 +16,7 @@ mod writes;
 
 pub use config::CodecConfig;
 pub use handshake::FOUR_LETTER_WORDS;
+pub use identity::AuthFailure;
 
 use crate::jute::{LENGTH_BYTES, MalformedRecord, Reader, Writer};
 use crate::opcode::Opcode;
@@ -27,7 +29,9 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use zabkeeper_core::api::{Op, RequestResult, Response, Secret, ZkRequest, ZkResponse};
+use zabkeeper_core::api::{
+    AclScheme, Op, RequestResult, Response, Secret, ZkId, ZkRequest, ZkResponse,
+};
 use zabkeeper_core::service::{InboundRequest, Reply};
 use zabkeeper_core::store::request_cost;
 use zabkeeper_core::types::{Micros, SessionId};
@@ -125,16 +129,22 @@ pub struct ConnStats {
 
 impl Codec {
     /// Creates the codec of a new connection. `new_password` must be random: it becomes the
-    /// session's password if the client opens a session.
+    /// session's password if the client opens a session, and the SASL nonce is a hash of it.
     pub fn new(config: Arc<CodecConfig>, client_ip: IpAddr, new_password: Secret) -> Self {
         Self {
             config,
             phase: Phase::Handshake,
             handshake: Handshake::new(new_password),
-            identity: Identity::new(client_ip),
+            identity: Identity::new(client_ip, new_password),
             pending: VecDeque::new(),
             stats: ConnStats::default(),
         }
+    }
+
+    /// Gives the connection the `x509` id of its verified client certificate. Call this before the
+    /// first [`Self::decode`]. A subject that exceeds the size limit for ids gives no id.
+    pub fn set_certificate_subject(&mut self, subject: String) {
+        self.identity.add_ids(&[ZkId { scheme: AclScheme::X509, id: subject }]);
     }
 
     /// Decodes the request at the start of `input`.
@@ -209,6 +219,11 @@ impl Codec {
     /// The session and its timeout in milliseconds, once the handshake has been answered.
     pub fn session(&self) -> Option<(SessionId, u64)> {
         self.handshake.session()
+    }
+
+    /// The reason of the connection's last failed authentication, for the server's log.
+    pub const fn auth_failure(&self) -> Option<&AuthFailure> {
+        self.identity.last_failure()
     }
 
     /// The counters of this connection.

@@ -40,7 +40,9 @@ pub(super) enum ReplyFormat {
     },
     Auth,
     AuthFailed,
-    Sasl,
+    /// The server's token, which is null if it has no SASL users.
+    Sasl(Option<Box<str>>),
+    SaslFailed,
     Unimplemented,
     Handshake,
     Text,
@@ -55,7 +57,10 @@ impl PendingReply {
         identity: &Identity,
     ) {
         let zxid = match self.format {
-            ReplyFormat::Auth | ReplyFormat::AuthFailed | ReplyFormat::Sasl => 0,
+            ReplyFormat::Auth
+            | ReplyFormat::AuthFailed
+            | ReplyFormat::Sasl(_)
+            | ReplyFormat::SaslFailed => 0,
             _ => zxid,
         };
         let error = response.map_or(CONNECTION_LOSS_CODE, |response| self.error_code(response));
@@ -63,6 +68,9 @@ impl PendingReply {
             ReplyHeader { xid: self.xid, zxid, error }.write(writer);
             if let (0, Some(response)) = (error, response) {
                 self.write_record(writer, response, identity);
+            } else if matches!(self.format, ReplyFormat::SaslFailed) {
+                // Java's client reads the token without looking at the error.
+                writer.buffer(None);
             }
         });
     }
@@ -71,7 +79,7 @@ impl PendingReply {
         match (&self.format, response) {
             (_, ZkResponse::Error(error)) => error.code(),
             (_, ZkResponse::TooLarge) => ZkError::Marshalling.code(),
-            (ReplyFormat::AuthFailed, _) => ZkError::AuthFailed.code(),
+            (ReplyFormat::AuthFailed | ReplyFormat::SaslFailed, _) => ZkError::AuthFailed.code(),
             (ReplyFormat::Unimplemented, _) => ZkError::Unimplemented.code(),
             (_, ZkResponse::Written(Err(ZkOpFailure { error: ZkError::Marshalling, .. }))) => {
                 ZkError::Marshalling.code()
@@ -97,8 +105,8 @@ impl PendingReply {
             (ReplyFormat::AddWatch, _) => {
                 writer.int(0);
             }
-            (ReplyFormat::Sasl, _) => {
-                writer.buffer(None);
+            (ReplyFormat::Sasl(token), _) => {
+                writer.buffer(token.as_deref().map(str::as_bytes));
             }
             (ReplyFormat::WhoAmI { id_count }, _) => {
                 write_client_info(writer, &identity.ids().as_slice()[..*id_count]);

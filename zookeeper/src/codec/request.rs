@@ -35,6 +35,18 @@ impl ParsedRequest {
         Self::plain(unwatched(ZkRead::Fail(error)))
     }
 
+    fn after_authentication(result: AuthResult, format: ReplyFormat, identity: &Identity) -> Self {
+        match result {
+            AuthResult::IdsAdded => Self {
+                request: ZkRequest::SetIds(identity.ids().clone()),
+                format,
+                added_bytes: identity.encoded_bytes(),
+            },
+            AuthResult::Unchanged => Self::stateless(format),
+            AuthResult::Failed => Self::new(ZkRequest::Disconnect, format),
+        }
+    }
+
     /// True if the connection is closed after the reply.
     pub(super) const fn is_last(&self) -> bool {
         matches!(
@@ -66,8 +78,9 @@ pub(super) fn parse(
             Ok(ParsedRequest::new(ZkRequest::Disconnect, ReplyFormat::Unimplemented))
         }
         Some(Opcode::Auth) => parse_auth(reader, identity, config),
+        Some(Opcode::Sasl) => parse_sasl(reader, identity, config),
         Some(Opcode::CloseSession) => Ok(ParsedRequest::plain(ZkRequest::CloseSession)),
-        Some(opcode) if opcode.is_write() => parse_write(opcode, reader, identity),
+        Some(opcode) if opcode.is_write() => parse_write(opcode, reader, identity, config),
         Some(opcode) => parse_read(opcode, reader, identity),
     };
     parsed.unwrap_or_else(|MalformedRecord| ParsedRequest::failure(ZkError::Marshalling))
@@ -81,23 +94,36 @@ fn parse_auth(
     let _auth_type = reader.int()?;
     let scheme = reader.buffer_or_empty()?;
     let credentials = reader.buffer_or_empty()?;
-    Ok(match identity.authenticate(scheme, credentials, config) {
-        AuthResult::IdsAdded => ParsedRequest {
-            request: ZkRequest::SetIds(identity.ids().clone()),
-            format: ReplyFormat::Auth,
-            added_bytes: identity.encoded_bytes(),
-        },
-        AuthResult::Unchanged => ParsedRequest::stateless(ReplyFormat::Auth),
-        AuthResult::Failed => ParsedRequest::new(ZkRequest::Disconnect, ReplyFormat::AuthFailed),
-    })
+    let result = identity.authenticate(scheme, credentials, config);
+    let format = match result {
+        AuthResult::Failed => ReplyFormat::AuthFailed,
+        AuthResult::IdsAdded | AuthResult::Unchanged => ReplyFormat::Auth,
+    };
+    Ok(ParsedRequest::after_authentication(result, format, identity))
+}
+
+fn parse_sasl(
+    reader: &mut Reader<'_>,
+    identity: &mut Identity,
+    config: &CodecConfig,
+) -> Result<ParsedRequest, MalformedRecord> {
+    let (result, reply_token) = identity.step_sasl(reader.buffer_or_empty()?, config);
+    let format = match result {
+        AuthResult::Failed => ReplyFormat::SaslFailed,
+        AuthResult::IdsAdded | AuthResult::Unchanged => {
+            ReplyFormat::Sasl(reply_token.map(String::into_boxed_str))
+        }
+    };
+    Ok(ParsedRequest::after_authentication(result, format, identity))
 }
 
 fn parse_write(
     opcode: Opcode,
     reader: &mut Reader<'_>,
     identity: &Identity,
+    config: &CodecConfig,
 ) -> Result<ParsedRequest, MalformedRecord> {
-    let mut acls = AclParser::new(identity, reader.rest().len());
+    let mut acls = AclParser::new(identity, config, reader.rest().len());
     let (ops, format) = if opcode == Opcode::Multi {
         let (ops, result_types) = writes::parse_multi(reader, &mut acls)?;
         (ops, ReplyFormat::Multi(result_types))
@@ -146,7 +172,6 @@ fn parse_read(
             let id_count = identity.ids().as_slice().len();
             return Ok(ParsedRequest::stateless(ReplyFormat::WhoAmI { id_count }));
         }
-        Opcode::Sasl => return Ok(ParsedRequest::stateless(ReplyFormat::Sasl)),
         Opcode::Reconfig => return Ok(ParsedRequest::failure(ZkError::ReconfigDisabled)),
         _ => return Err(MalformedRecord),
     };

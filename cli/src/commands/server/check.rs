@@ -62,6 +62,11 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
         if let Err(error) = port.read_super_digest() {
             warnings.push(format!("{error}; the node will not start"));
         }
+        match port.check_sasl_users() {
+            Ok(Some(count)) => text += &format!("SASL users of the ZooKeeper port: {count}\n"),
+            Ok(None) => {}
+            Err(error) => warnings.push(format!("{error}; the node will not start")),
+        }
     }
     if let Some(tls) = options.tls() {
         text += &describe_tls(tls, &mut warnings)?;

@@ -153,6 +153,9 @@ impl Transport for ClientTransport<'_> {
         socket.conn.deregister(self.cx.registry());
         if let Some(stats) = &socket.zookeeper_stats {
             faults::report_close(self.cx, socket.conn.peer(), stats, fault);
+            if let Some(failure) = socket.codec.as_zookeeper().and_then(|it| it.auth_failure()) {
+                faults::report_auth_failure(self.cx, socket.conn.peer(), failure);
+            }
             // Closing a socket with unread input resets it, which can destroy the last replies.
             let _ = socket.conn.read(MAX_DISCARDED_BYTES);
         }

@@ -9,6 +9,7 @@ use log::Level;
 use std::net::SocketAddr;
 use zabkeeper_core::api::Refusal;
 use zabkeeper_core::service::ClientFault;
+use zabkeeper_zookeeper::AuthFailure;
 
 /// Counts a closed connection once, and logs the faults that only ZooKeeper's clients have.
 pub(crate) fn report_close(
@@ -25,6 +26,11 @@ pub(crate) fn report_close(
         }
         None => cx.telemetry.metrics().increment(counter),
     }
+}
+
+pub(crate) fn report_auth_failure(cx: &mut Context, client: SocketAddr, failure: &AuthFailure) {
+    let text = format!("audit: the ZooKeeper client {client} failed to authenticate: {failure}");
+    cx.telemetry.log_and_count(Counter::ZooKeeperAuthFailed, Level::Warn, cx.now, &text);
 }
 
 pub(crate) fn report_oversized_reply(cx: &mut Context, client: SocketAddr) {
