@@ -9,6 +9,7 @@ pub mod client;
 mod codec;
 pub mod data_tree;
 mod digest;
+pub mod files;
 pub mod jute;
 mod opcode;
 mod records;
