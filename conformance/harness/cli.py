@@ -136,6 +136,8 @@ def execute(arguments: argparse.Namespace) -> int:
         return Outcome.FAILED.value
     matches = (suite for name in arguments.suites for suite in suites.select(name))
     selected = list(dict.fromkeys(matches))
+    if arguments.reference:
+        selected = [suite for suite in selected if not suite.needs_zabkeeper]
     if not selected:
         return Outcome.PASSED.value
     program = program_under_test(arguments)

@@ -106,6 +106,15 @@ class Ensemble(ABC):
             process.kill()
         process.communicate()
 
+    def stop_together(self, number: signal.Signals) -> None:
+        """Leaves the last nodes no time to elect a leader."""
+        processes = list(self.processes.values())
+        for process in processes:
+            process.send_signal(number)
+        for process in processes:
+            process.communicate(timeout=STOP_TIMEOUT_SECONDS)
+        self.processes.clear()
+
     def kill_all(self) -> None:
         for node in self.nodes:
             self.stop(node, signal.SIGKILL)

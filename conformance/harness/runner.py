@@ -8,15 +8,16 @@ import tempfile
 import threading
 import time
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
 from harness import packages
-from harness.control_server import serve_control
+from harness.control_server import serve_control, serve_move
 from harness.ensemble import Ensemble, Zabkeeper, ZooKeeper
 from harness.errors import SetupError
 from harness.ports import reserve_ports
+from harness.successor import Successor
 from harness.suites import ENSEMBLE_SIZE, FOLDER, Suite
 
 CLEANUP_TIMEOUT_SECONDS = 30
@@ -40,6 +41,16 @@ class Result:
     output: str = ""
 
 
+@dataclass
+class Servers:
+    """The ensembles under test, and how the suite learns of them."""
+
+    subjects: list[Ensemble] = field(default_factory=list)
+    # The values of placeholders such as {endpoints}.
+    arguments: dict[str, str] = field(default_factory=dict)
+    variables: dict[str, str] = field(default_factory=dict)
+
+
 @dataclass(frozen=True)
 class Runner:
     # None selects ZooKeeper.
@@ -50,7 +61,7 @@ class Runner:
 
     def install(self, suite: Suite) -> None:
         debian = suite.debian_packages
-        if self.zabkeeper is None or "{reference}" in suite.command:
+        if self.zabkeeper is None or "{reference}" in suite.command or suite.moves:
             debian += ZooKeeper.DEBIAN_PACKAGES
         packages.install_debian(debian)
         for package in suite.cached_packages:
@@ -81,23 +92,15 @@ class Runner:
         """Also returns the reason for the outcome, unless the suite has printed it."""
         directory = log.parent
         command = suite.command
-        size = ENSEMBLE_SIZE
         if self.zabkeeper is None:
             command += suite.reference_arguments
-            size = suite.reference_size
         with ExitStack() as stack:
-            subject = start_ensemble(stack, directory / "subject", size, self.zabkeeper)
-            values = {"{endpoints}": subject.endpoints()}
-            if "{reference}" in suite.command:
-                reference = start_ensemble(stack, directory / "reference", 1, None)
-                values["{reference}"] = reference.endpoints()
-            environment = self.environment(suite)
+            servers = self.start_servers(stack, suite, directory)
+            environment = self.environment(suite) | servers.variables
             environment["FIRST_PORT"] = str(stack.enter_context(reserve_ports())[0])
-            if suite.stops_nodes:
-                environment["SERVER_CTL"] = stack.enter_context(serve_control(subject))
             (directory / "work").mkdir()
             process = subprocess.Popen(
-                [values.get(argument, argument) for argument in command],
+                [servers.arguments.get(argument, argument) for argument in command],
                 cwd=directory / "work",
                 env=environment,
                 stdin=subprocess.DEVNULL,
@@ -107,17 +110,42 @@ class Runner:
             )
             stack.callback(end_process_group, process)
             status = self.wait(process, suite.timeout_seconds)
-        if subject.failures:
-            return Outcome.FAILED, "; ".join(subject.failures)
+        failures = [text for subject in servers.subjects for text in subject.failures]
+        if failures:
+            return Outcome.FAILED, "; ".join(failures)
         if status is None:
             return Outcome.FAILED, f"no result after {suite.timeout_seconds} s"
         return Outcome(status) if status in (0, 1) else Outcome.ERROR, None
+
+    def start_servers(self, stack: ExitStack, suite: Suite, directory: Path) -> Servers:
+        servers = Servers()
+        if "{zabkeeper}" in suite.command:
+            servers.arguments["{zabkeeper}"] = str(self.zabkeeper)
+            return servers
+        size = ENSEMBLE_SIZE if self.zabkeeper else suite.reference_size
+        program = None if suite.moves else self.zabkeeper
+        subject = start_ensemble(stack, directory / "subject", size, program)
+        servers.subjects.append(subject)
+        servers.arguments["{endpoints}"] = subject.endpoints()
+        if "{reference}" in suite.command:
+            reference = start_ensemble(stack, directory / "reference", 1, None)
+            servers.arguments["{reference}"] = reference.endpoints()
+        if suite.stops_nodes:
+            control = serve_control(subject)
+            servers.variables["SERVER_CTL"] = stack.enter_context(control)
+        if suite.moves and self.zabkeeper:
+            successor = Successor(directory / "successor", subject, self.zabkeeper)
+            stack.callback(successor.kill_all)
+            servers.subjects.append(successor)
+            servers.variables["MOVE_CTL"] = stack.enter_context(serve_move(successor))
+        return servers
 
     def environment(self, suite: Suite) -> dict[str, str]:
         environment = dict(
             os.environ, PYTHONDONTWRITEBYTECODE="1", PYTHONUNBUFFERED="1"
         )
         environment.pop("SERVER_CTL", None)
+        environment.pop("MOVE_CTL", None)
         environment["PYTHONPATH"] = str(FOLDER)
         for package in suite.cached_packages:
             environment[package.variable] = str(package.directory(self.cache))

@@ -21,6 +21,7 @@ class Suite:
     It exits with 0 if all checks pass, 1 after a difference, and 2 if it cannot run.
     Its last line of output is a summary. The argument {endpoints} stands for the
     ensemble, and {reference} for a single ZooKeeper server that is started for it.
+    A command with the argument {zabkeeper}, the program, starts its servers itself.
     """
 
     name: str
@@ -29,10 +30,16 @@ class Suite:
     debian_packages: tuple[str, ...] = ()
     # Whether the command gets SERVER_CTL.
     stops_nodes: bool = False
+    # Whether the ensemble begins as ZooKeeper, and the command gets MOVE_CTL.
+    moves: bool = False
     timeout_seconds: int = 1800
     # Further arguments, and the number of nodes, if the ensemble is ZooKeeper.
     reference_arguments: tuple[str, ...] = ()
     reference_size: int = ENSEMBLE_SIZE
+
+    @property
+    def needs_zabkeeper(self) -> bool:
+        return self.moves or "{zabkeeper}" in self.command
 
 
 def module(name: str, *arguments: str) -> tuple[str, ...]:

@@ -22,6 +22,11 @@ def address(endpoint: str) -> tuple[str, int]:
     return host, int(port)
 
 
+def is_listening(endpoint: str) -> bool:
+    with socket.socket() as sock:
+        return sock.connect_ex(address(endpoint)) == 0
+
+
 def four_letter_word(endpoint: str, word: str) -> str:
     with socket.create_connection(address(endpoint), SOCKET_TIMEOUT_SECONDS) as sock:
         sock.sendall(word.encode())
@@ -97,6 +102,11 @@ class Session:
 
     def get(self, path: str) -> str:
         return read_string(self.request(GET_DATA, path, b"\0"))
+
+    def origin(self, path: str) -> tuple[int, int]:
+        """The node's czxid and ephemeralOwner."""
+        stat = self.request(EXISTS, path, b"\0").read()
+        return struct.unpack_from("!q36xQ", stat)
 
     def children(self, path: str) -> list[str]:
         reply = self.request(GET_CHILDREN, path, b"\0")
