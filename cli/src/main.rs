@@ -6,6 +6,7 @@
 mod certs_dir;
 mod command_line;
 mod commands;
+mod connect_string;
 mod duration;
 mod env;
 mod exit;

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use std::fmt;
 use std::io::{self, Write};
 use std::time::Duration;
-use zabkeeper_core::api::{KeyValue, Owner, Stat};
+use zabkeeper_core::api::{KeyValue, Owner, Permissions, Stat};
 use zabkeeper_core::types::Revision;
 
 /// Interval between progress reports.
@@ -58,6 +58,19 @@ pub(crate) fn stat_json(stat: &Stat) -> Map<String, Value> {
         ("children_changed", json!(stat.children_changed.get())),
     ];
     fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// The permissions of an entry of an ACL, in the notation of zkCli's `setAcl`.
+pub(crate) fn permission_letters(permissions: Permissions) -> String {
+    let letters = [
+        (Permissions::CREATE, 'c'),
+        (Permissions::DELETE, 'd'),
+        (Permissions::READ, 'r'),
+        (Permissions::WRITE, 'w'),
+        (Permissions::ADMIN, 'a'),
+    ];
+    let granted = letters.iter().filter(|(permission, _)| permissions.intersects(*permission));
+    granted.map(|(_, letter)| letter).collect()
 }
 
 /// Prints the result of a write.

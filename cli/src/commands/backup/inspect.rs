@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::{AccessMode, Acl, AclEntry, KeyValue, Permissions};
+use zabkeeper_core::api::{AccessMode, Acl, AclEntry, KeyValue};
 use zabkeeper_runtime_mio::backup::{
     BackupHeader, StoppedNode, StoppedNodeError, StoredKeys, read_keys,
 };
@@ -108,17 +108,8 @@ fn print_values(
 
 /// The entries in the notation of zkCli's `setAcl`, without the hashes of passwords.
 fn describe_acl(acl: &Acl) -> Vec<String> {
-    let letters = [
-        (Permissions::CREATE, 'c'),
-        (Permissions::DELETE, 'd'),
-        (Permissions::READ, 'r'),
-        (Permissions::WRITE, 'w'),
-        (Permissions::ADMIN, 'a'),
-    ];
     let describe_entry = |AclEntry { permissions, id }: &AclEntry| {
-        let granted = letters.iter().filter(|(permission, _)| permissions.intersects(*permission));
-        let granted: String = granted.map(|(_, letter)| letter).collect();
-        format!("{}:{}:{granted}", id.scheme.name(), id.id)
+        format!("{}:{}:{}", id.scheme.name(), id.id, output::permission_letters(*permissions))
     };
     acl.with_masked_digests().entries().unwrap_or_default().iter().map(describe_entry).collect()
 }

@@ -1,12 +1,11 @@
 //! Finds the servers for `--zookeeper`, which need not be Zabkeeper nodes.
 
+use crate::connect_string::parse_host_list;
 use crate::exit::{Failure, NOT_EXECUTED};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
-use zabkeeper_runtime_mio::client::endpoint_list;
 
-const DEFAULT_PORT: u16 = 2181;
 /// The answer to `srvr` has a few hundred bytes.
 const MAX_SRVR_BYTES: u64 = 64 << 10;
 
@@ -20,13 +19,7 @@ pub(super) fn parse_hosts(text: &str) -> Result<ZooKeeperHosts, String> {
     {
         return Err(format!("the keys are always below /bench; omit the path, and write {hosts}"));
     }
-    let with_port = |host: &str| {
-        let has_port = host.contains(':') && !host.ends_with(']');
-        if has_port { host.to_owned() } else { format!("{host}:{DEFAULT_PORT}") }
-    };
-    let hosts = text.split(',').map(str::trim).filter(|host| !host.is_empty());
-    let list = hosts.map(with_port).collect::<Vec<_>>().join(",");
-    endpoint_list(&list).map(ZooKeeperHosts).map_err(|error| error.to_string())
+    parse_host_list(text).map(ZooKeeperHosts)
 }
 
 /// The addresses of the measured servers. Fails if one of them cannot be reached, because the
