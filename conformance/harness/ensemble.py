@@ -8,6 +8,13 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 
 from harness import wire
+from harness.credentials import (
+    SASL_PASSWORDS,
+    Authority,
+    NodeSecurity,
+    key_of,
+    write_key_store,
+)
 from harness.errors import SetupError
 from harness.ports import HOST
 
@@ -17,12 +24,31 @@ MIN_SESSION_MILLIS = 1_000
 MAX_SESSION_MILLIS = 60_000
 START_TIMEOUT_SECONDS = 120
 STOP_TIMEOUT_SECONDS = 30
-PORT_NAMES = ("zookeeper", "message", "election", "request")
+PORT_NAMES = ("zookeeper", "message", "election", "request", "tls")
 SMALL_JVM = (
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
     "-XX:-UsePerfData",
     "-Djava.net.preferIPv4Stack=true",
+)
+SASL_PROVIDER = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+DIGEST_LOGIN_MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule"
+# The manifest of Debian's zookeeper.jar names only a part of Netty, which TLS needs.
+ZOOKEEPER_JARS = tuple(
+    f"/usr/share/java/{name}.jar"
+    for name in (
+        "zookeeper",
+        "slf4j-simple",
+        "netty-codec",
+        "netty-resolver",
+        "netty-transport-native-unix-common",
+    )
+)
+# The defaults of ZooKeeper 3.8.0 have none for TLS 1.3.
+CIPHER_SUITES = (
+    "TLS_AES_128_GCM_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
 )
 
 
@@ -34,6 +60,8 @@ class Ensemble(ABC):
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         # Nodes that ended by themselves, or did not stop when asked.
         self.failures: list[str] = []
+        self.security = dict.fromkeys(self.nodes, NodeSecurity())
+        self.authority = Authority(directory / "authority")
 
     @abstractmethod
     def configure(self, node: int) -> None:
@@ -52,10 +80,20 @@ class Ensemble(ABC):
     def address(self, node: int, name: str = "zookeeper") -> str:
         return f"{HOST}:{self.port(node, name)}"
 
-    def endpoints(self) -> str:
-        return ",".join(self.address(node) for node in self.nodes)
+    def endpoints(self, name: str = "zookeeper") -> str:
+        return ",".join(self.address(node, name) for node in self.nodes)
+
+    def has_tls(self) -> bool:
+        return any(security.client_auth for security in self.security.values())
+
+    def issue_certificate(self, node: int) -> Path:
+        name = f"node-{node}"
+        key_type = self.security[node].key_type
+        return self.authority.issue(name, f"/CN={name}", "server", key_type)
 
     def start_all(self) -> None:
+        if self.has_tls():
+            self.authority.create()
         for node in self.nodes:
             self.node_directory(node).mkdir(parents=True)
             self.configure(node)
@@ -146,9 +184,30 @@ class Zabkeeper(Ensemble):
                 "MaxSessionMs": MAX_SESSION_MILLIS,
                 "Words": ["*"],
                 "SuperDigestFile": str(digest_file),
+                **self.configure_security(node),
             },
         }
         (directory / "node.json").write_text(json.dumps(config, indent=2))
+
+    def configure_security(self, node: int) -> dict[str, object]:
+        security = self.security[node]
+        settings: dict[str, object] = {}
+        if security.has_sasl_users:
+            users_file = self.node_directory(node) / "sasl-users"
+            users_file.touch(0o600)
+            lines = (f"{user}:{secret}\n" for user, secret in SASL_PASSWORDS.items())
+            users_file.write_text("".join(lines), "utf-8")
+            settings["SaslUsersFile"] = str(users_file)
+        if security.client_auth:
+            certificate = self.issue_certificate(node)
+            settings["Tls"] = {
+                "Addr": self.address(node, "tls"),
+                "Cert": str(certificate),
+                "Key": str(key_of(certificate)),
+                "Ca": str(self.authority.certificate),
+                "ClientAuth": security.client_auth,
+            }
+        return settings
 
     def command(self) -> list[str]:
         return [str(self.program), "server", "--config", "node.json", "--watch-stdin"]
@@ -171,6 +230,8 @@ class ZooKeeper(Ensemble):
             "maxClientCnxns": 0,
             "4lw.commands.whitelist": "*",
             "reconfigEnabled": "true",
+            **self.configure_sasl(node),
+            **self.configure_tls(node),
         }
         if len(self.nodes) == 1:
             settings["clientPortAddress"] = HOST
@@ -184,11 +245,47 @@ class ZooKeeper(Ensemble):
         lines = (f"{key}={value}\n" for key, value in settings.items())
         (directory / "zoo.cfg").write_text("".join(lines))
 
+    def configure_sasl(self, node: int) -> dict[str, object]:
+        directory = self.node_directory(node)
+        java_options = ""
+        if self.security[node].has_sasl_users:
+            users = " ".join(
+                f'"user_{user}"="{secret}"' for user, secret in SASL_PASSWORDS.items()
+            )
+            section = f"Server {{ {DIGEST_LOGIN_MODULE} required {users}; }};\n"
+            (directory / "jaas.conf").write_text(section, "utf-8")
+            java_options = "-Djava.security.auth.login.config=jaas.conf\n"
+        (directory / "java-options").write_text(java_options)
+        # The leader validates ACLs, so a node without users needs the provider too.
+        if any(security.has_sasl_users for security in self.security.values()):
+            return {"authProvider.1": SASL_PROVIDER}
+        return {}
+
+    def configure_tls(self, node: int) -> dict[str, object]:
+        client_auth = self.security[node].client_auth
+        if client_auth is None:
+            return {}
+        key_store = self.node_directory(node) / "key-store.pem"
+        write_key_store(self.issue_certificate(node), key_store)
+        return {
+            "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+            "secureClientPortAddress": HOST,
+            "secureClientPort": self.port(node, "tls"),
+            "ssl.keyStore.location": key_store,
+            "ssl.trustStore.location": self.authority.certificate,
+            "ssl.trustStore.type": "PEM",
+            "ssl.clientAuth": client_auth,
+            "ssl.protocol": "TLSv1.3",
+            "ssl.enabledProtocols": "TLSv1.2,TLSv1.3",
+            "ssl.ciphersuites": ",".join(CIPHER_SUITES),
+        }
+
     def command(self) -> list[str]:
         return [
             "java",
             "-Xmx400m",
             *SMALL_JVM,
+            "@java-options",
             "-Dfile.encoding=UTF-8",
             # Enables TTL nodes.
             "-Dzookeeper.extendedTypesEnabled=true",
@@ -199,7 +296,7 @@ class ZooKeeper(Ensemble):
             "-Dznode.container.checkIntervalMs=3600000",
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
             "-cp",
-            "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar",
+            ":".join(ZOOKEEPER_JARS),
             "org.apache.zookeeper.server.quorum.QuorumPeerMain",
             "zoo.cfg",
         ]

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from harness import packages
 from harness.control_server import serve_control, serve_move
+from harness.credentials import NodeSecurity
 from harness.ensemble import Ensemble, Zabkeeper, ZooKeeper
 from harness.errors import SetupError
 from harness.ports import reserve_ports
@@ -63,6 +64,8 @@ class Runner:
         debian = suite.debian_packages
         if self.zabkeeper is None or "{reference}" in suite.command or suite.moves:
             debian += ZooKeeper.DEBIAN_PACKAGES
+        if any(node.client_auth for node in suite.security):
+            debian += ("openssl",)
         packages.install_debian(debian)
         for package in suite.cached_packages:
             packages.install(package, self.cache)
@@ -124,12 +127,17 @@ class Runner:
             return servers
         size = ENSEMBLE_SIZE if self.zabkeeper else suite.reference_size
         program = None if suite.moves else self.zabkeeper
-        subject = start_ensemble(stack, directory / "subject", size, program)
+        subject = start_ensemble(
+            stack, directory / "subject", size, program, suite.security
+        )
         servers.subjects.append(subject)
         servers.arguments["{endpoints}"] = subject.endpoints()
         if "{reference}" in suite.command:
             reference = start_ensemble(stack, directory / "reference", 1, None)
             servers.arguments["{reference}"] = reference.endpoints()
+        if subject.has_tls():
+            servers.variables["TLS_ENDPOINTS"] = subject.endpoints("tls")
+            servers.variables["AUTHORITY_DIR"] = str(subject.authority.directory)
         if suite.stops_nodes:
             control = serve_control(subject)
             servers.variables["SERVER_CTL"] = stack.enter_context(control)
@@ -160,7 +168,11 @@ class Runner:
 
 
 def start_ensemble(
-    stack: ExitStack, directory: Path, size: int, zabkeeper: Path | None
+    stack: ExitStack,
+    directory: Path,
+    size: int,
+    zabkeeper: Path | None,
+    security: tuple[NodeSecurity, ...] = (),
 ) -> Ensemble:
     ports = stack.enter_context(reserve_ports())
     ensemble: Ensemble
@@ -168,6 +180,7 @@ def start_ensemble(
         ensemble = Zabkeeper(directory, ports, size, zabkeeper)
     else:
         ensemble = ZooKeeper(directory, ports, size)
+    ensemble.security.update(enumerate(security, 1))
     stack.callback(ensemble.kill_all)
     ensemble.start_all()
     return ensemble

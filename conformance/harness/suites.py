@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from harness import packages
+from harness.credentials import NodeSecurity
 from harness.packages import Package
 
 FOLDER = Path(__file__).resolve().parent.parent
@@ -36,6 +37,8 @@ class Suite:
     # Further arguments, and the number of nodes, if the ensemble is ZooKeeper.
     reference_arguments: tuple[str, ...] = ()
     reference_size: int = ENSEMBLE_SIZE
+    # For each node. With TLS, the command gets TLS_ENDPOINTS and AUTHORITY_DIR.
+    security: tuple[NodeSecurity, ...] = ()
 
     @property
     def needs_zabkeeper(self) -> bool:
@@ -76,6 +79,28 @@ PITFALLS = Suite(
     stops_nodes=True,
     reference_arguments=("--reference",),
 )
+SASL = Suite(
+    "sasl",
+    module("security.sasl"),
+    (packages.KAZOO, packages.SOLR),
+    (JDK, "libzookeeper-java"),
+    reference_arguments=("--reference",),
+    security=(
+        NodeSecurity(has_sasl_users=True),
+        NodeSecurity(has_sasl_users=True),
+        NodeSecurity(has_sasl_users=False),
+    ),
+)
+TLS = replace(
+    SASL,
+    name="tls/clients",
+    command=module("security.tls"),
+    security=(
+        NodeSecurity(has_sasl_users=True, client_auth="need", key_type="rsa"),
+        NodeSecurity(has_sasl_users=True, client_auth="want", key_type="ec"),
+        NodeSecurity(has_sasl_users=True, client_auth="none", key_type="ec"),
+    ),
+)
 
 PROTOCOL_SUITES = [
     KAZOO,
@@ -93,6 +118,8 @@ PROTOCOL_SUITES = [
         stops_nodes=True,
     ),
     PITFALLS,
+    SASL,
+    TLS,
     differential("differential/seeds", "--seeds", "200"),
     differential("differential/self-test", "--self-test"),
     Suite(

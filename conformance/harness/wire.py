@@ -2,6 +2,7 @@
 
 import io
 import socket
+import ssl
 import struct
 
 CREATE = 1
@@ -66,10 +67,13 @@ def read_string(reader: io.BytesIO) -> str:
 
 
 class Session:
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, tls: ssl.SSLContext | None = None) -> None:
         self.socket = socket.create_connection(
             address(endpoint), SOCKET_TIMEOUT_SECONDS
         )
+        if tls:
+            host, _port = address(endpoint)
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.input = self.socket.makefile("rb")
         self.last_xid = 0
         header = struct.pack("!iqiq", 0, 0, SESSION_TIMEOUT_MILLIS, 0)

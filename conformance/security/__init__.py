@@ -1,0 +1,1 @@
+"""The suites for SASL and TLS."""
