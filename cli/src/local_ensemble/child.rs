@@ -48,7 +48,7 @@ impl NodeProcess {
             .arg(&spec.data_dir)
             .arg("--admin-addr")
             .arg(&spec.admin_addr)
-            .args(spec.zookeeper_addr.iter().flat_map(|addr| ["--zookeeper-addr", addr]))
+            .args([spec.zookeeper_option(), &spec.zookeeper_addr])
             // The configuration file alone decides whether the node uses TLS.
             .env_remove(TLS_ENV_VAR)
             // The node gets its own process group, so that Ctrl-C only reaches `dev`, which then

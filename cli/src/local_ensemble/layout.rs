@@ -22,11 +22,19 @@ pub(crate) struct NodeSpec {
     pub(crate) name: String,
     pub(crate) endpoint: String,
     pub(crate) admin_addr: String,
-    /// `None` with TLS, which the ZooKeeper port would bypass.
-    pub(crate) zookeeper_addr: Option<String>,
+    pub(crate) zookeeper_addr: String,
+    /// True if all ports require TLS, including the ZooKeeper port.
+    pub(crate) has_tls: bool,
     pub(crate) config_file: PathBuf,
     pub(crate) data_dir: PathBuf,
     pub(crate) log_file: PathBuf,
+}
+
+impl NodeSpec {
+    /// The option of `server` for [`Self::zookeeper_addr`], which may differ in each run.
+    pub(crate) const fn zookeeper_option(&self) -> &'static str {
+        if self.has_tls { "--zookeeper-tls-addr" } else { "--zookeeper-addr" }
+    }
 }
 
 /// The files and addresses of all nodes. Their ports and directory are reserved while this value
@@ -45,7 +53,7 @@ pub(crate) struct EnsembleLayout {
     pub(crate) temp_dir: Option<TempDir>,
     /// Listens on the base port, so that no second `dev` can use the same ports.
     _port_lock: TcpListener,
-    _zookeeper_ports: Option<ZooKeeperPorts>,
+    _zookeeper_ports: ZooKeeperPorts,
     /// The locked directory, so that no second `dev` can write to it.
     _dir_lock: File,
 }
@@ -59,7 +67,8 @@ pub(crate) struct LayoutOptions<'a> {
     pub(crate) settings: &'a [Setting],
     /// True to require TLS. An existing ensemble with TLS keeps it in any case.
     pub(crate) tls: bool,
-    /// True if the first node gets ZooKeeper's default port, provided that it is free.
+    /// True if the first node gets ZooKeeper's default port, provided that it is free, and that
+    /// the ensemble has no TLS.
     pub(crate) wants_default_zookeeper_port: bool,
 }
 
@@ -98,13 +107,11 @@ impl EnsembleLayout {
             }
         };
         let tls = stored.map_or(options.tls, |stored| stored.tls);
-        let choose = || ZooKeeperPorts::choose(base, nodes, options.wants_default_zookeeper_port);
-        let zookeeper_ports = (!tls).then(choose).transpose();
-        let zookeeper_ports = zookeeper_ports
+        let wants_default = options.wants_default_zookeeper_port && !tls;
+        let zookeeper_ports = ZooKeeperPorts::choose(base, nodes, wants_default)
             .map_err(|error| io_failure("find a port for ZooKeeper's clients", &error))?;
-        let mut ports = zookeeper_ports.iter().flat_map(|chosen| chosen.ports.iter().copied());
-        let specs: Vec<_> =
-            (1..=nodes).map(|node| node_spec(&dir, base, node, ports.next())).collect();
+        let to_spec = |(node, port): (u8, &u16)| node_spec(&dir, base, node, *port, tls);
+        let specs: Vec<_> = (1..).zip(&zookeeper_ports.ports).map(to_spec).collect();
         if stored.is_none() {
             let metadata = EnsembleMetadata { base_port: base, nodes, has_formed: false, tls };
             write_configs(&dir, &specs, metadata, settings)?;
@@ -145,10 +152,10 @@ impl EnsembleLayout {
         all.join(",")
     }
 
-    /// The connect string for ZooKeeper's clients, if the nodes have ports for them.
-    pub(crate) fn zookeeper_hosts(&self) -> Option<String> {
-        let all = self.specs.iter().map(|spec| spec.zookeeper_addr.as_deref());
-        Some(all.collect::<Option<Vec<_>>>()?.join(","))
+    /// The connect string for ZooKeeper's clients.
+    pub(crate) fn zookeeper_hosts(&self) -> String {
+        let all: Vec<_> = self.specs.iter().map(|spec| spec.zookeeper_addr.as_str()).collect();
+        all.join(",")
     }
 
     /// The TLS settings of `admin`, if the nodes use TLS.
@@ -292,13 +299,14 @@ fn parse_metadata(bytes: &[u8]) -> Option<EnsembleMetadata> {
     is_valid.then_some(EnsembleMetadata { base_port, nodes, has_formed, tls })
 }
 
-fn node_spec(dir: &Path, base: u16, node: u8, zookeeper_port: Option<u16>) -> NodeSpec {
+fn node_spec(dir: &Path, base: u16, node: u8, zookeeper_port: u16, has_tls: bool) -> NodeSpec {
     let name = format!("n{node}");
     let NodePorts { request_port: request, admin_port: admin, .. } = node_ports(base, node);
     NodeSpec {
         endpoint: format!("127.0.0.1:{request}"),
         admin_addr: format!("127.0.0.1:{admin}"),
-        zookeeper_addr: zookeeper_port.map(|port| format!("127.0.0.1:{port}")),
+        zookeeper_addr: format!("127.0.0.1:{zookeeper_port}"),
+        has_tls,
         config_file: dir.join(format!("{name}.json")),
         data_dir: dir.join(&name),
         log_file: dir.join(format!("{name}.log")),
@@ -332,12 +340,12 @@ fn render_configs(
             "Host": address(node),
             "Peer": peers,
         });
-        if let Some(addr) = &spec.zookeeper_addr {
-            config["ZooKeeperAddr"] = addr.as_str().into();
-            config["ZooKeeper"] = serde_json::json!({"Words": ["*"]});
-        }
+        config["ZooKeeper"] = serde_json::json!({"Words": ["*"]});
         if let Some(authority) = authority {
             config["Tls"] = authority.config_section();
+            config["ZooKeeper"]["Tls"] = serde_json::json!({"Addr": spec.zookeeper_addr});
+        } else {
+            config["ZooKeeperAddr"] = spec.zookeeper_addr.as_str().into();
         }
         if let Some(config) = config.as_object_mut() {
             setting::apply_settings(settings, config);
@@ -379,7 +387,7 @@ mod tests {
     #[test]
     fn default_base_port_yields_the_default_client_endpoints() {
         let specs: Vec<_> = (1..=3)
-            .map(|node| node_spec(Path::new("/d"), DEFAULT_BASE_PORT, node, None).endpoint)
+            .map(|node| node_spec(Path::new("/d"), DEFAULT_BASE_PORT, node, 0, false).endpoint)
             .collect();
         assert_eq!(specs.join(","), crate::options::DEFAULT_ENDPOINTS);
     }

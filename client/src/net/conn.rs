@@ -104,6 +104,16 @@ impl Conn {
         self.tls.as_deref().map(TlsLayer::connection)
     }
 
+    /// Announces the end of TLS before the connection is dropped. Without this, OpenSSL reports a
+    /// reply that ends with the connection as truncated.
+    #[cfg(feature = "tls")]
+    pub fn announce_close(&mut self) {
+        let is_complete = self.unsent_len() == 0;
+        if let Some(tls) = self.tls.as_mut().filter(|_| is_complete) {
+            tls.announce_close(&mut self.stream);
+        }
+    }
+
     /// True while a TLS handshake is in progress.
     pub fn is_handshaking(&self) -> bool {
         #[cfg(feature = "tls")]

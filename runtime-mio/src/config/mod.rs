@@ -43,9 +43,10 @@ mod settings;
 mod syntax;
 mod tls;
 mod zookeeper;
+mod zookeeper_tls;
 
 #[doc(no_inline)]
-pub use crate::tls::{TlsConfig, TlsMode};
+pub use crate::tls::{ClientAuth, TlsConfig, TlsMode, ZooKeeperTlsConfig};
 pub use admin::{AdminConfig, parse_listen_address};
 pub use client::ClientConfig;
 pub use error::{ConfigError, ConfigErrorKind};

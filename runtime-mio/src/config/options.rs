@@ -6,7 +6,7 @@ use super::file::{parse_root, read_config};
 use super::server::{JoinConfig, ServerConfig};
 use super::tls::take_tls;
 use super::zookeeper::ZooKeeperConfig;
-use crate::tls::{TlsConfig, ZOOKEEPER_PORT_CONFLICT};
+use crate::tls::{TlsConfig, TlsError, ZOOKEEPER_PORT_CONFLICT, ZooKeeperCertificate};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
@@ -50,6 +50,8 @@ pub struct ConfigOverrides {
     pub admin_addr: Option<String>,
     /// Replaces `ZooKeeperAddr`.
     pub zookeeper_addr: Option<String>,
+    /// Replaces `ZooKeeper.Tls.Addr`.
+    pub zookeeper_tls_addr: Option<String>,
     /// Makes the node add itself to an ensemble as a learner. If the file has no `Join`, the node
     /// joins the ensemble of the nodes in `Peer`, like a gometa watcher.
     pub is_learner: bool,
@@ -85,7 +87,7 @@ impl ServerOptions {
             admin.resolve_token_file(path)?;
         }
         if let Some(zookeeper) = &mut options.zookeeper {
-            zookeeper.resolve_digest_file(path)?;
+            zookeeper.resolve_files(path)?;
         }
         Ok(options)
     }
@@ -110,16 +112,16 @@ impl ServerOptions {
         if let (Some(admin), Some(addr)) = (&mut options.admin, &overrides.admin_addr) {
             admin.addr.clone_from(addr);
         }
-        options.zookeeper =
-            ZooKeeperConfig::from_fields(&mut root, overrides.zookeeper_addr.as_deref())?;
-        if let Some(zookeeper) = &options.zookeeper
-            && let Some(other) = zookeeper.find_conflict(&options.node, options.admin())
-        {
-            let message = format!("{other} uses the port of {}; choose another", zookeeper.addr);
-            return Err(root.contradiction("ZooKeeperAddr", &message));
+        options.zookeeper = ZooKeeperConfig::from_fields(
+            &mut root,
+            overrides.zookeeper_addr.as_deref(),
+            overrides.zookeeper_tls_addr.as_deref(),
+        )?;
+        if let Some(zookeeper) = &options.zookeeper {
+            zookeeper.check_addresses(&root, &options.node, options.admin())?;
         }
         let is_tls_required = options.tls().is_some_and(|tls| tls.mode().requires_client_tls());
-        if is_tls_required && options.zookeeper.is_some() {
+        if is_tls_required && options.has_plain_zookeeper_port() {
             return Err(root.contradiction("Tls.Mode", ZOOKEEPER_PORT_CONFLICT));
         }
         Ok(options)
@@ -167,6 +169,17 @@ impl ServerOptions {
     /// The configuration of the ZooKeeper port, if the node has one.
     pub const fn zookeeper(&self) -> Option<&ZooKeeperConfig> {
         self.zookeeper.as_ref()
+    }
+
+    /// True if the node serves ZooKeeper's clients without TLS.
+    pub fn has_plain_zookeeper_port(&self) -> bool {
+        self.zookeeper.as_ref().is_some_and(|zookeeper| zookeeper.addr.is_some())
+    }
+
+    /// Checks the files of the ZooKeeper port's TLS listener, if there is one.
+    pub fn check_zookeeper_tls(&self) -> Result<Option<ZooKeeperCertificate>, TlsError> {
+        let listener = self.zookeeper.as_ref().and_then(|zookeeper| zookeeper.tls.as_ref());
+        listener.map(|listener| listener.check(self.tls())).transpose()
     }
 
     /// Makes the node open a port for ZooKeeper's clients.
@@ -234,6 +247,7 @@ mod tests {
             data_dir: Some("/data".into()),
             admin_addr: Some("a:5".into()),
             zookeeper_addr: None,
+            zookeeper_tls_addr: None,
             is_learner: true,
         };
         let options = ServerOptions::load_with_overrides(&path, &overrides).unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const KNOWN_FIELDS: [&str; 9] =
     ["Ca", "Cert", "Key", "Mode", "Ensemble", "NodeNames", "ClientCa", "Admins", "ReloadMs"];
-const RELOAD_MILLIS: RangeInclusive<u64> = 10..=3_600_000;
+pub(super) const RELOAD_MILLIS: RangeInclusive<u64> = 10..=3_600_000;
 
 /// Parses `Tls`. If `path` is the configuration file, relative paths are resolved from its
 /// directory, and the node follows later changes of the field.
@@ -79,7 +79,7 @@ fn take_settings(
     Ok(Some(settings))
 }
 
-fn take_path(
+pub(super) fn take_path(
     fields: &mut ObjectFields<'_>,
     name: &str,
     config_file: Option<&Path>,

@@ -6,6 +6,8 @@ use super::file::resolve_path_field;
 use super::json::{JsonValue, ObjectFields};
 use super::sasl_users::read_sasl_users;
 use super::server::ServerConfig;
+use super::zookeeper_tls::{resolve_listener_files, take_listener};
+use crate::tls::ZooKeeperTlsConfig;
 use std::io;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -16,7 +18,7 @@ use zabkeeper_core::zab::Member;
 use zabkeeper_zookeeper::CodecConfig;
 use zabkeeper_zookeeper::words::Whitelist;
 
-const KNOWN_FIELDS: [&str; 7] = [
+const KNOWN_FIELDS: [&str; 8] = [
     "MinSessionMs",
     "MaxSessionMs",
     "Words",
@@ -24,6 +26,7 @@ const KNOWN_FIELDS: [&str; 7] = [
     "SuperDigestFile",
     "SaslUsersFile",
     "User",
+    "Tls",
 ];
 /// The timeouts that the store allows for a session.
 const SESSION_TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=86_400_000;
@@ -44,8 +47,10 @@ const DIGEST_CHARACTER_COUNT: usize = 27;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ZooKeeperConfig {
-    /// The address to listen on, as `host:port`.
-    pub addr: String,
+    /// The address for clients in plain text, as `host:port`.
+    pub addr: Option<String>,
+    /// The listener for clients with TLS. All other settings apply to both.
+    pub tls: Option<ZooKeeperTlsConfig>,
     /// Shorter session timeouts are raised to this number of milliseconds.
     pub min_session_millis: u64,
     /// Longer session timeouts are reduced to this number of milliseconds.
@@ -59,17 +64,27 @@ pub struct ZooKeeperConfig {
     pub super_digest_file: Option<PathBuf>,
     /// The file with the users of SASL DIGEST-MD5, as lines of `name:password`.
     pub sasl_users_file: Option<PathBuf>,
-    /// The user whose roles apply to all clients of the port. Without one, the port serves no
-    /// clients while access is `on`. It cannot be `admin`.
+    /// The user whose roles apply to clients whose certificate names none. Without one, the port
+    /// does not serve these while access is `on`. It cannot be `admin`.
     pub user: Option<AccessName>,
 }
 
 impl ZooKeeperConfig {
     /// Creates a configuration with default values for everything except the address.
     pub fn new(addr: impl Into<String>) -> Self {
+        Self::with_listeners(Some(addr.into()), None)
+    }
+
+    /// Like [`Self::new`], for a port that accepts only TLS.
+    pub fn tls_only(tls: ZooKeeperTlsConfig) -> Self {
+        Self::with_listeners(None, Some(tls))
+    }
+
+    fn with_listeners(addr: Option<String>, tls: Option<ZooKeeperTlsConfig>) -> Self {
         let codec = CodecConfig::default();
         Self {
-            addr: addr.into(),
+            addr,
+            tls,
             min_session_millis: codec.min_session_millis,
             max_session_millis: codec.max_session_millis,
             words: Whitelist::default(),
@@ -106,6 +121,7 @@ impl ZooKeeperConfig {
         codec.super_digest = self.read_super_digest().map_err(|error| error.to_string())?;
         let sasl_users = self.sasl_users_file.as_deref().map(read_sasl_users).transpose();
         codec.sasl_users = sasl_users.map_err(|error| error.to_string())?;
+        codec.accepts_x509 = self.tls.is_some();
         Ok(codec)
     }
 
@@ -130,30 +146,29 @@ impl ZooKeeperConfig {
         Ok(())
     }
 
-    /// `replacement_addr` takes precedence over the file's `ZooKeeperAddr`.
+    /// The replacements take precedence over the file's `ZooKeeperAddr` and `ZooKeeper.Tls.Addr`.
     pub(super) fn from_fields(
         root: &mut ObjectFields<'_>,
         replacement_addr: Option<&str>,
+        replacement_tls_addr: Option<&str>,
     ) -> Result<Option<Self>, ConfigError> {
         let addr = take_listen_address(root, "ZooKeeperAddr")?;
+        let addr = replacement_addr.map(str::to_owned).or(addr);
         let settings = root.take("ZooKeeper");
-        let Some(addr) = replacement_addr.map(str::to_owned).or(addr) else {
-            if settings.is_some() {
+        let has_settings = settings.is_some();
+        let settings = settings.unwrap_or(JsonValue::Object(Vec::new()));
+        let mut fields = ObjectFields::new(root.file(), "ZooKeeper", settings, &KNOWN_FIELDS)?;
+        let tls = take_listener(&mut fields, replacement_tls_addr)?;
+        if addr.is_none() && tls.is_none() {
+            if has_settings {
                 let message = "the field ZooKeeper has no effect without it, so add an address \
-                               such as \"127.0.0.1:2181\"";
+                               such as \"127.0.0.1:2181\", or ZooKeeper.Tls";
                 return Err(root.error("ZooKeeperAddr", ConfigErrorKind::Missing(message)));
             }
             return Ok(None);
-        };
-        let mut config = Self::new(addr);
-        if let Some(json) = settings {
-            config.apply_fields(ObjectFields::new(
-                root.file(),
-                "ZooKeeper",
-                json,
-                &KNOWN_FIELDS,
-            )?)?;
         }
+        let mut config = Self::with_listeners(addr, tls);
+        config.apply_fields(fields)?;
         Ok(Some(config))
     }
 
@@ -178,7 +193,10 @@ impl ZooKeeperConfig {
         self.check_user().map_err(|why| fields.contradiction("User", why))
     }
 
-    pub(super) fn resolve_digest_file(&mut self, config_file: &Path) -> Result<(), ConfigError> {
+    pub(super) fn resolve_files(&mut self, config_file: &Path) -> Result<(), ConfigError> {
+        if let Some(tls) = &mut self.tls {
+            resolve_listener_files(tls, config_file)?;
+        }
         if let Some(file) = &mut self.super_digest_file {
             *file = resolve_path_field(config_file, "ZooKeeper.SuperDigestFile", file)?;
         }
@@ -188,22 +206,34 @@ impl ZooKeeperConfig {
         Ok(())
     }
 
-    /// The name of another field whose TCP port cannot be bound together with this one.
-    pub(super) fn find_conflict(
+    /// Fails if a listener cannot be bound together with another TCP port.
+    pub(super) fn check_addresses(
         &self,
+        root: &ObjectFields<'_>,
         node: &ServerConfig,
         admin: Option<&AdminConfig>,
-    ) -> Option<&'static str> {
+    ) -> Result<(), ConfigError> {
         let message_addr = node.membership.members().get(&node.node).map(Member::message_addr);
-        let own = ListenAddr::parse(&self.addr, None)?;
-        let others = [
+        let mut others = vec![
             ("RequestAddr", ListenAddr::parse(&node.request_addr, node.listen_ip)),
             ("MessageAddr", message_addr.and_then(|it| ListenAddr::parse(it, node.listen_ip))),
             ("AdminAddr", admin.and_then(|it| ListenAddr::parse(&it.addr, None))),
         ];
-        let mut others = others.into_iter();
-        let (name, _) = others.find(|(_, it)| it.as_ref().is_some_and(|it| it.overlaps(&own)))?;
-        Some(name)
+        let tls_addr = self.tls.as_ref().map(|tls| &tls.addr);
+        for (field, addr) in
+            [("ZooKeeperAddr", self.addr.as_ref()), ("ZooKeeper.Tls.Addr", tls_addr)]
+        {
+            let Some(addr) = addr else { continue };
+            let Some(own) = ListenAddr::parse(addr, None) else { continue };
+            let conflict =
+                others.iter().find(|(_, it)| it.as_ref().is_some_and(|it| it.overlaps(&own)));
+            if let Some((other, _)) = conflict {
+                let message = format!("{other} uses the port of {addr}; choose another");
+                return Err(root.contradiction(field, &message));
+            }
+            others.push((field, Some(own)));
+        }
+        Ok(())
     }
 }
 
@@ -294,7 +324,7 @@ mod tests {
             ConfigOverrides { zookeeper_addr: Some("b:9".into()), ..Default::default() };
         let options = ServerOptions::load_with_overrides(&path, &overrides).unwrap();
         let config = options.zookeeper().unwrap();
-        assert_eq!((config.addr.as_str(), config.watch_bytes), ("b:9", 2_000_000));
+        assert_eq!((config.addr.as_deref(), config.watch_bytes), (Some("b:9"), 2_000_000));
         assert_eq!(config.words.to_string(), "cons");
         let codec = config.codec_config().unwrap();
         assert_eq!((codec.min_session_millis, codec.max_session_millis), (1_000, 2_000));

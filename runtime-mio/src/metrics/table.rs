@@ -187,7 +187,7 @@ table! {
         AdminWouldRefuse "admin.would_refuse" Times "Requests that the admin port allowed only because access is `log-only`."
         AdminHandshakeFailed "admin.handshake_failed" Times "TLS handshakes on the admin port that failed or took too long."
 
-        TlsHandshakes "tls.handshakes" Times "Completed TLS handshakes on the client port and between nodes."
+        TlsHandshakes "tls.handshakes" Times "Completed TLS handshakes on the client ports and between nodes."
         TlsHandshakeDropped "tls.handshake_dropped" Times "TLS handshakes that took too long, gave way to others, or were abandoned by the other side."
         TlsRefusedCertificate "tls.refused_certificate" Times "TLS handshakes in which either side refused the other's certificate."
         TlsRefusedProtocol "tls.refused_protocol" Times "Connections refused because of their TLS version or messages, or because the node has no TLS."
@@ -247,7 +247,7 @@ table! {
         ZooKeeperConnections "zookeeper.connections" Times "Open connections on the ZooKeeper port."
         ZooKeeperWatches "zookeeper.watches" Times "Watches on the ZooKeeper port."
         ZooKeeperWatchMemory "zookeeper.watch_memory" Bytes "Memory of the watches and unsent events on the ZooKeeper port."
-        TlsCertificateExpiry "tls.certificate_expiry" Seconds "The Unix time at which the node's certificate expires."
+        TlsCertificateExpiry "tls.certificate_expiry" Seconds "The Unix time at which the node's certificate expires, or that of its ZooKeeper port if it is earlier."
         TlsCaExpiry "tls.ca_expiry" Seconds "The Unix time at which the CA of the node's certificate expires."
         TlsPlainTextMembers "tls.plain_text_members" Times "Members that the node reaches in plain text."
         TlsPlainTextClients "tls.plain_text_clients" Times "Open client connections without TLS."

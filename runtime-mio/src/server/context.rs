@@ -2,9 +2,10 @@
 
 use super::diagnostics::Diagnostics;
 use super::monitoring::telemetry::Telemetry;
+use super::ports::Port;
 use super::shared::ServerShared;
 use crate::net::NameCache;
-use crate::tls::{Handshakes, NodeTls};
+use crate::tls::{Handshakes, NodeTls, PortTls, ZooKeeperTls};
 use mio::{Poll, Registry};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -32,7 +33,8 @@ pub(super) struct Context {
     pub(super) pending_events: VecDeque<Event>,
     pub(super) shared: Arc<ServerShared>,
     pub(super) tls: Option<NodeTls>,
-    /// Present if `tls` is.
+    pub(super) zookeeper_tls: Option<ZooKeeperTls>,
+    /// Present if `tls` or `zookeeper_tls` is.
     pub(super) handshakes: Option<Handshakes>,
     /// The members that this node reaches in plain text, although it has TLS.
     pub(super) plain_text_members: BTreeSet<NodeId>,
@@ -51,8 +53,18 @@ impl Context {
     /// Connects to a message port with TLS, which the node must have. The handler of that port
     /// receives the result with `id`.
     pub(super) fn dial_tls(&self, id: ConnId, addr: SocketAddr) {
-        if let Some(handshakes) = &self.handshakes {
-            handshakes.dial(id, addr);
+        if let (Some(handshakes), Some(tls)) = (&self.handshakes, &self.tls) {
+            handshakes.dial(tls.clone(), id, addr);
+        }
+    }
+
+    /// `None` unless the port's connections go through the handshake thread.
+    pub(super) fn port_tls(&self, port: Port) -> Option<PortTls> {
+        match port {
+            Port::Election | Port::ZooKeeper => None,
+            Port::Messages => self.tls.clone().map(PortTls::Messages),
+            Port::Requests => self.tls.clone().map(PortTls::Requests),
+            Port::ZooKeeperTls => self.zookeeper_tls.clone().map(PortTls::ZooKeeper),
         }
     }
 

@@ -72,7 +72,7 @@ impl PortHandlers {
         match port {
             Port::Election => &mut self.election,
             Port::Messages => &mut self.peers,
-            Port::Requests | Port::ZooKeeper => &mut self.clients,
+            Port::Requests | Port::ZooKeeper | Port::ZooKeeperTls => &mut self.clients,
         }
     }
 }
@@ -290,9 +290,9 @@ impl EventLoop {
             match self.listeners.accept(&mut self.cx, spec.port) {
                 AcceptResult::Connection(stream, from) => {
                     if let Some(handshakes) = &self.cx.handshakes
-                        && spec.accepts_tls
+                        && let Some(tls) = self.cx.port_tls(spec.port)
                     {
-                        handshakes.accept(spec.class, stream, from);
+                        handshakes.accept(tls, stream, from);
                         continue;
                     }
                     self.handlers.for_port(spec.port).accept(&mut self.cx, spec.port, stream, from);

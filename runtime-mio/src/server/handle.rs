@@ -86,9 +86,14 @@ impl Handle {
         self.shared.local_request_addr
     }
 
-    /// The address of the node's ZooKeeper port, if it has one.
+    /// The address of the node's ZooKeeper port in plain text, if it has one.
     pub fn zookeeper_addr(&self) -> Option<SocketAddr> {
         self.shared.zookeeper_addr
+    }
+
+    /// The address of the ZooKeeper port's TLS listener, if the node has one.
+    pub fn zookeeper_tls_addr(&self) -> Option<SocketAddr> {
+        self.shared.zookeeper_tls_addr
     }
 
     /// The node's TLS, if it has any, for example to change the mode.

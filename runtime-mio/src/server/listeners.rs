@@ -126,9 +126,8 @@ impl Listeners {
 }
 
 fn has_handshake_capacity(cx: &Context, port: Port) -> bool {
-    let spec = port.spec();
-    match &cx.handshakes {
-        Some(handshakes) if spec.accepts_tls => handshakes.has_capacity(spec.class),
+    match (&cx.handshakes, cx.port_tls(port)) {
+        (Some(handshakes), Some(tls)) => handshakes.has_capacity(tls.class()),
         _ => true,
     }
 }

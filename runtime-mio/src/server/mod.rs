@@ -77,8 +77,9 @@ impl Server {
     /// without a time limit, until it has been added.
     pub fn start_with_options(mut options: ServerOptions) -> Result<Self, StartError> {
         if let Some(tls) = options.tls() {
-            tls.open()?.check_zookeeper_port(options.zookeeper().is_some())?;
+            tls.open()?.check_zookeeper_port(options.has_plain_zookeeper_port())?;
         }
+        options.check_zookeeper_tls()?;
         let endpoints = options.join_endpoints().to_vec();
         if !endpoints.is_empty()
             && let Ok(joining) = JoiningNode::prepare(options.node().clone(), endpoints)?

@@ -3,9 +3,9 @@
 
 use super::context::Context;
 use super::port_handler::PortHandler;
-use super::ports::PortSpec;
+use super::ports::{Port, PortSpec};
 use crate::metrics::Counter;
-use crate::tls::{Failure, Outcome};
+use crate::tls::{Failure, NodeTls, Outcome, ZooKeeperTls};
 use log::Level;
 
 /// Passes one result of the handshake thread to the handler of a port. Returns false if there is
@@ -15,7 +15,7 @@ pub(super) fn deliver_outcome(
     spec: &PortSpec,
     handler: &mut dyn PortHandler,
 ) -> bool {
-    let Some(handshakes) = cx.handshakes.as_ref().filter(|_| spec.accepts_tls) else {
+    let Some(handshakes) = &cx.handshakes else {
         return false;
     };
     let Some(outcome) = handshakes.take_outcome(spec.class) else { return false };
@@ -26,8 +26,9 @@ pub(super) fn deliver_outcome(
         Outcome::Plain(stream, from) => handler.accept(cx, spec.port, stream, from),
         Outcome::Accepted(established) => handler.accept_tls(cx, established),
         Outcome::Dialed(id, result) => handler.on_dialed(cx, id, result),
-        Outcome::Failed(Failure { counter, text }) => {
-            let text = format!("{text} ({})", spec.config_key);
+        Outcome::Failed(Failure { counter, text, is_zookeeper }) => {
+            let port = if is_zookeeper { Port::ZooKeeperTls } else { spec.port };
+            let text = format!("{text} ({})", port.spec().config_key);
             cx.telemetry.log_and_count(counter, Level::Warn, cx.now, &text);
         }
     }
@@ -41,12 +42,18 @@ pub(super) struct TlsWatcher {
 }
 
 impl TlsWatcher {
-    /// True once for each change, and at the first call, if the node has TLS.
+    /// True once for each change, and at the first call, if any port has TLS.
     pub(super) fn is_check_due(&mut self, cx: &Context) -> bool {
-        let Some(tls) = &cx.tls else { return false };
-        let count = tls.check_count();
+        if cx.handshakes.is_none() {
+            return false;
+        }
+        let (node, zookeeper) = (cx.tls.as_ref(), cx.zookeeper_tls.as_ref());
+        let count =
+            node.map_or(0, NodeTls::check_count) + zookeeper.map_or(0, ZooKeeperTls::check_count);
+        let failed_reloads = node.map_or(0, NodeTls::failed_reloads)
+            + zookeeper.map_or(0, ZooKeeperTls::failed_reloads);
         let metrics = cx.telemetry.metrics();
-        let uncounted = tls.failed_reloads() - metrics.count(Counter::TlsReloadFailed);
+        let uncounted = failed_reloads - metrics.count(Counter::TlsReloadFailed);
         metrics.add(Counter::TlsReloadFailed, uncounted);
         self.seen_check_count.replace(count) != Some(count)
     }

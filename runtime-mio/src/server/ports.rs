@@ -8,7 +8,7 @@ use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::Member;
 
 /// All ports, in the order in which each loop iteration serves them.
-pub(super) static PORT_SPECS: [PortSpec; 4] = [
+pub(super) static PORT_SPECS: [PortSpec; 5] = [
     PortSpec {
         port: Port::Election,
         config_key: "ElectionAddr",
@@ -17,7 +17,6 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: true,
         class: PortClass::Nodes,
         max_accepts_per_iteration: 0,
-        accepts_tls: false,
     },
     PortSpec {
         port: Port::Messages,
@@ -30,7 +29,6 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         // displaces an older one. Accept only a quarter of the limit per loop iteration, so that a
         // new peer has several loop iterations to identify itself.
         max_accepts_per_iteration: 16,
-        accepts_tls: true,
     },
     PortSpec {
         port: Port::Requests,
@@ -40,7 +38,6 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: true,
         class: PortClass::Clients,
         max_accepts_per_iteration: 64,
-        accepts_tls: true,
     },
     PortSpec {
         port: Port::ZooKeeper,
@@ -50,17 +47,26 @@ pub(super) static PORT_SPECS: [PortSpec; 4] = [
         has_own_handler: false,
         class: PortClass::Clients,
         max_accepts_per_iteration: 64,
-        accepts_tls: false,
+    },
+    PortSpec {
+        port: Port::ZooKeeperTls,
+        config_key: "ZooKeeper.Tls.Addr",
+        purpose: "ZooKeeper with TLS",
+        configured_addr: None,
+        has_own_handler: false,
+        class: PortClass::Clients,
+        max_accepts_per_iteration: 64,
     },
 ];
 
 /// A port. The value is its index in [`PORT_SPECS`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Port {
     Election,
     Messages,
     Requests,
     ZooKeeper,
+    ZooKeeperTls,
 }
 
 /// Returns a port's address as `host:port`, from the configuration or from the node's own entry in
@@ -82,8 +88,6 @@ pub(super) struct PortSpec {
     /// Maximum number of connections accepted per loop iteration. 0 for UDP, which has no
     /// connections.
     pub(super) max_accepts_per_iteration: usize,
-    /// True if the port's connections go through the handshake thread on a node with TLS.
-    pub(super) accepts_tls: bool,
 }
 
 /// The connection id that stands for the port itself.
@@ -98,13 +102,18 @@ const _: () =
 
 impl Port {
     pub(super) fn spec(self) -> &'static PortSpec {
-        let [election, messages, requests, zookeeper] = &PORT_SPECS;
+        let [election, messages, requests, zookeeper, zookeeper_tls] = &PORT_SPECS;
         match self {
             Self::Election => election,
             Self::Messages => messages,
             Self::Requests => requests,
             Self::ZooKeeper => zookeeper,
+            Self::ZooKeeperTls => zookeeper_tls,
         }
+    }
+
+    pub(super) const fn is_zookeeper(self) -> bool {
+        matches!(self, Self::ZooKeeper | Self::ZooKeeperTls)
     }
 
     /// The token of a connection, or of the port itself.

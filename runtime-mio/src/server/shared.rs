@@ -22,6 +22,7 @@ pub(super) struct ServerShared {
     /// The address at which this process can always reach the node's client port.
     pub(super) local_request_addr: SocketAddr,
     pub(super) zookeeper_addr: Option<SocketAddr>,
+    pub(super) zookeeper_tls_addr: Option<SocketAddr>,
     pub(super) tls: Option<NodeTls>,
     pub(super) access_mode: SharedAccessMode,
     pub(super) exit_reason: Mutex<Option<ExitReason>>,
@@ -32,6 +33,7 @@ impl ServerShared {
         config: &ServerConfig,
         local_request_addr: SocketAddr,
         zookeeper_addr: Option<SocketAddr>,
+        zookeeper_tls_addr: Option<SocketAddr>,
         tls: Option<NodeTls>,
     ) -> Self {
         Self {
@@ -43,6 +45,7 @@ impl ServerShared {
             disk_space: Arc::default(),
             local_request_addr,
             zookeeper_addr,
+            zookeeper_tls_addr,
             tls,
             access_mode: SharedAccessMode::default(),
             exit_reason: Mutex::new(None),

@@ -53,8 +53,8 @@ impl Sockets {
     /// Also binds the ZooKeeper port. [`Server::start_bound`](super::Server::start_bound) does this
     /// itself if its options have such a port, and its sockets do not.
     pub fn with_zookeeper(mut self, config: ZooKeeperConfig) -> Result<Self, StartError> {
-        self.listeners.retain(|(port, _)| *port != Port::ZooKeeper);
-        self.listeners.push((Port::ZooKeeper, listen_for_zookeeper(&config)?));
+        self.listeners.retain(|(port, _)| !port.is_zookeeper());
+        self.listeners.extend(listen_for_zookeeper(&config)?);
         self.zookeeper = Some(config);
         Ok(self)
     }
@@ -111,9 +111,14 @@ impl Sockets {
         self.addr(Port::Requests)
     }
 
-    /// The address to which ZooKeeper's clients connect, if that port is bound.
+    /// The address to which ZooKeeper's clients connect in plain text, if that port is bound.
     pub fn zookeeper_addr(&self) -> io::Result<Option<SocketAddr>> {
-        self.zookeeper.as_ref().map(|_| self.addr(Port::ZooKeeper)).transpose()
+        self.optional_addr(Port::ZooKeeper)
+    }
+
+    /// The address to which ZooKeeper's clients connect with TLS, if that port is bound.
+    pub fn zookeeper_tls_addr(&self) -> io::Result<Option<SocketAddr>> {
+        self.optional_addr(Port::ZooKeeperTls)
     }
 
     /// The address at which this machine can always reach the client port. The configured address
@@ -142,10 +147,12 @@ impl Sockets {
     }
 
     fn addr(&self, port: Port) -> io::Result<SocketAddr> {
-        match self.listeners.iter().find(|(other, _)| *other == port) {
-            Some((_, listener)) => listener.local_addr(),
-            None => self.election.local_addr(),
-        }
+        self.optional_addr(port)?.map_or_else(|| self.election.local_addr(), Ok)
+    }
+
+    fn optional_addr(&self, port: Port) -> io::Result<Option<SocketAddr>> {
+        let found = self.listeners.iter().find(|(other, _)| *other == port);
+        found.map(|(_, listener)| listener.local_addr()).transpose()
     }
 
     /// Logs the IP addresses on which the node listens, because the configuration may contain host
@@ -186,10 +193,15 @@ fn bind_error(spec: &PortSpec, addr: SocketAddr, error: io::Error) -> StartError
     StartError::Bind { field: spec.config_key, addr: addr.to_string(), error }
 }
 
-fn listen_for_zookeeper(config: &ZooKeeperConfig) -> Result<TcpListener, StartError> {
-    let spec = Port::ZooKeeper.spec();
-    let addr = resolve(spec, &config.addr)?;
-    listen(addr).map_err(|error| bind_error(spec, addr, error))
+fn listen_for_zookeeper(config: &ZooKeeperConfig) -> Result<Vec<(Port, TcpListener)>, StartError> {
+    let tls_name = config.tls.as_ref().map(|tls| &tls.addr);
+    let mut listeners = Vec::new();
+    for (port, name) in [(Port::ZooKeeper, config.addr.as_ref()), (Port::ZooKeeperTls, tls_name)] {
+        let Some(name) = name else { continue };
+        let addr = resolve(port.spec(), name)?;
+        listeners.push((port, listen(addr).map_err(|error| bind_error(port.spec(), addr, error))?));
+    }
+    Ok(listeners)
 }
 
 /// Binds a TCP port. Calls `listen` a second time, because the standard library sets a short

@@ -23,7 +23,7 @@ use crate::config::{JoinConfig, ServerConfig, ZooKeeperConfig};
 use crate::event_log::format_members;
 use crate::net::NameCache;
 use crate::storage::{self, BootstrapConfig, OpenedStorage, StorageThread};
-use crate::tls::{Handshakes, node_connector};
+use crate::tls::{Handshakes, ZooKeeperTls, node_connector};
 use mio::net::UdpSocket;
 use mio::{Poll, Waker};
 use std::collections::{BTreeSet, VecDeque};
@@ -59,8 +59,10 @@ pub(super) fn prepare(
     let clock = Clock::start();
     // Report a wrong setting before the data directory is changed.
     let codec_config = check_zookeeper_port(&sockets)?;
+    let zookeeper_tls = open_zookeeper_tls(&sockets)?;
     let mut config = resources::fit_limits_to_host(config);
-    let max_waiting = sockets.tls.as_ref().map(|_| resources::fit_handshakes_to_host(&mut config));
+    let has_tls = sockets.tls.is_some() || zookeeper_tls.is_some();
+    let max_waiting = has_tls.then(|| resources::fit_handshakes_to_host(&mut config));
     config.data_dir = storage::absolute_path(config.data_dir);
     let (mut prober, invitations) =
         ClusterProber::new(&config, &endpoints, node_connector(sockets.tls.as_ref()));
@@ -73,7 +75,7 @@ pub(super) fn prepare(
         register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
     let notify = wake_callback(&waker);
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
-    let handshakes = start_tls(&shared, max_waiting, &waker)?;
+    let handshakes = start_tls(&shared, zookeeper_tls.as_ref(), max_waiting, &waker)?;
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
     let authenticator = build_authenticator(&shared, &probe_socket, &name_cache)?;
     let diagnostics = Diagnostics::new(
@@ -99,6 +101,7 @@ pub(super) fn prepare(
         pending_events: VecDeque::new(),
         shared: Arc::clone(&shared),
         tls: shared.tls.clone(),
+        zookeeper_tls,
         handshakes,
         plain_text_members: BTreeSet::new(),
     };
@@ -116,26 +119,39 @@ fn wake_callback(waker: &Arc<Waker>) -> impl Fn() + Clone + Send + Sync + use<> 
 
 fn check_zookeeper_port(sockets: &Sockets) -> Result<Option<CodecConfig>, StartError> {
     if let Some(tls) = &sockets.tls {
-        tls.check_zookeeper_port(sockets.zookeeper.is_some())?;
+        tls.check_zookeeper_port(sockets.zookeeper.as_ref().is_some_and(|it| it.addr.is_some()))?;
     }
     let codec_config = sockets.zookeeper.as_ref().map(ZooKeeperConfig::codec_config);
     codec_config.transpose().map_err(StartError::ZooKeeperConfig)
 }
 
-/// Starts the handshake thread, if the node has TLS.
+fn open_zookeeper_tls(sockets: &Sockets) -> Result<Option<ZooKeeperTls>, StartError> {
+    let config = sockets.zookeeper.as_ref().and_then(|zookeeper| zookeeper.tls.as_ref());
+    Ok(config.map(|config| ZooKeeperTls::open(config, sockets.tls.as_ref())).transpose()?)
+}
+
+/// Starts the handshake thread. `max_waiting_clients` is present if any port has TLS.
 fn start_tls(
     shared: &ServerShared,
+    zookeeper_tls: Option<&ZooKeeperTls>,
     max_waiting_clients: Option<usize>,
     waker: &Arc<Waker>,
 ) -> Result<Option<Handshakes>, StartError> {
-    let (Some(tls), Some(max_clients)) = (&shared.tls, max_waiting_clients) else {
-        return Ok(None);
-    };
-    tls.subscribe(waker, shared.zookeeper_addr.is_some())?;
-    log::info!("{}: TLS mode {}; {}", shared.node, tls.mode(), tls.certificate());
-    let waker = Arc::clone(waker);
-    let handshakes = Handshakes::spawn(tls.clone(), max_clients, move || drop(waker.wake()));
-    handshakes.map(Some).map_err(StartError::spawn_failed)
+    let Some(max_clients) = max_waiting_clients else { return Ok(None) };
+    let node = shared.node;
+    if let Some(tls) = &shared.tls {
+        tls.subscribe(waker, shared.zookeeper_addr.is_some())?;
+        log::info!("{node}: TLS mode {}; {}", tls.mode(), tls.certificate());
+    }
+    if let Some(tls) = zookeeper_tls {
+        let certificate = tls.certificate();
+        log::info!("{node}: ZooKeeper.Tls: ClientAuth {}; {certificate}", tls.client_auth());
+        if let Some(warning) = certificate.host_name_warning() {
+            log::warn!("{node}: {warning}");
+        }
+        tls.spawn_reloader(wake_callback(waker)).map_err(StartError::spawn_failed)?;
+    }
+    Handshakes::spawn(max_clients, wake_callback(waker)).map(Some).map_err(StartError::spawn_failed)
 }
 
 /// `None` for a node without TLS.
@@ -236,8 +252,9 @@ fn register_sockets(sockets: Sockets) -> io::Result<PolledSockets> {
 
 fn build_shared(config: &ServerConfig, sockets: &Sockets) -> io::Result<Arc<ServerShared>> {
     let local_request_addr = sockets.local_request_addr()?;
-    let (zookeeper_addr, tls) = (sockets.zookeeper_addr()?, sockets.tls.clone());
-    Ok(Arc::new(ServerShared::new(config, local_request_addr, zookeeper_addr, tls)))
+    let (plain_addr, tls_addr) = (sockets.zookeeper_addr()?, sockets.zookeeper_tls_addr()?);
+    let tls = sockets.tls.clone();
+    Ok(Arc::new(ServerShared::new(config, local_request_addr, plain_addr, tls_addr, tls)))
 }
 
 /// `codec_config` is present if `sockets` has a ZooKeeper port.
@@ -248,9 +265,7 @@ fn build_client_handler(
     now: Instant,
 ) -> io::Result<ClientHandler> {
     let mut limits = service_limits(config);
-    let (Some(zookeeper), Some(codec_config), Some(addr)) =
-        (&sockets.zookeeper, codec_config, sockets.zookeeper_addr()?)
-    else {
+    let (Some(zookeeper), Some(codec_config)) = (&sockets.zookeeper, codec_config) else {
         return Ok(ClientHandler::new(Service::new(limits, RequestId::new(0)), None));
     };
     limits.zookeeper_watch_bytes = resources::fit_watch_bytes_to_host(zookeeper.watch_bytes);
@@ -264,7 +279,8 @@ fn build_client_handler(
         zookeeper.words,
     );
     let ports = BoundPorts {
-        zookeeper: addr.port(),
+        zookeeper: sockets.zookeeper_addr()?.map(|addr| addr.port()),
+        zookeeper_tls: sockets.zookeeper_tls_addr()?.map(|addr| addr.port()),
         election: sockets.election_addr()?.port(),
         message: sockets.message_addr()?.port(),
         listen_backlog: ACCEPT_BACKLOG,

@@ -164,7 +164,8 @@ impl fmt::Display for StartError {
 }
 
 fn bind_hint(field: &str, error: &io::Error) -> Option<&'static str> {
-    let is_zookeeper = field == Port::ZooKeeper.spec().config_key;
+    let is_zookeeper =
+        [Port::ZooKeeper, Port::ZooKeeperTls].iter().any(|it| it.spec().config_key == field);
     match error.kind() {
         io::ErrorKind::AddrInUse if is_zookeeper => Some(
             "another process uses the port, perhaps ZooKeeper: stop it, or choose another port",

@@ -108,7 +108,7 @@ impl TlsConfig {
         Ok(opened.insert(tls).clone())
     }
 
-    fn load(&self) -> Result<Credentials, TlsError> {
+    pub(super) fn load(&self) -> Result<Credentials, TlsError> {
         self.settings.validate()?;
         Credentials::new(CredentialFiles::read(&self.settings)?, &self.settings, None)
     }

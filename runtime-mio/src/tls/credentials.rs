@@ -15,6 +15,7 @@ use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use zabkeeper_client::parts::tls::{Identity, Roots, TlsFile, node_name, provider};
 
 const DEFAULT_ENSEMBLE: &str = "main";
@@ -23,8 +24,8 @@ const DEFAULT_ENSEMBLE: &str = "main";
 #[derive(PartialEq, Eq)]
 pub(super) struct CredentialFiles {
     ca: TlsFile,
-    cert: TlsFile,
-    key: TlsFile,
+    pub(super) cert: TlsFile,
+    pub(super) key: TlsFile,
     client_ca: Option<TlsFile>,
 }
 
@@ -82,6 +83,7 @@ pub(super) struct Credentials {
     pub(super) accept_nodes: Arc<ServerConfig>,
     pub(super) dial: Arc<ClientConfig>,
     pub(super) server_name: ServerName<'static>,
+    pub(super) reload_interval: Duration,
 }
 
 impl Credentials {
@@ -128,6 +130,7 @@ impl Credentials {
                 .map_err(|error| TlsError::new("Tls.Ensemble", error))?,
             summary: CertificateSummary { ensemble, lifetime, names },
             trust,
+            reload_interval: settings.reload_interval,
         })
     }
 }

@@ -17,15 +17,15 @@ pub(crate) struct Expiry {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Deadline {
-    expires_at: u64,
-    announced_at: u64,
+pub(super) struct Deadline {
+    pub(super) expires_at: u64,
+    pub(super) announced_at: u64,
 }
 
 impl Deadline {
     const NEVER: Self = Self { expires_at: u64::MAX, announced_at: u64::MAX };
 
-    fn of(info: &CertificateInfo) -> Self {
+    pub(super) fn of(info: &CertificateInfo) -> Self {
         let [start, end] = [info.not_before, info.not_after].map(|it| it.try_into().unwrap_or(0));
         Self::between(start, end)
     }

@@ -20,11 +20,13 @@ mod handshake;
 mod lifetime;
 mod names;
 mod node;
+mod port;
 mod reload;
 mod settings;
 mod sniff;
 mod trust;
 mod verifiers;
+mod zookeeper;
 
 pub use config::TlsConfig;
 pub use credentials::CertificateSummary;
@@ -32,14 +34,17 @@ pub use error::TlsError;
 pub use node::NodeTls;
 #[doc(no_inline)]
 pub use zabkeeper_proto::{TlsMode, TlsStatus};
+pub use zookeeper::{ClientAuth, ZooKeeperCertificate, ZooKeeperTlsConfig};
 
 pub(crate) use handshake::{
     DialError, Established, Failure, HANDSHAKE_RESERVED_FDS, Handshakes, Outcome, TlsSession,
 };
 pub(crate) use node::node_connector;
+pub(crate) use port::PortTls;
 pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
 pub(crate) use sniff::{LATE_CLIENT_HELLO, UNEXPECTED_CLIENT_HELLO, is_client_hello};
 pub(crate) use trust::{describe_refusal, unix_time};
+pub(crate) use zookeeper::ZooKeeperTls;
 
 /// What a connection passes before it reaches the event loop. Public only for fuzzing.
 #[doc(hidden)]

@@ -5,7 +5,7 @@ use zabkeeper_client::parts::tls::node_name;
 use zabkeeper_core::api::{AccessName, VerifiedIdentity};
 
 /// All names that Zabkeeper defines end with it.
-const RESERVED_SUFFIX: &str = ".zabkeeper.internal";
+pub(super) const RESERVED_SUFFIX: &str = ".zabkeeper.internal";
 /// Maximum number of names that a log line quotes.
 const MAX_QUOTED_NAMES: usize = 4;
 

@@ -44,7 +44,7 @@ struct LockedState {
 /// The event loop of a node.
 struct Subscriber {
     waker: Weak<Waker>,
-    has_zookeeper_port: bool,
+    has_plain_zookeeper_port: bool,
 }
 
 /// The connector for a node's own requests: plain text if it has no TLS.
@@ -77,11 +77,11 @@ impl NodeTls {
 
     /// Changes the mode of all ports, also for existing connections. It applies until the process
     /// ends, or `Tls.Mode` in the configuration file changes. [`TlsMode::Require`] is refused while
-    /// the node has a ZooKeeper port.
+    /// the node has a ZooKeeper port in plain text.
     pub fn set_mode(&self, mode: TlsMode) -> Result<(), TlsError> {
         let mut locked = self.lock();
         locked.subscribers.retain(|subscriber| subscriber.waker.strong_count() > 0);
-        check_mode(mode, locked.subscribers.iter().any(|it| it.has_zookeeper_port))?;
+        check_mode(mode, locked.subscribers.iter().any(|it| it.has_plain_zookeeper_port))?;
         if self.0.mode.swap(mode as u8, Ordering::AcqRel) != mode as u8 {
             log::info!("the TLS mode is now {mode}");
         }
@@ -99,11 +99,13 @@ impl NodeTls {
     pub(crate) fn subscribe(
         &self,
         waker: &Arc<Waker>,
-        has_zookeeper_port: bool,
+        has_plain_zookeeper_port: bool,
     ) -> Result<(), TlsError> {
         let mut locked = self.lock();
-        self.check_zookeeper_port(has_zookeeper_port)?;
-        locked.subscribers.push(Subscriber { waker: Arc::downgrade(waker), has_zookeeper_port });
+        self.check_zookeeper_port(has_plain_zookeeper_port)?;
+        locked
+            .subscribers
+            .push(Subscriber { waker: Arc::downgrade(waker), has_plain_zookeeper_port });
         Ok(())
     }
 
@@ -231,8 +233,8 @@ impl fmt::Debug for NodeTls {
     }
 }
 
-fn check_mode(mode: TlsMode, has_zookeeper_port: bool) -> Result<(), TlsError> {
-    if mode.requires_client_tls() && has_zookeeper_port {
+fn check_mode(mode: TlsMode, has_plain_zookeeper_port: bool) -> Result<(), TlsError> {
+    if mode.requires_client_tls() && has_plain_zookeeper_port {
         return Err(TlsError::new("Tls.Mode", ZOOKEEPER_PORT_CONFLICT));
     }
     Ok(())

@@ -132,13 +132,13 @@ fn load_if_changed(
 
 /// A warning that is logged when it appears or changes, and then once per [`REMINDER_INTERVAL`].
 #[derive(Default)]
-struct Reminder {
+pub(super) struct Reminder {
     text: Option<String>,
     logged_at: Option<Instant>,
 }
 
 impl Reminder {
-    fn update(&mut self, text: Option<String>) {
+    pub(super) fn update(&mut self, text: Option<String>) {
         if let Some(text) = self.due_text(text, Instant::now()) {
             log::warn!("{text}");
         }

@@ -6,11 +6,12 @@ use std::time::Duration;
 use zabkeeper_core::api::AccessName;
 use zabkeeper_proto::TlsMode;
 
-const DEFAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-const MIN_RELOAD_INTERVAL: Duration = Duration::from_millis(10);
+pub(super) const DEFAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const MIN_RELOAD_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(crate) const ZOOKEEPER_PORT_CONFLICT: &str = "the ZooKeeper port has no TLS, so it cannot be \
-    open with the mode require; use require-internode, or remove ZooKeeperAddr and restart the node";
+pub(crate) const ZOOKEEPER_PORT_CONFLICT: &str = "ZooKeeperAddr has no TLS, so it cannot be open \
+    with the mode require; use require-internode, or remove ZooKeeperAddr, serve its clients with \
+    ZooKeeper.Tls, and restart the node";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct TlsSettings {

@@ -1,16 +1,16 @@
 //! Tests of a node's TLS with real files and certificates.
 
 use super::reload::{Reloader, SettingsSource};
-use super::{DialError, Handshakes, NodeTls, Outcome, TlsConfig, TlsMode, TlsSettings};
+use super::{DialError, Handshakes, NodeTls, Outcome, PortTls, TlsConfig, TlsMode, TlsSettings};
 use crate::certs::{Authority, Credentials, Validity};
 use crate::config::{ServerOptions, ZooKeeperConfig};
 use crate::net::PortClass;
 use crate::server::{Server, Sockets, StartError};
 use mio::{Poll, Token, Waker};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
-use rustls::ClientConnection;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ClientConnection};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 use zabkeeper_client::parts::Connector;
+use zabkeeper_client::parts::tls::provider;
 use zabkeeper_core::api::{Op, Refusal, RequestResult, VerifiedIdentity};
 use zabkeeper_core::types::{ConnId, NodeId};
 use zabkeeper_core::zab::{Member, Membership};
@@ -205,7 +206,7 @@ impl TestPort {
     fn start() -> Self {
         let tls = install(&node(&authority("main"))).1.open().unwrap();
         let (sender, notifications) = channel();
-        let handshakes = Handshakes::spawn(tls.clone(), 1000, move || _ = sender.send(())).unwrap();
+        let handshakes = Handshakes::spawn(1000, move || _ = sender.send(())).unwrap();
         Self { tls, handshakes, notifications, listener: TcpListener::bind("127.0.0.1:0").unwrap() }
     }
 
@@ -216,7 +217,11 @@ impl TestPort {
     fn accept(&self, class: PortClass) {
         let (stream, from) = self.listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        self.handshakes.accept(class, mio::net::TcpStream::from_std(stream), from);
+        let tls = match class {
+            PortClass::Nodes => PortTls::Messages(self.tls.clone()),
+            PortClass::Clients => PortTls::Requests(self.tls.clone()),
+        };
+        self.handshakes.accept(tls, mio::net::TcpStream::from_std(stream), from);
     }
 
     fn connect_client(&self, first_bytes: &[u8]) -> TcpStream {
@@ -250,7 +255,7 @@ fn plain_text_and_nodes_pass_clients_that_stall_their_handshakes() {
     };
     assert_eq!(stream.read(&mut [0; 100]).unwrap(), 6, "no byte was consumed");
 
-    port.handshakes.dial(ConnId::new(1), port.addr());
+    port.handshakes.dial(port.tls.clone(), ConnId::new(1), port.addr());
     port.accept(PortClass::Nodes);
     for _ in 0..2 {
         let (Outcome::Accepted(end) | Outcome::Dialed(_, Ok(end))) =
@@ -273,12 +278,12 @@ fn dial_tells_a_node_without_tls_from_a_closed_port() {
         Outcome::Dialed(_, result) => result.err(),
         _ => None,
     };
-    port.handshakes.dial(ConnId::new(1), port.addr());
+    port.handshakes.dial(port.tls.clone(), ConnId::new(1), port.addr());
     port.listener.accept().unwrap().0.read_exact(&mut [0; 10]).unwrap();
     assert_eq!(dial_error(), Some(DialError::NoTls));
     // No other test uses this IP address, so the port stays free.
     let closed = TcpListener::bind("127.0.0.81:0").unwrap().local_addr().unwrap();
-    port.handshakes.dial(ConnId::new(2), closed);
+    port.handshakes.dial(port.tls.clone(), ConnId::new(2), closed);
     assert_eq!(dial_error(), Some(DialError::Refused));
 }
 
@@ -351,4 +356,11 @@ fn client_ca_that_the_ca_has_signed_is_refused() {
     config.check().unwrap();
     fs::write(dir.path().join("ca.crt"), ca.ca_pem() + &root_pem).unwrap();
     assert_eq!(config.check().unwrap_err().field(), "Tls.ClientCa");
+}
+
+#[test]
+fn provider_of_nodes_and_native_clients_cannot_speak_tls_1_2() {
+    let builder = || ClientConfig::builder_with_provider(provider());
+    assert!(builder().with_protocol_versions(&[&rustls::version::TLS12]).is_err());
+    assert!(builder().with_protocol_versions(&[&rustls::version::TLS13]).is_ok());
 }

@@ -79,7 +79,7 @@ impl Trust {
         let mut allowed = self.verify_issuer(chain, now)?;
         let holder = parse_holder(chain)?;
         allowed.may_be_node &= holder.allows_server_auth;
-        self.names.classify(normalize(&holder.names), allowed).map_err(wrong_name)
+        self.names.classify(normalize(&holder.names), allowed).map_err(refuse_certificate)
     }
 
     /// Refuses all certificates except those of nodes.
@@ -89,7 +89,7 @@ impl Trust {
             return Ok(identity);
         }
         let names = normalize(&parse_holder(chain)?.names);
-        Err(wrong_name(self.names.describe_missing_node_name(&names)))
+        Err(refuse_certificate(self.names.describe_missing_node_name(&names)))
     }
 
     /// True if a node's chain is valid, or was until it expired. A node keeps its connections and
@@ -137,32 +137,34 @@ fn parse_holder(chain: &[CertificateDer<'_>]) -> Result<CertificateInfo, Error> 
     holder.ok_or_else(|| CertificateError::BadEncoding.into())
 }
 
-/// The reason why a valid certificate is refused because of its names.
-struct WrongName(String);
+/// The reason why a certificate is refused, where rustls has no error for it.
+struct RefusalReason(String);
 
-fn wrong_name(reason: String) -> Error {
-    CertificateError::Other(OtherError(Arc::new(WrongName(reason)))).into()
+pub(super) fn refuse_certificate(reason: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(RefusalReason(reason)))).into()
 }
 
-impl fmt::Display for WrongName {
+impl fmt::Display for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
 /// rustls displays such errors with `Debug`.
-impl fmt::Debug for WrongName {
+impl fmt::Debug for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for WrongName {}
+impl std::error::Error for RefusalReason {}
 
 /// The cause of a failed handshake, and its remedy.
 pub(crate) fn describe_refusal(error: &Error) -> String {
     match error {
-        Error::InvalidCertificate(CertificateError::Other(other)) if other.0.is::<WrongName>() => {
+        Error::InvalidCertificate(CertificateError::Other(other))
+            if other.0.is::<RefusalReason>() =>
+        {
             other.0.to_string()
         }
         error => describe_error(error),

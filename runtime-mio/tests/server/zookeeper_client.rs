@@ -15,8 +15,8 @@ use zabkeeper_zookeeper::{EVENT_XID, PING_XID};
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
 const SESSION_TIMEOUT_MILLIS: i32 = 40_000;
 
-pub(crate) struct ZkClient {
-    pub(crate) stream: TcpStream,
+pub(crate) struct ZkClient<S = TcpStream> {
+    pub(crate) stream: S,
     pub(crate) session: ConnectResponse,
     pub(crate) last_zxid: i64,
     last_xid: i32,
@@ -40,7 +40,17 @@ impl ZkClient {
     }
 
     pub(crate) fn handshake(addr: impl ToSocketAddrs, request: &ConnectRequest) -> Option<Self> {
-        let mut stream = open(addr);
+        Self::handshake_over(open(addr), request)
+    }
+}
+
+impl<S: Read + Write> ZkClient<S> {
+    /// Like [`ZkClient::try_connect`], on a connection that is already open.
+    pub(crate) fn try_connect_over(stream: S) -> Option<Self> {
+        Self::handshake_over(stream, &ConnectRequest::new(SESSION_TIMEOUT_MILLIS))
+    }
+
+    fn handshake_over(mut stream: S, request: &ConnectRequest) -> Option<Self> {
         let mut bytes = Vec::new();
         request.encode(&mut bytes);
         stream.write_all(&bytes).ok()?;
@@ -129,7 +139,7 @@ fn open(addr: impl ToSocketAddrs) -> TcpStream {
 }
 
 /// `None` if the connection has ended. Panics after a timeout.
-fn read_packet(stream: &mut TcpStream) -> Option<Vec<u8>> {
+fn read_packet(stream: &mut impl Read) -> Option<Vec<u8>> {
     let mut length = [0; 4];
     if let Err(error) = stream.read_exact(&mut length) {
         let has_ended =

@@ -92,7 +92,8 @@ pub struct FollowerCounts {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct Settings {
     pub server_id: u32,
-    pub client_port: u16,
+    pub client_port: Option<u16>,
+    pub secure_client_port: Option<u16>,
     pub election_port: u16,
     pub quorum_port: u16,
     pub data_dir: String,

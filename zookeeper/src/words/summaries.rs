@@ -107,9 +107,10 @@ pub(super) fn write_settings(
     out: &mut String,
 ) -> fmt::Result {
     let settings = source.settings();
+    let port_number = |port: Option<u16>| port.map_or(-1, i32::from);
     let common: [Entry<'_>; 10] = [
-        ("clientPort", &settings.client_port),
-        ("secureClientPort", &-1),
+        ("clientPort", &port_number(settings.client_port)),
+        ("secureClientPort", &port_number(settings.secure_client_port)),
         ("dataDir", &settings.data_dir),
         ("dataLogDir", &settings.data_dir),
         ("tickTime", &settings.tick_millis),

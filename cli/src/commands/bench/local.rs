@@ -72,9 +72,10 @@ impl LocalEnsemble {
         running.map(|spec| spec.endpoint.clone()).collect()
     }
 
-    /// The addresses of the ZooKeeper ports of the running nodes.
+    /// The addresses of the plain-text ZooKeeper ports of the running nodes.
     pub(super) fn zookeeper_hosts(&self) -> Vec<String> {
-        self.nodes.iter().filter_map(|node| node.spec.zookeeper_addr.clone()).collect()
+        let specs = self.nodes.iter().map(|node| &node.spec).filter(|spec| !spec.has_tls);
+        specs.map(|spec| spec.zookeeper_addr.clone()).collect()
     }
 
     /// Kills `count` nodes, which stay down for the rest of the measurement.

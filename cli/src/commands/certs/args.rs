@@ -42,8 +42,8 @@ Examples:
   zabkeeper certs node                             # certs/node
   zabkeeper certs node zk1.example.com 10.0.0.1    # certs/node-zk1.example.com")]
     Node {
-        /// Host names and IP addresses, for curl, browsers and Prometheus. Nodes and Zabkeeper's
-        /// clients need none
+        /// Host names and IP addresses, for curl, browsers, Prometheus and ZooKeeper's Java
+        /// clients. Nodes and Zabkeeper's clients need none
         #[arg(value_name = "HOST")]
         hosts: Vec<String>,
         /// The directory to write [default: certs/node, or certs/node-HOST]

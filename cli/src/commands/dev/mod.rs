@@ -39,8 +39,8 @@ Examples:
   zabkeeper dev --data-dir ./ensemble      # keep data and ports; start again where it stopped
   zabkeeper dev --tls                      # with certificates, to try users and roles
 
-Without --tls, ZooKeeper's clients can connect to every node, and to the first one at port 2181 if
-that is free.
+ZooKeeper's clients can connect to every node, and to the first one at port 2181 if that is free.
+With --tls, they need a certificate, and port 2181 is not used.
 
 Each node is a separate process with its own files. To try a failure, kill one with kill -9 PID:
 the others continue, and `dev` prints the command that restarts it.")]

@@ -17,6 +17,10 @@ use zabkeeper_runtime_mio::certs::CA_FILE;
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Example address for an additional node. On most machines, no other program uses it.
 const EXAMPLE_NODE_ADDR: &str = "127.0.0.4:5003";
+const JAVA_TLS_OPTIONS: &str = "-Dzookeeper.client.secure=true \
+    -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty \
+    -Dzookeeper.ssl.keyStore.location=client.pem -Dzookeeper.ssl.trustStore.location=ca.crt \
+    -Dzookeeper.ssl.trustStore.type=PEM";
 
 /// Writes events to stdout. Never blocks, even if nobody reads the output.
 #[derive(Debug)]
@@ -59,13 +63,12 @@ impl DevOutput {
             layout.dir.display()
         ));
         for node in nodes {
-            let zookeeper = node.spec.zookeeper_addr.as_ref();
             self.print_text(&format!(
-                "  {}  pid {:<8} clients {:<16} {}log {}",
+                "  {}  pid {:<8} clients {:<16} ZooKeeper {:<16} log {}",
                 node.spec.name,
                 node.pid,
                 node.spec.endpoint,
-                zookeeper.map(|addr| format!("ZooKeeper {addr:<16} ")).unwrap_or_default(),
+                node.spec.zookeeper_addr,
                 node.spec.log_file.display()
             ));
         }
@@ -89,7 +92,8 @@ impl DevOutput {
                     "node": node.spec.name,
                     "pid": node.pid,
                     "endpoint": node.spec.endpoint,
-                    "zookeeper": node.spec.zookeeper_addr,
+                    "zookeeper": (!node.spec.has_tls).then_some(&node.spec.zookeeper_addr),
+                    "zookeeper_tls": node.spec.has_tls.then_some(&node.spec.zookeeper_addr),
                     "admin": admin_url(layout, &node.spec),
                     "config": path_text(&node.spec.config_file),
                     "log": path_text(&node.spec.log_file),
@@ -99,7 +103,8 @@ impl DevOutput {
         let mut event = json!({
             "event": "ready",
             "endpoints": layout.endpoints(),
-            "zookeeper": layout.zookeeper_hosts(),
+            "zookeeper": layout.tls_dirs.is_none().then(|| layout.zookeeper_hosts()),
+            "zookeeper_tls": layout.tls_dirs.is_some().then(|| layout.zookeeper_hosts()),
             "data_dir": path_text(&layout.dir),
             "leader": leader_name,
             "nodes": node_objects,
@@ -133,8 +138,10 @@ impl DevOutput {
                  run:\n  export ZABKEEPER_ENDPOINTS={endpoints}"
             ));
         }
-        if let Some(hosts) = layout.zookeeper_hosts() {
-            self.print_text(&format!("\nConnect string for ZooKeeper's clients:\n  {hosts}"));
+        let hosts = layout.zookeeper_hosts();
+        self.print_text(&format!("\nConnect string for ZooKeeper's clients:\n  {hosts}"));
+        if let Some(dirs) = &layout.tls_dirs {
+            self.print_zookeeper_tls_steps(&hosts, &dirs.admin);
         }
         let node_tls =
             layout.tls_dirs.as_ref().map(|it| format!(" --tls {}", quoted_path(&it.node)));
@@ -149,6 +156,18 @@ impl DevOutput {
             self.print_text(&format!("\nSee all nodes in a browser: {}", admin_url(layout, spec)));
         }
         self.print_text("\nCtrl-C stops all nodes.");
+    }
+
+    fn print_zookeeper_tls_steps(&self, hosts: &str, client_dir: &Path) {
+        self.print_text(&format!(
+            "They need TLS and a certificate. With kazoo, and with ZooKeeper's own shell:\n  \
+             cd {}\n  \
+             KazooClient('{hosts}', use_ssl=True, ca='ca.crt', certfile='client.crt', \
+             keyfile='client.key')\n  \
+             cat client.key client.crt > client.pem\n  \
+             CLIENT_JVMFLAGS='{JAVA_TLS_OPTIONS}' zkCli.sh -server {hosts}",
+            quoted_path(client_dir)
+        ));
     }
 
     fn print_tls_steps(&self, layout: &EnsembleLayout, dirs: &TlsDirs) {
@@ -190,14 +209,14 @@ impl DevOutput {
         if !can_restart {
             return;
         }
-        let zookeeper = spec.zookeeper_addr.as_ref();
         self.print_text(&format!(
-            "Start it again with:\n  {} server --config {} --data-dir {} --admin-addr {}{}",
+            "Start it again with:\n  {} server --config {} --data-dir {} --admin-addr {} {} {}",
             program_name(),
             quoted_path(&spec.config_file),
             quoted_path(&spec.data_dir),
             spec.admin_addr,
-            zookeeper.map(|addr| format!(" --zookeeper-addr {addr}")).unwrap_or_default()
+            spec.zookeeper_option(),
+            spec.zookeeper_addr
         ));
     }
 

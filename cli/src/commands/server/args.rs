@@ -70,6 +70,9 @@ pub(crate) struct ServerArgs {
     /// ZooKeeperAddr in the file
     #[arg(long, value_name = "[HOST:]PORT", value_parser = parse_listen_address)]
     pub(crate) zookeeper_addr: Option<String>,
+    /// Where to serve ZooKeeper's clients with TLS. Overrides ZooKeeper.Tls.Addr in the file
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = parse_listen_address)]
+    pub(crate) zookeeper_tls_addr: Option<String>,
     /// Stop cleanly when stdin ends or receives a line, for supervisors
     #[arg(long, visible_alias = "supervised")]
     pub(crate) watch_stdin: bool,

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 use zabkeeper_core::zab::MAX_VOTERS;
-use zabkeeper_runtime_mio::config::{ServerConfig, TlsConfig, ZooKeeperConfig};
+use zabkeeper_runtime_mio::config::{ClientAuth, ServerConfig, TlsConfig, ZooKeeperConfig};
 
 /// Describes the configuration. Apart from the files for TLS, problems that depend on the machine or
 /// the user are not errors, because the node may run elsewhere.
@@ -57,19 +57,12 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
             warnings.push(format!("{error}; the admin port will refuse changes and backups"));
         }
     }
-    if let Some(port) = options.zookeeper() {
-        text += &describe_zookeeper_port(port);
-        if let Err(error) = port.read_super_digest() {
-            warnings.push(format!("{error}; the node will not start"));
-        }
-        match port.check_sasl_users() {
-            Ok(Some(count)) => text += &format!("SASL users of the ZooKeeper port: {count}\n"),
-            Ok(None) => {}
-            Err(error) => warnings.push(format!("{error}; the node will not start")),
-        }
-    }
     if let Some(tls) = options.tls() {
         text += &describe_tls(tls, &mut warnings)?;
+    }
+    if let Some(port) = options.zookeeper() {
+        text += &describe_zookeeper_port(port, &mut warnings);
+        text += &describe_zookeeper_tls(port, options.tls(), &mut warnings)?;
     }
     let state = data_dir_state(&config.data_dir);
     let is_ok = warnings.is_empty() && state.is_ok();
@@ -88,13 +81,53 @@ fn describe_tls(tls: &TlsConfig, warnings: &mut Vec<String>) -> Result<String, S
     Ok(format!("TLS mode {}; {certificate}\n", tls.mode()))
 }
 
-fn describe_zookeeper_port(port: &ZooKeeperConfig) -> String {
+fn describe_zookeeper_port(port: &ZooKeeperConfig, warnings: &mut Vec<String>) -> String {
     let super_user = if port.super_digest_file.is_some() { "a" } else { "no" };
-    format!(
+    let mut text = format!(
         "ZooKeeper port {} (session timeouts of {} to {} ms; {super_user} super user; four-letter \
          words: {})\n",
-        port.addr, port.min_session_millis, port.max_session_millis, port.words
-    )
+        port.addr.as_deref().unwrap_or("with TLS only"),
+        port.min_session_millis,
+        port.max_session_millis,
+        port.words
+    );
+    if let Err(error) = port.read_super_digest() {
+        warnings.push(format!("{error}; the node will not start"));
+    }
+    match port.check_sasl_users() {
+        Ok(Some(count)) => text += &format!("SASL users of the ZooKeeper port: {count}\n"),
+        Ok(None) => {}
+        Err(error) => warnings.push(format!("{error}; the node will not start")),
+    }
+    text
+}
+
+fn describe_zookeeper_tls(
+    port: &ZooKeeperConfig,
+    node_tls: Option<&TlsConfig>,
+    warnings: &mut Vec<String>,
+) -> Result<String, String> {
+    let Some(listener) = &port.tls else { return Ok(String::new()) };
+    let certificate = listener.check(node_tls).map_err(|error| error.to_string())?;
+    warnings.extend(certificate.expiry_warning());
+    warnings.extend(certificate.host_name_warning());
+    let client_auth = listener.client_auth;
+    if client_auth != ClientAuth::Need && node_tls.is_some_and(|it| it.mode().requires_client_tls())
+    {
+        warnings.push(match &port.user {
+            Some(user) => format!(
+                "ZooKeeper's clients need no certificate to act as the user {user}, although \
+                 Tls.Mode is require; to prevent this, set ZooKeeper.Tls.ClientAuth to need"
+            ),
+            None => "Tls.Mode is require, so ZooKeeper's clients without a certificate get no \
+                     session; to serve them, set ZooKeeper.User"
+                .to_owned(),
+        });
+    }
+    Ok(format!(
+        "ZooKeeper TLS listener {} (ClientAuth {client_auth}); {certificate}\n",
+        listener.addr
+    ))
 }
 
 /// Settings that are probably mistakes. They are not errors, because nodes may already run with

@@ -17,6 +17,7 @@ pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<Server
         overrides.data_dir.clone_from(&args.data_dir);
         overrides.admin_addr.clone_from(&args.admin_addr);
         overrides.zookeeper_addr.clone_from(&args.zookeeper_addr);
+        overrides.zookeeper_tls_addr.clone_from(&args.zookeeper_tls_addr);
         overrides.is_learner = args.learner;
         return ServerOptions::load_with_overrides(file, &overrides).map_err(Failure::usage);
     }
@@ -43,9 +44,10 @@ fn tls_dir(args: &ServerArgs) -> Option<PathBuf> {
 }
 
 fn with_tls_dir(options: ServerOptions, dir: &Path) -> Result<ServerOptions, String> {
-    if options.zookeeper().is_some() {
+    if options.has_plain_zookeeper_port() {
         return Err("--zookeeper-addr opens a port without TLS, which --tls and ZABKEEPER_TLS \
-                    exclude; use a configuration file with the Tls.Mode require-internode"
+                    exclude; use --zookeeper-tls-addr, or a configuration file with the Tls.Mode \
+                    require-internode"
             .to_owned());
     }
     if dir.join("node.crt").exists() {
@@ -85,6 +87,7 @@ fn config_from_flags(
         "Join": endpoints,
         "AdminAddr": args.admin_addr,
         "ZooKeeperAddr": args.zookeeper_addr,
+        "ZooKeeper": args.zookeeper_tls_addr.as_ref().map(|it| serde_json::json!({"Tls": {"Addr": it}})),
     });
     let mut options =
         ServerOptions::parse("--address", &text.to_string()).map_err(|error| error.to_string())?;

@@ -105,6 +105,7 @@ fn run_node(
     }
     // Report bad files before any port is opened.
     options.tls().map(TlsConfig::open).transpose().map_err(Failure::usage)?;
+    options.check_zookeeper_tls().map_err(Failure::usage)?;
     let admin_port = start_admin_port(args, &options)?;
     let request_addr = config.request_addr.clone();
     let mut addresses = format_addresses(config);
@@ -116,6 +117,9 @@ fn run_node(
     let server = start_server(options).map_err(|error| Failure::new(error.exit_code(), error))?;
     if let Some(addr) = server.handle().zookeeper_addr() {
         addresses += &format!(" zookeeper={addr}");
+    }
+    if let Some(addr) = server.handle().zookeeper_tls_addr() {
+        addresses += &format!(" zookeeper-tls={addr}");
     }
     streams.err.set_metrics(server.handle().metrics());
     *phase.lock().unwrap_or_else(PoisonError::into_inner) = ProcessPhase::Running(server.handle());

@@ -3,3 +3,4 @@
 mod acls;
 mod config;
 mod port;
+mod tls;

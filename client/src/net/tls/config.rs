@@ -52,7 +52,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         #[allow(deprecated, reason = "`ring` has no post-quantum key exchange, but needs no cmake")]
         let mut provider = rustls::crypto::ring::default_provider();
-        // Another crate of the program may have enabled TLS 1.2 in rustls.
+        // rustls may have TLS 1.2, which only the ZooKeeper port allows.
         provider.cipher_suites.retain(|suite| suite.tls13().is_some());
         provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
         Arc::new(provider)

@@ -115,6 +115,12 @@ impl TlsLayer {
         Ok(())
     }
 
+    /// Sends `close_notify`, if the socket takes it now.
+    pub(crate) fn announce_close(&mut self, socket: &mut impl Write) {
+        self.connection.send_close_notify();
+        let _ = self.send_control_data(socket);
+    }
+
     /// Returns a reader that takes about `budget` bytes from the socket at most.
     pub(crate) fn reader<'a, S>(
         &'a mut self,

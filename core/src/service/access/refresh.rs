@@ -1,5 +1,6 @@
 //! Checks connections again after their identities, the settings, or users and roles have changed.
 
+use super::zookeeper::choose_identity;
 use crate::api::{ACCESS_FEATURE_LEVEL, AccessMode, CallerId, Permission, Refusal, RequestResult};
 use crate::service::transport::Transport;
 use crate::service::{Service, WatcherId};
@@ -64,8 +65,10 @@ impl Service {
         let table = transport.access();
         let policy = self.access.policy;
         let is_zookeeper = conn.zookeeper.is_some();
-        if is_zookeeper {
-            conn.access.set_zookeeper_identity(self.access.zookeeper_identity.clone());
+        if let Some(zookeeper) = &conn.zookeeper {
+            let configured = &self.access.zookeeper_identity;
+            let identity = choose_identity(&zookeeper.certificate, configured, table);
+            conn.access.set_zookeeper_identity(identity);
         }
         let previous_caller = conn.access.caller();
         conn.access.resolve(table, policy);
@@ -74,6 +77,10 @@ impl Service {
         conn.session.take_if(|id| refusal.is_some() || !table.may_use_session(caller, *id));
         self.update_service_level(conn_id);
         if is_zookeeper {
+            if policy.is_enforced() {
+                let grants = self.access.zookeeper_grants.entry(caller);
+                grants.or_insert_with(|| table.grants_of_caller(caller));
+            }
             if refusal.is_some() || caller != previous_caller {
                 self.close_zookeeper_session_conn(conn_id, refusal);
             }

@@ -10,10 +10,16 @@ use alloc::vec::Vec;
 
 impl Service {
     /// Declares that a new connection uses TLS, and what its certificate proves. Must directly
-    /// follow [`Service::on_opened`]. All other connections count as plain text.
+    /// follow [`Service::on_opened`] or [`Service::mark_zookeeper`]. All other connections count as
+    /// plain text.
     pub fn set_identity(&mut self, conn_id: ConnId, identity: VerifiedIdentity) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        conn.access.set_tls_identity(identity);
+        if let Some(zookeeper) = &mut conn.zookeeper {
+            zookeeper.certificate = identity;
+            conn.access.mark_encrypted();
+        } else {
+            conn.access.set_tls_identity(identity);
+        }
         self.access.new_conns.push(conn_id);
         // The client may have sent its token together with the end of the handshake.
         self.schedule_socket_read(conn_id);
@@ -28,7 +34,7 @@ impl Service {
         }
     }
 
-    /// Sets the user whose roles apply to ZooKeeper's clients.
+    /// Sets the user whose roles apply to ZooKeeper's clients, unless their certificate names one.
     pub fn set_zookeeper_user(&mut self, user: Option<AccessName>) {
         let identity = user.map_or(VerifiedIdentity::Anonymous, VerifiedIdentity::UserName);
         if self.access.zookeeper_identity != identity {

@@ -1,10 +1,10 @@
 //! The part of the service's state that access control needs.
 
 use super::audit_queue::AuditQueue;
-use crate::api::{Grant, VerifiedIdentity};
+use crate::api::{CallerId, Grant, VerifiedIdentity};
 use crate::service::conn::{AccessPolicy, EvictionRank};
 use crate::types::{ConnId, Revision};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 #[derive(Clone, Debug, Default)]
@@ -18,7 +18,8 @@ pub(in crate::service) struct ServiceAccess {
     /// Connections whose clients may do nothing, in the order in which they are closed.
     pub(in crate::service) unauthenticated_conns: BTreeSet<(EvictionRank, ConnId)>,
     pub(super) zookeeper_identity: VerifiedIdentity,
-    /// What ZooKeeper's clients may do, as of `table_version`. `None` stands for everything.
-    pub(super) zookeeper_grants: Option<Vec<Grant>>,
+    /// What the users of ZooKeeper's clients may do, as of `table_version`. Empty unless access is
+    /// `on`.
+    pub(super) zookeeper_grants: BTreeMap<CallerId, Vec<Grant>>,
     pub(in crate::service) audit: AuditQueue,
 }

@@ -1,19 +1,21 @@
-//! Applies the roles of one configured user to all of ZooKeeper's clients.
+//! Applies roles to ZooKeeper's clients.
 //!
 //! An event names a watched node, or a node below it. Grants cover whole subtrees, so it is enough
-//! to check a watch when it is set, and to close all connections when a grant is lost.
+//! to check a watch when it is set, and to close a user's connections when it loses a grant.
 
 use super::audit_queue::AuditKind;
 use crate::api::{
-    AccessMode, CallerId, Grant, Key, Op, Path, Permission, Query, Refusal, SEPARATOR, ZkError,
-    ZkQuery, ZkRead,
+    AccessMode, CallerId, Grant, Key, Op, Path, Permission, Query, Refusal, SEPARATOR,
+    VerifiedIdentity, ZkError, ZkQuery, ZkRead,
 };
 use crate::service::Service;
 use crate::service::conn::{ResultAction, ZkStage};
 use crate::service::transport::ClientFault;
 use crate::store::AccessTable;
 use crate::types::ConnId;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::mem;
 
 /// These words only show that the process is alive.
 const PUBLIC_WORDS: [[u8; 4]; 2] = [*b"ruok", *b"isro"];
@@ -23,20 +25,25 @@ const ADMIN_WORDS: [[u8; 4]; 2] = [*b"cons", *b"dump"];
 impl Service {
     /// The clients reconnect, and setWatches checks their watches again.
     pub(super) fn close_zookeeper_conns_if_grants_were_lost(&mut self, table: &AccessTable) {
+        let mut previous_grants = mem::take(&mut self.access.zookeeper_grants);
         if !self.access.policy.is_enforced() {
-            self.access.zookeeper_grants = None;
-            return;
-        }
-        let user = table.authenticate(&self.access.zookeeper_identity).unwrap_or_default().caller;
-        let previous = self.access.zookeeper_grants.replace(table.grants_of_caller(user));
-        let is_kept = |grant: &Grant| {
-            table.has_grant(user, grant.permission, grant.prefix.to_key().as_bytes())
-        };
-        if previous.unwrap_or_else(grants_on_all_keys).iter().all(is_kept) {
             return;
         }
         mutant!(WatchSurvivesRevocation => return);
-        let conn_ids: Vec<ConnId> = self.conns.iter().map(|(conn_id, _)| conn_id).collect();
+        let mut has_lost_grant = BTreeMap::new();
+        let mut conn_ids = Vec::new();
+        for (conn_id, conn) in self.conns.iter().filter(|(_, conn)| conn.zookeeper.is_some()) {
+            let user = conn.access.caller();
+            let is_lost = |grant: &Grant| {
+                !table.has_grant(user, grant.permission, grant.prefix.to_key().as_bytes())
+            };
+            let compare = || {
+                previous_grants.remove(&user).unwrap_or_else(grants_on_all_keys).iter().any(is_lost)
+            };
+            if *has_lost_grant.entry(user).or_insert_with(compare) {
+                conn_ids.push(conn_id);
+            }
+        }
         for conn_id in conn_ids {
             self.close_zookeeper_session_conn(conn_id, None);
         }
@@ -112,6 +119,31 @@ impl Service {
             let missing = Some(Grant { prefix, permission: Permission::Watch });
             self.audit(conn_id, AuditKind::Denied { operation: "watch", missing, is_enforced });
         }
+    }
+}
+
+/// The user of the certificate, or else the configured one. A certificate for a user without a record
+/// does not get the configured user, because deleting a user must lock its clients out.
+pub(super) fn choose_identity(
+    certificate: &VerifiedIdentity,
+    configured: &VerifiedIdentity,
+    table: &AccessTable,
+) -> VerifiedIdentity {
+    let names_user = match certificate {
+        VerifiedIdentity::Anonymous => return configured.clone(),
+        VerifiedIdentity::Admin | VerifiedIdentity::UserName(_) => true,
+        VerifiedIdentity::CertificateNames(_) => {
+            !table.authenticate(certificate).is_ok_and(|found| found.caller == CallerId::Anonymous)
+        }
+        VerifiedIdentity::Node | VerifiedIdentity::TokenDigest(_) => false,
+    };
+    if names_user {
+        certificate.clone()
+    } else if *configured == VerifiedIdentity::Anonymous {
+        // The client has authenticated, which is all that TLS requires until access is `on`.
+        VerifiedIdentity::CertificateNames(Vec::new())
+    } else {
+        configured.clone()
     }
 }
 

@@ -78,6 +78,11 @@ impl ConnAccess {
         self.identity = identity;
     }
 
+    /// ZooKeeper's clients need no lookup: they retry by themselves if a node closes the connection.
+    pub(crate) const fn mark_encrypted(&mut self) {
+        self.is_encrypted = true;
+    }
+
     pub(crate) fn set_zookeeper_identity(&mut self, identity: VerifiedIdentity) {
         self.identity = identity;
     }

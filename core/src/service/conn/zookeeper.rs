@@ -1,7 +1,8 @@
 //! The state that only a connection of a ZooKeeper client has.
 
 use crate::api::{
-    Attachment, Key, MIN_SESSION_MILLIS, Path, ZkEvent, ZkIds, ZkWatchFilter, ZkWatchKind,
+    Attachment, Key, MIN_SESSION_MILLIS, Path, VerifiedIdentity, ZkEvent, ZkIds, ZkWatchFilter,
+    ZkWatchKind,
 };
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::transport::ClientFault;
@@ -49,6 +50,8 @@ pub(crate) struct ZkConn {
     /// for the confirmation, and is closed if there is none.
     pub(crate) confirmed_at: Instant,
     pub(crate) ids: ZkIds,
+    /// What the client's certificate proves to the node. It never affects ACLs.
+    pub(crate) certificate: VerifiedIdentity,
     /// Sequence number of the last write that was received.
     pub(crate) last_sequence: u64,
     pub(crate) last_answered: RequestId,
@@ -74,6 +77,7 @@ impl ZkConn {
             session_timeout: Micros::millis(MIN_SESSION_MILLIS),
             confirmed_at: now,
             ids: ZkIds::default(),
+            certificate: VerifiedIdentity::Anonymous,
             last_sequence: 0,
             last_answered: RequestId::default(),
             next_action: None,

@@ -18,7 +18,7 @@ use core::mem;
 /// Work of answering a four-letter word, in small requests. Some words list all connections.
 const FOUR_LETTER_WORD_WORK_UNITS: usize = 256;
 
-const FORBIDDEN_WORD_REPLY: &str = "Not executed: ZooKeeper.User lacks the permission.\n";
+const FORBIDDEN_WORD_REPLY: &str = "Not executed: the connection's user lacks the permission.\n";
 
 /// Why a request of a ZooKeeper client does not continue on the common path.
 pub(in crate::service) enum ZkInterruption {

@@ -1,7 +1,8 @@
 //! Finds the client connections whose certificates no longer count, and keeps track of the clients
 //! without TLS.
 
-use crate::tls::{NodeTls, unix_time};
+use crate::server::ports::Port;
+use crate::tls::{PortTls, unix_time};
 use rustls::pki_types::CertificateDer;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -25,27 +26,28 @@ impl ClientCertificate {
 }
 
 /// Verifies the certificates of open connections, each distinct one only once.
+#[derive(Default)]
 pub(super) struct CertificateChecker {
-    tls: NodeTls,
-    generation: u64,
-    identities: HashMap<Vec<CertificateDer<'static>>, VerifiedIdentity>,
+    /// The identity of a chain, and the generation of the credentials that have verified it.
+    verdicts: HashMap<(Port, Vec<CertificateDer<'static>>), (VerifiedIdentity, u64)>,
 }
 
 impl CertificateChecker {
-    pub(super) fn new(tls: NodeTls) -> Self {
-        Self { generation: tls.generation(), tls, identities: HashMap::new() }
-    }
-
     /// The error is the reason why the connection must be closed.
     pub(super) fn check(
         &mut self,
+        port: Port,
+        tls: &PortTls,
         certificate: &mut ClientCertificate,
         chain: &[CertificateDer<'static>],
     ) -> Result<(), &'static str> {
-        let identity =
-            self.identities.entry(chain.to_vec()).or_insert_with(|| self.tls.identify(chain));
+        let (identity, generation) =
+            self.verdicts.entry((port, chain.to_vec())).or_insert_with(|| {
+                let generation = tls.generation();
+                (tls.identify(chain).unwrap_or_default(), generation)
+            });
         if *identity == certificate.identity {
-            certificate.generation = self.generation;
+            certificate.generation = *generation;
             return Ok(());
         }
         if certificate.expires_at < unix_time() {

@@ -60,15 +60,22 @@ impl PortHandler for ClientHandler {
         self.open(cx, port, stream, from, None);
     }
 
-    fn accept_tls(&mut self, cx: &mut Context, Established { stream, addr, session }: Established) {
-        self.open(cx, Port::Requests, stream, addr, Some(session));
+    fn accept_tls(&mut self, cx: &mut Context, established: Established) {
+        let Established { stream, addr, session, is_zookeeper } = established;
+        let port = if is_zookeeper { Port::ZooKeeperTls } else { Port::Requests };
+        self.open(cx, port, stream, addr, Some(session));
     }
 
     fn on_tls_check(&mut self, cx: &mut Context) {
-        let Some(tls) = &cx.tls else { return };
-        self.service.set_requires_authentication(tls.mode().requires_client_tls());
-        let (generation, now) = (tls.generation(), unix_time());
+        if let Some(tls) = &cx.tls {
+            self.service.set_requires_authentication(tls.mode().requires_client_tls());
+        }
+        let [native_generation, zookeeper_generation] = [Port::Requests, Port::ZooKeeperTls]
+            .map(|port| cx.port_tls(port).map_or(0, |tls| tls.generation()));
+        let now = unix_time();
         let unchecked = self.sockets.iter().filter(|socket| {
+            let is_zookeeper = socket.tls_port().is_zookeeper();
+            let generation = if is_zookeeper { zookeeper_generation } else { native_generation };
             socket.certificate.as_ref().is_some_and(|it| it.needs_check(generation, now))
         });
         self.unchecked_conns = unchecked.map(|socket| socket.id).collect();
@@ -156,7 +163,7 @@ impl ClientHandler {
         }
         cx.telemetry.metrics().increment(Counter::ClientAccepted);
         let (id, has_slot) = self.service.on_opened(cx.now.at, from.ip());
-        if port == Port::ZooKeeper {
+        if port.is_zookeeper() {
             cx.telemetry.metrics().increment(Counter::ZooKeeperAccepted);
             self.service.mark_zookeeper(id);
         }
@@ -165,8 +172,9 @@ impl ClientHandler {
             // The first request may have been read with the end of the handshake.
             self.service.on_readable(cx.now.at, id);
         }
+        let x509_id = session.as_ref().and_then(|session| session.x509_id.clone());
         let opened = self
-            .new_codec(cx, port, from)
+            .new_codec(cx, port, from, x509_id)
             .and_then(|codec| self.sockets.open(cx, id, stream, from, codec, session));
         if let Err(error) = opened {
             self.service.on_closed(id);
@@ -190,18 +198,26 @@ impl ClientHandler {
 
     /// Closes connections whose certificates have expired, or are no longer trusted.
     fn check_certificates(&mut self, cx: &mut Context) {
-        let Some(mut checker) = cx.tls.clone().map(CertificateChecker::new) else { return };
+        if self.unchecked_conns.is_empty() {
+            return;
+        }
+        let mut checker = CertificateChecker::default();
         let deadline = Clock::coarse_now() + CERTIFICATE_CHECK_BUDGET;
         while Clock::coarse_now() < deadline
             && let Some(id) = self.unchecked_conns.pop()
         {
             let Some(socket) = self.sockets.get_mut(id) else { continue };
+            let port = socket.tls_port();
+            let Some(tls) = cx.port_tls(port) else { continue };
             let Some(certificate) = &mut socket.certificate else { continue };
             let chain = socket.conn.tls().and_then(|tls| tls.peer_certificates());
-            if let Err(reason) = checker.check(certificate, chain.unwrap_or_default()) {
+            if let Err(reason) = checker.check(port, &tls, certificate, chain.unwrap_or_default()) {
                 let text =
                     format!("audit: disconnected the client {}: {reason}", socket.conn.peer());
                 cx.telemetry.log_and_count(Counter::TlsClientClosed, Level::Warn, cx.now, &text);
+                if port.is_zookeeper() {
+                    cx.telemetry.metrics().increment(Counter::ZooKeeperCloseRefused);
+                }
                 socket.conn.deregister(cx.registry());
                 self.sockets.remove(id);
                 self.service.on_closed(id);
@@ -218,10 +234,11 @@ impl ClientHandler {
         cx: &Context,
         port: Port,
         from: SocketAddr,
+        x509_id: Option<String>,
     ) -> io::Result<Box<dyn ClientCodec>> {
         match &self.sockets.zookeeper_port {
-            Some(zookeeper) if port == Port::ZooKeeper => {
-                new_codec(Arc::clone(&zookeeper.codec_config), from.ip())
+            Some(zookeeper) if port.is_zookeeper() => {
+                new_codec(Arc::clone(&zookeeper.codec_config), from.ip(), x509_id)
             }
             _ => Ok(Box::new(NativeCodec::new(cx.shared.max_command_bytes))),
         }

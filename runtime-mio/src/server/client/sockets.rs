@@ -44,6 +44,11 @@ pub(super) struct ClientSocket {
 }
 
 impl ClientSocket {
+    /// The port whose TLS has verified the certificate of this socket, if it has one.
+    pub(super) const fn tls_port(&self) -> Port {
+        if self.zookeeper_stats.is_some() { Port::ZooKeeperTls } else { Port::Requests }
+    }
+
     /// Decodes the next request, and removes it from the receive buffer.
     pub(super) fn decode_request(&mut self) -> Result<RequestProgress, InvalidInput> {
         let decoded = self.codec.decode_request(self.conn.unread())?;
@@ -80,7 +85,7 @@ impl ClientSockets {
         conn.set_socket_options()?;
         let mut certificate = None;
         if let Some(session) = session {
-            let TlsSession { connection, identity, generation, expires_at } = *session;
+            let TlsSession { connection, identity, generation, expires_at, .. } = *session;
             conn.start_tls(connection);
             certificate = expires_at
                 .map(|expires_at| Box::new(ClientCertificate { identity, generation, expires_at }));

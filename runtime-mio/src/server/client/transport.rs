@@ -156,6 +156,7 @@ impl Transport for ClientTransport<'_> {
             if let Some(failure) = socket.codec.as_zookeeper().and_then(|it| it.auth_failure()) {
                 faults::report_auth_failure(self.cx, socket.conn.peer(), failure);
             }
+            socket.conn.announce_close();
             // Closing a socket with unread input resets it, which can destroy the last replies.
             let _ = socket.conn.read(MAX_DISCARDED_BYTES);
         }

@@ -6,8 +6,8 @@ use crate::metrics::Counter;
 use crate::net::PortClass;
 use crate::net::canonical_addr;
 use crate::tls::{
-    Established, Failure, Handshakes, LATE_CLIENT_HELLO, NodeTls, Outcome, UNEXPECTED_CLIENT_HELLO,
-    is_client_hello,
+    Established, Failure, Handshakes, LATE_CLIENT_HELLO, NodeTls, Outcome, PortTls,
+    UNEXPECTED_CLIENT_HELLO, is_client_hello,
 };
 use log::Level;
 use mio::net::TcpStream;
@@ -50,7 +50,7 @@ impl JoinListener {
     pub(super) fn new(listener: &TcpListener, tls: Option<NodeTls>) -> io::Result<Self> {
         let listener = listener.try_clone()?;
         listener.set_nonblocking(true)?;
-        let handshakes = tls.clone().map(|tls| Handshakes::spawn(tls, MAX_CONNECTIONS, || ()));
+        let handshakes = tls.as_ref().map(|_| Handshakes::spawn(MAX_CONNECTIONS, || ()));
         Ok(Self {
             listener,
             tls,
@@ -100,8 +100,8 @@ impl JoinListener {
     }
 
     fn open(&mut self, stream: TcpStream, from: SocketAddr) {
-        match &self.handshakes {
-            Some(handshakes) => handshakes.accept(PortClass::Clients, stream, from),
+        match self.handshakes.as_ref().zip(self.tls.clone()) {
+            Some((handshakes, tls)) => handshakes.accept(PortTls::Requests(tls), stream, from),
             None => self.add(stream, Some(Refusal::TlsRequired)),
         }
     }
@@ -119,7 +119,7 @@ impl JoinListener {
                     self.add(StreamOwned::new(connection, stream), refusal);
                 }
             }
-            Some(Outcome::Failed(Failure { counter, text })) => self.warn(counter, &text),
+            Some(Outcome::Failed(Failure { counter, text, .. })) => self.warn(counter, &text),
             Some(Outcome::Dialed(..)) => {}
         }
         true

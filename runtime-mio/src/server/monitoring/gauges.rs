@@ -31,7 +31,10 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
             Gauge::ZooKeeperWatchMemory => clients.zookeeper_watches.bytes,
             Gauge::TlsPlainTextMembers => tls?.plain_text_members.len(),
             Gauge::TlsPlainTextClients => return Some(tls?.plain_text_clients),
-            Gauge::TlsCertificateExpiry => return Some(tls?.certificate_expires_at),
+            Gauge::TlsCertificateExpiry => {
+                let of_zookeeper = cx.zookeeper_tls.iter().map(|it| it.certificate_expires_at());
+                return of_zookeeper.chain(tls.map(|it| it.certificate_expires_at)).min();
+            }
             Gauge::TlsCaExpiry => return Some(tls?.ca_expires_at),
         };
         Some(count as u64)

@@ -72,7 +72,7 @@ impl PeerConn {
         established: Established,
         stage: PeerStage,
     ) -> io::Result<Self> {
-        let Established { stream, addr, session } = established;
+        let Established { stream, addr, session, .. } = established;
         let mut conn = Conn::new(stream, addr, Port::Messages.token(id), cx.registry())?;
         conn.start_tls(session.connection);
         let peer = Self { tls_generation: session.generation, ..Self::new(conn, stage, cx.now.at) };

@@ -10,6 +10,7 @@ mod worker;
 pub(crate) use outcome::{DialError, Established, Failure, Outcome, TlsSession};
 
 use super::node::NodeTls;
+use super::port::PortTls;
 use crate::net::PortClass;
 use mio::net::TcpStream;
 use mio::{Poll, Waker};
@@ -35,14 +36,13 @@ impl Handshakes {
     /// The thread keeps up to `max_clients` connections of clients. It calls `notify` when it has
     /// outcomes, or capacity again.
     pub(crate) fn spawn(
-        tls: NodeTls,
         max_clients: usize,
         notify: impl Fn() + Send + 'static,
     ) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER_TOKEN)?;
         let queues = Arc::new(Queues::default());
-        let worker = Worker::new(tls, poll, Arc::clone(&queues), max_clients);
+        let worker = Worker::new(poll, Arc::clone(&queues), max_clients);
         let thread = thread::Builder::new()
             .name("tls handshakes".to_owned())
             .spawn(|| worker.run(notify))?;
@@ -54,13 +54,13 @@ impl Handshakes {
         self.queues.has_capacity(class)
     }
 
-    pub(crate) fn accept(&self, class: PortClass, stream: TcpStream, from: SocketAddr) {
-        self.submit(class, Job::Accept(stream, from));
+    pub(crate) fn accept(&self, tls: PortTls, stream: TcpStream, from: SocketAddr) {
+        self.submit(tls.class(), Job::Accept(tls, stream, from));
     }
 
     /// Connects to a message port. Exactly one [`Outcome::Dialed`] follows.
-    pub(crate) fn dial(&self, id: ConnId, addr: SocketAddr) {
-        self.submit(PortClass::Nodes, Job::Dial(id, addr));
+    pub(crate) fn dial(&self, tls: NodeTls, id: ConnId, addr: SocketAddr) {
+        self.submit(PortClass::Nodes, Job::Dial(tls, id, addr));
     }
 
     pub(crate) fn take_outcome(&self, class: PortClass) -> Option<Outcome> {

@@ -2,6 +2,9 @@
 
 use crate::metrics::Counter;
 use crate::net::PortClass;
+use crate::tls::port::PortTls;
+use crate::tls::trust::chain_expires_at;
+use crate::tls::zookeeper::x509_id;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
 use zabkeeper_core::api::VerifiedIdentity;
@@ -36,6 +39,7 @@ pub(crate) struct Established {
     pub(crate) stream: TcpStream,
     pub(crate) addr: SocketAddr,
     pub(crate) session: Box<TlsSession>,
+    pub(crate) is_zookeeper: bool,
 }
 
 pub(crate) struct TlsSession {
@@ -46,6 +50,24 @@ pub(crate) struct TlsSession {
     pub(crate) generation: u64,
     /// The Unix time after which the other side's certificate is invalid.
     pub(crate) expires_at: Option<u64>,
+    /// The subject of a certificate on the ZooKeeper port.
+    pub(crate) x509_id: Option<String>,
+}
+
+impl TlsSession {
+    /// Verifies the certificate again, because a resumed session skips that, and because the CA may
+    /// have changed during the handshake.
+    pub(super) fn verify(
+        connection: rustls::Connection,
+        tls: &PortTls,
+    ) -> Result<Box<Self>, rustls::Error> {
+        let generation = tls.generation();
+        let chain = connection.peer_certificates().unwrap_or_default();
+        let identity = tls.identify(chain)?;
+        let expires_at = chain_expires_at(chain);
+        let x509_id = chain.first().filter(|_| tls.is_zookeeper()).and_then(|der| x509_id(der));
+        Ok(Box::new(Self { connection, identity, generation, expires_at, x509_id }))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,4 +84,5 @@ pub(crate) enum DialError {
 pub(crate) struct Failure {
     pub(crate) counter: Counter,
     pub(crate) text: String,
+    pub(crate) is_zookeeper: bool,
 }

@@ -2,6 +2,8 @@
 
 use super::outcome::{Outcome, PerPortClass};
 use crate::net::PortClass;
+use crate::tls::node::NodeTls;
+use crate::tls::port::PortTls;
 use mio::net::TcpStream;
 use std::collections::VecDeque;
 use std::mem;
@@ -14,8 +16,8 @@ use zabkeeper_core::types::ConnId;
 pub(super) const MAX_QUEUED_CONNECTIONS: usize = 64;
 
 pub(super) enum Job {
-    Accept(TcpStream, SocketAddr),
-    Dial(ConnId, SocketAddr),
+    Accept(PortTls, TcpStream, SocketAddr),
+    Dial(NodeTls, ConnId, SocketAddr),
 }
 
 #[derive(Default)]

@@ -7,12 +7,12 @@ use super::outcome::{DialError, Established, Failure, Outcome, PerPortClass, Tls
 use super::queues::{Job, Queues};
 use crate::metrics::Counter;
 use crate::net::PortClass;
-use crate::tls::node::NodeTls;
+use crate::tls::port::PortTls;
 use crate::tls::sniff::{SNIFF_BYTES, is_client_hello};
-use crate::tls::trust::{chain_expires_at, describe_refusal, is_certificate_error};
+use crate::tls::trust::is_certificate_error;
+use crate::tls::zookeeper::PLAIN_TEXT_REFUSAL;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
-use rustls::pki_types::UnixTime;
 use rustls::{ClientConnection, ServerConnection};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
@@ -20,7 +20,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use zabkeeper_client::parts::tls::TlsFailure;
-use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_core::types::ConnId;
 
 pub(super) const WAKER_TOKEN: Token = Token(usize::MAX);
@@ -38,7 +37,6 @@ const STEPS_PER_ITERATION: [(PortClass, usize); 2] =
     [(PortClass::Nodes, 4), (PortClass::Clients, 1)];
 
 pub(super) struct Worker {
-    tls: NodeTls,
     poll: Poll,
     queues: Arc<Queues>,
     connections: BTreeMap<usize, PendingConnection>,
@@ -53,7 +51,7 @@ pub(super) struct Worker {
 struct PendingConnection {
     stream: TcpStream,
     addr: SocketAddr,
-    class: PortClass,
+    tls: PortTls,
     /// The event loop's id of a connection that this node opens. Admission does not apply to those.
     dial_id: Option<ConnId>,
     stage: Stage,
@@ -70,9 +68,8 @@ enum Stage {
 }
 
 impl Worker {
-    pub(super) fn new(tls: NodeTls, poll: Poll, queues: Arc<Queues>, max_clients: usize) -> Self {
+    pub(super) fn new(poll: Poll, queues: Arc<Queues>, max_clients: usize) -> Self {
         Self {
-            tls,
             poll,
             queues,
             connections: BTreeMap::new(),
@@ -135,8 +132,8 @@ impl Worker {
     fn begin_job(&mut self, class: PortClass, job: Job) {
         self.should_notify = true;
         match job {
-            Job::Accept(stream, addr) => {
-                let Ok(id) = self.insert(stream, addr, class, None) else { return };
+            Job::Accept(tls, stream, addr) => {
+                let Ok(id) = self.insert(stream, addr, tls, None) else { return };
                 let evicted = self.admission.get_mut(class).add(addr.ip(), id);
                 self.sniff(id, false);
                 // Plain text has left again, and needs no space.
@@ -146,9 +143,10 @@ impl Worker {
                     self.abort(evicted, "too many connections wait for a handshake");
                 }
             }
-            Job::Dial(dial_id, addr) => {
+            Job::Dial(tls, dial_id, addr) => {
+                let tls = PortTls::Messages(tls);
                 let stream = TcpStream::connect(addr);
-                match stream.and_then(|stream| self.insert(stream, addr, class, Some(dial_id))) {
+                match stream.and_then(|stream| self.insert(stream, addr, tls, Some(dial_id))) {
                     Ok(id) => self.start(id),
                     Err(error) => {
                         self.emit(class, Outcome::Dialed(dial_id, Err(dial_error(&error))))
@@ -162,7 +160,7 @@ impl Worker {
         &mut self,
         mut stream: TcpStream,
         addr: SocketAddr,
-        class: PortClass,
+        tls: PortTls,
         dial_id: Option<ConnId>,
     ) -> io::Result<usize> {
         self.last_id += 1;
@@ -174,7 +172,7 @@ impl Worker {
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
         let stage = Stage::Sniffing;
         let connection =
-            PendingConnection { stream, addr, class, dial_id, stage, deadline, is_ready: false };
+            PendingConnection { stream, addr, tls, dial_id, stage, deadline, is_ready: false };
         self.connections.insert(id, connection);
         self.deadlines.insert((deadline, id));
         Ok(id)
@@ -183,7 +181,7 @@ impl Worker {
     fn remove(&mut self, id: usize) -> Option<PendingConnection> {
         let mut connection = self.connections.remove(&id)?;
         self.deadlines.remove(&(connection.deadline, id));
-        self.admission.get_mut(connection.class).remove(connection.addr.ip(), id);
+        self.admission.get_mut(connection.tls.class()).remove(connection.addr.ip(), id);
         // If this fails, events with the old token are ignored.
         let _ = self.poll.registry().deregister(&mut connection.stream);
         Some(connection)
@@ -212,25 +210,35 @@ impl Worker {
             return;
         };
         connection.is_ready = true;
-        let ready = self.ready.get_mut(connection.class);
+        let ready = self.ready.get_mut(connection.tls.class());
         if connection.dial_id.is_some() { ready.push_front(id) } else { ready.push_back(id) }
     }
 
     /// If `is_final`, no more bytes are awaited. What is not clearly TLS goes to the port's
-    /// handler, which has limits and messages for silent and invalid connections.
+    /// handler, which has limits and messages for silent and invalid connections. The TLS listener
+    /// of the ZooKeeper port closes it instead, and does not log a health check that sends nothing.
     fn sniff(&mut self, id: usize, is_final: bool) {
         let Some(connection) = self.connections.get(&id) else { return };
         let mut first_bytes = [0; SNIFF_BYTES];
         let count = connection.stream.peek(&mut first_bytes).unwrap_or(0);
         match is_client_hello(first_bytes.get(..count).unwrap_or_default()) {
             Some(true) => {
-                self.admission.get_mut(connection.class).enqueue(connection.addr.ip(), id);
+                self.admission.get_mut(connection.tls.class()).enqueue(connection.addr.ip(), id);
                 self.set_stage(id, Stage::Queued, QUEUE_TIMEOUT);
             }
             None if !is_final => {}
             Some(false) | None => {
-                if let Some(PendingConnection { stream, addr, class, .. }) = self.remove(id) {
-                    self.emit(class, Outcome::Plain(stream, addr));
+                let Some(PendingConnection { stream, addr, tls, .. }) = self.remove(id) else {
+                    return;
+                };
+                if !tls.is_zookeeper() {
+                    self.emit(tls.class(), Outcome::Plain(stream, addr));
+                } else if count > 0 {
+                    let text =
+                        format!("audit: refused the connection from {addr}: {PLAIN_TEXT_REFUSAL}");
+                    let failure =
+                        Failure { counter: Counter::TlsRefusedProtocol, text, is_zookeeper: true };
+                    self.report(tls.class(), None, failure);
                 }
             }
         }
@@ -251,17 +259,12 @@ impl Worker {
 
     fn start(&mut self, id: usize) {
         let Some(connection) = self.connections.get(&id) else { return };
-        let created = match (connection.dial_id, connection.class) {
-            (Some(_), _) => {
-                let (config, name) = self.tls.dial_config();
+        let created = match &connection.tls {
+            PortTls::Messages(tls) if connection.dial_id.is_some() => {
+                let (config, name) = tls.dial_config();
                 ClientConnection::new(config, name).map(rustls::Connection::from)
             }
-            (None, PortClass::Nodes) => {
-                ServerConnection::new(self.tls.accept_nodes_config()).map(Into::into)
-            }
-            (None, PortClass::Clients) => {
-                ServerConnection::new(self.tls.accept_clients_config()).map(Into::into)
-            }
+            tls => tls.accept_config().and_then(ServerConnection::new).map(Into::into),
         };
         match created {
             Ok(tls) => {
@@ -296,38 +299,23 @@ impl Worker {
 
     fn finish(&mut self, id: usize) {
         let Some(connection) = self.remove(id) else { return };
-        let PendingConnection { stream, addr, class, dial_id, stage, .. } = connection;
+        let PendingConnection { stream, addr, tls, dial_id, stage, .. } = connection;
+        let class = tls.class();
         let Stage::Handshaking(exchange) = stage else { return };
-        match self.verify_session(exchange.connection, class) {
+        match TlsSession::verify(exchange.connection, &tls) {
             Ok(session) => {
-                let established = Established { stream, addr, session };
+                let established =
+                    Established { stream, addr, session, is_zookeeper: tls.is_zookeeper() };
                 let outcome = match dial_id {
                     Some(dial_id) => Outcome::Dialed(dial_id, Ok(established)),
                     None => Outcome::Accepted(established),
                 };
                 self.emit(class, outcome);
             }
-            Err(error) => self.report(class, dial_id, refusal(addr, dial_id.is_some(), &error)),
+            Err(error) => {
+                self.report(class, dial_id, refusal(&tls, addr, dial_id.is_some(), &error))
+            }
         }
-    }
-
-    /// Verifies the certificate again, because a resumed session skips that, and because the CA may
-    /// have changed during the handshake.
-    fn verify_session(
-        &self,
-        connection: rustls::Connection,
-        class: PortClass,
-    ) -> Result<Box<TlsSession>, rustls::Error> {
-        let generation = self.tls.generation();
-        let trust = &self.tls.credentials().trust;
-        let chain = connection.peer_certificates().unwrap_or_default();
-        let identity = match class {
-            PortClass::Nodes => trust.identify_node(chain, UnixTime::now())?,
-            PortClass::Clients if chain.is_empty() => VerifiedIdentity::Anonymous,
-            PortClass::Clients => trust.identify(chain, UnixTime::now())?,
-        };
-        let expires_at = chain_expires_at(chain);
-        Ok(Box::new(TlsSession { connection, identity, generation, expires_at }))
     }
 
     fn refuse(&mut self, id: usize, error: &rustls::Error) {
@@ -344,8 +332,9 @@ impl Worker {
         {
             connection.stage = Stage::Closing(exchange);
         }
-        let PendingConnection { addr, class, dial_id, .. } = *connection;
-        self.report(class, dial_id, refusal(addr, dial_id.is_some(), error));
+        let PendingConnection { addr, ref tls, dial_id, .. } = *connection;
+        let (class, failure) = (tls.class(), refusal(tls, addr, dial_id.is_some(), error));
+        self.report(class, dial_id, failure);
         self.mark_ready(id);
     }
 
@@ -366,7 +355,10 @@ impl Worker {
     fn expire(&mut self) {
         let now = Instant::now();
         while let Some(&(_, id)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
-            if self.connections.get(&id).is_some_and(|it| matches!(it.stage, Stage::Sniffing)) {
+            let may_be_plain = |connection: &PendingConnection| {
+                matches!(connection.stage, Stage::Sniffing) && !connection.tls.is_zookeeper()
+            };
+            if self.connections.get(&id).is_some_and(may_be_plain) {
                 self.sniff(id, true);
             } else {
                 self.abort(id, "it took too long");
@@ -375,12 +367,17 @@ impl Worker {
     }
 
     fn abort(&mut self, id: usize, reason: &str) {
-        let Some(PendingConnection { addr, class, dial_id, stage, .. }) = self.remove(id) else {
+        let Some(PendingConnection { addr, tls, dial_id, stage, .. }) = self.remove(id) else {
             return;
         };
         if !matches!(stage, Stage::Closing(_)) {
             let text = format!("the TLS handshake with {addr} was not completed: {reason}");
-            self.report(class, dial_id, Failure { counter: Counter::TlsHandshakeDropped, text });
+            let counter = Counter::TlsHandshakeDropped;
+            self.report(
+                tls.class(),
+                dial_id,
+                Failure { counter, text, is_zookeeper: tls.is_zookeeper() },
+            );
         }
     }
 
@@ -405,13 +402,14 @@ fn dial_error(error: &io::Error) -> DialError {
     }
 }
 
-fn refusal(addr: SocketAddr, is_outgoing: bool, error: &rustls::Error) -> Failure {
+fn refusal(tls: &PortTls, addr: SocketAddr, is_outgoing: bool, error: &rustls::Error) -> Failure {
     let counter = if is_certificate_error(error) {
         Counter::TlsRefusedCertificate
     } else {
         Counter::TlsRefusedProtocol
     };
     let direction = if is_outgoing { "to" } else { "from" };
-    let reason = describe_refusal(error);
-    Failure { counter, text: format!("audit: refused the connection {direction} {addr}: {reason}") }
+    let reason = tls.describe_refusal(error);
+    let text = format!("audit: refused the connection {direction} {addr}: {reason}");
+    Failure { counter, text, is_zookeeper: tls.is_zookeeper() }
 }

@@ -144,3 +144,52 @@ fn log_only_reports_pings_and_words_without_a_user() {
         assert_eq!(harness.audit_kinds().len(), count);
     }
 }
+
+impl AccessHarness {
+    /// `None` if the node closes the connection.
+    fn open_with_certificate(
+        &mut self,
+        certificate: VerifiedIdentity,
+        configured_user: Option<&str>,
+    ) -> Option<ConnId> {
+        let conn = self.accept_zookeeper(configured_user);
+        self.node.service.set_identity(conn, certificate);
+        self.node.send(conn, 0, handshake());
+        (self.replies(conn).len() == 1).then_some(conn)
+    }
+}
+
+#[test]
+fn certificate_of_a_user_takes_precedence_over_the_configured_user() {
+    use VerifiedIdentity::{Admin, Anonymous, CertificateNames, Node, UserName};
+    let mut harness = AccessHarness::new(AccessMode::On);
+    for no_user in [Anonymous, Node, CertificateNames(vec!["other.example".into()])] {
+        assert!(harness.open_with_certificate(no_user.clone(), None).is_none());
+        assert!(harness.open_with_certificate(no_user, Some("ann")).is_some());
+    }
+    assert!(harness.open_with_certificate(Admin, None).is_some());
+    assert!(harness.open_with_certificate(UserName(name("ann")), Some("bob")).is_some());
+    assert!(harness.open_with_certificate(UserName(name("bob")), Some("ann")).is_none());
+}
+
+#[test]
+fn required_authentication_is_a_certificate_or_the_configured_user() {
+    let mut harness = AccessHarness::new(AccessMode::Off);
+    harness.node.service.set_requires_authentication(true);
+    let without_names = VerifiedIdentity::CertificateNames(Vec::new());
+    assert!(harness.open_with_certificate(without_names, None).is_some());
+    assert!(harness.open_with_certificate(VerifiedIdentity::Anonymous, None).is_none());
+    assert!(harness.open_with_certificate(VerifiedIdentity::Anonymous, Some("ann")).is_some());
+}
+
+#[test]
+fn lost_permission_closes_only_the_connections_of_its_user() {
+    let mut harness = AccessHarness::new(AccessMode::On);
+    harness.change(add_user("bob", None));
+    let [ann, bob] = ["ann", "bob"].map(|user| {
+        harness.open_with_certificate(VerifiedIdentity::UserName(name(user)), None).unwrap()
+    });
+    harness.change(AccessCommand::RevokeRole { user: name("ann"), role: name("app") });
+    harness.run_until_idle();
+    assert!(!harness.is_open(ann) && harness.is_open(bob));
+}

@@ -17,10 +17,15 @@ use zabkeeper_zookeeper::{Codec, CodecConfig, Decoded};
 pub(crate) fn new_codec(
     config: Arc<CodecConfig>,
     client_ip: IpAddr,
+    x509_id: Option<String>,
 ) -> io::Result<Box<dyn ClientCodec>> {
     let mut password = [0; Secret::BYTES];
     SysRng.try_fill_bytes(&mut password).map_err(io::Error::other)?;
-    Ok(Box::new(Codec::new(config, client_ip, Secret::new(password))))
+    let mut codec = Codec::new(config, client_ip, Secret::new(password));
+    if let Some(subject) = x509_id {
+        codec.set_certificate_subject(subject);
+    }
+    Ok(Box::new(codec))
 }
 
 impl ClientCodec for Codec {

@@ -117,12 +117,15 @@ const fn describe_refusal(refusal: Refusal) -> (Level, &'static str) {
             "the disk or the tree is full; delete nodes, free disk space, or raise \
              Limits.TreeBytes or Limits.TreeKeys",
         ),
-        Refusal::AuthenticationRequired => {
-            (Level::Warn, "access is on, so it needs a user; set ZooKeeper.User")
-        }
+        Refusal::AuthenticationRequired => (
+            Level::Warn,
+            "it needs a user, because access is on or Tls.Mode is require; give it a certificate \
+             that names exactly one user, or set ZooKeeper.User",
+        ),
         Refusal::PermissionDenied => (
             Level::Warn,
-            "ZooKeeper.User does not exist, or its permissions have changed; see `zabkeeper user list`",
+            "it has no user, or the user's permissions have changed; compare its certificate and \
+             ZooKeeper.User with `zabkeeper user list`",
         ),
         Refusal::TlsRequired => (Level::Warn, "Tls.Mode is require, and this port has no TLS"),
         _ => (Level::Warn, "the leader runs another release; see `zabkeeper upgrade`"),

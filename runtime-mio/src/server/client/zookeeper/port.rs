@@ -28,7 +28,8 @@ pub(crate) struct ZooKeeperPort {
 
 /// The port numbers and the backlog of a node's sockets.
 pub(crate) struct BoundPorts {
-    pub(crate) zookeeper: u16,
+    pub(crate) zookeeper: Option<u16>,
+    pub(crate) zookeeper_tls: Option<u16>,
     pub(crate) election: u16,
     pub(crate) message: u16,
     pub(crate) listen_backlog: i32,
@@ -47,6 +48,7 @@ impl ZooKeeperPort {
         let settings = Settings {
             server_id: node.node.get(),
             client_port: ports.zookeeper,
+            secure_client_port: ports.zookeeper_tls,
             election_port: ports.election,
             quorum_port: ports.message,
             data_dir: node.data_dir.display().to_string(),

@@ -1,0 +1,157 @@
+//! The listener on a node without `Tls`, with the certificates that Java's users have.
+
+use super::pki::{Dialer, KeyStore, SelfSigned, params};
+use super::{ADMIN_PORT, PLAIN_PORT, TLS_PORT, TestNode};
+use crate::cli_support::{run_with_input, wait_until};
+use crate::security::{expect_failure, expect_success};
+use crate::zookeeper_client::{ZkClient, send_word};
+use rustls::version::{TLS12, TLS13};
+use serde_json::json;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use zabkeeper_core::api::{Permissions, ZkError};
+use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
+
+/// Also opens the plain port. The listener's key and certificate are in one file.
+fn start_node(ca: &SelfSigned, trusted: &str, client_auth: &str) -> (TestNode, Dialer) {
+    let mut node = TestNode::new();
+    let KeyStore { cert, key } = ca.issue("zk", &["localhost"]);
+    node.write("store.pem", &(key + &cert));
+    node.write("trusted.pem", trusted);
+    let tls = json!({"Cert": "store.pem", "Ca": "trusted.pem", "ClientAuth": client_auth, "ReloadMs": 20});
+    node.configure(json!({"ZooKeeperAddr": node.addr(PLAIN_PORT), "ZooKeeper": {"Tls": tls}}));
+    node.start("".as_ref());
+    let dialer = Dialer::new(node.addr(TLS_PORT), &ca.store.cert);
+    (node, dialer)
+}
+
+fn metric(node: &TestNode, name: &str) -> Option<String> {
+    let mut stream = TcpStream::connect(node.addr(ADMIN_PORT)).unwrap();
+    stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+}
+
+#[test]
+fn both_listeners_are_one_port_and_a_subject_is_an_id() {
+    let ca = SelfSigned::ca("ca");
+    let (node, dialer) = start_node(&ca, &ca.store.cert, "want");
+    let kafka = ca.issue("kafka", &[]);
+    let mut owner = Dialer { version: &TLS12, ..dialer.clone() }.connect(Some(&kafka)).unwrap();
+    let mut plain = ZkClient::connect(node.addr(PLAIN_PORT));
+    let acl = vec![AclItem::new(Permissions::ALL, "x509", r"CN=kafka,O=Example\, Inc.")];
+    let create = Create { acl, ..Create::new("/a", Some(b"x".to_vec()), CreateFlags::Persistent) };
+    assert!(matches!(plain.call(&Request::Create(create)), Response::Created(..)));
+    assert_eq!(owner.get_and_watch("/a"), b"x");
+    let get = Request::GetData { path: "/a".into(), watch: false };
+    let mut others = [Some(&ca.issue("other", &[])), None].map(|it| dialer.connect(it).unwrap());
+    for other in &mut others {
+        assert_eq!(other.call(&get), Response::Error(ZkError::NoAuth as i32));
+    }
+    dialer.expect_alert(Some(&SelfSigned::ca("other").issue("kafka", &[])));
+
+    assert_eq!(metric(&node, "zabkeeper_zookeeper_connections").as_deref(), Some("4"));
+    assert!(metric(&node, "zabkeeper_tls_certificate_expiry_seconds").is_some());
+    let connections = dialer.send_word(None, "cons").unwrap();
+    for session in [&owner.session, &plain.session] {
+        assert!(connections.contains(&format!("sid={:#x}", session.session_id)), "{connections}");
+    }
+    let settings = send_word(node.addr(PLAIN_PORT), "conf");
+    for (name, offset) in [("clientPort", PLAIN_PORT), ("secureClientPort", TLS_PORT)] {
+        let line = node.addr(offset).replace("127.0.0.1:", &format!("{name}="));
+        assert!(settings.lines().any(|it| it == line), "{settings}");
+    }
+    assert!(ZkClient::try_connect(node.addr(TLS_PORT)).is_none());
+    node.wait_for_log(&["plain text", "zookeeper.client.secure=true", "(ZooKeeper.Tls.Addr)"]);
+}
+
+#[test]
+fn listed_certificates_count_until_a_reload_removes_them() {
+    let ca = SelfSigned::ca("ca");
+    let keytool = SelfSigned::new(params("keytool", &[]));
+    let mut expired = params("expired", &[]);
+    expired.not_after = rcgen::date_time_ymd(2000, 1, 1);
+    let expired = SelfSigned::new(expired);
+    let trusted = [&ca, &keytool, &expired].map(|it| it.store.cert.as_str()).concat();
+    let (node, dialer) = start_node(&ca, &trusted, "need");
+    for version in [&TLS12, &TLS13] {
+        let dialer = Dialer { version, ..dialer.clone() };
+        for accepted in [&keytool.store, &ca.store] {
+            assert_eq!(dialer.send_word(Some(accepted), "ruok").unwrap(), "imok");
+        }
+        for refused in [None, Some(&expired.store), Some(&keytool.issue("forged", &[]))] {
+            dialer.expect_alert(refused);
+        }
+    }
+    for reason in ["has sent no certificate", "certificate expired on", "not from a trusted CA"] {
+        node.wait_for_log(&["audit: refused", reason]);
+    }
+    expect_version_1_to_be_explained(&node);
+
+    let mut removed = dialer.connect(Some(&keytool.store)).unwrap();
+    let mut kept = dialer.connect(Some(&ca.issue("kept", &[]))).unwrap();
+    node.write("trusted.pem", "");
+    node.wait_for_log(&["cannot reload TLS", "ZooKeeper.Tls.Ca"]);
+    removed.call(&Request::Ping);
+    node.write("trusted.pem", &ca.store.cert);
+    removed.expect_close();
+    dialer.expect_alert(Some(&keytool.store));
+
+    let new_ca = SelfSigned::ca("new");
+    let KeyStore { cert, key } = new_ca.issue("zk", &["localhost"]);
+    node.write("store.pem", &(cert + &key));
+    let dialer = Dialer::new(dialer.addr, &new_ca.store.cert);
+    wait_until("the new certificate is in use", || dialer.connect(Some(&ca.store)).is_some());
+    kept.call(&Request::Ping);
+}
+
+/// rustls cannot present such a certificate.
+fn expect_version_1_to_be_explained(node: &TestNode) {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut der = params("old", &[]).self_signed(&key).unwrap().der().to_vec();
+    let version = der.windows(5).position(|it| it == [0xa0, 3, 2, 1, 2]).unwrap() + 4;
+    der[version] = 0;
+    std::fs::write(node.path("old.der"), der).unwrap();
+    node.write("old.key", &key.serialize_pem());
+    let mut command = Command::new("openssl");
+    command.args([
+        "s_client",
+        "-tls1_2",
+        "-certform",
+        "der",
+        "-cert",
+        "old.der",
+        "-key",
+        "old.key",
+    ]);
+    command.args(["-connect", &node.addr(TLS_PORT)]).current_dir(node.path(""));
+    assert!(!run_with_input(&mut command, b"").status.success());
+    node.wait_for_log(&["not X.509 version 3", "-extfile"]);
+}
+
+#[test]
+fn check_verifies_the_files_and_warns_of_the_certificate() {
+    let node = TestNode::new();
+    let mut nameless = params("zk", &[]);
+    nameless.not_after = rcgen::date_time_ymd(2000, 1, 1);
+    let store = SelfSigned::new(nameless).store;
+    node.write("cert", &store.cert);
+    node.write("key", &store.key);
+    node.write("other", &SelfSigned::ca("other").store.key);
+    let check = |tls| {
+        node.configure(json!({"ZooKeeper": {"Tls": tls}}));
+        node.check()
+    };
+    for (tls, message) in [
+        (json!({}), "ZooKeeper.Tls.Cert: missing"),
+        (json!({"Cert": "cert", "Key": "key"}), "ZooKeeper.Tls.Ca: missing"),
+        (json!({"Cert": "cert", "Key": "other", "Ca": "cert"}), "key does not match"),
+        (json!({"Cert": "cert", "Key": "key", "Ca": "key"}), "BEGIN CERTIFICATE"),
+    ] {
+        expect_failure(&check(tls), 2, message);
+    }
+    let report = expect_success(check(json!({"Cert": "cert", "Key": "key", "ClientAuth": "none"})));
+    assert!(report.contains("has no host name") && report.contains("port has expired"), "{report}");
+}

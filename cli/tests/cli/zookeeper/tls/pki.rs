@@ -1,0 +1,123 @@
+//! Certificates of another PKI, and clients that present them.
+
+use crate::cli_support::TEST_TIMEOUT;
+use crate::zookeeper_client::ZkClient;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, ClientConnection, StreamOwned, SupportedProtocolVersion};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use zabkeeper_runtime_mio::certs::Credentials;
+
+pub(super) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
+
+pub(super) struct KeyStore {
+    pub(super) cert: String,
+    pub(super) key: String,
+}
+
+impl From<Credentials> for KeyStore {
+    fn from(credentials: Credentials) -> Self {
+        Self { cert: credentials.chain_pem, key: credentials.key_pem }
+    }
+}
+
+/// A self-signed certificate, which need not be a CA's.
+pub(super) struct SelfSigned {
+    issuer: Issuer<'static, KeyPair>,
+    pub(super) store: KeyStore,
+}
+
+impl SelfSigned {
+    pub(super) fn new(params: CertificateParams) -> Self {
+        let key = KeyPair::generate().unwrap();
+        let cert = params.self_signed(&key).unwrap().pem();
+        let store = KeyStore { cert, key: key.serialize_pem() };
+        Self { issuer: Issuer::new(params, key), store }
+    }
+
+    pub(super) fn ca(name: &str) -> Self {
+        let mut params = params(name, &[]);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Self::new(params)
+    }
+
+    pub(super) fn issue(&self, common_name: &str, names: &[&str]) -> KeyStore {
+        let key = KeyPair::generate().unwrap();
+        let cert = params(common_name, names).signed_by(&key, &self.issuer).unwrap().pem();
+        KeyStore { cert, key: key.serialize_pem() }
+    }
+}
+
+/// A certificate without extended key usages.
+pub(super) fn params(common_name: &str, names: &[&str]) -> CertificateParams {
+    let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
+    let mut params = CertificateParams::new(names).unwrap();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, "Example, Inc.");
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+}
+
+/// Connects to one address, and expects a certificate for `localhost`.
+#[derive(Clone)]
+pub(super) struct Dialer {
+    pub(super) addr: String,
+    pub(super) ca: String,
+    pub(super) version: &'static SupportedProtocolVersion,
+}
+
+impl Dialer {
+    pub(super) fn new(addr: String, ca: &str) -> Self {
+        Self { addr, ca: ca.to_owned(), version: &TLS13 }
+    }
+
+    pub(super) fn open(&self, store: Option<&KeyStore>) -> TlsStream {
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(self.ca.as_bytes()).unwrap()).unwrap();
+        #[allow(deprecated, reason = "the program uses `ring`")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider);
+        let builder = builder.with_protocol_versions(&[self.version]).unwrap();
+        let builder = builder.with_root_certificates(roots);
+        let config = match store {
+            None => builder.with_no_client_auth(),
+            Some(KeyStore { cert, key }) => {
+                let cert = CertificateDer::from_pem_slice(cert.as_bytes()).unwrap();
+                let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
+                builder.with_client_auth_cert(vec![cert], key).unwrap()
+            }
+        };
+        let socket = TcpStream::connect(&self.addr).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        socket.set_nodelay(true).unwrap();
+        let connection = ClientConnection::new(config.into(), "localhost".try_into().unwrap());
+        StreamOwned::new(connection.unwrap(), socket)
+    }
+
+    /// Also fails if the reply does not end with `close_notify`.
+    pub(super) fn send_word(&self, store: Option<&KeyStore>, word: &str) -> io::Result<String> {
+        let mut stream = self.open(store);
+        stream.write_all(word.as_bytes())?;
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply)?;
+        Ok(reply)
+    }
+
+    /// `None` if the node accepts the TLS handshake, but opens no session.
+    pub(super) fn connect(&self, store: Option<&KeyStore>) -> Option<ZkClient<TlsStream>> {
+        ZkClient::try_connect_over(self.open(store))
+    }
+
+    #[track_caller]
+    pub(super) fn expect_alert(&self, store: Option<&KeyStore>) {
+        let error = self.open(store).read(&mut [0]).unwrap_err();
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        assert!(matches!(cause, Some(rustls::Error::AlertReceived(_))), "{error}");
+    }
+}
