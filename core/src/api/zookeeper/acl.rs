@@ -8,6 +8,9 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::BitOr;
 
+/// The SASL user who, as in ZooKeeper, matches every `sasl` entry.
+const SASL_SUPER_USER: &str = "super";
+
 /// A set of permissions, with ZooKeeper's bits. Other bits are stored, but have no effect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Permissions(pub u32);
@@ -150,6 +153,8 @@ pub struct Acl(Option<Arc<IndexedEntries>>);
 struct IndexedEntries {
     entries: Vec<AclEntry>,
     public: Permissions,
+    /// The permissions of all `sasl` entries together.
+    any_sasl: Permissions,
     networks: NetworkGrants,
     /// For each id that is compared as text, the index of an entry and the bits of all its entries.
     by_id: Vec<(usize, u32)>,
@@ -158,6 +163,7 @@ struct IndexedEntries {
 impl IndexedEntries {
     fn new(entries: Vec<AclEntry>) -> Self {
         let mut public = Permissions::NONE;
+        let mut any_sasl = Permissions::NONE;
         let mut networks = Vec::new();
         let mut by_id = Vec::new();
         for (index, AclEntry { permissions, id }) in entries.iter().enumerate() {
@@ -166,16 +172,22 @@ impl IndexedEntries {
                 AclScheme::Ip => {
                     networks.extend(ZkId::parse_network(&id.id).map(|it| (it, permissions.0)));
                 }
+                AclScheme::Sasl => {
+                    any_sasl = any_sasl | *permissions;
+                    by_id.push((index, permissions.0));
+                }
                 _ => by_id.push((index, permissions.0)),
             }
         }
         let by_id = sort_and_merge(by_id, |index| id_at(&entries, *index));
-        Self { entries, public, networks: NetworkGrants::new(networks.into_iter()), by_id }
+        let networks = NetworkGrants::new(networks.into_iter());
+        Self { entries, public, any_sasl, networks, by_id }
     }
 
     fn permissions_of(&self, (scheme, id): (AclScheme, &str)) -> Permissions {
         Permissions(match scheme {
             AclScheme::Super => u32::MAX,
+            AclScheme::Sasl if id == SASL_SUPER_USER => self.any_sasl.0,
             AclScheme::Ip => id.parse().map_or(0, |address| self.networks.bits_of(address)),
             _ => find_bits(&self.by_id, &Some((scheme, id)), |index| id_at(&self.entries, *index)),
         })
@@ -289,6 +301,8 @@ mod tests {
         let bits_of = |scheme, id| acl.permissions_of([(scheme, id)].into_iter()).0;
         assert_eq!(bits_of(AclScheme::Digest, "b:hash"), 1 | 8 | 512);
         assert_eq!(bits_of(AclScheme::Digest, "c:hash"), 512);
+        assert_eq!(bits_of(AclScheme::Sasl, "super"), 2 | 512);
+        assert_eq!(bits_of(AclScheme::X509, "super"), 512);
         assert_eq!(bits_of(AclScheme::Ip, "10.1.2.3"), 16 | 64 | 128 | 512);
         assert_eq!(bits_of(AclScheme::Ip, "::1"), 256 | 512);
     }
