@@ -62,7 +62,8 @@ impl SaslServer {
         }
         let users = users.ok_or(SaslFailure::NotConfigured)?;
         match state {
-            Self::Initial { nonce_seed } if token.is_empty() => {
+            // A client may try to reuse an earlier nonce. RFC 2831 answers that with a challenge.
+            Self::Initial { nonce_seed } => {
                 let nonce = BASE64_STANDARD.encode(Sha1::digest(nonce_seed.reveal()));
                 let reply_token =
                     format!(r#"realm="{REALM}",nonce="{nonce}",charset=utf-8,algorithm=md5-sess"#);
@@ -70,7 +71,7 @@ impl SaslServer {
                 Ok(SaslStep { reply_token, user: None })
             }
             Self::AwaitingProof { nonce } => verify(&Directives::parse(token)?, &nonce, users),
-            Self::Initial { .. } | Self::Finished => Err(SaslFailure::InvalidToken),
+            Self::Finished => Err(SaslFailure::InvalidToken),
         }
     }
 }

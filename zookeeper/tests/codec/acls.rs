@@ -8,11 +8,11 @@ use zabkeeper_zookeeper::{CodecConfig, MAX_PACKET_BYTES, Opcode, digest_id};
 /// The example in ZooKeeper's own tests, for the credentials `super:test`.
 const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
 
-fn auth(scheme: &str, credentials: &str) -> Request {
+pub(crate) fn auth(scheme: &str, credentials: &str) -> Request {
     Request::Auth { scheme: scheme.into(), credentials: credentials.into() }
 }
 
-fn item(permissions: u32, scheme: &str, id: &str) -> AclItem {
+pub(crate) fn item(permissions: u32, scheme: &str, id: &str) -> AclItem {
     AclItem::new(Permissions(permissions), scheme, id)
 }
 
@@ -20,7 +20,10 @@ fn set_acl(acl: Vec<AclItem>) -> Request {
     Request::SetAcl { path: "/a".into(), acl, version: -1 }
 }
 
-fn normalise(connection: &mut Connection, acl: Vec<AclItem>) -> Result<Vec<AclItem>, ZkError> {
+pub(crate) fn normalise(
+    connection: &mut Connection,
+    acl: Vec<AclItem>,
+) -> Result<Vec<AclItem>, ZkError> {
     let acl = match connection.send_write(&set_acl(acl)) {
         ZkOp::SetAcl { acl, .. } => acl,
         ZkOp::Fail(error) => return Err(error),
@@ -30,7 +33,7 @@ fn normalise(connection: &mut Connection, acl: Vec<AclItem>) -> Result<Vec<AclIt
     Ok(entries.iter().map(|it| item(it.permissions.0, it.id.scheme.name(), &it.id.id)).collect())
 }
 
-fn who_am_i(connection: &mut Connection) -> Vec<String> {
+pub(crate) fn who_am_i(connection: &mut Connection) -> Vec<String> {
     match connection.round_trip(&Request::WhoAmI, ZkResponse::Empty) {
         Response::Ids(ids) => ids.iter().map(|(scheme, user)| format!("{scheme}={user}")).collect(),
         other => panic!("unexpected: {other:?}"),

@@ -8,3 +8,4 @@ mod multi;
 mod paths;
 mod properties;
 mod replies;
+mod sasl;
