@@ -287,7 +287,7 @@ fn build_client_handler(
     };
     let mut service = Service::new(limits, RequestId::new(0));
     service.set_zookeeper_user(zookeeper.user.clone());
-    let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, &ports, now);
+    let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, &ports, now)?;
     Ok(ClientHandler::new(service, Some(port)))
 }
 

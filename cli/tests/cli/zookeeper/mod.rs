@@ -3,4 +3,5 @@
 mod acls;
 mod config;
 mod port;
+mod sasl;
 mod tls;

@@ -20,7 +20,6 @@ use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
@@ -238,7 +237,7 @@ impl ClientHandler {
     ) -> io::Result<Box<dyn ClientCodec>> {
         match &self.sockets.zookeeper_port {
             Some(zookeeper) if port.is_zookeeper() => {
-                new_codec(Arc::clone(&zookeeper.codec_config), from.ip(), x509_id)
+                new_codec(zookeeper.codec_config.current(), from.ip(), x509_id)
             }
             _ => Ok(Box::new(NativeCodec::new(cx.shared.max_command_bytes))),
         }

@@ -5,5 +5,6 @@ pub(super) mod codec;
 pub(super) mod faults;
 mod host;
 pub(crate) mod port;
+mod sasl_reload;
 pub(super) mod stats;
 pub(super) mod words;

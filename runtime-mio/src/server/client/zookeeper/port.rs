@@ -1,9 +1,11 @@
 //! The settings of an open ZooKeeper port, and its reminder of the feature level.
 
 use super::host::Host;
+use super::sasl_reload::SharedCodecConfig;
 use crate::config::{ServerConfig, ZooKeeperConfig};
 use crate::metrics::Counter;
 use crate::server::context::Context;
+use std::io;
 use std::sync::Arc;
 use zabkeeper_core::api::ZOOKEEPER_FEATURE_LEVEL;
 use zabkeeper_core::service::Service;
@@ -16,7 +18,7 @@ const LEVEL_REMINDER_INTERVAL: Micros = Micros::millis(60_000);
 
 /// What the connections of the port share.
 pub(crate) struct ZooKeeperPort {
-    pub(crate) codec_config: Arc<CodecConfig>,
+    pub(crate) codec_config: Arc<SharedCodecConfig>,
     pub(super) whitelist: Whitelist,
     pub(super) settings: Settings,
     pub(super) host: Host,
@@ -43,7 +45,7 @@ impl ZooKeeperPort {
         service: &Service,
         ports: &BoundPorts,
         now: Instant,
-    ) -> Self {
+    ) -> io::Result<Self> {
         let timeouts = &node.core.timeouts;
         let settings = Settings {
             server_id: node.node.get(),
@@ -60,15 +62,15 @@ impl ZooKeeperPort {
             init_millis: timeouts.init.get() / 1000,
             sync_millis: timeouts.sync.get() / 1000,
         };
-        Self {
-            codec_config: Arc::new(codec_config),
+        Ok(Self {
+            codec_config: SharedCodecConfig::start(codec_config, config.sasl_users_file.clone())?,
             whitelist: config.words.clone(),
             settings,
             host: Host::inspect(),
             started_at: now,
             next_level_check_at: Some(now),
             was_serving_at_last_check: false,
-        }
+        })
     }
 
     /// Warns once a minute while the ensemble's feature level keeps the port from serving.
