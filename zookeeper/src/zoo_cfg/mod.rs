@@ -5,9 +5,11 @@ mod encoding;
 mod properties;
 mod server;
 mod settings;
+mod tls;
 mod unsupported;
 
 pub use diagnostic::{Diagnostic, Location};
 pub use properties::{Properties, Property};
 pub use server::{Host, Server};
 pub use settings::{DYNAMIC_FILE_KEY, ZooConfig, parse_myid};
+pub use tls::{JavaStore, StoreFormat, TlsPort};

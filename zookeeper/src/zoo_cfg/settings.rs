@@ -4,7 +4,10 @@ use super::diagnostic::{Diagnostic, Location};
 use super::encoding::decode_text;
 use super::properties::{Properties, Property};
 use super::server::{Host, SERVER_KEY_PREFIX, Server};
-use super::unsupported::unsupported_key_error;
+use super::tls::TlsPort;
+use super::unsupported::{
+    AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, unsupported_key_error,
+};
 use crate::codec::FOUR_LETTER_WORDS;
 use std::ops::RangeInclusive;
 use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
@@ -28,6 +31,10 @@ pub struct ZooConfig {
     pub client_host: Option<Host>,
     /// `clientPort`.
     pub client_port: Option<u16>,
+    /// `secureClientPort`.
+    pub tls: Option<TlsPort>,
+    /// The line `authProvider.N` that enables the scheme `sasl`.
+    pub sasl_provider: Option<Location>,
     /// The range of session timeouts, within the range that Zabkeeper allows.
     pub session_millis: RangeInclusive<u64>,
     /// The allowed four-letter words, or `*`. `None` if the file does not list them.
@@ -70,10 +77,14 @@ impl ZooConfig {
             .map(|property| property.value.parse().map_err(|error| property.invalid(error)));
         let client_port = take_number(&mut main, "clientPort", 0..=u16::MAX.into())?;
         let max_clients = take_number(&mut main, "maxClientCnxns", 0..=MAX_JAVA_INT)?;
+        let tls = TlsPort::take(&mut main)?;
+        let sasl_provider = take_auth_providers(&mut main, tls.is_some(), &mut remarks);
         let mut config = Self {
             data_dir,
             client_host: client_host.transpose()?,
             client_port: client_port.and_then(|it| u16::try_from(it).ok()).filter(|it| *it > 0),
+            tls,
+            sasl_provider,
             session_millis: take_session_millis(&mut main, &mut remarks)?,
             words: main.take("4lw.commands.whitelist").map(|it| parse_words(&it, &mut remarks)),
             max_clients_per_address: max_clients.map(i64::cast_unsigned).filter(|it| *it > 0),
@@ -144,6 +155,21 @@ fn take_servers(
         return Err(second.location.diagnostic(text));
     }
     Ok(servers)
+}
+
+/// Returns the line of the provider for SASL. The other providers need no setting.
+fn take_auth_providers(
+    main: &mut Properties,
+    has_tls_port: bool,
+    remarks: &mut Vec<Diagnostic>,
+) -> Option<Location> {
+    let providers = main.take_with_prefix(AUTH_PROVIDER_KEY_PREFIX);
+    let find = |class: &str| providers.iter().find(|provider| provider.value.ends_with(class));
+    if !has_tls_port && let Some(provider) = find(X509_PROVIDER_CLASS) {
+        let text = "there is no secureClientPort, so clients cannot set ACLs with the scheme x509";
+        remarks.push(provider.location.diagnostic(text));
+    }
+    find(SASL_PROVIDER_CLASS).map(|provider| provider.location.clone())
 }
 
 fn take_session_millis(
@@ -245,12 +271,49 @@ mod tests {
 
     #[test]
     fn all_unsupported_keys_are_errors_without_their_values() {
-        let main = "authProvider.1=secret\nsslQuorum=False\nssl.keyStore.password=secret\n\
+        let main = "authProvider.1=secret\nsslQuorum=False\nSASLAuthenticationProvider.superPassword=secret\n\
                     zookeeper.DigestAuthenticationProvider.superDigest=secret";
         let errors = parse(main, Some("weight.1=2")).unwrap_err();
         let places: Vec<_> = errors.iter().map(|it| it.split_once(": ").unwrap().0).collect();
-        assert_eq!(places, ["f:1", "f:3", "f:4", "dynamic:1"]);
+        assert_eq!(places, ["f:3", "f:1", "f:4", "dynamic:1"]);
         assert!(!errors.concat().contains("secret"));
+    }
+
+    #[test]
+    fn key_that_protects_more_than_its_equivalent_is_an_error() {
+        for (line, expected) in [
+            ("requireClientAuthScheme=sasl", "clients may connect without"),
+            ("sessionRequireClientSASLAuth=true", "clients may connect without"),
+            ("enforce.auth.enabled=true", "clients may connect without"),
+            ("kerberos.removeHostFromPrincipal=true", "Kerberos is not supported"),
+            ("sslQuorum=true", "add the section Tls"),
+            ("quorum.auth.enableSasl=true", "add the section Tls"),
+            ("client.portUnification=true", "needs its own port"),
+            ("ssl.crl=true", "checks only the issuer"),
+            ("ssl.clientHostnameVerification=true", "checks only the issuer"),
+            ("ssl.authProvider=custom", "checks only the issuer"),
+            ("ssl.enabledProtocols=TLSv1.3", "also accepts TLS 1.2"),
+            ("ssl.clientAuth=false", "need, want or none"),
+            ("zookeeper.ssl.clientAuth=need", "its prefix zookeeper."),
+            ("authProvider.1=com.example.SASLAuthenticationProvider", "only the schemes"),
+        ] {
+            let errors = parse(&format!("secureClientPort=2281\n{line}"), None).unwrap_err();
+            assert!(errors[0].starts_with("f:2: ") && errors[0].contains(expected), "{errors:?}");
+        }
+    }
+
+    #[test]
+    fn tls_keys_without_their_port_are_listed_as_ignored() {
+        let main = "ssl.keyStore.password=secret\nssl.quorum.keyStore.location=a\n\
+                    authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider";
+        let config = parse(main, None).unwrap();
+        assert_eq!((config.tls, config.sasl_provider), (None, None));
+        let remarks = texts(&config.remarks);
+        assert!(remarks[0].starts_with("f:3: there is no secureClientPort"), "{remarks:?}");
+        assert_eq!(
+            remarks[1],
+            "f: ignored keys: ssl.keyStore.password, ssl.quorum.keyStore.location"
+        );
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod compare;
 mod config;
+mod credentials;
 mod members;
 mod node_config;
 mod remote;

@@ -1,5 +1,6 @@
 //! The configuration file of a node that replaces a ZooKeeper server.
 
+use super::credentials::{TlsFields, sasl_users_file};
 use super::members::{Member, Members};
 use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -19,7 +20,8 @@ pub(super) struct NodeConfig {
     others: OtherNodes,
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<PathBuf>,
-    zoo_keeper_addr: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zoo_keeper_addr: Option<String>,
     zoo_keeper: ZooKeeperFields,
     #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<LimitFields>,
@@ -50,6 +52,10 @@ struct ZooKeeperFields {
     max_session_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     words: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sasl_users_file: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls: Option<TlsFields>,
 }
 
 #[derive(Serialize)]
@@ -93,14 +99,28 @@ impl NodeConfig {
             others,
             data_dir: data_dir(&config.data_dir, remarks)?,
             zoo_keeper_addr: client_address(config, &own.server, file, remarks)?,
-            zoo_keeper: ZooKeeperFields {
-                min_session_ms: *config.session_millis.start(),
-                max_session_ms: *config.session_millis.end(),
-                words: config.words.clone(),
-            },
+            zoo_keeper: ZooKeeperFields::new(config, &own.server, remarks)?,
             limits: config.max_clients_per_address.map(|count| LimitFields {
                 clients_per_address: count.min(MAX_CLIENTS_PER_ADDRESS),
             }),
+        })
+    }
+}
+
+impl ZooKeeperFields {
+    fn new(
+        config: &ZooConfig,
+        own: &Server,
+        remarks: &mut Vec<Diagnostic>,
+    ) -> Result<Self, Diagnostic> {
+        let any_host = Host::Ip(wildcard_ip(own));
+        let tls = config.tls.as_ref().map(|tls| TlsFields::new(tls, &any_host, remarks));
+        Ok(Self {
+            min_session_ms: *config.session_millis.start(),
+            max_session_ms: *config.session_millis.end(),
+            words: config.words.clone(),
+            sasl_users_file: config.sasl_provider.as_ref().map(|it| sasl_users_file(it, remarks)),
+            tls: tls.transpose()?,
         })
     }
 }
@@ -143,12 +163,13 @@ const fn wildcard_ip(server: &Server) -> IpAddr {
     }
 }
 
+/// `None` if the server has only a TLS port.
 fn client_address(
     config: &ZooConfig,
     own: &Server,
     file: &Location,
     remarks: &mut Vec<Diagnostic>,
-) -> Result<String, Diagnostic> {
+) -> Result<Option<String>, Diagnostic> {
     if let (Some(own_port), Some(port)) = (own.client_port, config.client_port)
         && own_port != port
     {
@@ -156,14 +177,17 @@ fn client_address(
         return Err(own.location.diagnostic(text));
     }
     let Some(port) = own.client_port.or(config.client_port) else {
+        if config.tls.is_some() {
+            return Ok(None);
+        }
         let address = format!("{}:{DEFAULT_CLIENT_PORT}", Ipv4Addr::LOCALHOST);
         remarks.push(file.diagnostic(format!("there is no client port, so {address} is used")));
-        return Ok(address);
+        return Ok(Some(address));
     };
     // If one of the two hosts is a wildcard, the other one applies.
     let hosts = own.client_host.iter().chain(&config.client_host);
     let host = hosts.min_by_key(|host| host.is_wildcard()).cloned();
-    Ok(format!("{}:{port}", host.unwrap_or(Host::Ip(wildcard_ip(own)))))
+    Ok(Some(format!("{}:{port}", host.unwrap_or(Host::Ip(wildcard_ip(own))))))
 }
 
 /// A directory inside ZooKeeper's, so that the node uses the same disk but none of the files.

@@ -157,10 +157,61 @@ fn wildcard_in_the_own_line_needs_a_host() {
 }
 
 #[test]
+fn pem_stores_and_sasl_carry_over_without_opening_a_plain_port() {
+    let dir = ConfigDir::new(
+        "dataDir=/d\nsecureClientPort=2281\nssl.clientAuth=Want\njaasLoginRenew=3600000\n\
+         ssl.keyStore.location=node.pem\nssl.trustStore.location=ca.crt\nssl.trustStore.type=PEM\n\
+         authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+    );
+    let rcgen::CertifiedKey { cert, signing_key } =
+        rcgen::generate_simple_self_signed(["zk1".to_owned()]).unwrap();
+    let key_store = signing_key.serialize_pem() + &cert.pem();
+    let dir = dir.with_file("node.pem", key_store).with_file("ca.crt", cert.pem());
+    let (config, remarks) = dir.convert(&[]);
+    let base = dir.0.path().canonicalize().unwrap();
+    let tls = json!({
+        "Addr": "0.0.0.0:2281",
+        "Cert": base.join("node.pem"),
+        "Ca": base.join("ca.crt"),
+        "ClientAuth": "want",
+    });
+    assert_eq!((&config["ZooKeeper"]["Tls"], config.get("ZooKeeperAddr")), (&tls, None));
+    assert_eq!(config["ZooKeeper"]["SaslUsersFile"], "sasl-users");
+    assert!(remarks.contains("zoo.cfg:8: create sasl-users"), "{remarks}");
+}
+
+#[test]
+fn remarks_say_how_to_convert_other_stores() {
+    for (lines, expected) in [
+        ("ssl.keyStore.location=/k.jks", "`keytool -importkeystore -srckeystore /k.jks "),
+        (
+            "ssl.keyStore.location=/a b.p12",
+            "`openssl pkcs12 -nodes -in '/a b.p12' -out zookeeper-tls.pem`",
+        ),
+        ("ssl.keyStore.location=/k.pem", "`openssl pkey -in /k.pem -out zookeeper-tls.key`"),
+        (
+            "ssl.trustStore.location=/t.p12",
+            "`keytool -list -rfc -keystore /t.p12 > zookeeper-ca.pem`",
+        ),
+        ("", "zoo.cfg:6: ssl.keyStore.location is missing"),
+    ] {
+        let zoo_cfg =
+            format!("{ENSEMBLE}secureClientPort=2281\nssl.keyStore.password=hunter2\n{lines}");
+        let output = ConfigDir::new(zoo_cfg).run(&["zookeeper", "config", "zoo.cfg", "--id", "1"]);
+        assert!(output.stderr.contains(expected), "{output:#?}");
+        assert!(!format!("{output:?}").contains("hunter2"), "{output:#?}");
+        let config: Value = serde_json::from_str(&output.stdout).unwrap();
+        assert_eq!(config["ZooKeeperAddr"], "0.0.0.0:2181");
+        assert_eq!(config["ZooKeeper"]["Tls"]["Ca"], "zookeeper-ca.pem");
+        assert_eq!(config["ZooKeeper"]["Tls"]["ClientAuth"], "need");
+    }
+}
+
+#[test]
 fn error_names_the_file_and_the_line() {
     for (extra_lines, expected) in [
-        ("secureClientPort=2281\nweight.1=2", "zoo.cfg:6: secureClientPort: TLS"),
-        ("secureClientPort=2281\nweight.1=2", "zoo.cfg:7: weight.1: every voter"),
+        ("sslQuorum=true\nweight.1=2", "zoo.cfg:6: sslQuorum: nodes need"),
+        ("sslQuorum=true\nweight.1=2", "zoo.cfg:7: weight.1: every voter"),
         ("server.1=a:2888", "zoo.cfg:6: server.1 is 'a:2888', but"),
         ("server.1=a:2888:3888;2182", "zoo.cfg:6: the client port is 2182"),
         ("server.2=a:2888:3888", "zoo.cfg:6: server.1 has the same"),

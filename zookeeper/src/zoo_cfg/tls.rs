@@ -1,0 +1,109 @@
+//! The settings of ZooKeeper's TLS port for clients.
+
+use super::diagnostic::{Diagnostic, Location};
+use super::properties::{Properties, Property};
+use super::server::Host;
+
+/// The values of `ssl.clientAuth`. The first is the default.
+const CLIENT_AUTH_MODES: [&str; 3] = ["need", "want", "none"];
+
+/// `secureClientPort`, and the keys that belong to it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct TlsPort {
+    /// The line of `secureClientPort`.
+    pub location: Location,
+    /// `secureClientPortAddress`.
+    pub host: Option<Host>,
+    /// `secureClientPort`.
+    pub port: u16,
+    /// `need`, `want` or `none`.
+    pub client_auth: &'static str,
+    /// `None` if the file does not name it. It may be a system property.
+    pub key_store: Option<JavaStore>,
+    /// Like [`Self::key_store`].
+    pub trust_store: Option<JavaStore>,
+}
+
+/// A key store or trust store.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct JavaStore {
+    /// The key with the path of the file.
+    pub path: Property,
+    /// The format of the file.
+    pub format: StoreFormat,
+    /// True if the configuration has a password for it.
+    pub has_password: bool,
+}
+
+/// The format of a [`JavaStore`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum StoreFormat {
+    /// Text, with the key and the certificates in one file.
+    Pem,
+    /// PKCS #12.
+    Pkcs12,
+    /// JKS, or another format that only `keytool` reads.
+    Keytool,
+}
+
+impl TlsPort {
+    /// Takes the keys of the port from `main`. Without a port, it leaves the `ssl.` keys, which
+    /// then have no effect.
+    pub(super) fn take(main: &mut Properties) -> Result<Option<Self>, Diagnostic> {
+        let Some(property) = main.take("secureClientPort") else { return Ok(None) };
+        let number = property.number(0..=u16::MAX.into())?;
+        let Ok(port @ 1..) = u16::try_from(number) else { return Ok(None) };
+        check_protocols(main)?;
+        let host = main
+            .take("secureClientPortAddress")
+            .map(|property| property.value.parse().map_err(|error| property.invalid(error)));
+        Ok(Some(Self {
+            location: property.location,
+            host: host.transpose()?,
+            port,
+            client_auth: take_client_auth(main)?,
+            key_store: JavaStore::take(main, "ssl.keyStore"),
+            trust_store: JavaStore::take(main, "ssl.trustStore"),
+        }))
+    }
+}
+
+impl JavaStore {
+    fn take(main: &mut Properties, prefix: &str) -> Option<Self> {
+        let [path, store_type, password, password_path] =
+            ["location", "type", "password", "passwordPath"]
+                .map(|name| main.take(&format!("{prefix}.{name}")));
+        let path = path?;
+        // As in ZooKeeper, the extension decides if there is no type.
+        let type_name = match &store_type {
+            Some(property) => &property.value,
+            None => path.value.rsplit('.').next().unwrap_or_default(),
+        };
+        let format = match type_name.to_ascii_lowercase().as_str() {
+            "pem" => StoreFormat::Pem,
+            "pkcs12" | "p12" => StoreFormat::Pkcs12,
+            _ => StoreFormat::Keytool,
+        };
+        Some(Self { path, format, has_password: password.or(password_path).is_some() })
+    }
+}
+
+fn take_client_auth(main: &mut Properties) -> Result<&'static str, Diagnostic> {
+    let Some(property) = main.take("ssl.clientAuth") else { return Ok(CLIENT_AUTH_MODES[0]) };
+    let mode = CLIENT_AUTH_MODES.into_iter().find(|it| it.eq_ignore_ascii_case(&property.value));
+    mode.ok_or_else(|| property.invalid("it must be need, want or none"))
+}
+
+/// The port always accepts TLS 1.2, so it would be weaker than one that demands TLS 1.3.
+fn check_protocols(main: &mut Properties) -> Result<(), Diagnostic> {
+    let [enabled, default] = ["ssl.enabledProtocols", "ssl.protocol"].map(|key| main.take(key));
+    match enabled.or(default) {
+        Some(property) if property.value.split(',').all(|name| name.trim() == "TLSv1.3") => {
+            Err(property.invalid("the port also accepts TLS 1.2; remove the key if that is enough"))
+        }
+        _ => Ok(()),
+    }
+}
