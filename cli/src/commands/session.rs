@@ -33,7 +33,7 @@ pub(crate) struct SessionArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionSubcommand {
-    /// List all sessions, the oldest first
+    /// List all sessions by id: the oldest first, apart from those imported from ZooKeeper
     List {
         #[command(flatten)]
         connect: ConnectOptions,

@@ -57,7 +57,7 @@ impl fmt::Debug for Secret {
 /// Commands with an invalid attachment are refused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Attachment {
-    /// Id of the session: the revision at which it was opened.
+    /// Id of the session.
     pub session: SessionId,
     /// Fencing token: the revision at which the session was opened or last attached.
     pub since: Revision,
@@ -80,7 +80,8 @@ pub struct SessionSeq {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum SessionCommand {
-    /// Opens a session. The session's id is the revision of this command.
+    /// Opens a session. The session's id is the revision of this command, unless a session that was
+    /// imported from ZooKeeper has this id.
     Open {
         /// Secret that later proves ownership of the session.
         secret: Secret,

@@ -15,6 +15,7 @@ mod app;
 mod codec;
 mod dispatch;
 mod expiry;
+mod import;
 #[cfg(feature = "mutants")]
 mod mutant;
 mod native;
@@ -29,6 +30,7 @@ mod zookeeper;
 pub use access::access_table::AccessTable;
 pub use codec::primitives::{DecodeError, MAX_VALUE_BYTES};
 pub use expiry::keepalives::{ExpiryState, Keepalives};
+pub use import::{ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder};
 pub use native::list::MAX_PAGE_BYTES;
 pub use tree::Store;
 pub use tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES};

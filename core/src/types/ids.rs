@@ -60,7 +60,8 @@ id!(
     ConnId, u64, "c"
 );
 id!(
-    /// The id of a client session: the revision of the log entry that opened the session. Never 0.
+    /// The id of a client session: the revision of the log entry that opened the session. A
+    /// session that was imported from ZooKeeper keeps its id, which can be any number. Never 0.
     SessionId, u64, "s"
 );
 id!(

@@ -168,7 +168,9 @@ fn command_log(script: &[Request]) -> Vec<Command> {
         }
     }
     let session = attachment.session;
-    log.push(Command::ZooKeeper(ZkCommand::Resume { session, secret, timeout_millis, cluster }));
+    let last_zxid_seen = attachment.since;
+    let resume = ZkCommand::Resume { session, secret, timeout_millis, cluster, last_zxid_seen };
+    log.push(Command::ZooKeeper(resume));
     log
 }
 

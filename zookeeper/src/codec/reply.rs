@@ -233,7 +233,8 @@ fn write_acl(writer: &mut Writer<'_>, acl: &Acl) {
     writer.count(entries.len());
     for entry in entries {
         writer.int(entry.permissions.0.cast_signed());
-        writer.string(entry.id.scheme.name()).string(&entry.id.id);
+        let (scheme, id) = entry.id.scheme_and_id();
+        writer.string(scheme).string(id);
     }
 }
 

@@ -109,7 +109,8 @@ fn print_values(
 /// The entries in the notation of zkCli's `setAcl`, without the hashes of passwords.
 fn describe_acl(acl: &Acl) -> Vec<String> {
     let describe_entry = |AclEntry { permissions, id }: &AclEntry| {
-        format!("{}:{}:{}", id.scheme.name(), id.id, output::permission_letters(*permissions))
+        let (scheme, id) = id.scheme_and_id();
+        format!("{scheme}:{id}:{}", output::permission_letters(*permissions))
     };
     acl.with_masked_digests().entries().unwrap_or_default().iter().map(describe_entry).collect()
 }

@@ -67,12 +67,15 @@ pub enum AclScheme {
     Sasl = 5,
     /// Passes every check. Never part of an ACL.
     Super = 6,
+    /// An imported entry that no connection can match, such as one of a custom provider. Its id is
+    /// the original scheme, a colon, and the original id.
+    Other = 7,
 }
 
 impl AclScheme {
     /// All schemes.
-    pub const ALL: [Self; 6] =
-        [Self::World, Self::Digest, Self::Ip, Self::X509, Self::Sasl, Self::Super];
+    pub const ALL: [Self; 7] =
+        [Self::World, Self::Digest, Self::Ip, Self::X509, Self::Sasl, Self::Super, Self::Other];
 
     /// The name of the scheme in ZooKeeper's protocol.
     pub const fn name(self) -> &'static str {
@@ -83,6 +86,7 @@ impl AclScheme {
             Self::X509 => "x509",
             Self::Sasl => "sasl",
             Self::Super => "super",
+            Self::Other => "other",
         }
     }
 }
@@ -99,6 +103,28 @@ impl ZkId {
     /// `world:anyone`.
     pub fn anyone() -> Self {
         Self { scheme: AclScheme::World, id: "anyone".into() }
+    }
+
+    /// Converts an id that ZooKeeper has stored in an ACL. Whatever has no equivalent here gets the
+    /// scheme [`AclScheme::Other`].
+    pub fn imported(scheme: &str, id: &str) -> Self {
+        let scheme = match scheme {
+            "world" if id == "anyone" => AclScheme::World,
+            "digest" => AclScheme::Digest,
+            "ip" if Self::parse_network(id).is_some() => AclScheme::Ip,
+            "x509" => AclScheme::X509,
+            "sasl" => AclScheme::Sasl,
+            _ => return Self { scheme: AclScheme::Other, id: format!("{scheme}:{id}") },
+        };
+        Self { scheme, id: id.into() }
+    }
+
+    /// The scheme and the id as clients see them.
+    pub fn scheme_and_id(&self) -> (&str, &str) {
+        match self.id.split_once(':') {
+            Some(original) if self.scheme == AclScheme::Other => original,
+            _ => (self.scheme.name(), &self.id),
+        }
     }
 
     /// Parses the id of an `ip` entry into an address and the length of its network prefix.
@@ -176,6 +202,7 @@ impl IndexedEntries {
                     any_sasl = any_sasl | *permissions;
                     by_id.push((index, permissions.0));
                 }
+                AclScheme::Other => {}
                 _ => by_id.push((index, permissions.0)),
             }
         }
@@ -305,6 +332,16 @@ mod tests {
         assert_eq!(bits_of(AclScheme::X509, "super"), 512);
         assert_eq!(bits_of(AclScheme::Ip, "10.1.2.3"), 16 | 64 | 128 | 512);
         assert_eq!(bits_of(AclScheme::Ip, "::1"), 256 | 512);
+    }
+
+    #[test]
+    fn imported_entry_without_an_equivalent_keeps_its_text_and_grants_nothing() {
+        for original in [("world", "all"), ("super", ""), ("ip", "host"), ("custom", "a:b")] {
+            let id = ZkId::imported(original.0, original.1);
+            assert_eq!(id.scheme_and_id(), original);
+            let acl = Acl::new(vec![AclEntry { permissions: Permissions::ALL, id: id.clone() }]);
+            assert!(!acl.permits(&vec![id].into(), Permissions::ALL), "{original:?}");
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::acl::{Acl, ZkIds};
 use super::error::ZkError;
 use crate::api::path::Path;
 use crate::api::session::Secret;
-use crate::types::{ClusterId, Payload, SessionId, Version};
+use crate::types::{ClusterId, Payload, Revision, SessionId, Version};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -23,9 +23,16 @@ pub enum ZkCommand {
     /// [`Response::Session`](crate::api::Response::Session).
     Open { secret: Secret, timeout_millis: u64, cluster: ClusterId },
     /// Attaches a session to a new connection: the last resume wins. Fails if the session belongs
-    /// to another cluster, because its data was restored from a backup. The response is
+    /// to another cluster, because its data was restored from a backup. Also fails if the session
+    /// was imported from files that end before `last_zxid_seen`. The response is
     /// [`Response::Session`](crate::api::Response::Session).
-    Resume { session: SessionId, secret: Secret, timeout_millis: u64, cluster: ClusterId },
+    Resume {
+        session: SessionId,
+        secret: Secret,
+        timeout_millis: u64,
+        cluster: ClusterId,
+        last_zxid_seen: Revision,
+    },
     /// Executes all operations or none, with the permissions of `ids`. Must be sequenced. The
     /// response is [`ZkResponse::Written`](crate::api::ZkResponse::Written).
     Write { ids: ZkIds, ops: Vec<ZkOp> },

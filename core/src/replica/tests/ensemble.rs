@@ -3,12 +3,12 @@
 use crate::replica::application::Application;
 use crate::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
 use crate::types::{
-    BootToken, ConnId, Incarnation, Instant, Micros, NodeId, Now, Payload, ReplicaResult,
-    RequestId, WallTime,
+    BootToken, ClusterId, ConnId, Epoch, Incarnation, Instant, Micros, NodeId, Now, Payload,
+    ReplicaResult, RequestId, Revision, Txid, Version, WallTime, WriteId,
 };
 use crate::zab::{
-    Action, Config, Event, Identity, ItemChange, JournalState, Member, Membership, Position,
-    Record, RecoveredState, RoleStatus, SnapshotItem,
+    Action, Config, EpochPromise, Event, Identity, ItemChange, JournalState, LogBase, Member,
+    Membership, Position, Record, RecoveredState, RoleStatus, SnapshotItem,
 };
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -46,12 +46,43 @@ pub(super) struct Ensemble<A: Application> {
 
 impl<A: Application> Ensemble<A> {
     pub(super) fn new() -> Self {
+        Self::with_disks(|_| {})
+    }
+
+    /// An ensemble whose nodes all begin with this state, as a restored node does.
+    pub(super) fn restored(mut state: A, revision: Revision, level: Version) -> Self {
+        let snapshot = ConnId::default();
+        state.open_snapshot(snapshot);
+        let (items, _) = state.read_snapshot(snapshot, usize::MAX);
+        let (epoch, digest) = (Epoch::new(1), state.digest());
+        let at = Position { txid: Txid::first(epoch), revision, ..Position::ZERO };
+        let member = |node: NodeId| {
+            let mut member = Member::initial(format!("n{node}:1"), format!("n{node}:2"));
+            member.incarnation = Some(Incarnation::new(node.get().into()));
+            (node, member)
+        };
+        let membership = Membership::new(at.txid, ClusterId::new(1), NODES.map(member).into());
+        let base = LogBase { at, membership: Arc::new(membership.with_level(level)) };
+        Self::with_disks(|disk| {
+            disk.staged_snapshot_items.clone_from(&items);
+            for record in [
+                Record::Promise(EpochPromise { epoch, leader: NODES[0] }),
+                Record::Install { base: base.clone(), stage: 1, digest },
+                Record::Enter(epoch),
+                Record::Commit(at.txid),
+            ] {
+                disk.perform(Action::Persist { id: WriteId::default(), record });
+            }
+        })
+    }
+
+    fn with_disks(prepare: impl Fn(&mut Disk)) -> Self {
         let member = |node| (node, Member::initial(format!("n{node}:1"), format!("n{node}:2")));
         let membership = Arc::new(Membership::initial(NODES.map(member).into()));
         let empty_disk = |node: NodeId| {
             let incarnation = Incarnation::new(node.get().into());
             let identity = Identity { list: membership.list_digest(), node, incarnation };
-            let disk = Disk {
+            let mut disk = Disk {
                 identity,
                 journal: JournalState::new(
                     RecoveredState::fresh(identity, membership.clone()).base,
@@ -63,6 +94,7 @@ impl<A: Application> Ensemble<A> {
                 staged_part_count: 0,
                 installed_snapshot_count: 0,
             };
+            prepare(&mut disk);
             (node, disk)
         };
         let mut ensemble = Self {
@@ -119,15 +151,27 @@ impl<A: Application> Ensemble<A> {
         }
     }
 
+    /// Lets at least this much time pass.
+    pub(super) fn run_for(&mut self, duration: Micros) {
+        let end = self.time.after(duration);
+        while self.time < end {
+            self.tick();
+        }
+    }
+
+    fn tick(&mut self) {
+        self.time = self.time.after(Micros::millis(10));
+        for node in NODES {
+            self.enqueue_event(node, Event::Tick);
+        }
+        self.handle_inputs();
+    }
+
     /// Runs until all running nodes serve clients and have applied the same entries. Returns the
     /// leader.
     pub(super) fn run_until_in_sync(&mut self) -> NodeId {
         for _ in 0..10_000 {
-            self.time = self.time.after(Micros::millis(10));
-            for node in NODES {
-                self.enqueue_event(node, Event::Tick);
-            }
-            self.handle_inputs();
+            self.tick();
             let is_leader = |(_, replica): &(&NodeId, &Replica<A>)| {
                 replica.node().status().role == RoleStatus::Leading { established: true }
             };

@@ -1,6 +1,8 @@
-//! Tests of replicas with an application other than the store, and of their clocks.
+//! Tests of replicas with an application other than the store, with an imported state, and of their
+//! clocks.
 
 mod ensemble;
+mod imported_sessions;
 mod state_machine;
 
 use super::is_age_within;

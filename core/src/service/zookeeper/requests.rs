@@ -212,7 +212,9 @@ fn translate_handshake(
     let cluster = node.cluster;
     Ok(Op::Write(Command::ZooKeeper(match session {
         None => ZkCommand::Open { secret, timeout_millis, cluster },
-        Some(session) => ZkCommand::Resume { session, secret, timeout_millis, cluster },
+        Some(session) => {
+            ZkCommand::Resume { session, secret, timeout_millis, cluster, last_zxid_seen }
+        }
     })))
 }
 

@@ -103,6 +103,10 @@ impl<'a> EncodedIds<'a> {
 
 /// Appends the length of an encoded ACL, and its bytes.
 pub(super) fn put_acl(out: &mut Vec<u8>, acl: &Acl) {
+    put_bytes(out, &encode_acl(acl));
+}
+
+pub(crate) fn encode_acl(acl: &Acl) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(entries) = acl.entries() {
         bytes.push(FORMAT_VERSION);
@@ -111,7 +115,7 @@ pub(super) fn put_acl(out: &mut Vec<u8>, acl: &Acl) {
             put_id(&mut bytes, &entry.id);
         }
     }
-    put_bytes(out, &bytes);
+    bytes
 }
 
 pub(super) fn put_ids(out: &mut Vec<u8>, ids: &ZkIds) {

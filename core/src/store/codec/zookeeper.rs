@@ -8,7 +8,7 @@ use super::primitives::{
 };
 use crate::api::{Path, Secret, ZkCommand, ZkError, ZkLifetime, ZkOp};
 use crate::store::session::record::{read_secret, read_session_id, read_timeout};
-use crate::types::{ClusterId, Payload, SessionId};
+use crate::types::{ClusterId, Payload, Revision, SessionId};
 use alloc::vec::Vec;
 
 pub(super) const COMMAND_OPEN: u8 = 1;
@@ -41,6 +41,8 @@ pub(crate) struct Handshake {
     pub(crate) secret: Secret,
     pub(crate) timeout_millis: u64,
     pub(crate) cluster: ClusterId,
+    /// Zero for a new session.
+    pub(crate) last_zxid_seen: Revision,
 }
 
 /// An encoded [`ZkCommand::Write`] that is known to be valid.
@@ -77,9 +79,10 @@ impl ZkCommand {
                 out.push(COMMAND_OPEN);
                 (secret, timeout_millis, cluster)
             }
-            Self::Resume { session, secret, timeout_millis, cluster } => {
+            Self::Resume { session, secret, timeout_millis, cluster, last_zxid_seen } => {
                 out.push(COMMAND_RESUME);
                 put_varint(out, session.get());
+                put_varint(out, last_zxid_seen.get());
                 (secret, timeout_millis, cluster)
             }
             Self::Write { ids, ops } => {
@@ -102,9 +105,9 @@ impl<'a> ZkCommandRef<'a> {
         reader: &mut Reader<'a>,
         read_path: PathDecoder,
     ) -> Result<Self, DecodeError> {
-        let session = match reader.byte()? {
-            COMMAND_OPEN => None,
-            COMMAND_RESUME => Some(read_session_id(reader)?),
+        let (session, last_zxid_seen) = match reader.byte()? {
+            COMMAND_OPEN => (None, Revision::ZERO),
+            COMMAND_RESUME => (Some(read_session_id(reader)?), reader.revision()?),
             COMMAND_WRITE => return ZkWriteRef::read(reader, read_path).map(Self::Write),
             kind => return Err(DecodeError::Kind(kind)),
         };
@@ -113,17 +116,24 @@ impl<'a> ZkCommandRef<'a> {
             secret: read_secret(reader)?,
             timeout_millis: read_timeout(reader)?,
             cluster: ClusterId::new(reader.varint()?),
+            last_zxid_seen,
         }))
     }
 
     pub(super) fn decode(&self) -> ZkCommand {
         match *self {
-            Self::Handshake(Handshake { session, secret, timeout_millis, cluster }) => {
-                match session {
-                    None => ZkCommand::Open { secret, timeout_millis, cluster },
-                    Some(session) => ZkCommand::Resume { session, secret, timeout_millis, cluster },
+            Self::Handshake(Handshake {
+                session,
+                secret,
+                timeout_millis,
+                cluster,
+                last_zxid_seen,
+            }) => match session {
+                None => ZkCommand::Open { secret, timeout_millis, cluster },
+                Some(session) => {
+                    ZkCommand::Resume { session, secret, timeout_millis, cluster, last_zxid_seen }
                 }
-            }
+            },
             Self::Write(ref write) => ZkCommand::Write {
                 ids: write.ids.decode(),
                 ops: write.ops().map(ZkOpRef::decode).collect(),

@@ -25,6 +25,10 @@ use alloc::vec::Vec;
 /// Maximum number of sessions in one response.
 const MAX_SESSIONS_PER_PAGE: u32 = 10_000;
 
+/// Distance from a session id that is taken to the next candidate. It is large, so that no later
+/// revision gets there, and odd, so that the candidates include all numbers.
+const SESSION_ID_PROBE_STEP: u64 = (1 << 62) + 1;
+
 impl Store {
     pub(crate) fn apply_session_command(
         &mut self,
@@ -39,7 +43,7 @@ impl Store {
                 return self.open_session(meta, roles, SessionState { stores_results, ..session });
             }
             SessionCommand::Attach { session: id, secret, timeout, max_attached_at } => {
-                self.claimed_session(roles, id, secret, SessionKind::Native).and_then(|session| {
+                self.claimed_native_session(roles, id, secret).and_then(|session| {
                     // Another client has attached the session. A delayed copy of this command must
                     // not take the session away from that client.
                     if session.attached_at > max_attached_at {
@@ -49,7 +53,7 @@ impl Store {
                 })
             }
             SessionCommand::Claim { attachment: Attachment { session: id, since }, secret } => {
-                self.claimed_session(roles, id, secret, SessionKind::Native).and_then(|session| {
+                self.claimed_native_session(roles, id, secret).and_then(|session| {
                     if session.attached_at != since {
                         return Err(SessionError::Moved);
                     }
@@ -71,44 +75,56 @@ impl Store {
         &mut self,
         meta: EntryMeta,
         roles: &RoleChecker,
-        Handshake { session, secret, timeout_millis, cluster }: Handshake,
+        Handshake { session, secret, timeout_millis, cluster, last_zxid_seen }: Handshake,
     ) -> Response {
         // Every other write of ZooKeeper's clients needs such a session. So below this level, the
         // state contains nothing that older releases cannot read.
         if self.feature_level < ZOOKEEPER_FEATURE_LEVEL {
             return Response::Session(Err(SessionError::Denied));
         }
-        let kind = SessionKind::ZooKeeper(Some(cluster));
+        let kind = SessionKind::ZooKeeper(cluster);
         let Some(id) = session else {
             let session = SessionState::new(kind, secret, timeout_millis, meta.revision);
             return self.open_session(meta, roles, session);
         };
-        let session = self.claimed_session(roles, id, secret, kind);
-        Response::Session(session.map(|it| self.attach_session(meta, id, it, timeout_millis)))
+        let Some(session) = self.get_session(id) else {
+            return Response::Session(Err(SessionError::Gone));
+        };
+        // A ZooKeeper client has no identity but its secret: its user is a setting of the node, and
+        // can change.
+        let is_admitted = roles.require_user(self.access()).is_ok()
+            && session.secret == secret
+            && session.kind.admits_resume(cluster, last_zxid_seen);
+        if !is_admitted {
+            return Response::Session(Err(SessionError::Denied));
+        }
+        let session = SessionState { kind, owner: roles.caller(), ..session };
+        Response::Session(Ok(self.attach_session(meta, id, session, timeout_millis)))
     }
 
     /// Checks the secret of a session. Returns the session as it is once it belongs to the caller.
-    fn claimed_session(
+    fn claimed_native_session(
         &self,
         roles: &RoleChecker,
         id: SessionId,
         secret: Secret,
-        kind: SessionKind,
     ) -> Result<SessionState, SessionError> {
         let session = self.get_session(id).ok_or(SessionError::Gone)?;
-        // A ZooKeeper client has no identity but its secret: its user is a setting of the node, and
-        // can change. The comparison of the kinds keeps it away from native sessions.
-        let permission = match kind {
-            SessionKind::Native => roles.require_claimable_session(self.access(), id),
-            SessionKind::ZooKeeper(_) => roles.require_user(self.access()),
-        };
-        permission.map_err(|_| SessionError::Denied)?;
-        let is_same_kind = session.kind == kind
-            || session.kind == SessionKind::ZooKeeper(None) && kind != SessionKind::Native;
-        if session.secret != secret || !is_same_kind {
+        roles.require_claimable_session(self.access(), id).map_err(|_| SessionError::Denied)?;
+        if session.secret != secret || session.kind != SessionKind::Native {
             return Err(SessionError::Denied);
         }
-        Ok(SessionState { kind, owner: roles.caller(), ..session })
+        Ok(SessionState { owner: roles.caller(), ..session })
+    }
+
+    /// The id of a session that is opened at this revision: the revision, unless an imported session
+    /// has this number.
+    fn new_session_id(&self, revision: Revision) -> SessionId {
+        let mut id = revision.get();
+        while id == 0 || self.internal_element(&session_key(SessionId::new(id))).is_some() {
+            id = id.wrapping_add(SESSION_ID_PROBE_STEP);
+        }
+        SessionId::new(id)
     }
 
     fn open_session(
@@ -120,7 +136,7 @@ impl Store {
         if roles.require_user(self.access()).is_err() {
             return Response::PermissionDenied;
         }
-        let id = SessionId::new(meta.revision.get());
+        let id = self.new_session_id(meta.revision);
         self.indexes.attach_session(id, None, meta.revision);
         let session = SessionState { owner: roles.caller(), ..session };
         Response::Session(Ok(self.put_owned_session(meta, id, &session)))
@@ -382,8 +398,8 @@ impl Store {
         self.get_session(id).is_some_and(|session| session.kind != SessionKind::Native)
     }
 
-    /// Lists the sessions that were opened after the session `after`, in the order in which they
-    /// were opened. While access is `on`, only an admin sees the sessions of others.
+    /// Lists the sessions whose ids are above `after`, in the order of their ids. While access is
+    /// `on`, only an admin sees the sessions of others.
     pub(crate) fn list_sessions(
         &self,
         roles: &RoleChecker,

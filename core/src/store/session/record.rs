@@ -23,9 +23,25 @@ pub(crate) struct IssuingSession {
 pub(crate) enum SessionKind {
     Native,
     /// Contains the cluster in which the session may be resumed. Without this check, a client could
-    /// resume its session after a restore, and never notice that its locks are gone. `None` admits
-    /// the cluster of the next resume.
-    ZooKeeper(Option<ClusterId>),
+    /// resume its session after a restore, and never notice that its locks are gone.
+    ZooKeeper(ClusterId),
+    /// A session from ZooKeeper's files that no client has resumed yet. Contains the last zxid of
+    /// these files. The first resume binds the session to its cluster.
+    Imported(Revision),
+}
+
+impl SessionKind {
+    /// True if a ZooKeeper client that has seen this zxid may resume the session in this cluster.
+    ///
+    /// A client sees no revision of a cluster before a resume has bound its session. So if the
+    /// client of an imported session is ahead of the import, it has seen changes that are lost.
+    pub(super) fn admits_resume(self, cluster: ClusterId, last_zxid_seen: Revision) -> bool {
+        match self {
+            Self::Native => false,
+            Self::ZooKeeper(own_cluster) => own_cluster == cluster,
+            Self::Imported(last_zxid) => last_zxid_seen <= last_zxid,
+        }
+    }
 }
 
 /// Replicated state of a session.
@@ -55,14 +71,15 @@ const EXTENDED_FORMAT: u8 = 2;
 
 const FLAG_STORES_RESULTS: u8 = 1;
 const FLAG_ZOOKEEPER: u8 = 2;
-/// The id of a cluster follows the other numbers.
+/// The id of a cluster follows the other numbers. In a ZooKeeper session without this flag, the last
+/// zxid of its import follows instead.
 const FLAG_HAS_CLUSTER: u8 = 4;
 /// The session's owner comes last.
 const FLAG_HAS_OWNER: u8 = 8;
 
 impl SessionState {
     /// The state of a session that is opened at the revision `attached_at`, and stores no results.
-    pub(super) const fn new(
+    pub(crate) const fn new(
         kind: SessionKind,
         secret: Secret,
         timeout_millis: u64,
@@ -85,8 +102,8 @@ impl SessionState {
     fn header(&self) -> [u8; 2] {
         let kind_flags = match self.kind {
             SessionKind::Native => 0,
-            SessionKind::ZooKeeper(None) => FLAG_ZOOKEEPER,
-            SessionKind::ZooKeeper(Some(_)) => FLAG_ZOOKEEPER | FLAG_HAS_CLUSTER,
+            SessionKind::Imported(_) => FLAG_ZOOKEEPER,
+            SessionKind::ZooKeeper(_) => FLAG_ZOOKEEPER | FLAG_HAS_CLUSTER,
         };
         let owner_flag = if self.owner == CallerId::Anonymous { 0 } else { FLAG_HAS_OWNER };
         let extended_flags = kind_flags | owner_flag;
@@ -106,8 +123,10 @@ impl SessionState {
         ] {
             put_varint(out, number);
         }
-        if let SessionKind::ZooKeeper(Some(cluster)) = self.kind {
-            put_varint(out, cluster.get());
+        match self.kind {
+            SessionKind::Native => {}
+            SessionKind::ZooKeeper(cluster) => put_varint(out, cluster.get()),
+            SessionKind::Imported(last_zxid) => put_varint(out, last_zxid.get()),
         }
         if self.owner != CallerId::Anonymous {
             put_caller(out, self.owner);
@@ -133,8 +152,11 @@ impl SessionState {
             stored_result_bytes: reader.varint()?,
         };
         if flags & FLAG_ZOOKEEPER != 0 {
-            let cluster = (flags & FLAG_HAS_CLUSTER != 0).then(|| reader.varint()).transpose()?;
-            session.kind = SessionKind::ZooKeeper(cluster.map(ClusterId::new));
+            session.kind = if flags & FLAG_HAS_CLUSTER != 0 {
+                SessionKind::ZooKeeper(ClusterId::new(reader.varint()?))
+            } else {
+                SessionKind::Imported(reader.revision()?)
+            };
         }
         if flags & FLAG_HAS_OWNER != 0 {
             session.owner = read_caller(&mut reader)?;

@@ -41,6 +41,10 @@ impl Store {
         }
         let (key, node) = from_item(name, value)
             .map_err(|error| error.to_load_error("an element of the state"))?;
+        self.load_decoded_element(key, node)
+    }
+
+    pub(crate) fn load_decoded_element(&mut self, key: Key, node: Node) -> Result<(), LoadError> {
         let stat = node.stat();
         if (stat.created == Revision::ZERO) != key.is_empty() {
             return Err(LoadError::Inconsistent("only the root was created by no entry"));

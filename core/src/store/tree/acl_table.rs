@@ -84,7 +84,7 @@ impl AclTable {
     ///
     /// A client can construct any number of lists with one digest. So later candidates also depend
     /// on the number of lists and on `salt`, and such lists cannot form a long chain.
-    pub(super) fn id_candidates(
+    pub(crate) fn id_candidates(
         &self,
         encoded: &[u8],
         public_permissions: Permissions,

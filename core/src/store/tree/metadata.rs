@@ -45,7 +45,7 @@ pub(crate) struct NodeRevisions {
 
 impl Stat {
     /// Stat of a node that is created at the revision and time `meta`.
-    pub(super) fn for_new_node(meta: EntryMeta) -> Self {
+    pub(crate) fn for_new_node(meta: EntryMeta) -> Self {
         Self {
             created: meta.revision,
             modified: meta.revision,

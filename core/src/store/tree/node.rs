@@ -155,7 +155,7 @@ impl Node {
         Self::with_private_stat(key.as_bytes(), value, stat, PrivateStat::default())
     }
 
-    pub(super) fn with_private_stat(
+    pub(crate) fn with_private_stat(
         key: &[u8],
         value: &[u8],
         stat: Stat,
@@ -256,7 +256,7 @@ impl Node {
     }
 
     /// Replaces the stat. Does not read or copy a large value.
-    pub(super) fn set_stat(&mut self, key: &[u8], stat: Stat) {
+    pub(crate) fn set_stat(&mut self, key: &[u8], stat: Stat) {
         let digest_without_stat = self.digest().minus(stat_digest(key, &self.stat()));
         let digest = digest_without_stat.plus(stat_digest(key, &stat));
         match self {

@@ -95,6 +95,7 @@ fn a_zookeeper_client_claims_its_session_by_resuming_it() {
         secret: SECRET,
         timeout_millis: TIMEOUT_MILLIS,
         cluster: CLUSTER,
+        last_zxid_seen: Revision::ZERO,
     };
     let new = fixture.open_as(alice, Command::ZooKeeper(resume));
     assert!(matches!(fixture.apply_as(alice, write(new)), Response::ZooKeeper(_)));
@@ -108,7 +109,13 @@ fn the_secret_lets_another_user_resume_only_a_zookeeper_session() {
     let native = fixture.open_as(alice, open_native(SECRET)).session;
     let resume = |session, secret| {
         let timeout_millis = TIMEOUT_MILLIS;
-        Command::ZooKeeper(ZkCommand::Resume { session, secret, timeout_millis, cluster: CLUSTER })
+        Command::ZooKeeper(ZkCommand::Resume {
+            session,
+            secret,
+            timeout_millis,
+            cluster: CLUSTER,
+            last_zxid_seen: Revision::ZERO,
+        })
     };
     let attach = |session| {
         let (timeout, max_attached_at) = (TIMEOUT_MILLIS, Revision::new(99));

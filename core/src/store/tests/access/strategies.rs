@@ -193,6 +193,7 @@ fn session_command(sessions: &Sessions) -> impl Strategy<Value = Command> + use<
                 secret,
                 timeout_millis: timeout,
                 cluster: CLUSTER,
+                last_zxid_seen: since,
             }),
         ])
     })

@@ -7,9 +7,9 @@ use crate::api::{
 };
 use crate::replica::LoadError;
 use crate::replica::application::Application;
-use crate::store::Store;
 use crate::store::tests::fixture::{SECRET, TreeFixture};
 use crate::store::tests::{path, snapshot_items};
+use crate::store::{ImportedTree, Store};
 use crate::types::{ClusterId, Payload, Revision};
 use crate::zab::SnapshotItem;
 use alloc::boxed::Box;
@@ -40,6 +40,13 @@ impl ZkFixture {
     pub(super) fn new() -> Self {
         let mut base = TreeFixture::new();
         base.tree.set_feature_level(ZOOKEEPER_FEATURE_LEVEL);
+        let attachment = attachment_of(base.apply(&OPEN_SESSION));
+        Self { base, attachment, ids: ZkIds::default(), last_sequence: 0 }
+    }
+
+    /// Continues from an imported tree.
+    pub(super) fn imported(tree: ImportedTree) -> Self {
+        let mut base = TreeFixture { tree: tree.store, applied_revision: tree.revision.get() };
         let attachment = attachment_of(base.apply(&OPEN_SESSION));
         Self { base, attachment, ids: ZkIds::default(), last_sequence: 0 }
     }

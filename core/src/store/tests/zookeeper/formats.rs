@@ -51,8 +51,13 @@ pub(in crate::store::tests) fn commands_of_level_4() -> Vec<Command> {
         vec![check("/null", i32::MIN), ZkOp::Fail(ZkError::InvalidAcl)],
         Vec::new(),
     ];
-    let resume =
-        ZkCommand::Resume { session, secret: SECRET, timeout_millis: 30_000, cluster: CLUSTER };
+    let resume = ZkCommand::Resume {
+        session,
+        secret: SECRET,
+        timeout_millis: 30_000,
+        cluster: CLUSTER,
+        last_zxid_seen: Revision::new(1),
+    };
     let attachment = Attachment { session, since: Revision::new(2) };
     let mut commands = vec![OPEN_SESSION, Command::ZooKeeper(resume)];
     for (sequence, ops) in (1..).zip(writes) {
@@ -88,7 +93,7 @@ fn invalid_commands_are_refused() {
     }
     for (bytes, error) in [
         (b"\x01\x0b\x04".as_slice(), DecodeError::Kind(4)),
-        (b"\x01\x0b\x03\x01\x07\x00\x00", DecodeError::Kind(7)),
+        (b"\x01\x0b\x03\x01\x08\x00\x00", DecodeError::Kind(8)),
         (b"\x01\x0b\x03\x00\xff\xff\xff\xff\x0f", DecodeError::Short),
         (b"\x01\x0b\x03\x00\x01\x06\x01", DecodeError::Number),
         (b"\x01\x0b\x03\x00\x01\x05\x02/a\x00", DecodeError::LeadingSlash),
@@ -109,10 +114,10 @@ fn session_has_one_valid_set_of_flags() {
         Ok(())
     };
     assert_eq!(decode([2, 6], &[77]), Ok(()));
-    assert_eq!(decode([2, 2], &[]), Ok(()));
+    assert_eq!(decode([2, 2], &[5]), Ok(()), "an imported session");
     assert_eq!(decode([2, 8], &[4, 9]), Ok(()), "a native session of user 9");
     for [format, flags] in [[1, 2], [2, 0], [2, 4], [2, 18]] {
-        assert_eq!(decode([format, flags], &[]), Err(DecodeError::Kind(flags)));
+        assert_eq!(decode([format, flags], &[5]), Err(DecodeError::Kind(flags)));
     }
 }
 

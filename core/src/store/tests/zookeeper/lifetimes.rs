@@ -21,7 +21,7 @@ use alloc::{format, vec};
 const DENIED: Response = Response::Session(Err(SessionError::Denied));
 
 #[derive(Default)]
-struct Leader {
+pub(super) struct Leader {
     expiry: ExpiryState,
     keepalives: Keepalives,
 }
@@ -37,7 +37,7 @@ impl Leader {
     }
 
     /// Like [`Self::step`], but ignores the ends of sessions.
-    fn deletions(&mut self, fixture: &ZkFixture, millis: u64) -> Vec<Command> {
+    pub(super) fn deletions(&mut self, fixture: &ZkFixture, millis: u64) -> Vec<Command> {
         let mut commands = self.step(fixture, millis);
         commands.retain(|command| !matches!(command, Command::Session(_)));
         commands
@@ -54,6 +54,7 @@ fn resume(Attachment { session, .. }: Attachment, secret: Secret, cluster: Clust
         secret,
         timeout_millis: TIMEOUT_MILLIS,
         cluster,
+        last_zxid_seen: Revision::ZERO,
     })
 }
 

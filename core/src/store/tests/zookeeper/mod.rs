@@ -4,6 +4,7 @@ mod access;
 mod errors;
 mod fixture;
 mod formats;
+mod import;
 mod lifetimes;
 mod model;
 mod reads;
