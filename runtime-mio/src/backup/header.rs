@@ -4,6 +4,8 @@ use super::stopped_node::StoppedNode;
 use crate::server::StateCopy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::ImportedTree;
 use zabkeeper_core::types::{Digest, NodeId, Version};
 use zabkeeper_core::zab::{Membership, Position};
 
@@ -37,6 +39,20 @@ impl BackupHeader {
     /// Creates the header for a backup of a stopped node.
     pub fn for_stopped_node(node: &StoppedNode, digest: Digest) -> Self {
         Self::new(node.node(), node.last_position(), digest, &node.membership())
+    }
+
+    /// Creates the header for a state that no ensemble has had yet.
+    pub(super) fn for_imported_tree(tree: &ImportedTree) -> Self {
+        Self {
+            revision: tree.revision.get(),
+            last: (0, 0),
+            time_ms: tree.time.as_millis(),
+            digest: tree.store.digest().get(),
+            feature_level: tree.store.feature_level().get().into(),
+            cluster: None,
+            node: "convert".to_owned(),
+            members: BTreeMap::new(),
+        }
     }
 
     fn new(node: NodeId, at: Position, digest: Digest, membership: &Membership) -> Self {

@@ -30,9 +30,9 @@ pub use header::BackupHeader;
 pub use keys::StoredKeys;
 pub use reader::BackupReader;
 pub use recover::{EnsembleRecovery, RecoveryError};
-pub use restore::{read_keys, restore};
+pub use restore::{load_tree, read_keys, restore};
 pub use stopped_node::{StoppedNode, StoppedNodeError};
-pub use writer::BackupWriter;
+pub use writer::{BackupWriter, write_imported_tree};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::backup::*;

@@ -11,7 +11,7 @@ use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, Revision, WallTime};
 
 /// Reads a whole backup into memory, and verifies it.
-pub(super) fn load_tree<R: Read>(reader: &mut BackupReader<R>) -> Result<Store, RestoreFailure> {
+pub fn load_tree<R: Read>(reader: &mut BackupReader<R>) -> Result<Store, RestoreFailure> {
     let mut tree = Store::empty();
     while let Some(items) = reader.next_part()? {
         for item in items {

@@ -5,7 +5,29 @@ use super::format::{
     block_checksum,
 };
 use super::header::BackupHeader;
+use std::io::{self, Write};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::ImportedTree;
+use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::SnapshotItem;
+
+/// Approximate size of a block of elements in [`write_imported_tree`].
+const BLOCK_BYTES: usize = 1 << 20;
+
+/// Writes a whole backup of a tree that was imported from ZooKeeper, and frees the tree.
+pub fn write_imported_tree(mut tree: ImportedTree, out: &mut impl Write) -> io::Result<()> {
+    let mut writer = BackupWriter::default();
+    out.write_all(&writer.encode_header(&BackupHeader::for_imported_tree(&tree)))?;
+    let snapshot = ConnId::default();
+    tree.store.open_snapshot(snapshot);
+    loop {
+        let (items, is_last) = tree.store.read_snapshot(snapshot, BLOCK_BYTES);
+        out.write_all(&writer.encode_elements(&items))?;
+        if is_last {
+            return out.write_all(&writer.encode_trailer());
+        }
+    }
+}
 
 /// Encodes a backup, block by block.
 #[derive(Debug, Default)]

@@ -46,6 +46,8 @@ pub use handle::{Handle, NotRunningError};
 pub use join::JoiningNode;
 pub use monitoring::disk_space::DiskSpace;
 pub use monitoring::observation::{LogLine, Observation};
+#[doc(hidden)]
+pub use resources::default_tree_bytes;
 pub use sockets::Sockets;
 pub(crate) use start::load_state;
 pub use start_error::StartError;

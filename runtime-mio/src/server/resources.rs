@@ -46,7 +46,7 @@ pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
     }
     let max_state_bytes = &mut config.core.limits.state_bytes;
     if *max_state_bytes == usize::MAX
-        && let Some(limit) = memory_share(TREE_MEMORY_DIVISOR)
+        && let Some(limit) = default_tree_bytes()
     {
         *max_state_bytes = limit;
     }
@@ -62,6 +62,13 @@ pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
         net.clients_memory
     );
     config
+}
+
+/// The value of `Limits.TreeBytes` that a node on this machine has by default. `None` if the size of
+/// the memory is unknown.
+pub fn default_tree_bytes() -> Option<usize> {
+    let bytes = memory_limit_bytes()? / TREE_MEMORY_DIVISOR;
+    Some(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// Returns the number of clients that may wait for a TLS handshake. If descriptors are scarce, these

@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::thread;
-use tempfile::{Builder, TempPath};
+use tempfile::{Builder, PathPersistError, TempPath};
 
 const TEMPORARY_PREFIX: &str = ".zabkeeper-backup-";
 
@@ -42,6 +42,18 @@ impl AtomicFile {
 
     /// Flushes the file, and gives it its name.
     pub(crate) fn commit(self) -> io::Result<()> {
+        self.commit_with(|path, target| path.persist(target))
+    }
+
+    /// Like [`Self::commit`], but fails if a file has this name.
+    pub(crate) fn commit_new(self) -> io::Result<()> {
+        self.commit_with(|path, target| path.persist_noclobber(target))
+    }
+
+    fn commit_with(
+        self,
+        rename: impl FnOnce(TempPath, &Path) -> Result<(), PathPersistError>,
+    ) -> io::Result<()> {
         let Self { file, target, temp_path } = self;
         if let Ok(old) = fs::metadata(&target) {
             // Give the same users access to the new file as to the old one. Only root can change
@@ -55,7 +67,7 @@ impl AtomicFile {
             Some(path) => path,
             None => link_to_temp_path(&file, dir)?,
         };
-        temp_path.persist(&target)?;
+        rename(temp_path, &target)?;
         // The file is complete. So ignore errors that only mean that the directory cannot be
         // flushed: some file systems do not support this, and the user may lack the permission to
         // open the directory.
@@ -68,12 +80,12 @@ impl AtomicFile {
     }
 }
 
-fn parent_dir(file: &Path) -> &Path {
+pub(crate) fn parent_dir(file: &Path) -> &Path {
     file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn create_unnamed(dir: &Path) -> Option<File> {
-    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(dir, flags, Mode::RUSR | Mode::WUSR).ok()?);
     // Without /proc, the file could never get a name.
     proc_path(&file).exists().then_some(file)

@@ -10,12 +10,12 @@ pub(crate) fn open_backup(file: &Path) -> Result<BackupReader<BufReader<File>>, 
 }
 
 /// True for devices and named pipes, which can neither be replaced nor read twice.
-pub(super) fn is_stream(file: &Path) -> bool {
+pub(crate) fn is_stream(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
 }
 
 /// Follows symbolic links, and returns the path of their target. The target need not exist yet.
-pub(super) fn resolve_symlinks(file: &Path) -> io::Result<PathBuf> {
+pub(crate) fn resolve_symlinks(file: &Path) -> io::Result<PathBuf> {
     // Links that form a loop cause an error here. The code below would follow them forever.
     if let Err(error) = fs::metadata(file)
         && error.kind() != ErrorKind::NotFound

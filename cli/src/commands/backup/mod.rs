@@ -1,9 +1,9 @@
 //! `backup`: saves the state of a running ensemble. The submodules contain the commands that read
 //! saved state: `restore`, `inspect` and `recover`.
 
-mod atomic_file;
+pub(crate) mod atomic_file;
 mod download;
-mod files;
+pub(crate) mod files;
 mod https;
 pub(crate) mod inspect;
 pub(crate) mod recover;

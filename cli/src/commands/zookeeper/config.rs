@@ -94,7 +94,7 @@ fn node_config_json(
     Ok(json)
 }
 
-fn read_properties(path: &Path) -> Result<Properties, Diagnostic> {
+pub(super) fn read_properties(path: &Path) -> Result<Properties, Diagnostic> {
     let bytes = read_file(path).map_err(|error| location_of(path).diagnostic(error.to_string()))?;
     Properties::parse(&path.display().to_string(), &bytes)
 }
@@ -130,7 +130,7 @@ fn read_myid(data_dir: &Property) -> Result<u32, Diagnostic> {
     parse_myid(&path.display().to_string(), &bytes)
 }
 
-fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
         return Err(io::Error::other(format!("it has more than {MAX_FILE_BYTES} bytes")));

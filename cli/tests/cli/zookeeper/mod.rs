@@ -2,6 +2,7 @@
 
 mod acls;
 mod config;
+mod convert;
 mod port;
 mod sasl;
 mod tls;

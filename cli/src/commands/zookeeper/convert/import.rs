@@ -1,0 +1,158 @@
+//! Turns ZooKeeper's tree into Zabkeeper's, and counts what is kept.
+
+use super::acls::AclConverter;
+use super::progress::Progress;
+use super::source::{SourceState, multiline_failure};
+use super::summary::{KeptCounts, Summary};
+use crate::exit::Failure;
+use crate::output::{excerpt, pluralize};
+use std::time::{SystemTime, UNIX_EPOCH};
+use zabkeeper_core::api::Secret;
+use zabkeeper_core::store::{
+    ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder,
+};
+use zabkeeper_core::types::WallTime;
+use zabkeeper_zookeeper::data_tree::{Owner, PersistedStat, session_password};
+
+/// Maximum number of paths in an error or a warning.
+const MAX_LISTED_PATHS: usize = 20;
+
+const BUILT_IN_PATHS: [&str; 3] = ["/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
+const QUOTA_ROOT: &str = "/zookeeper/quota";
+const QUOTA_LIMITS_SUFFIX: &str = "/zookeeper_limits";
+
+/// The first items of a list that may be very long.
+#[derive(Default)]
+struct BoundedList {
+    items: Vec<String>,
+    count: usize,
+}
+
+impl BoundedList {
+    fn push(&mut self, item: impl FnOnce() -> String) {
+        self.count += 1;
+        if self.items.len() < MAX_LISTED_PATHS {
+            self.items.push(item());
+        }
+    }
+
+    fn join(&self, separator: &str) -> String {
+        let text = self.items.join(separator);
+        match self.count - self.items.len() {
+            0 => text,
+            rest => format!("{text}{separator}and {rest} more"),
+        }
+    }
+}
+
+/// The nodes below `/zookeeper` that clients have created.
+#[derive(Default)]
+struct DroppedNodes {
+    quotas: BoundedList,
+    others: BoundedList,
+}
+
+impl DroppedNodes {
+    fn add(&mut self, path: &str) {
+        if BUILT_IN_PATHS.contains(&path) {
+            return;
+        }
+        match path.strip_prefix(QUOTA_ROOT).filter(|rest| rest.starts_with('/')) {
+            Some(rest) => {
+                if let Some(limited_path) = rest.strip_suffix(QUOTA_LIMITS_SUFFIX) {
+                    self.quotas.push(|| excerpt(limited_path));
+                }
+            }
+            None => self.others.push(|| excerpt(path)),
+        }
+    }
+
+    fn report(&self, summary: &mut Summary) {
+        summary.dropped.quotas = self.quotas.count;
+        summary.dropped.reserved_znodes = self.others.count;
+        if self.quotas.count > 0 {
+            let paths = self.quotas.join(", ");
+            summary.warnings.push(format!("Zabkeeper has no quotas; they were set on {paths}"));
+        }
+        if self.others.count > 0 {
+            let paths = self.others.join(", ");
+            summary.warnings.push(format!("/zookeeper is read-only, so these are lost: {paths}"));
+        }
+    }
+}
+
+/// Frees ZooKeeper's tree as the new one grows.
+pub(super) fn build_tree(
+    SourceState { tree, last_visible_zxid }: SourceState,
+    progress: &mut Progress,
+    summary: &mut Summary,
+) -> Result<ImportedTree, Failure> {
+    summary.last_zxid = tree.last_zxid();
+    let mut builder = TreeBuilder::new(last_visible_zxid, now()).map_err(invalid_source)?;
+    for session in tree.sessions() {
+        let password = Secret::new(session_password(session.id));
+        builder.add_session(session.id, session.timeout_ms, password).map_err(invalid_source)?;
+        summary.kept.sessions += 1;
+    }
+    let total = tree.len();
+    let mut acls = AclConverter::default();
+    let mut dropped = DroppedNodes::default();
+    let mut refused = BoundedList::default();
+    for (index, (path, node)) in tree.into_iter().enumerate() {
+        progress.report(format_args!("converting: {index} of {total} znodes"));
+        let acl = acls.convert(&path, node.acl);
+        let stat = to_imported_stat(&node.stat);
+        match builder.add_node(&path, node.data.as_deref(), acl, &stat) {
+            Ok(()) => count_node(&mut summary.kept, &stat, acl.entries().is_some()),
+            Err(ImportError::Reserved) => dropped.add(&path),
+            Err(error) => refused.push(|| format!("{}: {error}", excerpt(&path))),
+        }
+    }
+    if refused.count > 0 {
+        return Err(multiline_failure(&format_args!(
+            "{}\n{} cannot be converted; change or delete them in ZooKeeper first",
+            refused.join("\n"),
+            pluralize(refused.count, "znode")
+        )));
+    }
+    dropped.report(summary);
+    summary.warnings.extend(acls.warnings());
+    let tree = builder.finish().map_err(invalid_source)?;
+    if tree.raised_counter_count > 0 {
+        let nodes = pluralize(tree.raised_counter_count, "znode");
+        summary.warnings.push(format!("the cversion of {nodes} was too low, and was raised"));
+    }
+    Ok(tree)
+}
+
+fn count_node(kept: &mut KeptCounts, stat: &ImportedStat, has_acl: bool) {
+    kept.znodes += 1;
+    kept.znodes_with_acl += usize::from(has_acl);
+    match stat.lifetime {
+        ImportedLifetime::Ephemeral(_) => kept.ephemeral_znodes += 1,
+        ImportedLifetime::Container => kept.containers += 1,
+        ImportedLifetime::TimeToLive(_) => kept.ttl_znodes += 1,
+        _ => {}
+    }
+}
+
+fn to_imported_stat(stat: &PersistedStat) -> ImportedStat {
+    let PersistedStat { czxid, mzxid, pzxid, ctime, mtime, version, raw_cversion, aversion, owner } =
+        *stat;
+    let lifetime = match owner {
+        Owner::Persistent => ImportedLifetime::Persistent,
+        Owner::Session(id) => ImportedLifetime::Ephemeral(id),
+        Owner::Container => ImportedLifetime::Container,
+        Owner::Ttl(millis) => ImportedLifetime::TimeToLive(millis.cast_unsigned()),
+    };
+    ImportedStat { czxid, mzxid, pzxid, ctime, mtime, version, raw_cversion, aversion, lifetime }
+}
+
+fn now() -> WallTime {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    WallTime::from_millis(u64::try_from(since_1970.as_millis()).unwrap_or_default())
+}
+
+fn invalid_source(error: ImportError) -> Failure {
+    Failure::usage(format_args!("the source cannot be converted: {error}; try another server"))
+}

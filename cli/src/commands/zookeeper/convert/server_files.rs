@@ -1,0 +1,180 @@
+//! Finds the snapshots and logs of one ZooKeeper server, and notices if they change.
+
+use crate::commands::zookeeper::config::{read_file, read_properties};
+use crate::exit::{Failure, unreadable_file_error};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use zabkeeper_zookeeper::files::{FileOpener, is_log, is_snapshot};
+
+/// The subdirectory of `dataDir` and `dataLogDir` in which ZooKeeper keeps its files.
+const VERSION_DIR: &str = "version-2";
+const EPOCH_FILE: &str = "currentEpoch";
+
+/// Logs are preallocated, so a write may change only the time.
+#[derive(PartialEq, Eq)]
+struct FileVersion {
+    bytes: u64,
+    modified_at: SystemTime,
+}
+
+type Listing = BTreeMap<String, FileVersion>;
+
+/// The files of a server, as they were when the command began.
+pub(super) struct ServerFiles {
+    /// The source as the user has named it.
+    pub(super) source: PathBuf,
+    data_dir: PathBuf,
+    log_dir: PathBuf,
+    listing: Listing,
+    /// `None` for a standalone server.
+    pub(super) current_epoch: Option<u32>,
+}
+
+/// Opens the files of [`ServerFiles::names`], for reading only.
+pub(super) struct DiskOpener;
+
+impl FileOpener for DiskOpener {
+    fn open(&self, name: &str) -> io::Result<Box<dyn Read + '_>> {
+        Ok(Box::new(File::open(name)?))
+    }
+}
+
+impl ServerFiles {
+    /// `source` is a `dataDir`, its `version-2`, or a `zoo.cfg`.
+    pub(super) fn find(source: &Path, log_dir_arg: Option<&Path>) -> Result<Self, Failure> {
+        let metadata = fs::metadata(source).map_err(|error| access_failure(source, &error))?;
+        let (data_dir, configured_log_dir) =
+            if metadata.is_dir() { (source.to_owned(), None) } else { configured_dirs(source)? };
+        let log_dir = log_dir_arg.map(Path::to_owned).or(configured_log_dir);
+        let log_dir = log_dir.unwrap_or_else(|| data_dir.clone());
+        let mut server = Self {
+            source: source.to_owned(),
+            data_dir,
+            log_dir,
+            listing: Listing::new(),
+            current_epoch: None,
+        };
+        server.listing = server.list()?;
+        if !server.listing.keys().any(|name| is_snapshot(name) || is_log(name)) {
+            return Err(Failure::usage(format_args!(
+                "{} has no snapshots or logs of ZooKeeper; name the dataDir of its zoo.cfg, or \
+                 that file",
+                server.data_dir.display()
+            )));
+        }
+        server.current_epoch = read_epoch(&version_dir(&server.data_dir).join(EPOCH_FILE))?;
+        Ok(server)
+    }
+
+    /// The paths of all files.
+    pub(super) fn names(&self) -> Vec<String> {
+        self.listing.keys().cloned().collect()
+    }
+
+    /// The files and directories that belong to the server.
+    pub(super) fn paths(&self) -> [PathBuf; 5] {
+        let Self { source, data_dir, log_dir, .. } = self;
+        // A `version-2` may be a link to another place.
+        [source, data_dir, log_dir, &version_dir(data_dir), &version_dir(log_dir)].map(Clone::clone)
+    }
+
+    /// A file that was created, written or removed since the command began.
+    pub(super) fn changed_file(&self) -> Result<Option<String>, Failure> {
+        let listing = self.list()?;
+        let mut names = listing.keys().chain(self.listing.keys());
+        Ok(names.find(|name| listing.get(*name) != self.listing.get(*name)).cloned())
+    }
+
+    fn list(&self) -> Result<Listing, Failure> {
+        let is_state = |name: &str| is_snapshot(name) || name.ends_with(EPOCH_FILE);
+        let mut listing = list_dir(&version_dir(&self.data_dir), is_state)?;
+        listing.extend(list_dir(&version_dir(&self.log_dir), is_log)?);
+        Ok(listing)
+    }
+}
+
+fn version_dir(dir: &Path) -> PathBuf {
+    let subdir = dir.join(VERSION_DIR);
+    if subdir.is_dir() { subdir } else { dir.to_owned() }
+}
+
+/// `dataDir` and `dataLogDir`.
+fn configured_dirs(zoo_cfg: &Path) -> Result<(PathBuf, Option<PathBuf>), Failure> {
+    let not_a_source = || {
+        let text = "this is neither a directory nor a zoo.cfg with a dataDir; name one of these";
+        unreadable_file_error(zoo_cfg, text)
+    };
+    let name = zoo_cfg.to_string_lossy();
+    if is_snapshot(&name) || is_log(&name) {
+        return Err(not_a_source());
+    }
+    let properties = read_properties(zoo_cfg).map_err(Failure::usage)?;
+    let dir = |key| properties.get(key).map(|it| it.value.trim()).filter(|it| !it.is_empty());
+    let data_dir = dir("dataDir").ok_or_else(not_a_source)?;
+    Ok((data_dir.into(), dir("dataLogDir").map(PathBuf::from)))
+}
+
+fn list_dir(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Listing, Failure> {
+    if dir.to_str().is_none() {
+        return Err(unreadable_file_error(dir, "the path is not UTF-8; use a link to it"));
+    }
+    let mut listing = Listing::new();
+    for entry in fs::read_dir(dir).map_err(|error| access_failure(dir, &error))? {
+        let path = entry.map_err(|error| access_failure(dir, &error))?.path();
+        let Some(name) = path.to_str().filter(|name| is_wanted(name)) else { continue };
+        let metadata = fs::metadata(&path).map_err(|error| access_failure(&path, &error))?;
+        if !metadata.is_file() {
+            return Err(unreadable_file_error(&path, "this is not a regular file; move it away"));
+        }
+        let modified_at = metadata.modified().map_err(|error| access_failure(&path, &error))?;
+        listing.insert(name.to_owned(), FileVersion { bytes: metadata.len(), modified_at });
+    }
+    Ok(listing)
+}
+
+fn read_epoch(file: &Path) -> Result<Option<u32>, Failure> {
+    let bytes = match read_file(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|error| access_failure(file, &error))?,
+    };
+    let epoch = str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok());
+    let remedy = "this is not the number of an epoch; leave this server out";
+    epoch.map(Some).ok_or_else(|| unreadable_file_error(file, remedy))
+}
+
+fn access_failure(path: &Path, error: &io::Error) -> Failure {
+    let remedy = match error.kind() {
+        ErrorKind::PermissionDenied => "; run the command as ZooKeeper's user",
+        ErrorKind::NotFound => "; name ZooKeeper's directories as they are on this machine",
+        _ => "",
+    };
+    unreadable_file_error(path, format_args!("{error}{remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_new_file_and_a_write_within_a_log_are_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("log.1");
+        fs::write(&log, [0; 8]).unwrap();
+        let server = ServerFiles::find(dir.path(), None).unwrap();
+        fs::write(dir.path().join("zookeeper.out"), "").unwrap();
+        assert_eq!(server.changed_file().unwrap(), None);
+
+        let snapshot = dir.path().join("snapshot.5");
+        fs::write(&snapshot, "").unwrap();
+        assert_eq!(server.changed_file().unwrap().as_deref(), snapshot.to_str());
+        fs::remove_file(snapshot).unwrap();
+
+        let later = SystemTime::now() + Duration::from_secs(5);
+        File::options().write(true).open(&log).unwrap().set_modified(later).unwrap();
+        assert_eq!(server.changed_file().unwrap().as_deref(), log.to_str());
+    }
+}
