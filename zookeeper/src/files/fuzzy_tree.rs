@@ -297,6 +297,11 @@ impl FuzzyTree {
         }
     }
 
+    /// False while the tree has placeholders for oversized values.
+    pub(super) fn has_all_values(&self) -> bool {
+        self.oversized_values.is_empty()
+    }
+
     fn first_descendant(&self, path: &str) -> Option<&str> {
         let prefix = format!("{path}/");
         let bounds = (Bound::Included(prefix.as_str()), Bound::Unbounded);

@@ -14,6 +14,10 @@ use super::tree_digest::matches_digest;
 use super::txn::{RawTxn, Txn};
 use super::zxid::{epoch, is_epoch_start, is_successor};
 use crate::data_tree::DataTree;
+use std::mem;
+
+/// Each check takes two passes over the tree. After this many, a mismatch is only a [`Note`].
+const MAX_CHECKED_EPOCH_CHANGES: usize = 8;
 
 pub(super) struct Replay<'a> {
     tree: FuzzyTree,
@@ -29,9 +33,10 @@ pub(super) struct Replay<'a> {
     has_log_at_snapshot: bool,
     /// What the digest of the tree should be now, and the record that says so.
     digest: Option<(i64, Location)>,
-    /// True if the tree had the expected digest before the first change of epoch. Otherwise, a
-    /// mismatch proves nothing: ZooKeeper itself only logs mismatches, and keeps running with them.
-    trusts_digests: bool,
+    /// True if the tree was right before a change of epoch, and no digest has followed yet. Only a
+    /// mismatch that begins there is an error, since ZooKeeper itself keeps running with others.
+    must_match_next_digest: bool,
+    checked_epoch_changes: usize,
     /// Doubts that a matching digest removes.
     doubts: Vec<Note>,
 }
@@ -48,7 +53,7 @@ impl<'a> Replay<'a> {
         let mut replay = Self::new(FuzzyTree::with_built_in_nodes(max_value_bytes), 0);
         replay.report.notes.push(Note::NoSnapshot);
         replay.tree.checks_versions = true;
-        replay.trusts_digests = true;
+        replay.must_match_next_digest = true;
         replay
     }
 
@@ -62,7 +67,8 @@ impl<'a> Replay<'a> {
             uncovered_snapshots: Vec::new(),
             has_log_at_snapshot: false,
             digest: None,
-            trusts_digests: false,
+            must_match_next_digest: false,
+            checked_epoch_changes: 0,
             doubts: Vec::new(),
         }
     }
@@ -152,6 +158,11 @@ impl<'a> Replay<'a> {
         let (txn, digest) = raw.decode()?;
         self.tree.apply(raw.header, &txn, location)?;
         self.expect_digest(&txn, digest, location);
+        let has_new_digest = digest.is_some() && !matches!(txn, Txn::Error { .. });
+        if has_new_digest && mem::take(&mut self.must_match_next_digest) && self.has_wrong_digest()
+        {
+            return Err(Problem::DigestMismatch);
+        }
         while self.uncovered_snapshots.pop_if(|file| file.zxid == zxid).is_some() {}
         self.last_zxid = zxid;
         self.report.transactions += 1;
@@ -170,10 +181,10 @@ impl<'a> Replay<'a> {
     }
 
     fn enter_epoch(&mut self, next: i64) {
-        // Only at the first change, because each digest takes a pass over the whole tree.
-        if !self.tree.checks_versions {
-            self.trusts_digests = self.has_expected_digest();
-            self.tree.checks_versions = true;
+        self.tree.checks_versions = true;
+        if self.digest.is_some() && self.checked_epoch_changes < MAX_CHECKED_EPOCH_CHANGES {
+            self.checked_epoch_changes += 1;
+            self.must_match_next_digest = self.has_expected_digest();
         }
         if epoch(next) - epoch(self.last_zxid) > 1 {
             self.doubts.push(Note::EpochsWithoutTxns { previous: self.last_zxid, next });
@@ -189,6 +200,10 @@ impl<'a> Replay<'a> {
 
     fn has_expected_digest(&self) -> bool {
         self.digest.as_ref().is_some_and(|(digest, _)| matches_digest(&self.tree.tree, *digest))
+    }
+
+    fn has_wrong_digest(&self) -> bool {
+        self.tree.has_all_values() && !self.has_expected_digest()
     }
 
     fn finish(mut self) -> Result<(DataTree, LoadReport), FileError> {
@@ -210,12 +225,8 @@ impl<'a> Replay<'a> {
         tree.set_last_zxid(self.last_zxid);
         if !self.report.is_digest_verified {
             self.report.notes.append(&mut self.doubts);
-            match self.digest {
-                Some((_, at)) if self.trusts_digests => {
-                    return Err(at.error(Problem::DigestMismatch));
-                }
-                Some((_, at)) => self.report.notes.push(Note::DigestMismatch(at)),
-                None => {}
+            if let Some((_, location)) = self.digest {
+                self.report.notes.push(Note::DigestMismatch(location));
             }
         }
         Ok((tree, self.report))
