@@ -3,6 +3,7 @@
 leader     the position of the leader in ENDPOINTS, counted from 1
 get PATH   the data of a node, or "error" and its code
 ls PATH    the sorted children of a node, or "error" and its code
+acl PATH   the ACL of a node, or "error" and its code
 """
 
 import sys
@@ -33,6 +34,8 @@ def main(endpoint_list: str, command: str, path: str = "/") -> None:
         try:
             if command == "get":
                 print(session.get(path))
+            elif command == "acl":
+                print(*session.acl(path))
             else:
                 print(*session.children(path))
         except wire.ServerError as error:

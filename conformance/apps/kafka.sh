@@ -8,6 +8,15 @@ broker_jar=$(find "$SOLR_DIR" -name 'kafka_2.13-*.jar' -path '*/cross-dc-manager
 solr=${broker_jar%/cross-dc-manager/*}
 classpath="$solr/cross-dc-manager/lib/*:$solr/modules/cross-dc/lib/*:$solr/server/solr-webapp/webapp/WEB-INF/lib/*:$solr/server/lib/ext/*"
 
+# With a SASL user and its password as further arguments, the brokers log in and protect their znodes.
+sasl_user=${2:-} sasl_options=() sets_acls=false
+if [ -n "$sasl_user" ]; then
+    cat >"$run/jaas.conf" <<JAAS
+Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="$sasl_user" password="$3"; };
+JAAS
+    sasl_options=(-Djava.security.auth.login.config="$run/jaas.conf" -Dzookeeper.fips-mode=false) sets_acls=true
+fi
+
 broker() { # ID
     cat >"$run/$1.properties" <<PROPERTIES
 broker.id=$1
@@ -16,6 +25,7 @@ log.dirs=$run/data-$1
 zookeeper.connect=$endpoints$root
 zookeeper.session.timeout.ms=10000
 zookeeper.connection.timeout.ms=30000
+zookeeper.set.acl=$sets_acls
 authorizer.class.name=kafka.security.authorizer.AclAuthorizer
 allow.everyone.if.no.acl.found=true
 auto.create.topics.enable=false
@@ -26,7 +36,8 @@ log.cleaner.enable=false
 num.network.threads=1
 num.io.threads=2
 PROPERTIES
-    start "broker-$1" java -Xmx256m $small_jvm -Djava.io.tmpdir="$run" -Dlog4j2.level=info -cp "$classpath" kafka.Kafka "$run/$1.properties"
+    start "broker-$1" java -Xmx256m $small_jvm "${sasl_options[@]}" -Djava.io.tmpdir="$run" -Dlog4j2.level=info \
+        -cp "$classpath" kafka.Kafka "$run/$1.properties"
 }
 
 client() {
@@ -51,6 +62,10 @@ check "a broker's setting is changed" "" client configure
 expect "the broker applies it" 7654321 client configured
 check "an access rule is added" "" client allow
 expect "it is listed" User:alice client allowed
+if [ -n "$sasl_user" ]; then
+    check "only the brokers may change a topic" "sasl:$sasl_user:31 world:anyone:1" zk acl "$root/brokers/topics/t"
+    check "only they may read a broker's settings" "error -102" zk get "$root/config/brokers/1"
+fi
 
 stop_leader
 expect "there is a controller" true eval "controller | jq '. == 1 or . == 2'"

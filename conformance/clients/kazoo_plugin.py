@@ -4,16 +4,16 @@ import json
 import os
 import subprocess
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 from kazoo.testing import harness
 
+from harness.credentials import Authority, key_of
+
 CONTROL_TIMEOUT_SECONDS = 180
 OUT_OF_SCOPE = {
     "TestReadOnlyMode": "needs read-only mode",
-    "TestSSLClient": "needs TLS",
-    "TestLegacySASLDigestAuthentication": "needs SASL",
-    "TestSASLDigestAuthentication": "needs SASL",
     "TestSASLGSSAPIAuthentication": "needs Kerberos",
     "TestBuildEnvironment": "checks kazoo's own build",
     "test_connection_dropped": "races a reply against the client's own disconnect",
@@ -33,6 +33,7 @@ TESTS_THAT_STOP_SERVERS = (
 class Server:
     number: int
     address: str
+    secure_address: str
     running: bool = True
 
     def control(self, verb: str) -> None:
@@ -58,10 +59,25 @@ class Cluster(list[Server]):
     def get_logs(self) -> list[str]:
         return []
 
+    def get_ssl_client_configuration(self) -> dict[str, bytes]:
+        authority = Authority(Path(os.environ["AUTHORITY_DIR"]))
+        certificate = authority.directory / "kazoo.crt"
+        if not certificate.exists():
+            authority.issue("kazoo", "/CN=kazoo")
+        return {
+            "client_key": key_of(certificate).read_bytes(),
+            "client_cert": certificate.read_bytes(),
+            "ca_cert": authority.certificate.read_bytes(),
+        }
+
 
 def pytest_configure() -> None:
-    endpoints = enumerate(os.environ["ENDPOINTS"].split(","), 1)
-    cluster = Cluster(Server(number, address) for number, address in endpoints)
+    endpoints = zip(
+        os.environ["ENDPOINTS"].split(","),
+        os.environ["TLS_ENDPOINTS"].split(","),
+        strict=True,
+    )
+    cluster = Cluster(Server(number, *pair) for number, pair in enumerate(endpoints, 1))
     harness.get_global_cluster = lambda: cluster
 
 

@@ -33,13 +33,14 @@ EXPECTED_DIFFERENCE = "::TestReconfig::"
 
 
 def start_pytest(
-    endpoints: str, modules: list[str], shard: int, shard_count: int
+    endpoints: str, tls_endpoints: str, modules: list[str], shard: int, shard_count: int
 ) -> subprocess.Popen[bytes]:
     directory = Path(f"shard-{shard}")
     directory.mkdir()
     environment = dict(
         os.environ,
         ENDPOINTS=endpoints,
+        TLS_ENDPOINTS=tls_endpoints,
         SHARD=str(shard),
         SHARD_COUNT=str(shard_count),
         PYTHONPATH=f"{os.environ['PYTHONPATH']}:{os.environ['KAZOO_DIR']}",
@@ -85,18 +86,19 @@ def read_outcomes(is_reference: bool) -> dict[str, str]:
 
 
 def main(endpoints: str, *options: str) -> int:
+    tls_endpoints = os.environ["TLS_ENDPOINTS"]
     if "--quick" in options:
         # Some tests expect one client to see another's write without a sync. Only
         # clients of the same node can rely on that, so each shard uses one node.
-        shards = endpoints.split(",")
+        shards = list(zip(endpoints.split(","), tls_endpoints.split(","), strict=True))
         modules = [f"kazoo.tests.test_{name}" for name in QUICK_MODULES]
         expected_count = QUICK_TEST_COUNT
     else:
-        shards = [endpoints]
+        shards = [(endpoints, tls_endpoints)]
         modules = ["kazoo.tests"]
         expected_count = TEST_COUNT
     processes = [
-        start_pytest(shard_endpoints, modules, shard, len(shards))
+        start_pytest(*shard_endpoints, modules, shard, len(shards))
         for shard, shard_endpoints in enumerate(shards)
     ]
     statuses = [process.wait() for process in processes]

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from harness import packages
-from harness.credentials import NodeSecurity
+from harness.credentials import SASL_PASSWORDS, NodeSecurity
 from harness.packages import Package
 
 FOLDER = Path(__file__).resolve().parent.parent
@@ -65,12 +65,33 @@ def application(
     return [steady, replace(steady, name=f"{name}/failover", stops_nodes=True)]
 
 
+def with_sasl(steady: Suite) -> Suite:
+    """The application's scenario, with a user and a password as further arguments."""
+    return replace(
+        steady,
+        name=steady.name.replace("/steady", "/sasl"),
+        command=(*steady.command, "alice", SASL_PASSWORDS["alice"]),
+        security=(NodeSecurity(has_sasl_users=True),) * ENSEMBLE_SIZE,
+    )
+
+
+def without_java(suite: Suite, name: str) -> Suite:
+    return replace(
+        suite,
+        name=name,
+        command=(*suite.command, "--quick"),
+        cached_packages=(packages.KAZOO,),
+        debian_packages=(),
+    )
+
+
 KAZOO = Suite(
     "kazoo",
     module("clients.kazoo_suite"),
     (packages.KAZOO,),
     stops_nodes=True,
     reference_arguments=("--reference",),
+    security=(NodeSecurity(has_sasl_users=True, client_auth="need"),) * ENSEMBLE_SIZE,
 )
 WORDS = Suite("words", module("clients.words"))
 PITFALLS = Suite(
@@ -101,6 +122,12 @@ TLS = replace(
         NodeSecurity(has_sasl_users=True, client_auth="none", key_type="ec"),
     ),
 )
+ROLES = Suite(
+    "tls/roles",
+    (sys.executable, "-m", "security.roles", "{zabkeeper}"),
+    TLS.cached_packages,
+    TLS.debian_packages,
+)
 
 PROTOCOL_SUITES = [
     KAZOO,
@@ -120,6 +147,7 @@ PROTOCOL_SUITES = [
     PITFALLS,
     SASL,
     TLS,
+    ROLES,
     differential("differential/seeds", "--seeds", "200"),
     differential("differential/self-test", "--self-test"),
     Suite(
@@ -136,12 +164,14 @@ PROTOCOL_SUITES = [
     ),
 ]
 
+KAFKA_SUITES = application("kafka", (packages.SOLR, packages.KAFKA_CLIENT), (JRE,))
 APPLICATION_SUITES = [
     *application("curator", (), CURATOR),
     *application("patroni", (packages.PATRONI,), ("postgresql", "python3")),
     *application("clickhouse", (), ("clickhouse-server", "tzdata")),
     *application("chdb", (packages.CHDB,), ()),
-    *application("kafka", (packages.SOLR, packages.KAFKA_CLIENT), (JRE,)),
+    *KAFKA_SUITES,
+    with_sasl(KAFKA_SUITES[0]),
     *application("solr", (packages.SOLR,), (JRE,)),
     # No failover: by design, an active master exits when it loses its connection.
     application("spark", (packages.SPARK,), (JDK,))[0],
@@ -158,6 +188,8 @@ QUICK_SUITES = [
         ),
         replace(WORDS, name="quick/words"),
         replace(PITFALLS, name="quick/pitfalls"),
+        without_java(SASL, "quick/sasl"),
+        without_java(TLS, "quick/tls"),
         differential("quick/differential", "--seeds", "20"),
         differential("quick/self-test", "--self-test"),
     )

@@ -8,6 +8,7 @@ import struct
 CREATE = 1
 EXISTS = 3
 GET_DATA = 4
+GET_ACL = 6
 GET_CHILDREN = 8
 CLOSE_SESSION = -11
 SESSION_TIMEOUT_MILLIS = 30_000
@@ -115,6 +116,15 @@ class Session:
     def children(self, path: str) -> list[str]:
         reply = self.request(GET_CHILDREN, path, b"\0")
         return sorted(read_string(reply) for _ in range(read_int(reply)))
+
+    def acl(self, path: str) -> list[str]:
+        """The entries as scheme:id:permissions."""
+        reply = self.request(GET_ACL, path)
+        entries = []
+        for _ in range(read_int(reply)):
+            permissions = read_int(reply)
+            entries.append(f"{read_string(reply)}:{read_string(reply)}:{permissions}")
+        return entries
 
     def close(self) -> None:
         with self.socket, self.input:

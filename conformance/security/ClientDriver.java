@@ -87,6 +87,8 @@ public class ClientDriver {
         clients.add(client);
         try {
             client.exists("/", false);
+        } catch (KeeperException.NoAuthException error) {
+            // The client is connected, but its role does not cover the root.
         } catch (KeeperException error) {
             closeInBackground(client);
             throw error;

@@ -59,8 +59,10 @@ def login(user: str) -> Login:
     return Login(user, SASL_PASSWORDS[user])
 
 
-def create(client: Client, *acl: Entry, is_ephemeral: bool = False) -> str:
-    path = f"/node-{next(node_numbers)}"
+def create(
+    client: Client, *acl: Entry, parent: str = "", is_ephemeral: bool = False
+) -> str:
+    path = f"{parent}/node-{next(node_numbers)}"
     client.create(path, list(acl), is_ephemeral)
     return path
 

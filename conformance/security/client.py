@@ -93,4 +93,4 @@ class Library(ABC):
 
     @abstractmethod
     def connect(self, options: Options) -> Client:
-        """Returns when a first request has succeeded. Makes only one attempt."""
+        """Returns when the server has answered a request. Makes only one attempt."""
