@@ -2,6 +2,7 @@
 
 use super::client_trust::OwnTrust;
 use super::config::{ClientAuth, ZooKeeperTlsConfig};
+use super::key::load_key;
 use crate::tls::config::TlsConfig;
 use crate::tls::credentials::CredentialFiles;
 use crate::tls::error::TlsError;
@@ -14,7 +15,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use x509_parser::parse_x509_certificate;
-use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile, provider};
+use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile};
 
 const CERT_FIELD: &str = "ZooKeeper.Tls.Cert";
 const KEY_FIELD: &str = "ZooKeeper.Tls.Key";
@@ -62,7 +63,7 @@ impl ListenerFiles {
         let certificates = self.cert.certificates().map_err(|it| TlsError::new(CERT_FIELD, it))?;
         let (mut chain, mut infos): (Vec<_>, Vec<_>) = certificates.into_iter().unzip();
         let key = self.key.private_key().map_err(|error| TlsError::new(KEY_FIELD, error))?;
-        let key = provider().key_provider.load_private_key(key).map_err(|_| {
+        let key = load_key(&key, &chain).ok_or_else(|| {
             let message = "the key is damaged, or of an unsupported type; use P-256, P-384, \
                            Ed25519, or RSA with 2048 to 4096 bits";
             TlsError::new(KEY_FIELD, message)

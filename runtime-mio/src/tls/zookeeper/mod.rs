@@ -4,6 +4,7 @@
 mod client_trust;
 mod config;
 mod credentials;
+mod key;
 mod listener;
 mod refusal;
 mod subject;
