@@ -16,7 +16,7 @@ use zabkeeper_core::types::{ConnId, Incarnation, Instant, NodeId, Now, RequestId
 use zabkeeper_core::zab::{
     Action, Config, Event, Identity, Member, Membership, RecoveredState, Status,
 };
-use zabkeeper_zookeeper::{Codec, Decoded, Opcode, ProtocolError};
+use zabkeeper_zookeeper::{Codec, CodecConfig, Decoded, Opcode, ProtocolError, SaslUsers};
 
 const CLIENT_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -52,8 +52,23 @@ struct MemoryTransport {
     transcript: Transcript,
 }
 
+/// With credentials, the node has the SASL user `a` with the password `1`, and the client has a
+/// certificate. The nonce is always the same, so that the corpus can contain a valid proof.
+fn new_codec(has_credentials: bool) -> Codec {
+    let mut config = CodecConfig::default();
+    if has_credentials {
+        config.sasl_users = Some(SaslUsers::parse(b"a:1").expect("a valid user"));
+        config.accepts_x509 = true;
+    }
+    let mut codec = Codec::new(Arc::new(config), CLIENT_IP, Secret::new([7; Secret::BYTES]));
+    if has_credentials {
+        codec.set_certificate_subject("CN=a".to_owned());
+    }
+    codec
+}
+
 impl ZooKeeperNode {
-    pub(crate) fn start() -> Self {
+    pub(crate) fn start(has_credentials: bool) -> Self {
         let id = NodeId::new(1);
         let members = BTreeMap::from([(id, Member::initial("e".to_owned(), "m".to_owned()))]);
         let membership = Arc::new(Membership::initial(members).with_level(ZOOKEEPER_FEATURE_LEVEL));
@@ -69,7 +84,7 @@ impl ZooKeeperNode {
         service.mark_zookeeper(conn);
         let transport = MemoryTransport {
             replica,
-            codec: Codec::new(Arc::default(), CLIENT_IP, Secret::new([7; Secret::BYTES])),
+            codec: new_codec(has_credentials),
             unread: Vec::new(),
             receive_buffer: Vec::new(),
             send_buffer: Vec::new(),

@@ -8,21 +8,23 @@ use zabkeeper_zookeeper::client::{
 };
 use zabkeeper_zookeeper::jute::Writer;
 use zabkeeper_zookeeper::zoo_cfg::{Properties, ZooConfig, parse_myid};
-use zabkeeper_zookeeper::{EVENT_XID, Opcode};
+use zabkeeper_zookeeper::{EVENT_XID, Opcode, SaslUsers};
 
 /// Fuzz target for the bytes of a ZooKeeper client, which pass through the codec, the service, the
 /// replica and the store.
 ///
 /// If the first byte is odd, the target adds a handshake, and a byte before each packet contains
-/// its length. The second byte is the size of the pieces in which the stream arrives.
+/// its length. The next bit of the first byte turns on SASL and a client certificate. The second
+/// byte is the size of the pieces in which the stream arrives.
 pub fn zookeeper_packets(input: &[u8]) {
     let mut input = FuzzInput(input);
-    let adds_framing = input.next_bool();
+    let flags = input.next_below(4);
+    let (adds_framing, has_credentials) = (flags & 1 != 0, flags & 2 != 0);
     let piece_bytes = 1 + input.next_below(256);
     let stream = if adds_framing { framed_stream(input.0) } else { input.0.to_vec() };
 
-    let at_once = serve([stream.as_slice()]);
-    let in_pieces = serve(stream.chunks(piece_bytes));
+    let at_once = serve([stream.as_slice()], has_credentials);
+    let in_pieces = serve(stream.chunks(piece_bytes), has_credentials);
     check_replies(&at_once);
     check_replies(&in_pieces);
     if at_once.protocol_error.is_none() {
@@ -44,8 +46,8 @@ fn framed_stream(packets: &[u8]) -> Vec<u8> {
     stream
 }
 
-fn serve<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Transcript {
-    let mut node = ZooKeeperNode::start();
+fn serve<'a>(pieces: impl IntoIterator<Item = &'a [u8]>, has_credentials: bool) -> Transcript {
+    let mut node = ZooKeeperNode::start(has_credentials);
     for piece in pieces {
         node.receive(piece);
     }
@@ -94,9 +96,10 @@ fn check_replies(transcript: &Transcript) {
     }
 }
 
-/// Fuzz target for `zoo.cfg`, dynamic files and `myid`.
+/// Fuzz target for `zoo.cfg`, dynamic files, `myid` and the file of SASL users.
 pub fn zookeeper_config(input: &[u8]) {
     let _ = parse_myid("myid", input);
+    let _ = SaslUsers::parse(input);
     let Ok(properties) = Properties::parse("zoo.cfg", input) else { return };
     for dynamic in [None, Some(properties.clone())] {
         match ZooConfig::new(properties.clone(), dynamic) {

@@ -6,7 +6,7 @@ use zabkeeper_core::api::{
 };
 use zabkeeper_core::types::{ClusterId, Revision, SessionId};
 use zabkeeper_zookeeper::client::{
-    AclItem, ConnectRequest, Create, CreateFlags, Request, SetWatches,
+    AclItem, ConnectRequest, Create, CreateFlags, Request, SaslProof, SetWatches,
 };
 use zabkeeper_zookeeper::jute::LENGTH_BYTES;
 use zabkeeper_zookeeper::{Codec, Decoded, Opcode, digest_id};
@@ -101,6 +101,26 @@ fn acl_requests() -> Vec<Request> {
     ]
 }
 
+fn sasl_requests() -> Vec<Request> {
+    // The nonce that the target's codec derives from its password.
+    let challenge = br#"realm="zk-sasl-md5",nonce="fui5tENRWAjcbi/N0mBs+Gd6Oz0=""#;
+    let proof = SaslProof::new(challenge, "a", "1", [1; 16]).unwrap();
+    let acl = vec![
+        AclItem::new(Permissions::ALL, "auth", ""),
+        AclItem::new(Permissions::READ, "sasl", "b/host@REALM"),
+        AclItem::new(Permissions::READ, "x509", r#"CN="b,c"+UID=d\,e,1.2.3=#0c0161"#),
+    ];
+    vec![
+        Request::Sasl { token: Vec::new() },
+        Request::Sasl { token: proof.token().to_vec() },
+        Request::Auth { scheme: "x509".into(), credentials: Vec::new() },
+        Request::WhoAmI,
+        Request::Create(Create { acl, ..Create::new("/a", None, CreateFlags::Persistent) }),
+        get_data("/a"),
+        Request::Sasl { token: Vec::new() },
+    ]
+}
+
 fn scripts() -> [Vec<Request>; 4] {
     [node_requests(), watch_requests(), multi_requests(), acl_requests()]
 }
@@ -131,9 +151,10 @@ pub(crate) fn packet_inputs() -> Vec<Vec<u8>> {
         let requests: Vec<u8> = packets(&multi_requests()).flatten().collect();
         inputs.push([vec![0, 6], handshake(&connect), requests].concat());
     }
-    for script in scripts() {
+    let plain_scripts = scripts().map(|script| (1, script));
+    for (flags, script) in plain_scripts.into_iter().chain([(3, sasl_requests())]) {
         let framed = packets(&script).flat_map(|packet| length_prefixed(&packet[LENGTH_BYTES..]));
-        inputs.push([1, 30].into_iter().chain(framed).collect());
+        inputs.push([flags, 30].into_iter().chain(framed).collect());
     }
     inputs
 }
@@ -180,5 +201,17 @@ pub(crate) fn config_inputs() -> Vec<Vec<u8>> {
                     server.2=[::1]:1:2|b:3:4:observer;[::]:5\n";
     let utf16 = format!("\u{feff}{ensemble}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     let standalone = "dataDir=d\nclientPortAddress=::1\nminSessionTimeout=1\nmaxClientCnxns=0\n";
-    vec![ensemble.into(), utf16, standalone.into(), b"! \xe4\nweight.1=2\n".into()]
+    let secure = "dataDir=d\nsecureClientPort=2281\nssl.clientAuth=want\nssl.protocol=TLSv1.2\n\
+                  ssl.keyStore.location=k.pem\nssl.trustStore.location=t\nssl.trustStore.type=JKS\n\
+                  authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n";
+    let sasl_users = "\u{feff}# users\r\na:1\nb : \"ä:2\"\n";
+    let unsupported = b"! \xe4\nweight.1=2\n";
+    vec![
+        ensemble.into(),
+        utf16,
+        standalone.into(),
+        unsupported.into(),
+        secure.into(),
+        sasl_users.into(),
+    ]
 }
