@@ -205,6 +205,10 @@ fn data_dir(
     }
     let dir = std::path::absolute(Path::new(value).join("zabkeeper"))
         .map_err(|error| location.diagnostic(format!("{error}; make dataDir absolute")))?;
+    remarks.push(location.diagnostic(
+        "the systemd unit and the container override DataDir with --data-dir; if you use one, give \
+         `zabkeeper restore` the same option",
+    ));
     if Path::new(value).is_relative() {
         let text = "dataDir is relative, so DataDir begins at the current directory; check it";
         remarks.push(location.diagnostic(text));
