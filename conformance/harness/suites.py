@@ -6,6 +6,7 @@ from pathlib import Path
 
 from harness import packages
 from harness.credentials import SASL_PASSWORDS, NodeSecurity
+from harness.ensemble import ZooKeeper
 from harness.packages import Package
 
 FOLDER = Path(__file__).resolve().parent.parent
@@ -85,6 +86,18 @@ def without_java(suite: Suite, name: str) -> Suite:
     )
 
 
+def moving(name: str) -> Suite:
+    """The application's scenario, with a move from ZooKeeper in mid-run."""
+    steady = next(it for it in APPLICATION_SUITES if it.name == f"{name}/steady")
+    return replace(steady, name=f"{name}/move", moves=True)
+
+
+def migration(name: str, script: str, *arguments: str) -> Suite:
+    command = (sys.executable, "-m", f"migration.{script}", "{zabkeeper}", *arguments)
+    debian = (*ZooKeeper.DEBIAN_PACKAGES, "openssl")
+    return Suite(name, command, (packages.KAZOO,), debian)
+
+
 KAZOO = Suite(
     "kazoo",
     module("clients.kazoo_suite"),
@@ -162,6 +175,8 @@ PROTOCOL_SUITES = [
         debian_packages=CURATOR,
         stops_nodes=True,
     ),
+    migration("migration", "crash"),
+    migration("manual", "manual"),
 ]
 
 KAFKA_SUITES = application("kafka", (packages.SOLR, packages.KAFKA_CLIENT), (JRE,))
@@ -176,6 +191,7 @@ APPLICATION_SUITES = [
     # No failover: by design, an active master exits when it loses its connection.
     application("spark", (packages.SPARK,), (JDK,))[0],
 ]
+APPLICATION_SUITES += [moving("patroni"), moving("kafka")]
 
 QUICK_SUITES = [
     replace(suite, timeout_seconds=300)
@@ -192,6 +208,8 @@ QUICK_SUITES = [
         without_java(TLS, "quick/tls"),
         differential("quick/differential", "--seeds", "20"),
         differential("quick/self-test", "--self-test"),
+        migration("quick/migration", "crash", "--runs=1", "--writes=2000"),
+        migration("quick/manual", "manual"),
     )
 ]
 

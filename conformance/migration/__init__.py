@@ -1,0 +1,8 @@
+"""Moves from a real ZooKeeper to Zabkeeper."""
+
+import os
+import sys
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "protocol"))
+sys.path.append(os.environ["KAZOO_DIR"])
