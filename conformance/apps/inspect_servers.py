@@ -1,9 +1,10 @@
 """The scenarios' own look at the servers: `inspect_servers.py ENDPOINTS COMMAND [PATH]`.
 
-leader     the position of the leader in ENDPOINTS, counted from 1
-get PATH   the data of a node, or "error" and its code
-ls PATH    the sorted children of a node, or "error" and its code
-acl PATH   the ACL of a node, or "error" and its code
+leader       the position of the leader in ENDPOINTS, counted from 1
+get PATH     the data of a node, or "error" and its code
+ls PATH      the sorted children of a node, or "error" and its code
+acl PATH     the ACL of a node, or "error" and its code
+origin PATH  the czxid and the owner of a node, or "error" and its code
 """
 
 import sys
@@ -36,6 +37,8 @@ def main(endpoint_list: str, command: str, path: str = "/") -> None:
                 print(session.get(path))
             elif command == "acl":
                 print(*session.acl(path))
+            elif command == "origin":
+                print(*session.origin(path))
             else:
                 print(*session.children(path))
         except wire.ServerError as error:

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Two Kafka brokers in ZooKeeper mode: a replicated topic, messages, changes of configuration and of access rules, the
-# crash of the controller, its return, the deletion of the topic.
+# crash of the controller, its return, the deletion of the topic. With MOVE_CTL, the controller also outlasts a move from
+# ZooKeeper.
 . "$(dirname "$0")/lib.sh"
 
 # Kafka has no package of its own, but Solr's contains the broker for its cross-DC manager.
@@ -45,6 +46,17 @@ client() {
         timeout "$step_timeout" python3 "$apps/kafka_client.py" "$@"
 }
 controller() { zk get "$root/controller" | jq .brokerid; }
+registrations() { zk origin "$root/controller"; zk origin "$root/brokers/ids/1"; zk origin "$root/brokers/ids/2"; }
+
+move_with_controller() {
+    local epoch before
+    epoch=$(zk get "$root/controller_epoch") before=$(registrations)
+    move_ensemble 10
+    check "the controller has its epoch" "$epoch" zk get "$root/controller_epoch"
+    check "the controller and the brokers have their czxids and sessions" "$before" registrations
+    check "the topics are the same" "__consumer_offsets t" zk ls "$root/brokers/topics"
+    check "all replicas are in sync" "1+2 1+2 1+2 1+2" client in_sync
+}
 
 begin "$(basename "$broker_jar" .jar)"
 broker 1
@@ -58,6 +70,7 @@ check "it gets a fourth partition" "" client grow
 expect "all partitions have two replicas in sync" "1+2 1+2 1+2 1+2" client in_sync
 check "1,000 messages are acknowledged" 1000 client produce 0 1000
 check "a group consumes them" "1000 499500" client consume first 1000
+if moves; then move_with_controller; fi
 check "a broker's setting is changed" "" client configure
 expect "the broker applies it" 7654321 client configured
 check "an access rule is added" "" client allow

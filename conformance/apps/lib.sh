@@ -1,7 +1,7 @@
 # Shared by the scenarios, which the harness starts as `NAME.sh ENDPOINTS` in an empty directory.
 #
-# A scenario prepares its files, calls begin, and then uses start, crash, check, expect and stop_leader. A failure
-# before begin exits with 2, and a failure after it with 1.
+# A scenario prepares its files, calls begin, and then uses start, crash, check, expect, stop_leader and
+# move_ensemble. A failure before begin exits with 2, and a failure after it with 1.
 set -euo pipefail
 
 apps=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -11,7 +11,7 @@ port=$FIRST_PORT           # the application may listen on this port and the nex
 step_timeout=${STEP_TIMEOUT_SECONDS:-180}
 run=$PWD
 small_jvm="-XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData -Djava.net.preferIPv4Stack=true"
-title= failure_status=2 checks=0 stopped_node=
+title= failure_status=2 checks=0 stopped_node= stop_millis=
 declare -A pids=() may_exit=()
 
 fail() { echo "$*" >&2; exit 1; }
@@ -67,6 +67,18 @@ stop_leader() { # only with SERVER_CTL; the node stays down
     printf '   %3d s  node %d, the leader, is stopped\n' "$SECONDS" "$stopped_node"
 }
 
+moves() { [ -n "${MOVE_CTL:-}" ]; }
+
+move_ensemble() { # SESSION_TIMEOUT_SECONDS: Zabkeeper replaces ZooKeeper
+    local began
+    began=$(date +%s%3N)
+    sh -c "$MOVE_CTL"
+    stop_millis=$(($(date +%s%3N) - began))
+    printf '   %3d s  three nodes of Zabkeeper serve, %d ms after the stop of ZooKeeper\n' "$SECONDS" "$stop_millis"
+    # Until a session could have expired, its nodes do not prove that the application has resumed it.
+    sleep $(($1 + 3))
+}
+
 cleanup() { :; } # a scenario redefines this if its application leaves its process group
 
 finish() {
@@ -75,7 +87,7 @@ finish() {
     for name in "${!pids[@]}"; do crash "$name"; done
     cleanup
     if [ "$status" -eq 0 ]; then
-        echo "$title: $checks checks${stopped_node:+, leader stopped}"
+        echo "$title: $checks checks${stopped_node:+, leader stopped}${stop_millis:+, moved in $stop_millis ms}"
         exit 0
     fi
     for log in "$run"/*.log; do

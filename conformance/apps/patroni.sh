@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Patroni manages two PostgreSQL servers: replication, a change of configuration, fail-over after a crash, the old
-# primary's return, and a switch-over back to it.
+# primary's return, and a switch-over back to it. With MOVE_CTL, the primary also outlasts a move from ZooKeeper.
 . "$(dirname "$0")/lib.sh"
 
 bin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -1)
@@ -57,6 +57,27 @@ end_postgres() { # NAME: Patroni starts it in a session of its own. SIGQUIT ends
 }
 cleanup() { end_postgres a; end_postgres b; }
 
+primary_identity() { sql a "select left(pg_walfile_name(pg_current_wal_lsn()), 8), pg_postmaster_start_time()"; }
+
+move_under_writes() {
+    local identity origin
+    check "a takes a table for a steady writer" "" sql a "create table beats (at timestamptz)"
+    # One connection, which a demotion would close. psql exits at the first error.
+    printf '%s\n' 'insert into beats values (now()) \watch 0.1' >"$run/beats.sql"
+    start writer env PGPASSWORD="$password" \
+        "$bin/psql" -Xq -v ON_ERROR_STOP=1 -h 127.0.0.1 -p "${sql_port[a]}" -U postgres -f "$run/beats.sql"
+    expect "the writer runs" t sql a "select count(*) > 0 from beats"
+    identity=$(primary_identity) origin=$(zk origin "$root/pair/leader")
+    move_ensemble 20
+    check "the leader key has its czxid and its session" "$origin" zk origin "$root/pair/leader"
+    check "a has its timeline, and was not restarted" "$identity" primary_identity
+    check "a was never demoted" "" sed -n '/demot/Ip' "$run/a.log"
+    check "the writer has kept its connection" "" require_processes
+    expect "b receives its writes" t sql b "select max(at) > now() - interval '2 s' from beats"
+    check "the roles are the same" "a leader running, b replica streaming" roles b
+    crash writer
+}
+
 begin "Patroni $(version "$PATRONI_DIR") with $("$bin/postgres" --version | cut -d' ' -f1,3)"
 member a
 expect "a makes a cluster and leads it" "a leader running" roles a
@@ -64,6 +85,7 @@ member b
 expect "b joins as a standby" "a leader running, b replica streaming" roles b
 check "a takes 1,000 rows" "" sql a "create table t as select generate_series(1, 1000) as n"
 expect "b has them" "1000|500500" sql b "select count(*), sum(n) from t"
+if moves; then move_under_writes; fi
 check "patronictl changes a setting" "" quietly ctl edit-config --force --pg work_mem=7MB
 expect "a applies it" 7MB sql a "show work_mem"
 expect "b applies it" 7MB sql b "show work_mem"
