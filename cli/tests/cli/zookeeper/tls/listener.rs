@@ -2,14 +2,14 @@
 
 use super::pki::{Dialer, KeyStore, SelfSigned, params};
 use super::{ADMIN_PORT, PLAIN_PORT, TLS_PORT, TestNode};
-use crate::cli_support::{run_with_input, wait_until};
+use crate::cli_support::wait_until;
 use crate::security::{expect_failure, expect_success};
 use crate::zookeeper_client::{ZkClient, send_word};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::version::{TLS12, TLS13};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use zabkeeper_core::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
@@ -88,7 +88,8 @@ fn listed_certificates_count_until_a_reload_removes_them() {
     for reason in ["has sent no certificate", "certificate expired on", "not from a trusted CA"] {
         node.wait_for_log(&["audit: refused", reason]);
     }
-    expect_version_1_to_be_explained(&node);
+    dialer.expect_alert(Some(&version_1_certificate()));
+    node.wait_for_log(&["not X.509 version 3", "-extfile"]);
 
     let mut removed = dialer.connect(Some(&keytool.store)).unwrap();
     let mut kept = dialer.connect(Some(&ca.issue("kept", &[]))).unwrap();
@@ -107,28 +108,15 @@ fn listed_certificates_count_until_a_reload_removes_them() {
     kept.call(&Request::Ping);
 }
 
-/// rustls cannot present such a certificate.
-fn expect_version_1_to_be_explained(node: &TestNode) {
+/// Its signature is wrong as well, but the version is checked first.
+fn version_1_certificate() -> KeyStore {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut der = params("old", &[]).self_signed(&key).unwrap().der().to_vec();
     let version = der.windows(5).position(|it| it == [0xa0, 3, 2, 1, 2]).unwrap() + 4;
     der[version] = 0;
-    std::fs::write(node.path("old.der"), der).unwrap();
-    node.write("old.key", &key.serialize_pem());
-    let mut command = Command::new("openssl");
-    command.args([
-        "s_client",
-        "-tls1_2",
-        "-certform",
-        "der",
-        "-cert",
-        "old.der",
-        "-key",
-        "old.key",
-    ]);
-    command.args(["-connect", &node.addr(TLS_PORT)]).current_dir(node.path(""));
-    assert!(!run_with_input(&mut command, b"").status.success());
-    node.wait_for_log(&["not X.509 version 3", "-extfile"]);
+    let text = BASE64_STANDARD.encode(der);
+    let cert = format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n");
+    KeyStore { cert, key: key.serialize_pem() }
 }
 
 #[test]

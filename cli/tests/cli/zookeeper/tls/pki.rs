@@ -7,6 +7,7 @@ use rcgen::{
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, StreamOwned, SupportedProtocolVersion};
 use std::io::{self, Read, Write};
@@ -82,7 +83,7 @@ impl Dialer {
         roots.add(CertificateDer::from_pem_slice(self.ca.as_bytes()).unwrap()).unwrap();
         #[allow(deprecated, reason = "the program uses `ring`")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider);
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let builder = builder.with_protocol_versions(&[self.version]).unwrap();
         let builder = builder.with_root_certificates(roots);
         let config = match store {
@@ -90,7 +91,10 @@ impl Dialer {
             Some(KeyStore { cert, key }) => {
                 let cert = CertificateDer::from_pem_slice(cert.as_bytes()).unwrap();
                 let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-                builder.with_client_auth_cert(vec![cert], key).unwrap()
+                let key = provider.key_provider.load_private_key(key).unwrap();
+                // Unlike `with_client_auth_cert`, this presents any certificate.
+                let resolver = SingleCertAndKey::from(CertifiedKey::new(vec![cert], key));
+                builder.with_client_cert_resolver(Arc::new(resolver))
             }
         };
         let socket = TcpStream::connect(&self.addr).unwrap();
