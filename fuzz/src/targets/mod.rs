@@ -8,6 +8,7 @@ mod key_files;
 mod state;
 mod wire;
 mod zookeeper;
+mod zookeeper_files;
 
 pub use crate::events::{node_events, reached_transitions};
 pub use access_checks::access_checks;
@@ -18,6 +19,7 @@ pub use key_files::key_files;
 pub use state::{snapshots, tree_commands};
 pub use wire::{client_frames, datagrams, peer_frames};
 pub use zookeeper::{zookeeper_config, zookeeper_packets};
+pub use zookeeper_files::{load_zookeeper_files, zookeeper_files};
 
 /// A fuzz target. It takes any bytes, and panics if it finds an error.
 pub type FuzzTarget = fn(&[u8]);
@@ -35,6 +37,7 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("node_events", node_events),
     ("zookeeper_packets", zookeeper_packets),
     ("zookeeper_config", zookeeper_config),
+    ("zookeeper_files", zookeeper_files),
     ("connection_start", connection_start),
     ("authenticated_datagrams", authenticated_datagrams),
     ("access_checks", access_checks),

@@ -2,6 +2,7 @@
 //! output of the real encoders. `UPDATE=1` writes this output to the corpus.
 
 mod security_seeds;
+mod zookeeper_file_seeds;
 mod zookeeper_seeds;
 
 use rand::SeedableRng;
@@ -102,6 +103,14 @@ fn logs_of_zookeeper_commands_reach_the_tree() {
 }
 
 #[test]
+fn seeds_of_zookeeper_files_reach_the_replay() {
+    for input in zookeeper_file_seeds::inputs() {
+        let (_, report) = zabkeeper_fuzz::targets::load_zookeeper_files(&input).unwrap();
+        assert!(report.snapshot.is_some() && report.transactions > 5, "{report:?}");
+    }
+}
+
+#[test]
 fn the_corpus_is_small() {
     let all = TARGETS.iter().flat_map(|(name, _)| load_inputs(name));
     let size: usize = all.map(|(_, bytes)| bytes.len()).sum();
@@ -126,6 +135,7 @@ fn seed_corpus() -> BTreeMap<&'static str, SeedFiles> {
         ("node_events", random_seeds(24)),
         ("zookeeper_packets", numbered_seed_files("stream", zookeeper_seeds::packet_inputs())),
         ("zookeeper_config", numbered_seed_files("file", zookeeper_seeds::config_inputs())),
+        ("zookeeper_files", numbered_seed_files("server", zookeeper_file_seeds::inputs())),
         ("connection_start", numbered_seed_files("start", security_seeds::connection_starts())),
         ("authenticated_datagrams", random_seeds(6)),
         ("access_checks", random_seeds(12)),

@@ -35,7 +35,10 @@ fn only_oversized_values_in_the_final_tree_are_errors() {
     assert_error(&both, "\"/a\" has 100001 bytes (snapshot.0, offset 135)");
     assert_error(&both, "\"/b\" has 100001 bytes (log.1, offset 16)");
     for repair in [set_data("/a", b"", 1), Txn::Delete { path: "/a" }] {
-        assert_eq!(load_tree(&directory(&[repair.clone()])).node("/b"), tree.node("/b"));
+        assert_eq!(
+            load_tree(&directory(std::slice::from_ref(&repair))).node("/b"),
+            tree.node("/b")
+        );
         let shortened = directory(&[set_data("/b", &big, 1), set_data("/b", b"x", 2), repair]);
         assert_eq!(load_tree(&shortened).node("/b").unwrap().data.unwrap(), b"x");
     }
