@@ -103,7 +103,7 @@ pub(super) fn follow_up_advice(before: &Status, steps: &[ChangeStep]) -> Option<
     }
     (is_alone && keeps_roles && !added.is_empty()).then(|| {
         format!(
-            "now put \"Join\": {} into the configuration of {first}, in place of Peer. Otherwise \
+            "if the configuration of {first} has Peer, now put \"Join\": {} in its place. Otherwise \
              {first} would start a second ensemble if it lost its data. No restart is needed",
             json!(added)
         )
