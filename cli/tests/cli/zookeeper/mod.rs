@@ -1,6 +1,7 @@
 //! The ZooKeeper port, and the commands that concern it.
 
 mod acls;
+mod compare;
 mod config;
 mod convert;
 mod port;
