@@ -32,7 +32,7 @@ pub(crate) fn write_node_config(dir: &Path, extra_fields: Value) -> (String, Str
     (file.to_str().unwrap().to_owned(), request)
 }
 
-fn make_fifo(file: &Path) {
+pub(crate) fn make_fifo(file: &Path) {
     assert!(Command::new("mkfifo").arg(file).status().unwrap().success());
 }
 

@@ -1,13 +1,15 @@
 //! `zookeeper convert`, with data directories that ZooKeeper has written.
 
-use crate::backup::write_node_config;
+use crate::backup::{make_fifo, write_node_config};
 use crate::cli_support::{RunOutput, TestProcess, free_port, run, wait_until, zabkeeper_command};
 use crate::zookeeper_client::{ZkClient, create_request, send_word};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::thread;
 use zabkeeper_core::api::{Permissions, ZkError, ZkStat};
 use zabkeeper_zookeeper::client::{AclItem, ConnectRequest, CreateFlags, Request, Response};
 use zabkeeper_zookeeper::data_tree::{
@@ -240,6 +242,27 @@ fn a_wrong_source_or_target_is_explained_and_nothing_is_written() {
         assert_refused(&args.map(text), message);
     }
     assert!(!file.exists() && !inside.exists());
+}
+
+#[test]
+fn files_that_change_during_the_run_need_allow_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, zoo_cfg, file] = ["data", "zoo.cfg", "out"].map(|name| dir.path().join(name));
+    copy_sample("standalone", "", &data);
+    // The command lists the first source, and then waits for the second, which is a pipe.
+    make_fifo(&zoo_cfg);
+    for (flag, exit_code) in [("--force", 1), ("--allow-changes", 0)] {
+        let (pipe, log) = (zoo_cfg.clone(), data.join("version-2/log.82"));
+        thread::spawn(move || {
+            let mut pipe = File::options().write(true).open(pipe).unwrap();
+            File::options().append(true).open(log).unwrap().write_all(&[0]).unwrap();
+            writeln!(pipe, "dataDir={}", text(&sample_dir("standalone"))).unwrap();
+        });
+        let output = convert(&[text(&data), text(&zoo_cfg), text(&file), flag]);
+        assert_eq!((output.exit_code, file.exists()), (exit_code, exit_code == 0), "{output:#?}");
+        let report = if exit_code == 0 { &output.stdout } else { &output.stderr };
+        assert!(report.contains("log.82 has changed meanwhile"), "{output:#?}");
+    }
 }
 
 /// Writes a data directory with an empty log, and a snapshot with these nodes below the root.

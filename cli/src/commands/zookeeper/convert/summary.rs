@@ -104,6 +104,9 @@ impl Summary {
         let size = format!("{} bytes, verified; {memory} MB in a node's memory", self.file_bytes);
         rows.push(("wrote", format!("{}: {size}", self.file)));
         rows.push(("next", self.next_command.clone()));
+        let hint =
+            "if the node is started with --data-dir, as by its systemd unit, add the same here";
+        rows.push(("", hint.to_owned()));
         rows
     }
 
