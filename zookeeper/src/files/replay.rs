@@ -186,6 +186,8 @@ impl<'a> Replay<'a> {
             self.checked_epoch_changes += 1;
             self.must_match_next_digest = self.has_expected_digest();
         }
+        // An earlier digest says nothing about transactions that may be missing here.
+        self.digest = None;
         if epoch(next) - epoch(self.last_zxid) > 1 {
             self.doubts.push(Note::EpochsWithoutTxns { previous: self.last_zxid, next });
         }

@@ -178,6 +178,9 @@ fn digests_reveal_the_loss_of_the_end_of_an_epoch() {
         |first, second| with_log(log_of_bodies([record(1, first), record(zxid(3, 1), second)]));
     assert_notes(&history(right, right), &[]);
     assert_error(&history(right, 1), "the tree differs from this transaction's digest");
+    let only_error =
+        log_of_bodies([record(1, right), body(zxid(1, 1), &Txn::Error { code: -101 })]);
+    assert!(!try_load(&with_log(only_error)).unwrap().1.is_digest_verified);
     let later_mismatch = [record(1, right), record(zxid(1, 1), right), record(zxid(1, 2), 1)];
     assert_notes(&with_log(log_of_bodies(later_mismatch)), &["the tree differs"]);
     // This server already disagreed with the digests while no transaction could be missing.
