@@ -120,7 +120,7 @@ class Ensemble(ABC):
             return
         deadline = time.monotonic() + START_TIMEOUT_SECONDS
         for node, process in list(self.processes.items()):
-            while wire.server_mode(self.address(node)) is None:
+            while not wire.has_started(self.address(node)):
                 if process.poll() is not None:
                     raise SetupError(f"node {node} exited with {process.returncode}")
                 if time.monotonic() > deadline:

@@ -13,6 +13,8 @@ GET_CHILDREN = 8
 CLOSE_SESSION = -11
 SESSION_TIMEOUT_MILLIS = 30_000
 SOCKET_TIMEOUT_SECONDS = 20
+# A ZooKeeper that is just starting can leave a four-letter word unanswered forever.
+STARTUP_PROBE_TIMEOUT_SECONDS = 1
 
 
 class ServerError(Exception):
@@ -29,20 +31,29 @@ def is_listening(endpoint: str) -> bool:
         return sock.connect_ex(address(endpoint)) == 0
 
 
-def four_letter_word(endpoint: str, word: str) -> str:
-    with socket.create_connection(address(endpoint), SOCKET_TIMEOUT_SECONDS) as sock:
+def four_letter_word(
+    endpoint: str, word: str, timeout_seconds: int = SOCKET_TIMEOUT_SECONDS
+) -> str:
+    with socket.create_connection(address(endpoint), timeout_seconds) as sock:
         sock.sendall(word.encode())
         return sock.makefile("rb").read().decode()
 
 
-def server_mode(endpoint: str) -> str | None:
+def server_mode(
+    endpoint: str, timeout_seconds: int = SOCKET_TIMEOUT_SECONDS
+) -> str | None:
     """The mode that `srvr` reports, or None if the server is not serving."""
     try:
-        lines = four_letter_word(endpoint, "srvr").splitlines()
+        lines = four_letter_word(endpoint, "srvr", timeout_seconds).splitlines()
     except OSError:
         return None
     modes = (line.split()[1] for line in lines if line.startswith("Mode: "))
     return next(modes, None)
+
+
+def has_started(endpoint: str) -> bool:
+    """For polling: a slow server counts as not started."""
+    return server_mode(endpoint, STARTUP_PROBE_TIMEOUT_SECONDS) is not None
 
 
 def leader_number(endpoints: list[str]) -> int | None:

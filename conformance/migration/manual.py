@@ -222,7 +222,7 @@ def send(shell: subprocess.Popen[str], command: str) -> tuple[int, str]:
 
 
 def wait_until_serving(address: str) -> None:
-    expect_eventually(f"{address} serves", lambda: wire.server_mode(address))
+    expect_eventually(f"{address} serves", lambda: wire.has_started(address))
 
 
 def accepts_client(address: str, last_zxid: int) -> bool:
