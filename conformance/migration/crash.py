@@ -1,7 +1,8 @@
 """Kills ZooKeeper under load, moves its data to Zabkeeper, and checks the result.
 
-The expected tree comes from ZooKeeper itself, restarted on a copy of its files. A seed
-fixes the variant and the mix of writes, but not the moment of the crash.
+The expected tree comes from ZooKeeper itself, restarted on a copy of its files without
+the fuzzy snapshots. A seed fixes the variant and the mix of writes, but not the moment
+of the crash.
 """
 
 import argparse
