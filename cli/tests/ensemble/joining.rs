@@ -116,7 +116,7 @@ fn messages_explain_how_to_grow_a_single_node() {
     start_with_field(&mut first, "Peer", &json!([]));
     let new = start_waiting_node(&first.address);
     let output = run_admin(&first.address, &["member", "add", &new.address]);
-    let advice = format!("put \"Join\": [\"{}\"] into the configuration of n1", new.address);
+    let advice = format!("of n1 has Peer, now put \"Join\": [\"{}\"] in its place", new.address);
     assert!(output.exit_code == 0 && output.stderr.contains(&advice), "{output:#?}");
     first.kill();
     start_with_field(&mut first, "Join", &json!([new.address]));
