@@ -293,12 +293,25 @@ mod tests {
             ("ssl.clientHostnameVerification=true", "checks only the issuer"),
             ("ssl.authProvider=custom", "checks only the issuer"),
             ("ssl.enabledProtocols=TLSv1.3", "also accepts TLS 1.2"),
+            ("ssl.enabledProtocols=TLSv1.3, ,", "also accepts TLS 1.2"),
+            ("ssl.ciphersuites=TLS_AES_128_GCM_SHA256,TLS_AES_256_GCM_SHA384,", "accepts TLS 1.2"),
             ("ssl.clientAuth=false", "need, want or none"),
             ("zookeeper.ssl.clientAuth=need", "its prefix zookeeper."),
             ("authProvider.1=com.example.SASLAuthenticationProvider", "only the schemes"),
         ] {
             let errors = parse(&format!("secureClientPort=2281\n{line}"), None).unwrap_err();
             assert!(errors[0].starts_with("f:2: ") && errors[0].contains(expected), "{errors:?}");
+        }
+    }
+
+    #[test]
+    fn lists_that_allow_tls_1_2_are_accepted() {
+        for line in [
+            "ssl.enabledProtocols=TLSv1.3,TLSv1.2,",
+            "ssl.ciphersuites=TLS_AES_128_GCM_SHA256,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+            "ssl.ciphersuites=",
+        ] {
+            assert!(parse(&format!("secureClientPort=2281\n{line}"), None).is_ok(), "{line}");
         }
     }
 

@@ -100,10 +100,16 @@ fn take_client_auth(main: &mut Properties) -> Result<&'static str, Diagnostic> {
 /// The port always accepts TLS 1.2, so it would be weaker than one that demands TLS 1.3.
 fn check_protocols(main: &mut Properties) -> Result<(), Diagnostic> {
     let [enabled, default] = ["ssl.enabledProtocols", "ssl.protocol"].map(|key| main.take(key));
-    match enabled.or(default) {
-        Some(property) if property.value.split(',').all(|name| name.trim() == "TLSv1.3") => {
-            Err(property.invalid("the port also accepts TLS 1.2; remove the key if that is enough"))
-        }
-        _ => Ok(()),
-    }
+    let versions = enabled.or(default).filter(|it| lists_only(it, |name| name == "TLSv1.3"));
+    // Only the suites of older versions name a key exchange, which `_WITH_` follows.
+    let is_tls13_suite = |name: &str| name.starts_with("TLS_") && !name.contains("_WITH_");
+    let suites = main.get("ssl.ciphersuites").filter(|it| lists_only(it, is_tls13_suite));
+    versions.as_ref().or(suites).map_or(Ok(()), |property| {
+        Err(property.invalid("the port also accepts TLS 1.2; remove the key if that is enough"))
+    })
+}
+
+fn lists_only(property: &Property, is_match: impl Fn(&str) -> bool) -> bool {
+    let mut items = property.value.split(',').map(str::trim).filter(|it| !it.is_empty()).peekable();
+    items.peek().is_some() && items.all(is_match)
 }

@@ -84,7 +84,9 @@ fn ca_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Result<PathBuf, Diag
         Some(store) => {
             let path = shell_word(&store.path.value);
             let command = format!("keytool -list -rfc -keystore {path} > {CA_FILE}");
-            command_remark(store, "the trust store must be in PEM", &command)
+            let reason = "the trust store must be in PEM, and of the chain of a PrivateKeyEntry, \
+                          keep only Certificate[1], since Java trusts no other";
+            command_remark(store, reason, &command)
         }
         None => tls.location.diagnostic(format!(
             "ssl.trustStore.location is missing; save the CAs of the clients in PEM as {CA_FILE}, \

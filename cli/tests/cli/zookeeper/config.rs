@@ -193,6 +193,7 @@ fn remarks_say_how_to_convert_other_stores() {
             "ssl.trustStore.location=/t.p12",
             "`keytool -list -rfc -keystore /t.p12 > zookeeper-ca.pem`",
         ),
+        ("ssl.trustStore.location=/t.jks", "keep only Certificate[1]"),
         ("", "zoo.cfg:6: ssl.keyStore.location is missing"),
     ] {
         let zoo_cfg =
