@@ -57,7 +57,7 @@ struct MemoryTransport {
 fn new_codec(has_credentials: bool) -> Codec {
     let mut config = CodecConfig::default();
     if has_credentials {
-        config.sasl_users = Some(SaslUsers::parse(b"a:1").expect("a valid user"));
+        config.sasl_users = Some(SaslUsers::parse(b"a:1").expect("a valid user").into());
         config.accepts_x509 = true;
     }
     let mut codec = Codec::new(Arc::new(config), CLIENT_IP, Secret::new([7; Secret::BYTES]));

@@ -23,4 +23,4 @@ pub use codec::{
 pub use digest::digest_id;
 pub use opcode::Opcode;
 pub use records::{AUTH_XID, EVENT_XID, MAX_PACKET_BYTES, PING_XID, SET_WATCHES_XID};
-pub use sasl::{SaslFailure, SaslUsers, SaslUsersError};
+pub use sasl::{SaslFailure, SaslUsers, SaslUsersError, SharedSaslUsers};

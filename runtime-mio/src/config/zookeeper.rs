@@ -120,7 +120,7 @@ impl ZooKeeperConfig {
         codec.max_session_millis = self.max_session_millis;
         codec.super_digest = self.read_super_digest().map_err(|error| error.to_string())?;
         let sasl_users = self.sasl_users_file.as_deref().map(read_sasl_users).transpose();
-        codec.sasl_users = sasl_users.map_err(|error| error.to_string())?;
+        codec.sasl_users = sasl_users.map_err(|error| error.to_string())?.map(Into::into);
         codec.accepts_x509 = self.tls.is_some();
         Ok(codec)
     }

@@ -107,6 +107,10 @@ impl NamePolicy {
         )
     }
 
+    pub(super) fn is_user_or_node(&self, name: &str) -> bool {
+        self.user_of(name).is_some() || self.node_names.iter().any(|it| it == name)
+    }
+
     fn user_of(&self, name: &str) -> Option<AccessName> {
         let rest = name.strip_suffix(RESERVED_SUFFIX)?.strip_suffix(self.ensemble.as_str())?;
         AccessName::parse(rest.strip_suffix(".user.")?).ok()

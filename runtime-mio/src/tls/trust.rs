@@ -82,6 +82,12 @@ impl Trust {
         self.names.classify(normalize(&holder.names), allowed).map_err(refuse_certificate)
     }
 
+    /// True if the holder claims to be a user or a node of this ensemble. It verifies nothing.
+    pub(super) fn names_user_or_node(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let names = parse_holder(chain).map(|holder| normalize(&holder.names));
+        names.is_ok_and(|names| names.iter().any(|name| self.names.is_user_or_node(name)))
+    }
+
     /// Refuses all certificates except those of nodes.
     pub(super) fn identify_node(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
         let identity = self.identify(chain, now)?;

@@ -1,6 +1,6 @@
 //! The settings that all connections share.
 
-use crate::sasl::SaslUsers;
+use crate::sasl::SharedSaslUsers;
 use std::fmt;
 
 /// The settings of a [`Codec`](crate::Codec). The defaults are ZooKeeper's.
@@ -15,7 +15,7 @@ pub struct CodecConfig {
     pub super_digest: Option<String>,
     /// The users that SASL can authenticate. Without them, a request's ACL cannot have `sasl`
     /// entries.
-    pub sasl_users: Option<SaslUsers>,
+    pub sasl_users: Option<SharedSaslUsers>,
     /// True if a request's ACL can have `x509` entries, because the server has a TLS port.
     pub accepts_x509: bool,
 }

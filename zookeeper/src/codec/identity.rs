@@ -3,7 +3,7 @@
 use super::config::CodecConfig;
 use crate::digest::{digest_id, is_same_secret};
 use crate::records::MIN_ACL_ENTRY_BYTES;
-use crate::sasl::{SaslFailure, SaslServer, SaslStep};
+use crate::sasl::{SaslFailure, SaslServer, SaslStep, SharedSaslUsers};
 use std::fmt;
 use std::net::IpAddr;
 use zabkeeper_core::api::{AclScheme, Secret, ZkId, ZkIds};
@@ -113,7 +113,8 @@ impl Identity {
         token: &[u8],
         config: &CodecConfig,
     ) -> (AuthResult, Option<String>) {
-        match self.sasl.step(token, config.sasl_users.as_ref()) {
+        let users = config.sasl_users.as_ref().map(SharedSaslUsers::current);
+        match self.sasl.step(token, users.as_deref()) {
             Ok(SaslStep { reply_token, user: None }) => (AuthResult::Unchanged, Some(reply_token)),
             Ok(SaslStep { reply_token, user: Some(id) }) => {
                 (self.add_ids(&[ZkId { scheme: AclScheme::Sasl, id }]), Some(reply_token))

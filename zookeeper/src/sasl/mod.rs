@@ -13,4 +13,4 @@ mod users;
 pub use client::{SaslClientError, SaslProof};
 pub use server::SaslFailure;
 pub(crate) use server::{SaslServer, SaslStep};
-pub use users::{SaslUsers, SaslUsersError};
+pub use users::{SaslUsers, SaslUsersError, SharedSaslUsers};

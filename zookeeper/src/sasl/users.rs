@@ -3,6 +3,7 @@
 use super::hashes::{REALM, latin1_or_utf8, password_hash};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 use zabkeeper_core::api::Secret;
 
 /// Every write of a connection carries its ids to the log.
@@ -11,6 +12,10 @@ const MAX_NAME_BYTES: usize = 255;
 /// The users of SASL DIGEST-MD5. Only hashes of their passwords are kept.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SaslUsers(BTreeMap<String, [Secret; 2]>);
+
+/// The current users. All clones see a replacement, so it also applies to open connections.
+#[derive(Clone, Debug)]
+pub struct SharedSaslUsers(Arc<Mutex<Arc<SaslUsers>>>);
 
 /// Why a file of users is invalid. It never quotes the file, since any part may be a password.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,6 +29,9 @@ impl SaslUsers {
     ///
     /// The first colon ends the name. Spaces around both parts are ignored, and so is a pair of
     /// double quotes around the password. Lines that begin with `#` are comments.
+    ///
+    /// A file with only comments has no users. An empty one is invalid, because it may be in the
+    /// middle of being written.
     pub fn parse(file: &[u8]) -> Result<Self, SaslUsersError> {
         let mut users = BTreeMap::new();
         let mut line_of_user = BTreeMap::new();
@@ -35,14 +43,15 @@ impl SaslUsers {
             }
             users.insert(name.to_owned(), hash_in_both_encodings(name, password));
         }
-        if users.is_empty() {
-            let reason = "it has no users; add lines of NAME:PASSWORD".to_owned();
+        if users.is_empty() && !file.contains(&b'#') {
+            let reason =
+                "it is empty; add lines of NAME:PASSWORD, or a comment (#) for no users".to_owned();
             return Err(SaslUsersError { line: None, reason });
         }
         Ok(Self(users))
     }
 
-    /// The number of users, which is at least 1.
+    /// The number of users.
     pub fn count(&self) -> usize {
         self.0.len()
     }
@@ -51,6 +60,32 @@ impl SaslUsers {
         self.0.get(name).copied()
     }
 }
+
+impl SharedSaslUsers {
+    /// The users at this moment.
+    pub fn current(&self) -> Arc<SaslUsers> {
+        Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Sets the users for all later logins. Connections keep the ids that they have.
+    pub fn replace(&self, users: SaslUsers) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(users);
+    }
+}
+
+impl From<SaslUsers> for SharedSaslUsers {
+    fn from(users: SaslUsers) -> Self {
+        Self(Arc::new(Mutex::new(Arc::new(users))))
+    }
+}
+
+impl PartialEq for SharedSaslUsers {
+    fn eq(&self, other: &Self) -> bool {
+        self.current() == other.current()
+    }
+}
+
+impl Eq for SharedSaslUsers {}
 
 /// Java and Cyrus SASL hash ISO-8859-1 where they can, and kazoo always hashes UTF-8.
 fn hash_in_both_encodings(name: &str, password: &str) -> [Secret; 2] {
@@ -151,7 +186,7 @@ mod tests {
             (b"a\0:\0b\0", "line 1: it is not UTF-8"),
             (b"a\x1b:secret", "line 1: use a name of at most 255 bytes"),
             (long_name.as_bytes(), "line 1: use a name of at most 255 bytes"),
-            (b"# a:secret\n", "it has no users"),
+            (b" \n", "it is empty"),
         ] {
             let error = SaslUsers::parse(file).unwrap_err().to_string();
             assert!(error.starts_with(expected) && !error.contains("secret"), "{error}");

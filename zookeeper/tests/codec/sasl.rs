@@ -17,7 +17,7 @@ const SUBJECT: &str = "CN=kafka,O=Example";
 
 fn config() -> CodecConfig {
     let mut config = CodecConfig::default();
-    config.sasl_users = Some(SaslUsers::parse(USERS.as_bytes()).unwrap());
+    config.sasl_users = Some(SaslUsers::parse(USERS.as_bytes()).unwrap().into());
     config.accepts_x509 = true;
     config
 }

@@ -8,7 +8,10 @@ use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Respons
 
 /// `None` if the node refuses the password.
 fn log_in(addr: &str, user: &str, password: &str) -> Option<ZkClient> {
-    let mut client = ZkClient::connect(addr);
+    authenticate(ZkClient::connect(addr), user, password)
+}
+
+fn authenticate(mut client: ZkClient, user: &str, password: &str) -> Option<ZkClient> {
     let Response::Token(Some(challenge)) = client.call(&Request::Sasl { token: vec![] }) else {
         panic!("the node sends no challenge")
     };
@@ -79,9 +82,11 @@ fn users_of_the_file_pass_their_acls_and_the_file_is_reloaded() {
     assert!(log_in(&addr, "kafka", "hunter2").is_none());
     node.wait_for_line(|line| line.contains("its password for the SASL user kafka is wrong"));
 
+    let older_connection = ZkClient::connect(&addr);
     fs::write(dir.path().join("new"), "kafka:hunter2\n").unwrap();
     fs::rename(dir.path().join("new"), &users_file).unwrap();
     node.wait_for_line(|line| line.contains("reloaded the SASL users"));
     assert!(may_read(&mut log_in(&addr, "kafka", "hunter2").unwrap()));
     assert!(log_in(&addr, "solr", "c").is_none());
+    assert!(authenticate(older_connection, "solr", "c").is_none());
 }

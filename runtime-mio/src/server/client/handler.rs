@@ -9,6 +9,7 @@ use super::native_codec::NativeCodec;
 use super::sockets::ClientSockets;
 use super::transport::ClientTransport;
 use super::zookeeper::codec::new_codec;
+use super::zookeeper::faults::report_missing_x509_id;
 use super::zookeeper::port::ZooKeeperPort;
 use crate::metrics::Counter;
 use crate::server::context::Context;
@@ -20,6 +21,7 @@ use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
@@ -172,6 +174,8 @@ impl ClientHandler {
             self.service.on_readable(cx.now.at, id);
         }
         let x509_id = session.as_ref().and_then(|session| session.x509_id.clone());
+        let x509_id = x509_id
+            .and_then(|id| id.map_err(|reason| report_missing_x509_id(cx, from, reason)).ok());
         let opened = self
             .new_codec(cx, port, from, x509_id)
             .and_then(|codec| self.sockets.open(cx, id, stream, from, codec, session));
@@ -237,7 +241,7 @@ impl ClientHandler {
     ) -> io::Result<Box<dyn ClientCodec>> {
         match &self.sockets.zookeeper_port {
             Some(zookeeper) if port.is_zookeeper() => {
-                new_codec(zookeeper.codec_config.current(), from.ip(), x509_id)
+                new_codec(Arc::clone(&zookeeper.codec_config), from.ip(), x509_id)
             }
             _ => Ok(Box::new(NativeCodec::new(cx.shared.max_command_bytes))),
         }

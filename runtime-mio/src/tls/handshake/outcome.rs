@@ -50,8 +50,8 @@ pub(crate) struct TlsSession {
     pub(crate) generation: u64,
     /// The Unix time after which the other side's certificate is invalid.
     pub(crate) expires_at: Option<u64>,
-    /// The subject of a certificate on the ZooKeeper port.
-    pub(crate) x509_id: Option<String>,
+    /// The subject of a certificate on the ZooKeeper port, or the reason why it is no id.
+    pub(crate) x509_id: Option<Result<String, &'static str>>,
 }
 
 impl TlsSession {
@@ -65,7 +65,7 @@ impl TlsSession {
         let chain = connection.peer_certificates().unwrap_or_default();
         let identity = tls.identify(chain)?;
         let expires_at = chain_expires_at(chain);
-        let x509_id = chain.first().filter(|_| tls.is_zookeeper()).and_then(|der| x509_id(der));
+        let x509_id = chain.first().filter(|_| tls.is_zookeeper()).map(|der| x509_id(der));
         Ok(Box::new(Self { connection, identity, generation, expires_at, x509_id }))
     }
 }

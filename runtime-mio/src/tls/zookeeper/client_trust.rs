@@ -1,7 +1,7 @@
 //! Decides which certificates the listener accepts, and what they prove to the node.
 
 use super::refusal::check_supported;
-use crate::tls::trust::{Issuers, Trust, Verdict};
+use crate::tls::trust::{Issuers, Trust, Verdict, describe_refusal, refuse_certificate};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -25,6 +25,8 @@ const MAX_ISSUER_HINT_BYTES: usize = 16 << 10;
 #[derive(Debug)]
 pub(super) struct OwnTrust {
     issuers: Option<Issuers>,
+    /// The same CAs as in `issuers`, which ignores their dates.
+    cas: Vec<(CertificateDer<'static>, CertificateInfo)>,
     /// Each of these stands for itself. Only those that are CAs can also issue others.
     listed: HashMap<CertificateDer<'static>, CertificateInfo>,
     /// Java chooses among the keys of its key store by these names.
@@ -53,6 +55,7 @@ impl OwnTrust {
         }
         Ok(Self {
             issuers: Issuers::new(roots),
+            cas: certificates.iter().filter(|(_, info)| info.is_ca).cloned().collect(),
             listed: certificates.into_iter().collect(),
             issuer_hints: hints.into_iter().map(Into::into).collect(),
         })
@@ -62,9 +65,37 @@ impl OwnTrust {
         let holder = chain.first().ok_or(Error::NoCertificatesPresented)?;
         match (self.listed.get(holder), &self.issuers) {
             (Some(info), _) => check_validity(info, now),
-            (None, Some(issuers)) => issuers.verify(chain, now),
+            (None, Some(issuers)) => {
+                issuers.verify(chain, now)?;
+                self.check_ca_validity(chain, now)
+            }
             (None, None) => Err(CertificateError::UnknownIssuer.into()),
         }
+    }
+
+    /// Otherwise, the holder of an expired CA could still issue certificates to itself.
+    fn check_ca_validity(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
+        if self.valid_cas(now).count() == self.cas.len() {
+            return Ok(());
+        }
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(self.valid_cas(now).cloned());
+        if Issuers::new(roots).is_some_and(|issuers| issuers.verify(chain, now).is_ok()) {
+            return Ok(());
+        }
+        let reason = "the CA of its certificate has expired, or is not valid yet; renew the CA in \
+                      ZooKeeper.Tls.Ca";
+        Err(refuse_certificate(reason.to_owned()))
+    }
+
+    /// True if a CA has expired or become valid between the two times.
+    pub(super) fn have_valid_cas_changed(&self, before: UnixTime, now: UnixTime) -> bool {
+        !self.valid_cas(before).eq(self.valid_cas(now))
+    }
+
+    fn valid_cas(&self, time: UnixTime) -> impl Iterator<Item = &CertificateDer<'static>> {
+        let valid = self.cas.iter().filter(move |(_, info)| check_validity(info, time).is_ok());
+        valid.map(|(der, _)| der)
     }
 }
 
@@ -99,7 +130,18 @@ impl ClientTrust {
         };
         let Some(own) = &self.own else { return identify_for_node() };
         own.verify(chain, now)?;
-        Ok(identify_for_node().unwrap_or(VerifiedIdentity::CertificateNames(Vec::new())))
+        identify_for_node().or_else(|error| {
+            // A client must not lose its user, and gain `ZooKeeper.User`, by omitting a part of
+            // its chain.
+            if self.node.as_ref().is_some_and(|node| node.names_user_or_node(chain)) {
+                return Err(refuse_certificate(format!(
+                    "its certificate names a user or a node of this ensemble, so the node's Tls \
+                     must accept it too: {}",
+                    describe_refusal(&error)
+                )));
+            }
+            Ok(VerifiedIdentity::CertificateNames(Vec::new()))
+        })
     }
 }
 
@@ -149,5 +191,40 @@ impl ClientCertVerifier for ClientVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::{
+        BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd,
+    };
+
+    fn start_of(year: i32) -> UnixTime {
+        let seconds = date_time_ymd(year, 1, 1).unix_timestamp().try_into().unwrap();
+        UnixTime::since_unix_epoch(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn ca_issues_only_between_its_dates() {
+        let [ca_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let mut ca = CertificateParams::default();
+        ca.distinguished_name.push(DnType::CommonName, "ca");
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let original_and_renewed = [(2010, 2020), (2030, 2040)].map(|(start, end)| {
+            (ca.not_before, ca.not_after) = (date_time_ymd(start, 1, 1), date_time_ymd(end, 1, 1));
+            let der = CertificateDer::from(ca.self_signed(&ca_key).unwrap());
+            let info = CertificateInfo::parse(&der).unwrap();
+            (der, info)
+        });
+        let trust = OwnTrust::new(original_and_renewed.into()).unwrap();
+        let holder = CertificateParams::default().signed_by(&key, &Issuer::new(ca, ca_key));
+        let chain = [holder.unwrap().into()];
+        let accepted =
+            [2005, 2015, 2025, 2035, 2045].map(|year| trust.verify(&chain, start_of(year)).is_ok());
+        assert_eq!(accepted, [false, true, false, true, false]);
+        assert!(!trust.have_valid_cas_changed(start_of(2015), start_of(2016)));
+        assert!(trust.have_valid_cas_changed(start_of(2015), start_of(2025)));
     }
 }

@@ -54,6 +54,7 @@ impl ZooKeeperTls {
         let [mut failure, mut expiry]: [Reminder; 2] = Default::default();
         expiry.update(self.certificate().expiry_warning());
         let weak = Arc::downgrade(&self.0);
+        let mut checked_at = UnixTime::now();
         let run = move || {
             while let Some(interval) = weak.upgrade().map(|it| it.reload_interval()) {
                 thread::sleep(interval);
@@ -66,11 +67,23 @@ impl ZooKeeperTls {
                     format!("cannot reload TLS, so the previous files stay in use: {problem}")
                 }));
                 expiry.update(tls.certificate().expiry_warning());
+                checked_at = tls.check_ca_dates(checked_at);
                 tls.0.check_count.fetch_add(1, Ordering::AcqRel);
                 notify();
             }
         };
         thread::Builder::new().name("zookeeper tls".to_owned()).spawn(run).map(drop)
+    }
+
+    /// Has the open connections verified again if a CA has expired. Returns the time of this check.
+    fn check_ca_dates(&self, previous_check_at: UnixTime) -> UnixTime {
+        let now = UnixTime::now();
+        if let Some(trust) = &self.credentials().own_trust
+            && trust.have_valid_cas_changed(previous_check_at, now)
+        {
+            self.0.generation.fetch_add(1, Ordering::AcqRel);
+        }
+        now
     }
 
     fn load_if_changed(&self) -> Result<(), TlsError> {
@@ -98,7 +111,7 @@ impl ZooKeeperTls {
         self.0.config.client_auth
     }
 
-    /// Changes with the files of the listener, and with those of the node.
+    /// Changes with the files of the listener and of the node, and when a CA of the listener expires.
     pub(crate) fn generation(&self) -> u64 {
         let node_generation = self.0.node.as_ref().map_or(0, NodeTls::generation);
         self.0.generation.load(Ordering::Acquire) + node_generation

@@ -28,23 +28,31 @@ const STRING_TAGS: [Tag; 6] = [
 const ESCAPED_CHARACTERS: &str = ",=+<>#;\"\\";
 const ESCAPED_AT_THE_ENDS: [char; 2] = [' ', '\r'];
 
-/// `None` if the certificate is damaged.
-pub(crate) fn x509_id(certificate: &[u8]) -> Option<String> {
-    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+const DAMAGED_SUBJECT: &str = "the subject of its certificate is damaged; issue it again";
+const EMPTY_SUBJECT: &str = "the subject of its certificate is empty; issue it again with a CN";
+const AMBIGUOUS_SUBJECT: &str = "the subject of its certificate has characters that are neither \
+    ASCII nor in UTF-8; issue it again with UTF8String";
+
+/// The error says why there is no id. Unlike in Java, unrelated certificates never share one.
+pub(crate) fn x509_id(certificate: &[u8]) -> Result<String, &'static str> {
+    let (_, parsed) = parse_x509_certificate(certificate).map_err(|_| DAMAGED_SUBJECT)?;
     format_name(parsed.subject())
 }
 
-fn format_name(name: &X509Name<'_>) -> Option<String> {
+fn format_name(name: &X509Name<'_>) -> Result<String, &'static str> {
     let mut components = Vec::new();
     for component in name.iter_rdn() {
-        let attributes: Option<Vec<_>> = component.iter().map(format_attribute).collect();
+        let attributes: Result<Vec<_>, _> = component.iter().map(format_attribute).collect();
         components.push(attributes?.join("+"));
     }
+    if components.is_empty() {
+        return Err(EMPTY_SUBJECT);
+    }
     components.reverse();
-    Some(components.join(","))
+    Ok(components.join(","))
 }
 
-fn format_attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+fn format_attribute(attribute: &AttributeTypeAndValue<'_>) -> Result<String, &'static str> {
     let oid = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     let value = attribute.attr_value();
@@ -54,10 +62,18 @@ fn format_attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     if let Some(keyword) = keyword
         && is_string
     {
-        return Some(format!("{keyword}={}", escape(&String::from_utf8_lossy(value.data))));
+        let text = decode(value.tag(), value.data).ok_or(AMBIGUOUS_SUBJECT)?;
+        return Ok(format!("{keyword}={}", escape(text)));
     }
-    let hex: Vec<_> = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
-    Some(format!("{}=#{}", keyword.unwrap_or(&oid), hex.concat()))
+    let der = value.to_der_vec().map_err(|_| DAMAGED_SUBJECT)?;
+    let hex: Vec<_> = der.iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(format!("{}=#{}", keyword.unwrap_or(&oid), hex.concat()))
+}
+
+/// `None` if Java would replace characters, or read one character of UTF-16 as two others.
+fn decode(tag: Tag, bytes: &[u8]) -> Option<&str> {
+    let is_misread = tag == Tag::BmpString && bytes.iter().step_by(2).any(|high| *high != 0);
+    str::from_utf8(bytes).ok().filter(|_| !is_misread)
 }
 
 fn escape(text: &str) -> String {
@@ -95,14 +111,14 @@ mod tests {
         [&[tag, u8::try_from(content.len()).unwrap()], content].concat()
     }
 
-    fn format(components: &[&[Attribute<'_>]]) -> String {
+    fn format(components: &[&[Attribute<'_>]]) -> Result<String, &'static str> {
         let attribute = |(oid, tag, value): &Attribute<'_>| {
             encode(0x30, &[encode(6, oid), encode(*tag, value)].concat())
         };
         let component =
             |it: &&[Attribute<'_>]| encode(0x31, &Vec::from_iter(it.iter().flat_map(attribute)));
         let der = encode(0x30, &Vec::from_iter(components.iter().flat_map(component)));
-        format_name(&X509Name::from_der(&der).unwrap().1).unwrap()
+        format_name(&X509Name::from_der(&der).unwrap().1)
     }
 
     #[test]
@@ -110,8 +126,7 @@ mod tests {
         let [country, locality, state, street, serial] = [6, 7, 8, 9, 5].map(|it| [0x55, 4, it]);
         let [domain, user] = [25, 1].map(|it| [9, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 100, 1, it]);
         let email = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
-        let cases: [(&[&[Attribute<'_>]], &str); 6] = [
-            (&[], ""),
+        let cases: [(&[&[Attribute<'_>]], &str); 5] = [
             (
                 &[
                     &[(&country, 19, b"DE")],
@@ -140,29 +155,38 @@ mod tests {
             ),
         ];
         for (components, expected) in cases {
-            assert_eq!(format(components), expected);
+            assert_eq!(format(components).unwrap(), expected);
         }
     }
 
     #[test]
     fn values_are_escaped_or_encoded_by_their_type() {
-        let cases: [(u8, &[u8], &str); 13] = [
+        let cases: [(u8, &[u8], &str); 12] = [
             (UTF8, br#"a,b=c+d<e>f#g;h"i\j"#, r#"a\,b\=c\+d\<e\>f\#g\;h\"i\\j"#),
             (UTF8, b"  a b \r", "\\ \\ a b\\ \\\r"),
             (UTF8, b"  ", r"\ \ "),
             (UTF8, b"a\0\n/@*", "a\\00\n/@*"),
             (UTF8, "M\u{fc}ller".as_bytes(), "M\u{fc}ller"),
             (UTF8, b"", ""),
-            (20, b"M\xfcller", "M\u{fffd}ller"),
             (20, "\u{fc}".as_bytes(), "\u{fc}"),
-            (30, b"\0a\0\xfc", "\\00a\\00\u{fffd}"),
+            (30, b"\0a\0b", "\\00a\\00b"),
             (27, b"a", "a"),
             (28, b"\0\0\0a", "#1c0400000061"),
             (18, b"42", "#12023432"),
             (26, b"a", "#1a0161"),
         ];
         for (tag, value, expected) in cases {
-            assert_eq!(format(&[&[(CN, tag, value)]]), format!("CN={expected}"));
+            assert_eq!(format(&[&[(CN, tag, value)]]), Ok(format!("CN={expected}")));
+        }
+    }
+
+    #[test]
+    fn subject_that_java_confuses_with_others_has_no_id() {
+        assert_eq!(format(&[]), Err(EMPTY_SUBJECT));
+        for (tag, value) in
+            [(20, &b"M\xfcller"[..]), (UTF8, b"\xff"), (30, b"\0a\0\xfc"), (30, b"solr")]
+        {
+            assert_eq!(format(&[&[(CN, tag, value)]]), Err(AMBIGUOUS_SUBJECT));
         }
     }
 }

@@ -74,7 +74,11 @@ fn listed_certificates_count_until_a_reload_removes_them() {
     let mut expired = params("expired", &[]);
     expired.not_after = rcgen::date_time_ymd(2000, 1, 1);
     let expired = SelfSigned::new(expired);
-    let trusted = [&ca, &keytool, &expired].map(|it| it.store.cert.as_str()).concat();
+    let mut expired_ca = params("expired CA", &[]);
+    expired_ca.not_after = rcgen::date_time_ymd(2000, 1, 1);
+    expired_ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let expired_ca = SelfSigned::new(expired_ca);
+    let trusted = [&ca, &keytool, &expired, &expired_ca].map(|it| it.store.cert.as_str()).concat();
     let (node, dialer) = start_node(&ca, &trusted, "need");
     for version in [&TLS12, &TLS13] {
         let dialer = Dialer { version, ..dialer.clone() };
@@ -88,6 +92,7 @@ fn listed_certificates_count_until_a_reload_removes_them() {
     for reason in ["has sent no certificate", "certificate expired on", "not from a trusted CA"] {
         node.wait_for_log(&["audit: refused", reason]);
     }
+    dialer.expect_alert(Some(&expired_ca.issue("late", &[])));
     dialer.expect_alert(Some(&version_1_certificate()));
     node.wait_for_log(&["not X.509 version 3", "-extfile"]);
 
@@ -106,6 +111,19 @@ fn listed_certificates_count_until_a_reload_removes_them() {
     let dialer = Dialer::new(dialer.addr, &new_ca.store.cert);
     wait_until("the new certificate is in use", || dialer.connect(Some(&ca.store)).is_some());
     kept.call(&Request::Ping);
+}
+
+#[test]
+fn empty_subject_is_no_id() {
+    let mut nameless = params("", &["app.example"]);
+    nameless.distinguished_name = rcgen::DistinguishedName::new();
+    let store = SelfSigned::new(nameless).store;
+    let (node, dialer) = start_node(&SelfSigned::ca("ca"), &store.cert, "need");
+    let acl = vec![AclItem::new(Permissions::ALL, "auth", "")];
+    let create = Create { acl, ..Create::new("/a", None, CreateFlags::Persistent) };
+    let response = dialer.connect(Some(&store)).unwrap().call(&Request::Create(create));
+    assert_eq!(response, Response::Error(ZkError::InvalidAcl as i32));
+    node.wait_for_log(&["gets no x509 id", "is empty"]);
 }
 
 /// Its signature is wrong as well, but the version is checked first.

@@ -2,6 +2,7 @@
 
 use super::pki::{Dialer, KeyStore, SelfSigned};
 use super::{ADMIN_PORT, MESSAGE_PORT, PLAIN_PORT, REQUEST_PORT, TLS_PORT, TestNode};
+use crate::cli_support::wait_until;
 use crate::security::{SecureEnsemble, expect_failure, expect_success};
 use crate::zookeeper_client::{create_request, set_request};
 use rustls::version::TLS12;
@@ -90,14 +91,16 @@ impl SecureNode {
 fn certificate_names_a_user_only_if_the_node_trusts_it() {
     let mut secure = SecureNode::new();
     secure.start(&json!({"Tls": {"Ca": "all.crt", "ClientAuth": "want"}}));
-    let impostors = secure.impostors();
-    let mut without_user = secure.dialer.connect(Some(&impostors[1])).unwrap();
+    let [with_reserved_names @ .., false_bob] = secure.impostors();
+    for store in &with_reserved_names {
+        secure.dialer.expect_alert(Some(store));
+    }
+    secure.node.wait_for_log(&["audit: refused", "names a user or a node of this ensemble"]);
+    let mut without_user = secure.dialer.connect(Some(&false_bob)).unwrap();
     assert!(secure.dialer.connect(None).is_none(), "require needs a certificate or a user");
     secure.add_users();
     without_user.expect_close();
-    for store in &impostors {
-        assert!(secure.dialer.connect(Some(store)).is_none());
-    }
+    assert!(secure.dialer.connect(Some(&false_bob)).is_none());
     let ann = secure.user("ann");
     let bob = secure.client_ca.issue("x", &["bob.example"]);
     assert_eq!(secure.writable_keys(Some(&ann)), ["/ann"]);
@@ -116,9 +119,19 @@ fn certificate_names_a_user_only_if_the_node_trusts_it() {
         expect_success(secure.node.check()).contains("no certificate to act as the user guest")
     );
     let node = secure.authority.issue_node(&[], Validity::node()).unwrap().into();
-    for store in impostors.iter().chain([&node, &bob]).map(Some).chain([None]) {
+    for store in [Some(&false_bob), Some(&node), Some(&bob), None] {
         assert_eq!(secure.writable_keys(store), ["/guest"]);
     }
+    for store in &with_reserved_names {
+        secure.dialer.expect_alert(Some(store));
+    }
+    let carl = secure.client_ca.issue("x", &["carl.example"]);
+    secure.succeed("user add carl --no-token");
+    secure.succeed("user certificate-names carl carl.example");
+    secure.node.write("clients.crt", &secure.client_ca.store.cert);
+    wait_until("the node trusts carl", || secure.writable_keys(Some(&carl)).is_empty());
+    secure.succeed("user delete carl");
+    assert_eq!(secure.writable_keys(Some(&carl)), ["/guest"], "as the manual warns");
     assert!(secure.dialer.connect(Some(&secure.user("unknown"))).is_none());
     assert_eq!(secure.writable_keys(Some(&secure.user("admin"))), ["/ann", "/bob", "/guest"]);
     expect_acls_to_bind(&secure, &secure.user("admin"));

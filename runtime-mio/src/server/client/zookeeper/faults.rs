@@ -33,6 +33,11 @@ pub(crate) fn report_auth_failure(cx: &mut Context, client: SocketAddr, failure:
     cx.telemetry.log_and_count(Counter::ZooKeeperAuthFailed, Level::Warn, cx.now, &text);
 }
 
+pub(crate) fn report_missing_x509_id(cx: &mut Context, client: SocketAddr, reason: &str) {
+    let text = format!("audit: the ZooKeeper client {client} gets no x509 id: {reason}");
+    cx.telemetry.log_warning(Counter::ZooKeeperAccepted, cx.now, &text);
+}
+
 pub(crate) fn report_oversized_reply(cx: &mut Context, client: SocketAddr) {
     let text = format!(
         "the ZooKeeper client {client} got a marshalling error, because its reply would exceed a \

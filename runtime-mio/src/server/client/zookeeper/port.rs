@@ -1,7 +1,7 @@
 //! The settings of an open ZooKeeper port, and its reminder of the feature level.
 
 use super::host::Host;
-use super::sasl_reload::SharedCodecConfig;
+use super::sasl_reload::spawn_reloader;
 use crate::config::{ServerConfig, ZooKeeperConfig};
 use crate::metrics::Counter;
 use crate::server::context::Context;
@@ -18,7 +18,7 @@ const LEVEL_REMINDER_INTERVAL: Micros = Micros::millis(60_000);
 
 /// What the connections of the port share.
 pub(crate) struct ZooKeeperPort {
-    pub(crate) codec_config: Arc<SharedCodecConfig>,
+    pub(crate) codec_config: Arc<CodecConfig>,
     pub(super) whitelist: Whitelist,
     pub(super) settings: Settings,
     pub(super) host: Host,
@@ -62,8 +62,12 @@ impl ZooKeeperPort {
             init_millis: timeouts.init.get() / 1000,
             sync_millis: timeouts.sync.get() / 1000,
         };
+        let codec_config = Arc::new(codec_config);
+        if let Some(file) = &config.sasl_users_file {
+            spawn_reloader(&codec_config, file.clone())?;
+        }
         Ok(Self {
-            codec_config: SharedCodecConfig::start(codec_config, config.sasl_users_file.clone())?,
+            codec_config,
             whitelist: config.words.clone(),
             settings,
             host: Host::inspect(),
