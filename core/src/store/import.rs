@@ -131,6 +131,8 @@ pub struct TreeBuilder {
     /// Their stats count no children yet.
     nodes: Vec<(Key, Node)>,
     sessions: BTreeMap<SessionId, (Secret, u64)>,
+    /// Spares encoding a shared list for each of its nodes. The clone keeps the address in use.
+    acl_results_by_address: BTreeMap<usize, (Acl, Result<u32, ImportError>)>,
     acl_ids_by_encoding: BTreeMap<Vec<u8>, u32>,
     acl_ids: BTreeSet<u32>,
     last_zxid: Revision,
@@ -146,6 +148,7 @@ impl TreeBuilder {
             store: Store::empty(),
             nodes: Vec::new(),
             sessions: BTreeMap::new(),
+            acl_results_by_address: BTreeMap::new(),
             acl_ids_by_encoding: BTreeMap::new(),
             acl_ids: BTreeSet::new(),
             last_zxid: to_revision(last_zxid)?,
@@ -172,7 +175,8 @@ impl TreeBuilder {
     }
 
     /// Adds a node. `data` is `None` if it is null. The root must be added too, unless the tree has
-    /// no other nodes. It is always persistent, and has the czxid 0.
+    /// no other nodes. It is always persistent, and has the czxid 0. Nodes with equal ACLs should
+    /// get clones of one list, which is then encoded only once.
     pub fn add_node(
         &mut self,
         path: &str,
@@ -239,9 +243,17 @@ impl TreeBuilder {
 
     /// Returns the id of an ACL, and stores the ACL if it is new.
     fn intern_acl(&mut self, acl: &Acl) -> Result<u32, ImportError> {
-        if acl.entries().is_none() {
-            return Ok(OPEN_ACL_ID);
+        let Some(entries) = acl.entries() else { return Ok(OPEN_ACL_ID) };
+        let address = entries.as_ptr().addr();
+        if let Some((_, result)) = self.acl_results_by_address.get(&address) {
+            return result.clone();
         }
+        let result = self.intern_acl_by_encoding(acl);
+        self.acl_results_by_address.insert(address, (acl.clone(), result.clone()));
+        result
+    }
+
+    fn intern_acl_by_encoding(&mut self, acl: &Acl) -> Result<u32, ImportError> {
         let bytes = encode_acl(acl);
         if let Some(id) = self.acl_ids_by_encoding.get(&bytes) {
             return Ok(*id);
@@ -348,4 +360,31 @@ fn count_children(nodes: &[(Key, Node)]) -> Result<Vec<u64>, ImportError> {
         ancestors.push((key, index));
     }
     Ok(counts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{AclEntry, Permissions, ZkId};
+
+    fn acl(id: &str) -> Acl {
+        let id = ZkId::imported("sasl", id);
+        Acl::new(alloc::vec![AclEntry { permissions: Permissions::ALL, id }])
+    }
+
+    #[test]
+    fn a_shared_acl_is_encoded_once_even_if_it_is_refused() {
+        let mut builder = TreeBuilder::new(1, WallTime::default()).unwrap();
+        // Each of these lists is dropped before the next one is allocated.
+        let [a, b, second_a] = ["a", "b", "a"].map(|id| builder.intern_acl(&acl(id)).unwrap());
+        assert!(a == second_a && a != b);
+
+        let [small, huge] = [1, MAX_VALUE_BYTES].map(|bytes| acl(&"c".repeat(bytes)));
+        let results = [&small, &huge].map(|acl| builder.intern_acl(acl));
+        assert!(matches!(results, [Ok(_), Err(ImportError::AclTooLarge(_))]));
+        // Another encoding would now get another id.
+        builder.acl_ids_by_encoding.clear();
+        assert_eq!([small, huge].map(|acl| builder.intern_acl(&acl)), results);
+        assert_eq!(builder.acl_results_by_address.len(), 5);
+    }
 }

@@ -56,36 +56,52 @@ impl Caveat {
     }
 }
 
-/// The nodes that have a [`Caveat`].
-struct AffectedNodes {
-    count: usize,
+/// An ACL that nodes share.
+struct SharedList {
+    /// Keeps the address in use.
+    _raw: RawAcl,
+    acl: Acl,
+    caveats: BTreeSet<Caveat>,
+    node_count: usize,
     first_path: String,
 }
 
-/// Converts each distinct ACL once.
+/// Converts each shared ACL once. The work for a further node does not depend on the ACL's size.
 #[derive(Default)]
 pub(super) struct AclConverter {
-    converted: HashMap<RawAcl, (Acl, BTreeSet<Caveat>)>,
-    affected: BTreeMap<Caveat, AffectedNodes>,
+    lists: Vec<SharedList>,
+    indexes_by_address: HashMap<usize, usize>,
 }
 
 impl AclConverter {
     /// Converts the ACL of the node at `path`. The result never grants more than the original.
     pub(super) fn convert(&mut self, path: &str, raw: RawAcl) -> &Acl {
-        let (acl, caveats) = self.converted.entry(raw).or_insert_with_key(convert_list);
-        for caveat in caveats.iter() {
-            let is_surplus = matches!(caveat, Caveat::Unsupported(_))
-                && self.affected.len() >= MAX_NAMED_SCHEMES
-                && !self.affected.contains_key(caveat);
-            let caveat = if is_surplus { Caveat::Unsupported(None) } else { caveat.clone() };
-            let first = || AffectedNodes { count: 0, first_path: excerpt(path) };
-            self.affected.entry(caveat).or_insert_with(first).count += 1;
-        }
-        acl
+        let index = *self.indexes_by_address.entry(raw.as_ptr().addr()).or_insert_with(|| {
+            let (acl, caveats) = convert_list(&raw);
+            let first_path = excerpt(path);
+            self.lists.push(SharedList { _raw: raw, acl, caveats, node_count: 0, first_path });
+            self.lists.len() - 1
+        });
+        let list = &mut self.lists[index];
+        list.node_count += 1;
+        &list.acl
     }
 
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.affected.iter().map(|(caveat, AffectedNodes { count, first_path })| {
+        let mut affected: BTreeMap<&Caveat, (usize, &str)> = BTreeMap::new();
+        for list in &self.lists {
+            let mut counted = BTreeSet::new();
+            for caveat in &list.caveats {
+                let is_surplus = matches!(caveat, Caveat::Unsupported(_))
+                    && affected.len() >= MAX_NAMED_SCHEMES
+                    && !affected.contains_key(caveat);
+                let caveat = if is_surplus { &Caveat::Unsupported(None) } else { caveat };
+                if counted.insert(caveat) {
+                    affected.entry(caveat).or_insert((0, &list.first_path)).0 += list.node_count;
+                }
+            }
+        }
+        affected.into_iter().map(|(caveat, (count, first_path))| {
             let nodes = pluralize(count, "znode");
             format!("{nodes}, such as {first_path}, with {}", caveat.description())
         })
@@ -136,6 +152,19 @@ mod tests {
             assert!(text.starts_with("2 znodes, such as /a, with "), "{text}");
             assert!(text.contains(warning) && !text.contains("secret"), "{text}");
         }
+    }
+
+    #[test]
+    fn a_shared_list_is_converted_once_and_each_node_is_counted_once() {
+        let entries = (0..100).map(|number| raw_acl(&format!("scheme{number}"), "")[0].clone());
+        let raw: RawAcl = entries.collect();
+        let mut converter = AclConverter::default();
+        for path in ["/a", "/b", "/c"] {
+            converter.convert(path, raw.clone());
+        }
+        assert_eq!(converter.lists.len(), 1);
+        let is_right = |text: &String| text.starts_with("3 znodes, such as /a");
+        assert_eq!(converter.warnings().filter(is_right).count(), MAX_NAMED_SCHEMES + 1);
     }
 
     #[test]
