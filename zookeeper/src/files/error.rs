@@ -49,6 +49,8 @@ pub enum Problem {
     Io(io::Error),
     NoFiles,
     NoLogs { next_zxid: i64 },
+    NoBeginning { first_zxid: i64 },
+    IgnoredNewerFile { last_zxid: i64 },
     WrongMagic,
     UnknownVersion(i32),
     Truncated,
@@ -81,14 +83,25 @@ impl Problem {
             Self::Io(_) => "Check that the file is readable, and that ZooKeeper is stopped",
             Self::NoFiles => "Name ZooKeeper's dataDir, and its dataLogDir if it has one",
             Self::NoLogs { .. } => {
-                "Name ZooKeeper's dataLogDir too. If the server really has no log, create that \
-                 one as an empty file"
+                "Name ZooKeeper's dataLogDir too. If the server really has no log, copy its \
+                 directory, and add that log to the copy as an empty file"
+            }
+            Self::NoBeginning { .. } => {
+                "Name the dataDir with the snapshots, or use the files of another server. Only if \
+                 no file was ever removed, start ZooKeeper once on a copy, with \
+                 snapshot.trust.empty=true, so that it writes a snapshot"
+            }
+            Self::IgnoredNewerFile { .. } => {
+                "Use a copy of the directory in which the file has its original name and content, \
+                 or from which it is left out if it is not part of this server's history"
             }
             Self::UnknownVersion(_) | Self::UnknownTxnType(_) => {
                 "Only the files of ZooKeeper 3.4 to 3.9 can be read. Copy the tree from a running \
                  server instead"
             }
-            Self::ExcessiveCompression => "If you trust the file, decompress it with gunzip",
+            Self::ExcessiveCompression => {
+                "If you trust the file, gunzip it in a copy of the directory"
+            }
             Self::Gap { .. }
             | Self::SkippedSnapshotNotCovered { .. }
             | Self::SnapshotAheadOfLogs { .. }
@@ -114,6 +127,15 @@ impl fmt::Display for Problem {
             Self::NoLogs { next_zxid } => {
                 write!(f, "no transaction log such as log.{next_zxid:x} comes with this snapshot")
             }
+            Self::NoBeginning { first_zxid } => write!(
+                f,
+                "there is no usable snapshot, and the logs begin only at zxid {first_zxid:#x}"
+            ),
+            Self::IgnoredNewerFile { last_zxid } => write!(
+                f,
+                "the file was renamed or compressed, and its name has a higher zxid than \
+                 {last_zxid:#x}, where the other files end"
+            ),
             Self::WrongMagic => f.write_str("the file lacks the header that its name requires"),
             Self::UnknownVersion(version) => write!(f, "format version {version} is unknown"),
             Self::Truncated => f.write_str("the file ends too early"),

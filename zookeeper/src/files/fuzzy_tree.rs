@@ -35,6 +35,11 @@ pub(super) struct FuzzyTree {
     /// True once the zxids no longer prove that no transaction is missing. Only then are versions
     /// checked, since bugs of old releases have let them skip numbers.
     pub(super) checks_versions: bool,
+    /// The first use of a missing node while `checks_versions` is true. A later deletion repairs
+    /// the tree, but does not show whether the snapshot was ahead or the creation was lost.
+    pub(super) first_doubt: Option<Note>,
+    /// False if the replay has begun without a snapshot.
+    may_be_ahead: bool,
     ephemerals: BTreeMap<i64, ByPath<EphemeralOrigin>>,
     oversized_values: ByPath<OversizedValue>,
     unknown_acls: ByPath<Location>,
@@ -52,6 +57,8 @@ impl FuzzyTree {
             tree: DataTree::new(),
             max_value_bytes,
             checks_versions: false,
+            first_doubt: None,
+            may_be_ahead: true,
             ephemerals: BTreeMap::new(),
             oversized_values: ByPath::new(),
             unknown_acls: ByPath::new(),
@@ -63,7 +70,7 @@ impl FuzzyTree {
 
     /// The tree of a new server of release 3.4. Later releases always write a snapshot.
     pub(super) fn with_built_in_nodes(max_value_bytes: usize) -> Self {
-        let mut fuzzy = Self::new(max_value_bytes);
+        let mut fuzzy = Self { may_be_ahead: false, ..Self::new(max_value_bytes) };
         let acl = fuzzy.tree.intern_acl(&[RawAclEntry::open()]);
         for path in ["/", "/zookeeper", "/zookeeper/quota"] {
             let node = PackedNode::new(Some(&[]), acl, &PersistedStat::default());
@@ -131,6 +138,7 @@ impl FuzzyTree {
         let parent_path = parent_of(path);
         let Some(parent) = self.tree.nodes.get_mut(parent_path) else {
             note_missing(&mut self.missing_parents, parent_path, location);
+            self.note_doubt(parent_path, location);
             return Ok(());
         };
         let old_parent = parent.stat();
@@ -171,7 +179,10 @@ impl FuzzyTree {
         }
         self.missing_nodes.remove(path);
         self.missing_parents.remove(path);
-        let Some(node) = self.tree.nodes.remove(path) else { return };
+        let Some(node) = self.tree.nodes.remove(path) else {
+            self.note_doubt(path, location);
+            return;
+        };
         self.oversized_values.remove(path);
         self.forget(path, &node);
         if self.first_descendant(path).is_some() {
@@ -189,6 +200,7 @@ impl FuzzyTree {
     ) -> Result<(), Problem> {
         let Some(node) = self.tree.nodes.get(path) else {
             note_missing(&mut self.missing_nodes, path, location);
+            self.note_doubt(path, location);
             return Ok(());
         };
         let old = node.stat();
@@ -209,6 +221,7 @@ impl FuzzyTree {
         let acl = self.tree.intern_acl(acl);
         let Some(node) = self.tree.nodes.get_mut(path) else {
             note_missing(&mut self.missing_nodes, path, location);
+            self.note_doubt(path, location);
             return Ok(());
         };
         let old = node.stat();
@@ -220,7 +233,7 @@ impl FuzzyTree {
 
     fn close_session(&mut self, header: TxnHeader, paths: Option<&[&str]>, location: &Location) {
         self.tree.sessions.remove(&header.session);
-        if paths.is_none() {
+        if paths.is_none() && self.may_be_ahead {
             // Any of them may have belonged to this session.
             self.missing_nodes.clear();
         }
@@ -229,6 +242,14 @@ impl FuzzyTree {
         }
         for path in self.ephemerals.remove(&header.session).unwrap_or_default().keys() {
             self.delete(path, header.zxid, location);
+        }
+    }
+
+    fn note_doubt(&mut self, path: &str, location: &Location) {
+        if self.checks_versions && self.first_doubt.is_none() && !path.starts_with(INTERNAL_PREFIX)
+        {
+            let (path, location) = (path.into(), location.clone());
+            self.first_doubt = Some(Note::ChangeOfMissingNode { path, location });
         }
     }
 

@@ -25,7 +25,7 @@ pub use error::{FileError, Location, OversizedValue, Problem};
 pub use input::FileOpener;
 use log::{LogItem, LogReader};
 use names::Directory;
-pub use names::{is_log, is_snapshot};
+pub use names::{has_log_prefix, has_snapshot_prefix, is_log, is_snapshot};
 use replay::Replay;
 pub use report::{LoadReport, Note, Progress};
 
@@ -56,6 +56,7 @@ pub fn load(
     let skipped = &directory.snapshots[directory.snapshots.len() - damages.len()..];
     match replay.run(opener, &directory.logs, skipped, progress) {
         Ok((tree, mut report)) => {
+            directory.check_lookalikes(tree.last_zxid())?;
             let ignored = directory.lookalikes.iter().map(|it| Note::IgnoredFile((*it).into()));
             report.notes.splice(..0, ignored.chain(damages.into_iter().map(Note::SkippedSnapshot)));
             Ok((tree, report))
@@ -78,7 +79,9 @@ pub fn last_zxid(names: &[String], opener: &dyn FileOpener) -> Result<i64, FileE
             break;
         }
     }
-    Ok(logged_zxid.max(directory.snapshots.last().map(|file| file.zxid)).unwrap_or(0))
+    let last_zxid = logged_zxid.max(directory.snapshots.last().map(|file| file.zxid)).unwrap_or(0);
+    directory.check_lookalikes(last_zxid)?;
+    Ok(last_zxid)
 }
 
 fn list_files(names: &[String]) -> Result<Directory<'_>, FileError> {
@@ -88,6 +91,7 @@ fn list_files(names: &[String]) -> Result<Directory<'_>, FileError> {
     }
     // Most likely, the logs are in a separate directory.
     let snapshot = directory.snapshots.last().ok_or(Problem::NoFiles)?;
+    directory.check_lookalikes(snapshot.zxid)?;
     let next_zxid = snapshot.zxid.saturating_add(1);
     Err(Location::start_of(snapshot.name).error(Problem::NoLogs { next_zxid }))
 }

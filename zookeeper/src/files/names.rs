@@ -1,5 +1,7 @@
 //! The names of snapshots and logs.
 
+use super::error::{FileError, Location, Problem};
+
 /// How a file is compressed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Compression {
@@ -38,13 +40,23 @@ impl<'a> Directory<'a> {
                 directory.snapshots.push(snapshot);
             } else if let Some(log) = parse_log(name) {
                 directory.logs.push(log);
-            } else if ["snapshot.", "log."].iter().any(|it| base_name(name).starts_with(it)) {
+            } else if has_snapshot_prefix(name) || has_log_prefix(name) {
                 directory.lookalikes.push(name);
             }
         }
         directory.snapshots.sort_by_key(|file| file.zxid);
         directory.logs.sort_by_key(|file| file.zxid);
         directory
+    }
+
+    /// Fails if the name of a lookalike shows that the server has come further than `last_zxid`.
+    pub(super) fn check_lookalikes(&self, last_zxid: i64) -> Result<(), FileError> {
+        match self.lookalikes.iter().find(|name| lookalike_zxid(name) > Some(last_zxid)) {
+            Some(name) => {
+                Err(Location::start_of(name).error(Problem::IgnoredNewerFile { last_zxid }))
+            }
+            None => Ok(()),
+        }
     }
 }
 
@@ -56,6 +68,20 @@ pub fn is_snapshot(name: &str) -> bool {
 /// True if the last component of the path `name` is the name of a transaction log.
 pub fn is_log(name: &str) -> bool {
     parse_log(name).is_some()
+}
+
+/// Like [`is_snapshot`], but also true for a renamed or compressed snapshot.
+pub fn has_snapshot_prefix(name: &str) -> bool {
+    base_name(name).starts_with("snapshot.")
+}
+
+/// Like [`is_log`], but also true for a renamed or compressed log.
+pub fn has_log_prefix(name: &str) -> bool {
+    base_name(name).starts_with("log.")
+}
+
+fn lookalike_zxid(name: &str) -> Option<i64> {
+    parse_zxid(base_name(name).split(|it: char| !it.is_ascii_alphanumeric()).nth(1)?)
 }
 
 fn parse_snapshot(name: &str) -> Option<DataFile<'_>> {

@@ -12,7 +12,7 @@ use super::report::{LoadReport, Note, PROGRESS_INTERVAL_RECORDS, Progress};
 use super::snapshot::Snapshot;
 use super::tree_digest::matches_digest;
 use super::txn::{RawTxn, Txn};
-use super::zxid::{epoch, is_epoch_start, is_successor};
+use super::zxid::{epoch, is_epoch_start, is_first, is_successor};
 use crate::data_tree::DataTree;
 use std::mem;
 
@@ -177,6 +177,9 @@ impl<'a> Replay<'a> {
         if !is_successor(previous, next) {
             return Err(Problem::Gap { previous, next });
         }
+        if self.report.snapshot.is_none() && previous == 0 && !is_first(next) {
+            return Err(Problem::NoBeginning { first_zxid: next });
+        }
         Ok(())
     }
 
@@ -223,6 +226,7 @@ impl<'a> Replay<'a> {
             self.doubts.push(Note::SnapshotDetachedFromLogs { zxid: self.snapshot_zxid });
         }
         self.report.is_digest_verified = self.has_expected_digest();
+        self.doubts.extend(self.tree.first_doubt.take());
         let mut tree = self.tree.finish(&mut self.report.notes)?;
         tree.set_last_zxid(self.last_zxid);
         if !self.report.is_digest_verified {

@@ -43,6 +43,7 @@ pub enum Note {
     TornRecord(Location),
     SnapshotDetachedFromLogs { zxid: i64 },
     EpochsWithoutTxns { previous: i64, next: i64 },
+    ChangeOfMissingNode { path: String, location: Location },
     DigestMismatch(Location),
     OldTtlEncoding { nodes: usize },
 }
@@ -71,6 +72,11 @@ impl fmt::Display for Note {
                 f,
                 "zxid {next:#x} follows {previous:#x}. Either the epochs between them had no \
                  transactions, or a log is missing"
+            ),
+            Self::ChangeOfMissingNode { path, location } => write!(
+                f,
+                "{location}: the transaction needs the missing node {path:?}. Either the leader \
+                 changed while the snapshot was written, or a log is missing"
             ),
             Self::DigestMismatch(location) => write!(
                 f,

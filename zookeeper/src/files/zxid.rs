@@ -9,6 +9,11 @@ pub(super) const fn is_epoch_start(zxid: i64) -> bool {
     counter(zxid) == 0
 }
 
+/// True for the zxid of the first transaction of a new standalone server or ensemble.
+pub(super) const fn is_first(zxid: i64) -> bool {
+    epoch(zxid) <= 1 && counter(zxid) == 1
+}
+
 /// True if `next` can directly follow `previous`.
 pub(super) fn is_successor(previous: i64, next: i64) -> bool {
     previous.checked_add(1) == Some(next) || (epoch(next) > epoch(previous) && counter(next) == 1)

@@ -6,8 +6,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use zabkeeper_zookeeper::data_tree::Owner;
-use zabkeeper_zookeeper::files::is_log;
 use zabkeeper_zookeeper::files::writer::{MemoryFiles, TxnHeader};
+use zabkeeper_zookeeper::files::{Note, is_log};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Boundary {
@@ -102,7 +102,10 @@ proptest! {
             }
         }
         prop_assert_eq!(content, expected);
-        prop_assert!(report.notes.is_empty(), "{:?}", report.notes);
+        let mut concurrent = steps.iter().skip(start.index(states.len())).take(delays.iter().sum());
+        let spans_epochs = concurrent.any(|step| step.boundary == Boundary::NewEpoch);
+        let is_expected = |note| spans_epochs && matches!(note, &Note::ChangeOfMissingNode { .. });
+        prop_assert!(report.notes.iter().all(is_expected), "{:?}", report.notes);
     }
 
     #[test]

@@ -23,14 +23,14 @@ fn files_are_ordered_by_number_and_old_logs_are_not_read() {
         ("logs/log.1", b"damaged".to_vec()),
         ("logs/log.f", idle_log(0xf..=0x11)),
         ("logs/log.12", idle_log([0x12])),
-        ("logs/log.13.gz", Vec::new()),
+        ("logs/log.12.gz", Vec::new()),
     ]);
     let (_, report) = try_load(&files).unwrap();
     assert_eq!(report.snapshot.as_deref(), Some("data/snapshot.10"));
     assert_eq!(report.logs, ["logs/log.f", "logs/log.12"]);
     assert_eq!(report.transactions, 2);
     assert_last_zxid(&files, 0x12);
-    assert_notes(&files, &["ignored logs/log.13.gz"]);
+    assert_notes(&files, &["ignored logs/log.12.gz"]);
 }
 
 #[test]
@@ -187,4 +187,61 @@ fn digests_reveal_the_loss_of_the_end_of_an_epoch() {
     assert_notes(&history(1, 1), &["zxid 0x300000001 follows 0x1", "the tree differs"]);
     assert_notes(&with_log(idle_log([1, zxid(2, 1)])), &["zxid 0x200000001 follows 0x1"]);
     assert_notes(&with_log(idle_log([1, zxid(1, 1)])), &[]);
+}
+
+#[test]
+fn without_a_snapshot_the_logs_must_begin_with_the_first_transaction() {
+    let only_log = |first: i64| files([(&format!("log.{first:x}"), idle_log([first]))]);
+    for first in [1, zxid(1, 1)] {
+        assert_last_zxid(&only_log(first), first);
+    }
+    for first in [zxid(2, 1), zxid(5, 1)] {
+        let mut files = only_log(first);
+        assert_error(&files, "start ZooKeeper once on a copy");
+        files.0.insert("snapshot.0".into(), Vec::new());
+        assert_error(&files, "there is no usable snapshot");
+        files.0.insert("snapshot.0".into(), empty_snapshot());
+        assert_last_zxid(&files, first);
+    }
+    assert_error(&files([("log.500000001", Vec::new())]), "begin only at zxid 0x500000001");
+}
+
+#[test]
+fn an_ignored_file_must_not_be_newer_than_the_result() {
+    for name in ["log.3.gz", "log.200000001-old", "log.3~", "snapshot.3.bak", "snapshot.3.gz.1"] {
+        let mut files = with_log(idle_log(1..=2));
+        files.0.insert(name.into(), Vec::new());
+        let message = format!("{name}, offset 0: the file was renamed or compressed");
+        assert_error(&files, &message);
+        assert!(last_zxid(&files.names(), &files).unwrap_err().to_string().contains(&message));
+        files.0.remove("log.1");
+        assert_error(&files, &message);
+    }
+    let mut files = with_log(idle_log(1..=2));
+    files.0.insert("log.backup".into(), Vec::new());
+    assert_notes(&files, &["ignored log.backup"]);
+}
+
+#[test]
+fn a_deletion_does_not_hide_the_loss_of_the_end_of_an_epoch() {
+    let close = || Txn::CloseSession { ephemeral_paths: None };
+    let delete = || Txn::Delete { path: "/b" };
+    let history = |next: i64, txns: &[Txn<'_>]| {
+        let mut files = with_log(log(1, &[create("/a", 1)]));
+        files.0.insert(format!("log.{next:x}"), log(next, txns));
+        files
+    };
+    for txns in [
+        vec![set_data("/b", b"", 1), close()],
+        vec![Txn::SetAcl { path: "/b", acl: Vec::new(), version: 1 }, close()],
+        vec![create("/b/child", 1), delete()],
+        vec![delete()],
+    ] {
+        assert_notes(&history(zxid(1, 1), &txns), &["needs the missing node \"/b\""]);
+        // Within an epoch, the zxids prove that the snapshot was ahead.
+        assert_notes(&history(2, &txns), &[]);
+    }
+    let mut files = history(zxid(1, 1), &[set_data("/b", b"", 1), close()]);
+    files.0.remove("snapshot.0");
+    assert_error(&files, "depends on a change of \"/b\"");
 }
