@@ -222,6 +222,45 @@ fn the_newest_server_is_picked_and_may_have_its_logs_elsewhere() {
 }
 
 #[test]
+fn a_directory_counts_as_one_server_only() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, other, zoo_cfg, file] =
+        ["data", "other", "zoo.cfg", "out"].map(|name| dir.path().join(name));
+    copy_sample("standalone", "", &data);
+    copy_sample("standalone", "", &other);
+    fs::write(&zoo_cfg, format!("dataDir={}/../data/version-2\n", text(&other))).unwrap();
+    let [data, other, zoo_cfg, file] = [&data, &other, &zoo_cfg, &file].map(|it| text(it));
+    assert_refused(&[data, other, zoo_cfg, file], "both use");
+    assert_refused(&[data, other, file, "--log-dir", data, "--log-dir", data], "both use");
+}
+
+#[test]
+fn unusable_files_are_skipped_only_if_their_epoch_is_outdated() {
+    let dir = tempfile::tempdir().unwrap();
+    let [intact, no_logs, renamed, file] =
+        ["intact", "no-logs", "renamed", "out"].map(|name| dir.path().join(name));
+    copy_sample("ensemble-snappy", "", &intact);
+    fs::write(intact.join("version-2/log.100000001.gz"), "").unwrap();
+    copy_sample("ensemble-snappy", "snapshot", &no_logs);
+    copy_sample("ensemble-snappy", "", &renamed);
+    let log = renamed.join("version-2/log.200000001");
+    fs::rename(&log, log.with_extension("200000001.gz")).unwrap();
+    assert_refused(&[text(&renamed), text(&file)], "renamed or compressed");
+    for unusable in [no_logs, renamed] {
+        let args = [text(&unusable), text(&intact), text(&file), "--force"];
+        let epoch_file = unusable.join("version-2/currentEpoch");
+        fs::write(&epoch_file, "2").unwrap();
+        assert_refused(&args, "leave this server out");
+        fs::write(&epoch_file, "1").unwrap();
+        let summary = convert_to_json(&args);
+        assert_eq!(summary["source"], text(&intact));
+        for warning in ["epoch 1 is outdated", "log.100000001.gz, because"] {
+            assert!(summary["warnings"].to_string().contains(warning), "{summary}");
+        }
+    }
+}
+
+#[test]
 fn a_wrong_source_or_target_is_explained_and_nothing_is_written() {
     let dir = tempfile::tempdir().unwrap();
     let [data, file, missing] = ["data", "out", "missing"].map(|name| dir.path().join(name));

@@ -2,12 +2,14 @@
 
 use crate::commands::zookeeper::config::{read_file, read_properties};
 use crate::exit::{Failure, unreadable_file_error};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use zabkeeper_zookeeper::files::{FileOpener, is_log, is_snapshot};
+use zabkeeper_zookeeper::files::{
+    FileOpener, has_log_prefix, has_snapshot_prefix, is_log, is_snapshot,
+};
 
 /// The subdirectory of `dataDir` and `dataLogDir` in which ZooKeeper keeps its files.
 const VERSION_DIR: &str = "version-2";
@@ -81,6 +83,14 @@ impl ServerFiles {
         [source, data_dir, log_dir, &version_dir(data_dir), &version_dir(log_dir)].map(Clone::clone)
     }
 
+    /// The directories with the snapshots and the logs, however they were named.
+    pub(super) fn canonical_dirs(&self) -> Result<BTreeSet<PathBuf>, Failure> {
+        let dirs = [version_dir(&self.data_dir), version_dir(&self.log_dir)];
+        dirs.iter()
+            .map(|dir| fs::canonicalize(dir).map_err(|it| access_failure(dir, &it)))
+            .collect()
+    }
+
     /// A file that was created, written or removed since the command began.
     pub(super) fn changed_file(&self) -> Result<Option<String>, Failure> {
         let listing = self.list()?;
@@ -89,9 +99,9 @@ impl ServerFiles {
     }
 
     fn list(&self) -> Result<Listing, Failure> {
-        let is_state = |name: &str| is_snapshot(name) || name.ends_with(EPOCH_FILE);
+        let is_state = |name: &str| has_snapshot_prefix(name) || name.ends_with(EPOCH_FILE);
         let mut listing = list_dir(&version_dir(&self.data_dir), is_state)?;
-        listing.extend(list_dir(&version_dir(&self.log_dir), is_log)?);
+        listing.extend(list_dir(&version_dir(&self.log_dir), has_log_prefix)?);
         Ok(listing)
     }
 }
@@ -126,8 +136,10 @@ fn list_dir(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Listing, Fai
         let path = entry.map_err(|error| access_failure(dir, &error))?.path();
         let Some(name) = path.to_str().filter(|name| is_wanted(name)) else { continue };
         let metadata = fs::metadata(&path).map_err(|error| access_failure(&path, &error))?;
-        if !metadata.is_file() {
-            return Err(unreadable_file_error(&path, "this is not a regular file; move it away"));
+        let is_read = is_snapshot(name) || is_log(name) || name.ends_with(EPOCH_FILE);
+        if is_read && !metadata.is_file() {
+            let text = "this is not a regular file; use a copy of the directory without it";
+            return Err(unreadable_file_error(&path, text));
         }
         let modified_at = metadata.modified().map_err(|error| access_failure(&path, &error))?;
         listing.insert(name.to_owned(), FileVersion { bytes: metadata.len(), modified_at });

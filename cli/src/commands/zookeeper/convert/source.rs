@@ -5,11 +5,16 @@ use super::server_files::{DiskOpener, ServerFiles};
 use super::summary::{ServerPosition, Summary};
 use crate::commands::zookeeper::remote::{RemoteArgs, copy_tree};
 use crate::exit::{Failure, OTHER_FAILURE};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_zookeeper::data_tree::DataTree;
 use zabkeeper_zookeeper::files::{self, FileError, Problem};
+
+const OMISSION_ADVICE: &str = "or leave this server out; you then lose the writes that only it \
+                               has, which can include acknowledged ones unless the remaining \
+                               servers are a majority of the voters";
 
 /// Where the state comes from.
 pub(super) enum StateSource {
@@ -42,7 +47,9 @@ impl StateSource {
         let find = |(index, source): (usize, &PathBuf)| {
             ServerFiles::find(source, log_dirs.get(index).map(PathBuf::as_path))
         };
-        sources.iter().enumerate().map(find).collect::<Result<_, _>>().map(Self::Files)
+        let servers = sources.iter().enumerate().map(find).collect::<Result<Vec<_>, _>>()?;
+        check_distinct(&servers)?;
+        Ok(Self::Files(servers))
     }
 
     /// The files and directories that must stay unchanged.
@@ -52,6 +59,25 @@ impl StateSource {
             Self::Address(_) => Vec::new(),
         }
     }
+}
+
+/// The `zoo.cfg` files of an ensemble usually name the same paths, each on its own machine.
+fn check_distinct(servers: &[ServerFiles]) -> Result<(), Failure> {
+    let mut sources_by_dir = BTreeMap::new();
+    for server in servers {
+        for dir in server.canonical_dirs()? {
+            if let Some(other) = sources_by_dir.insert(dir.clone(), &server.source) {
+                return Err(Failure::usage(format_args!(
+                    "{} and {} both use {}; copy the files of each server to this machine, and \
+                     name the copies",
+                    other.display(),
+                    server.source.display(),
+                    dir.display()
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn as_address(source: &Path) -> Option<&str> {
@@ -89,7 +115,8 @@ pub(super) fn read_newest(
         check_unchanged(servers, allow_changes, summary)?;
         let lacks_logs = matches!(error.problem, Problem::NoLogs { .. });
         let hint = if lacks_logs { "\nname the directory of the logs with --log-dir" } else { "" };
-        Err(multiline_failure(&format_args!("{error}{hint}")))
+        let advice = if servers.len() > 1 { format!("\n{OMISSION_ADVICE}") } else { String::new() };
+        Err(multiline_failure(&format_args!("{error}{hint}{advice}")))
     })
 }
 
@@ -123,17 +150,33 @@ fn pick_newest<'a>(
         }
         return Ok(only);
     }
+    let mut readable = Vec::new();
+    let mut unreadable = Vec::new();
     for server in servers {
-        let last_zxid = files::last_zxid(&server.names(), &DiskOpener)?;
-        summary.servers.push(ServerPosition {
-            source: server.source.display().to_string(),
-            epoch: server.current_epoch.map_or(last_zxid >> 32, i64::from),
-            last_zxid,
-        });
+        match files::last_zxid(&server.names(), &DiskOpener) {
+            Ok(last_zxid) => {
+                let epoch = server.current_epoch.map_or(last_zxid >> 32, i64::from);
+                let source = server.source.display().to_string();
+                summary.servers.push(ServerPosition { source, epoch, last_zxid });
+                readable.push((server, (epoch, last_zxid)));
+            }
+            Err(error) => unreadable.push((server, error)),
+        }
     }
     // Of equal servers, `max_by_key` returns the last.
-    let candidates = servers.iter().zip(&summary.servers).rev();
-    let newest = candidates.max_by_key(|(_, position)| (position.epoch, position.last_zxid));
+    let newest = readable.into_iter().rev().max_by_key(|(_, position)| *position);
+    for (server, error) in unreadable {
+        // Whatever its files contain, a server with a lower epoch loses the election.
+        let epochs = server.current_epoch.zip(newest.map(|(_, (epoch, _))| epoch));
+        let Some((epoch, _)) = epochs.filter(|(own, newest)| i64::from(*own) < *newest) else {
+            return Err(error);
+        };
+        summary.warnings.push(format!(
+            "skipped {}, whose epoch {epoch} is outdated, and whose files are unusable: {}",
+            server.source.display(),
+            error.problem
+        ));
+    }
     Ok(newest.expect("the command line has at least one source").0)
 }
 
