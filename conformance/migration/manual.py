@@ -149,6 +149,8 @@ class Machines:
             machine = int(match["machine"] or node)
             if match["path"]:
                 return f"{ensemble.node_directory(machine)}/{PATHS[match['path']]}"
+            if text[: match.start()].endswith(" :"):
+                return str(ensemble.port(machine, names[match["port"]]))
             if match["port"] in names:
                 return ensemble.address(machine, names[match["port"]])
             return str(ports[match["port"]])
