@@ -26,7 +26,7 @@ With the prefix a- or b-, an option for credentials or TLS applies to one side: 
 The exit code is 0 if the trees are equal, and 1 if they differ. Every other code means that they
 could not be compared completely.")]
 pub(super) struct CompareArgs {
-    /// The first server or ensemble: HOST:PORT[,HOST:PORT...][/CHROOT]
+    /// The first server or ensemble: HOST:PORT,HOST:PORT... with an optional /CHROOT
     #[arg(value_parser = ConnectString::parse)]
     a: ConnectString,
     /// The second one
