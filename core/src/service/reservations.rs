@@ -10,6 +10,19 @@ impl Service {
     /// Grants memory in order as long as there is enough, and then to the connections that may
     /// overtake the others.
     pub(super) fn grant_reservations(&mut self) {
+        self.visit_memory_waiters();
+        // A grant can lower its connection's charge, and so free enough for an earlier waiter.
+        while self.can_grant_to_first_waiter() {
+            self.visit_memory_waiters();
+        }
+    }
+
+    fn can_grant_to_first_waiter(&self) -> bool {
+        let first_waiter = self.memory_waiters.front().and_then(|conn_id| self.conns.get(*conn_id));
+        first_waiter.is_some_and(|waiter| self.allowed_memory_grant_order(waiter, true).is_some())
+    }
+
+    fn visit_memory_waiters(&mut self) {
         let mut is_first_in_line = true;
         for _ in 0..self.memory_waiters.len() {
             let Some(conn_id) = self.memory_waiters.pop_front() else { break };
