@@ -69,6 +69,11 @@ fn read_document(name: &str) -> String {
     std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
+fn parse_pages(names: &str) -> Vec<DocCommand> {
+    let pages = names.split(' ').map(|name| read_document(&format!("docs/{name}.md")));
+    pages.flat_map(|page| parse_commands(&page)).collect()
+}
+
 /// Process groups that commands have left running in the background. Dropping this value kills
 /// them.
 struct BackgroundProcessGroups(Vec<u32>);
@@ -131,7 +136,8 @@ fn run_commands_against(dev: &DevEnsemble, commands: &[DocCommand]) {
 
 #[test]
 fn commands_of_the_command_line_page_work() {
-    let commands = parse_commands(&read_document("docs/cli.md"));
+    let pages = "cli json locks troubleshooting benchmarking operations zookeeper-tools";
+    let commands = parse_pages(pages);
     assert!(commands.len() >= 20, "only {} commands were found", commands.len());
     run_commands(&commands);
 }
@@ -160,7 +166,7 @@ fn commands_of_the_page_on_transactions_work() {
 
 #[test]
 fn commands_of_the_page_on_sessions_work() {
-    let commands = parse_commands(&read_document("docs/sessions.md"));
+    let commands = parse_pages("sessions key-types");
     assert!(commands.len() >= 7, "only {} commands were found", commands.len());
     run_commands(&commands);
 }
@@ -174,15 +180,15 @@ fn commands_of_the_page_on_watches_work() {
 
 #[test]
 fn commands_of_the_page_on_security_work() {
-    let commands = parse_commands(&read_document("docs/security.md"));
+    let commands = parse_pages("users certificates");
     assert!(commands.len() >= 10, "only {} commands were found", commands.len());
     run_commands_against(&DevEnsemble::start(&["--tls"]), &commands);
 }
 
 #[test]
 fn commands_of_the_manual_work_with_tls() {
-    let pages =
-        ["recipes", "transactions", "sessions", "watches"].map(|it| format!("docs/{it}.md"));
+    let pages = ["recipes", "transactions", "sessions", "key-types", "watches"]
+        .map(|it| format!("docs/{it}.md"));
     for page in pages.iter().map(String::as_str).chain(["README.md"]) {
         let commands = parse_commands(&read_document(page));
         run_commands_against(&DevEnsemble::start(&["--tls"]), &commands);
@@ -217,7 +223,7 @@ fn the_unit_file_restarts_after_the_documented_exit_codes() {
         line.unwrap_or_else(|| panic!("{name} is not set")).to_owned()
     };
     assert_eq!(setting("Restart"), "on-failure");
-    let text = read_document("docs/operations.md");
+    let text = read_document("docs/troubleshooting.md");
     let (_, table) = text.split_once("## Exit codes of `zabkeeper server`").expect("the table");
     let rows = table.lines().skip_while(|line| !line.starts_with("| 0 |"));
     let rows = rows.map_while(|line| line.strip_prefix("| ")).map(|line| {
