@@ -1,4 +1,4 @@
-"""Checks the Python code of this folder and of the comparison, and the recipes' checker."""
+"""Checks the Python code of this folder, the comparison and the manual's test, and the recipes' checker."""
 
 import os
 import subprocess
@@ -33,5 +33,15 @@ def lint(cache: Path) -> bool:
     results += [
         subprocess.run(command, cwd=peers, env=environment, check=False)
         for command in peers_commands
+    ]
+    manual_commands = [
+        [ruff, "check", "--no-cache", "."],
+        [ruff, "format", "--no-cache", "--check", "."],
+        [*mypy, "--disallow-untyped-defs", "."],
+    ]
+    manual_test = FOLDER.parent / "cli/tests/cli/docs"
+    results += [
+        subprocess.run(command, cwd=manual_test, env=environment, check=False)
+        for command in manual_commands
     ]
     return all(result.returncode == 0 for result in results)

@@ -1,0 +1,204 @@
+"""Reads the commands and the markers of a page. README.md describes the syntax."""
+
+import re
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+SETUPS = ("dev", "dev-tls", "machines", "machines-tls", "none")
+# A list of what is allowed, so that commands cannot escape the test in a `bash` block.
+OTHER_LANGUAGES = [
+    "go",
+    "http",
+    "ini",
+    "java",
+    "javascript",
+    "json",
+    "mermaid",
+    "properties",
+    "python",
+    "rust",
+    "text",
+    "toml",
+    "xml",
+    "yaml",
+]
+PROMPT = re.compile(r"(\w*)\$ (.*)")
+
+
+class PageError(Exception):
+    def __init__(self, line: int, message: str) -> None:
+        super().__init__(f"{line}: {message}")
+
+
+@dataclass
+class Markers:
+    """The markers that apply to one block."""
+
+    prepare: list[str] = field(default_factory=list)
+    replacements: list[tuple[str, str]] = field(default_factory=list)
+    interrupt_after: str | None = None
+    run_by: str | None = None
+    check_only: str | None = None
+
+
+@dataclass
+class Command:
+    line: int
+    text: str
+    # None in `sh` blocks, whose output is not compared.
+    output: list[str] | None = None
+
+    @property
+    def exit_code(self) -> int:
+        comment = re.search(r"# exit (\d+)$", self.text.partition("\n")[0])
+        return int(comment[1]) if comment else 0
+
+
+@dataclass
+class Block:
+    line: int
+    markers: Markers
+    commands: list[Command]
+
+
+@dataclass
+class Scenario:
+    """Blocks that share a sandbox and a shell."""
+
+    setup: str
+    blocks: list[Block] = field(default_factory=list)
+    is_repetition: bool = False
+
+
+def output_matches(expected: list[str], output: str) -> bool:
+    """`...` matches any text in a line, or as a whole line any number of lines."""
+    patterns = (
+        r"(?:.*\n)*"
+        if line == "..."
+        else ".*".join(map(re.escape, line.split("..."))) + r"\n"
+        for line in expected
+    )
+    lines = "".join(line + "\n" for line in output.splitlines())
+    return re.fullmatch("".join(patterns), lines) is not None
+
+
+def syntax_error(script: str) -> str:
+    """Empty for complete commands. An open here-document is only a warning to bash."""
+    if script.endswith("\\"):
+        return "the last line ends with a backslash"
+    bash = subprocess.run(
+        ["bash", "-n"], input=script, capture_output=True, text=True, check=False
+    )
+    return bash.stderr
+
+
+def parse_sh(start: int, lines: list[str]) -> list[Command]:
+    commands: list[Command] = []
+    error = ""
+    for number, line in enumerate(lines, start):
+        if error:
+            commands[-1].text += "\n" + line
+        elif line.strip() and not line.lstrip().startswith("#"):
+            commands.append(Command(number, line))
+        else:
+            continue
+        error = syntax_error(commands[-1].text)
+    if error:
+        raise PageError(commands[-1].line, error)
+    return commands
+
+
+def parse_console(start: int, lines: list[str], markers: Markers) -> list[Command]:
+    commands: list[Command] = []
+    output: list[str] = []
+    for number, line in enumerate(lines, start):
+        if prompt := PROMPT.fullmatch(line):
+            if prompt[1] and not (markers.run_by or markers.check_only):
+                raise PageError(number, "this test has one shell: use the prompt `$`")
+            output = []
+            commands.append(Command(number, prompt[2], output))
+        elif not commands:
+            raise PageError(number, "a console block must begin with `$ `")
+        elif line.startswith("> ") and not output:
+            commands[-1].text += "\n" + line[2:]
+        else:
+            output.append(line)
+    for command in commands:
+        if error := syntax_error(command.text):
+            raise PageError(command.line, error)
+    return commands
+
+
+def add_marker(markers: Markers, line: int, text: str) -> None:
+    if match := re.fullmatch(r"prepare (.+)", text):
+        markers.prepare.append(match[1])
+    elif match := re.fullmatch(r"replace (.+?) with (.+)", text):
+        markers.replacements.append((match[1], match[2]))
+    elif match := re.fullmatch(r"interrupt after (.+)", text):
+        markers.interrupt_after = match[1]
+    elif match := re.fullmatch(r"run by (\S+)", text):
+        markers.run_by = match[1]
+    elif match := re.fullmatch(r"check only, (.+)", text):
+        markers.check_only = match[1]
+    else:
+        raise PageError(line, f"unknown marker `{text}`")
+
+
+def read_fenced(
+    start: int, indent: str, fence: str, lines: Iterator[tuple[int, str]]
+) -> list[str]:
+    body: list[str] = []
+    for _, line in lines:
+        if line.strip() == fence:
+            return body
+        body.append(line.removeprefix(indent))
+    raise PageError(start, "the block does not end")
+
+
+def parse_block(line: int, language: str, body: list[str], markers: Markers) -> Block:
+    if language == "sh":
+        commands = parse_sh(line + 1, body)
+    else:
+        commands = parse_console(line + 1, body, markers)
+    for old, _ in markers.replacements:
+        if not any(old in command.text for command in commands):
+            raise PageError(line, f"the block has no `{old}` to replace")
+    return Block(line, markers, commands)
+
+
+def parse_page(path: Path) -> list[Scenario]:
+    scenarios = [Scenario("dev")]
+    markers = Markers()
+    repeat_with_tls = False
+    number = 0
+    lines = enumerate(path.read_text().splitlines(), 1)
+    for number, line in lines:
+        if fence := re.fullmatch(r"([ >]*)(```+|~~~+)([^`]*)", line):
+            body = read_fenced(number, fence[1], fence[2], lines)
+            language = fence[3]
+            if language in ("sh", "console"):
+                block = parse_block(number, language, body, markers)
+                scenarios[-1].blocks.append(block)
+                markers = Markers()
+            elif language.partition(",")[0] not in OTHER_LANGUAGES:
+                raise PageError(number, f"write sh, console or text, not `{language}`")
+        elif marker := re.fullmatch(r" *<!-- test: (.*) -->", line):
+            if marker[1] == "repeat with TLS":
+                repeat_with_tls = True
+            elif marker[1] in (f"setup {name}" for name in SETUPS):
+                scenarios.append(Scenario(marker[1].removeprefix("setup ")))
+            else:
+                add_marker(markers, number, marker[1])
+        elif "<!-- test" in line:
+            raise PageError(number, "a marker needs exactly one line of its own")
+    if markers != Markers():
+        raise PageError(number, "no block follows the last marker")
+    if repeat_with_tls:
+        scenarios += [
+            Scenario("dev-tls", scenario.blocks, is_repetition=True)
+            for scenario in scenarios
+            if scenario.setup == "dev"
+        ]
+    return [scenario for scenario in scenarios if scenario.blocks]

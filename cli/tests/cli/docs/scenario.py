@@ -1,0 +1,84 @@
+"""Runs the blocks of one scenario. This needs the sandbox."""
+
+from enum import Enum
+from pathlib import Path
+
+import sandbox
+from checks import CheckError, check_command
+from page import Block, Command, Markers, PageError, Scenario, output_matches
+from shell import Shell, ShellError
+
+
+class Outcome(Enum):
+    RUN = "run as written"
+    CHANGED = "run with changed arguments"
+    STAND_IN = "run with a stand-in"
+    OTHER_TEST = "run by another test"
+    CHECKED = "only checked"
+
+
+def configure_curl(fail_on_http_errors: bool) -> None:
+    options = ["silent", "show-error"]
+    if fail_on_http_errors:
+        options.append("fail-with-body")
+    (sandbox.HOME / ".curlrc").write_text("\n".join(options) + "\n")
+
+
+def execute(shell: Shell, command: Command, interrupt_after: str | None = None) -> None:
+    configure_curl(fail_on_http_errors=command.output is None)
+    try:
+        result = shell.run(command.text, interrupt_after)
+    except ShellError as error:
+        raise PageError(command.line, f"$ {command.text}\n{error}") from error
+    if result.exit_code != command.exit_code:
+        problem = f"exited with {result.exit_code}, not {command.exit_code}"
+    elif command.output is None or output_matches(command.output, result.output):
+        return
+    else:
+        problem = "\n".join(["should print:", *command.output, "but did not"])
+    message = f"$ {command.text}\n{problem}. It printed:\n{result.output}"
+    raise PageError(command.line, message)
+
+
+def run_command(shell: Shell, command: Command, markers: Markers) -> Outcome:
+    text = command.text
+    for old, new in markers.replacements:
+        text = text.replace(old, new)
+    sandbox.STAND_IN_CALLED.unlink(missing_ok=True)
+    execute(shell, Command(command.line, text, command.output), markers.interrupt_after)
+    if sandbox.STAND_IN_CALLED.exists():
+        return Outcome.STAND_IN
+    return Outcome.RUN if text == command.text else Outcome.CHANGED
+
+
+def run_block(shell: Shell, block: Block) -> list[Outcome]:
+    for preparation in block.markers.prepare:
+        execute(shell, Command(block.line, preparation))
+    if block.markers.run_by:
+        return [Outcome.OTHER_TEST] * len(block.commands)
+    if block.markers.check_only:
+        for command in block.commands:
+            try:
+                check_command(command.text)
+            except CheckError as error:
+                raise PageError(command.line, f"$ {command.text}\n{error}") from error
+        return [Outcome.CHECKED] * len(block.commands)
+    return [run_command(shell, command, block.markers) for command in block.commands]
+
+
+def run_scenario(scenario: Scenario) -> list[Outcome]:
+    """Returns the outcome of each command, and raises PageError at the first failure."""
+    shell = Shell()
+    setup = f"source {sandbox.HARNESS}/setups.sh"
+    if any(not (b.markers.run_by or b.markers.check_only) for b in scenario.blocks):
+        setup += " && setup_" + scenario.setup.replace("-", "_")
+    execute(shell, Command(scenario.blocks[0].line, setup))
+    return [outcome for block in scenario.blocks for outcome in run_block(shell, block)]
+
+
+def node_logs() -> str:
+    """The last lines that the nodes of the setup have logged."""
+    return "".join(
+        f"--- {log.name}\n" + "".join(log.read_text().splitlines(keepends=True)[-5:])
+        for log in sorted(Path("/run").glob("*.log"))
+    )

@@ -1,0 +1,105 @@
+# The setups, and functions for `prepare` markers. The shell of each scenario reads this file in its sandbox.
+
+# eventually COMMAND...: repeats the command until it succeeds. The runner ends the wait.
+eventually() {
+    until "$@" >/dev/null 2>&1; do sleep 0.05; done
+}
+
+# The machines 2 and 3 have network namespaces of their own, so that each node can listen on 0.0.0.0. All other
+# addresses belong to the shell's machine.
+create_network() {
+    ip -batch - <<NETWORK
+link add lan up type bridge
+$(printf 'address add 10.0.0.%s/24 dev lan\n' 1 4 5 6 7 8 9)
+NETWORK
+    local machine
+    for machine in 2 3; do
+        ip netns add "machine$machine" &&
+            ip link add "port$machine" up master lan type veth peer name eth0 netns "machine$machine" &&
+            printf '%s\n' "link set lo up" "link set eth0 up" "address add 10.0.0.$machine/24 dev eth0" |
+            ip -netns "machine$machine" -batch - || return
+    done
+}
+
+# node_config MACHINE [FIELDS]: prints the configuration of one of three machines.
+node_config() {
+    local data_dir=/var/lib/zabkeeper
+    [ "$1" = 1 ] || data_dir=/var/lib/n$1
+    cat <<CONFIG
+{
+  "Host": {"ElectionAddr": "10.0.0.$1:5001", "MessageAddr": "10.0.0.$1:5002", "RequestAddr": "10.0.0.$1:5003"},
+  "Peer": [
+    {"ElectionAddr": "10.0.0.1:5001", "MessageAddr": "10.0.0.1:5002"},
+    {"ElectionAddr": "10.0.0.2:5001", "MessageAddr": "10.0.0.2:5002"},
+    {"ElectionAddr": "10.0.0.3:5001", "MessageAddr": "10.0.0.3:5002"}
+  ],
+  "DataDir": "$data_dir", ${2:+$2,}
+  "ZooKeeperAddr": "0.0.0.0:2181",
+  "AdminAddr": "0.0.0.0:5004"
+}
+CONFIG
+}
+
+# start_machines [FIELDS]: starts n1 as the service of the shell's machine, and n2 and n3 on theirs.
+start_machines() {
+    TOKEN=a-token-for-the-examples-of-the-manual
+    install -D -m 0600 <(echo $TOKEN) /etc/zabkeeper/token
+    local fields='"AdminTokenFile": "/etc/zabkeeper/token"'${1:+, $1} machine
+    node_pids=()
+    for machine in 2 3; do
+        node_config $machine "$fields" >/run/n$machine.json
+        nsenter --net=/run/netns/machine$machine zabkeeper server --config /run/n$machine.json &>/run/n$machine.log &
+        node_pids+=($!)
+    done
+    node_config 1 "$fields" >/etc/zabkeeper/zabkeeper.json
+    ln -sf /run/programs/zabkeeper /usr/local/bin/
+    cp contrib/zabkeeper.service /etc/systemd/system/
+    systemctl start zabkeeper || return
+    export ZABKEEPER_ENDPOINTS=10.0.0.1:5003,10.0.0.2:5003,10.0.0.3:5003
+    for machine in 1 2 3; do
+        eventually curl --fail http://10.0.0.$machine:5004/readyz
+    done
+}
+
+# Starts the machines with the certificate in a directory.
+start_machines_with_tls() {
+    start_machines "\"Tls\": {\"Ca\": \"$PWD/$1/ca.crt\", \"Cert\": \"$PWD/$1/node.crt\", \"Key\": \"$PWD/$1/node.key\"}"
+}
+
+stop_machines() {
+    kill "${node_pids[@]}" && systemctl stop zabkeeper && wait "${node_pids[@]}"
+}
+
+# start_dev [OPTION...]
+start_dev() {
+    zabkeeper dev --data-dir /run/dev --output json "$@" &>/run/dev.log &
+    until grep -qs '"ready"' /run/dev.log; do
+        kill -0 $! || return
+        sleep 0.05
+    done
+    export ZABKEEPER_ENDPOINTS=127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233
+}
+
+setup_none() {
+    create_network
+}
+
+setup_dev() {
+    create_network && start_dev
+}
+
+# The shell is `admin`, and finds the CA where `zabkeeper certs` looks for it.
+setup_dev_tls() {
+    create_network && start_dev --tls && ln -s /run/dev/authority /run/dev/certs . &&
+        export ZABKEEPER_TLS=$PWD/certs/admin
+}
+
+setup_machines() {
+    create_network && start_machines
+}
+
+setup_machines_tls() {
+    create_network && zabkeeper certs init && zabkeeper certs node 10.0.0.1 10.0.0.2 10.0.0.3 &&
+        zabkeeper certs client admin && start_machines_with_tls certs/node-10.0.0.1 &&
+        export ZABKEEPER_TLS=$PWD/certs/admin
+}

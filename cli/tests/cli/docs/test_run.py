@@ -1,0 +1,101 @@
+"""Gives the runner pages with mistakes, because a runner that accepts them tests nothing."""
+
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+RUNNER = Path(__file__).with_name("run.py")
+NO_ENSEMBLE = "<!-- test: setup none -->\n"
+
+
+def block(language: str, body: str, *markers: str) -> str:
+    comments = "".join(f"<!-- test: {marker} -->\n" for marker in markers)
+    return f"{comments}```{language}\n{body}\n```\n"
+
+
+def checked(command: str) -> str:
+    return block("sh", command, "check only, too slow")
+
+
+# Each page, and what the runner must say about it.
+MISTAKES = [
+    (block("sh", "true\nfalse\ntrue"), "exited with 1, not 0"),
+    (block("sh", "false | cat"), "exited with 1, not 0"),
+    ("1. Step\n\n   ```sh\n   false\n   ```\n", "exited with 1, not 0"),
+    (block("sh", "exit 0"), "ended the shell"),
+    (block("sh", "true", "prepare false"), "exited with 1, not 0"),
+    (block("sh", "echo a", "interrupt after b"), "ended before it printed `b`"),
+    (block("sh", "curl 127.0.0.1:4214/none", "setup dev"), "exited with 22"),
+    (block("console", "$ true # exit 1"), "exited with 0, not 1"),
+    (block("console", "$ echo a; echo b\na"), "should print"),
+    (block("console", "$ echo a\na\nb"), "should print"),
+    (block("console", "$ echo a-c-b\na...b...c"), "should print"),
+    (block("sh", "echo 'a"), "unexpected EOF"),
+    (block("bash", "true"), "write sh, console or text"),
+    (block("", "true"), "write sh, console or text"),
+    (block("sh", "true", "skip"), "unknown marker"),
+    (block("sh", "true", "replace a with b"), "no `a` to replace"),
+    ("<!-- test: prepare true -->\n", "no block follows"),
+    (block("sh", "zabkeeper none", "run by .ci/run"), "neither reads this page"),
+    (block("sh", "systemctl start other"), "the stand-in does not know"),
+    (checked("kubectl exec pod -- zabkeeper get a --none"), "--none"),
+    (checked("kubectl apply -f contrib/none.yaml"), "does not exist"),
+    (checked("peers/restart --none"), "unrecognized arguments"),
+    (checked("cargo test -p none"), "there is no package"),
+    (checked("NONE=1 cargo test -p zabkeeper --test cli"), 'lacks "NONE"'),
+]
+
+
+def run_pages(pages: list[str]) -> subprocess.CompletedProcess[str]:
+    with tempfile.TemporaryDirectory() as directory:
+        names = [f"page-{number}.md" for number in range(len(pages))]
+        for name, page in zip(names, pages):
+            Path(directory, name).write_text(NO_ENSEMBLE + page)
+        return subprocess.run(
+            [sys.executable, RUNNER, *names],
+            cwd=directory,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
+
+class RunnerTest(unittest.TestCase):
+    def test_reports_each_mistake(self) -> None:
+        result = run_pages([page for page, _ in MISTAKES])
+        self.assertEqual(result.returncode, 1)
+        reports = ("\n" + result.stdout).split("\npage-")
+        for number, (page, expected) in enumerate(MISTAKES):
+            with self.subTest(page):
+                report = [it for it in reports if it.startswith(f"{number}.md:")]
+                self.assertIn(expected, "".join(report))
+
+    def test_counts_each_way_separately(self) -> None:
+        page = (
+            block("sh", "a=1\ncat <<END\n$a\nEND")
+            + block("console", "$ seq $a 4 |\n> sed s/^/-/\n-1\n...\n...4")
+            + block("sh", "echo up; sleep 1000", "interrupt after up")
+            + block("sh", "sleep 1000", "replace 1000 with 0")
+            + block("sh", "sudo systemctl daemon-reload")
+            + block("sh", "cargo fmt --all --check", "run by .ci/run")
+            + checked("zabkeeper status")
+        )
+        result = run_pages([page])
+        self.assertEqual(
+            result.stdout.splitlines()[-1],
+            "8 commands: 4 run as written, 1 run with changed arguments, "
+            "1 run with a stand-in, 1 run by another test, 1 only checked",
+            result.stdout,
+        )
+
+    def test_leaves_the_files_of_the_host_alone(self) -> None:
+        with tempfile.NamedTemporaryFile() as file:
+            commands = f"$ test -e {file.name} # exit 1\n$ test -w contrib # exit 1"
+            result = run_pages([block("console", commands + "\n$ test ! -w /usr/bin")])
+        self.assertEqual(result.returncode, 0, result.stdout)
+
+
+if __name__ == "__main__":
+    unittest.main()
