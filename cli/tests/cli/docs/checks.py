@@ -38,10 +38,14 @@ def verify_other_test(checkout: Path, page: Path, block: Block) -> None:
     if os.path.relpath(page.resolve(), checkout) in code:
         return
     for command in block.commands:
-        text = re.sub(r"\s+# .*", "", command.text)
+        text = without_comments(command.text)
         if single_spaced(text) not in single_spaced(code):
             message = f"{block.markers.run_by} neither reads this page nor has `{text}`"
             raise PageError(command.line, message)
+
+
+def without_comments(text: str) -> str:
+    return re.sub(r"\s+# .*", "", text)
 
 
 def single_spaced(text: str) -> str:
@@ -50,7 +54,7 @@ def single_spaced(text: str) -> str:
 
 def simple_commands(text: str) -> Iterator[list[str]]:
     """Splits at operators such as `|` and `>`, and at the ends of lines."""
-    text = re.sub(r"(^|\s)#.*", "", text.replace("\\\n", " "))
+    text = without_comments(text).replace("\\\n", " ")
     lexer = shlex.shlex(text, posix=True, punctuation_chars="();<>|&\n")
     lexer.whitespace = " \t"
     lexer.whitespace_split = True

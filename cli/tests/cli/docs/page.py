@@ -38,6 +38,7 @@ class Markers:
 
     prepare: list[str] = field(default_factory=list)
     replacements: list[tuple[str, str]] = field(default_factory=list)
+    appended: str | None = None
     interrupt_after: str | None = None
     run_by: str | None = None
     check_only: str | None = None
@@ -136,6 +137,8 @@ def add_marker(markers: Markers, line: int, text: str) -> None:
         markers.prepare.append(match[1])
     elif match := re.fullmatch(r"replace (.+?) with (.+)", text):
         markers.replacements.append((match[1], match[2]))
+    elif match := re.fullmatch(r"append (.+)", text):
+        markers.appended = match[1]
     elif match := re.fullmatch(r"interrupt after (.+)", text):
         markers.interrupt_after = match[1]
     elif match := re.fullmatch(r"run by (\S+)", text):

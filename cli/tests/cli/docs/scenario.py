@@ -4,7 +4,7 @@ from enum import Enum
 from pathlib import Path
 
 import sandbox
-from checks import CheckError, check_command
+from checks import CheckError, check_command, without_comments
 from page import Block, Command, Markers, PageError, Scenario, output_matches
 from shell import Shell, ShellError
 
@@ -44,6 +44,8 @@ def run_command(shell: Shell, command: Command, markers: Markers) -> Outcome:
     text = command.text
     for old, new in markers.replacements:
         text = text.replace(old, new)
+    if markers.appended:
+        text = f"{without_comments(text)} {markers.appended}"
     sandbox.STAND_IN_CALLED.unlink(missing_ok=True)
     execute(shell, Command(command.line, text, command.output), markers.interrupt_after)
     if sandbox.STAND_IN_CALLED.exists():
