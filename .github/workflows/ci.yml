@@ -22,6 +22,8 @@ jobs:
             ~/.cargo/registry
             target
           key: ci-${{ matrix.stage }}-${{ runner.os }}-${{ hashFiles('**/Cargo.lock') }}
+      # The test of the manual's commands needs user namespaces.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run ${{ matrix.stage }}
 
   zookeeper:
@@ -57,9 +59,13 @@ jobs:
       - run: cargo deny --manifest-path peers/Cargo.toml --config .ci/deny.toml check
 
   container:
-    # Builds the image and starts the program in it.
+    # Builds the image, and starts the Compose file. The scenarios of .ci/deploy need root, so they run here too.
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
       - run: docker build -f contrib/Containerfile -t zabkeeper .
       - run: docker run --rm zabkeeper --version
+      - run: docker compose -f contrib/compose.yaml up --detach --build --wait
+      - run: docker cp "$(docker create zabkeeper):/usr/local/bin/zabkeeper" zabkeeper
+      - run: ./zabkeeper set answer 42
+      - run: sudo .ci/deploy ./zabkeeper

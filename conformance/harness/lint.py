@@ -1,4 +1,4 @@
-"""Checks the Python code of this folder, the comparison and the manual's test, and the recipes' checker."""
+"""Checks the project's Python code, and the recipes' checker."""
 
 import os
 import subprocess
@@ -34,14 +34,14 @@ def lint(cache: Path) -> bool:
         subprocess.run(command, cwd=peers, env=environment, check=False)
         for command in peers_commands
     ]
-    manual_commands = [
+    test_commands = [
         [ruff, "check", "--no-cache", "."],
         [ruff, "format", "--no-cache", "--check", "."],
         [*mypy, "--disallow-untyped-defs", "."],
     ]
-    manual_test = FOLDER.parent / "cli/tests/cli/docs"
     results += [
-        subprocess.run(command, cwd=manual_test, env=environment, check=False)
-        for command in manual_commands
+        subprocess.run(command, cwd=FOLDER.parent / tests, env=environment, check=False)
+        for tests in ["cli/tests/cli/docs", "contrib/tests"]
+        for command in test_commands
     ]
     return all(result.returncode == 0 for result in results)

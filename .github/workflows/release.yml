@@ -1,0 +1,64 @@
+# For a tag such as v0.4.0, builds the static binary, the Debian package and the image, and attaches them to a draft
+# release. A manual run only keeps them as an artifact.
+name: release
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  build:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - name: Build the image
+        run: docker build -f contrib/Containerfile -t zabkeeper --build-arg "ZABKEEPER_COMMIT=${GITHUB_SHA::10}" .
+      - name: Copy the program from the image, so that all files contain the same one
+        run: docker cp "$(docker create zabkeeper):/usr/local/bin/zabkeeper" zabkeeper
+      - name: Compare the tag with the version
+        if: github.ref_type == 'tag'
+        run: ./zabkeeper --version | grep -F "zabkeeper ${GITHUB_REF_NAME#v} "
+      - name: Test the package and the deployments
+        run: |
+          sudo .ci/debian ./zabkeeper
+          sudo .ci/deploy ./zabkeeper
+      - name: Package
+        run: |
+          read -r _ version _ < <(./zabkeeper --version)
+          mkdir dist
+          tar --create --gzip --owner 0 --group 0 --file "dist/zabkeeper-$version-x86_64-linux.tar.gz" zabkeeper LICENSE
+          contrib/debian/build ./zabkeeper "dist/zabkeeper_${version}_amd64.deb"
+          docker tag zabkeeper "zabkeeper:$version"
+          docker save "zabkeeper:$version" | gzip >"dist/zabkeeper-$version-image.tar.gz"
+          cd dist
+          sha256sum zabkeeper* >SHA256SUMS
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist
+          path: dist
+          if-no-files-found: error
+
+  draft:
+    # A job of its own, so that the build runs without permission to write.
+    if: github.ref_type == 'tag'
+    needs: build
+    runs-on: ubuntu-latest
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist
+      - run: sha256sum --check SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." zabkeeper* SHA256SUMS
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
