@@ -64,7 +64,9 @@ pub use datagram::{
 };
 pub use error::{DecodeError, FrameError};
 pub use fast_path::watch_events::ReplyEncoder;
-pub use status_details::{StatusDetails, TlsMode, TlsStatus, decode_status_details, encode_status};
+pub use status_details::{
+    StatusDetails, StorageStatus, TlsMode, TlsStatus, decode_status_details, encode_status,
+};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::root::*;

@@ -40,6 +40,7 @@ impl From<&Status> for wire::Status {
             release: String::new(),
             tls: None,
             access_mode: 0,
+            storage: None,
         }
     }
 }

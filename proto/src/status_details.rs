@@ -72,6 +72,24 @@ pub struct TlsStatus {
     pub plain_text_client_addrs: Vec<String>,
 }
 
+/// The size of a node's data, and the space that is left for it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct StorageStatus {
+    /// The number of keys, including the root.
+    pub keys: u64,
+    /// The number of open sessions.
+    pub sessions: u64,
+    /// The approximate memory of all keys, values and sessions.
+    pub state_bytes: u64,
+    /// The value of `state_bytes` at which writes are refused.
+    pub state_limit_bytes: u64,
+    /// The free space on the file system of the data directory, if it is known.
+    pub disk_free_bytes: Option<u64>,
+    /// The size of that file system, if it is known.
+    pub disk_size_bytes: Option<u64>,
+}
+
 /// What a node reports beside its [`Status`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -82,6 +100,8 @@ pub struct StatusDetails {
     pub access_mode: AccessMode,
     /// `None` if the node has no TLS.
     pub tls: Option<TlsStatus>,
+    /// `None` before 0.3.0.
+    pub storage: Option<StorageStatus>,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -89,6 +109,7 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     let mut status = wire::Status::from(status);
     status.release.clone_from(&details.release);
     status.tls = details.tls.as_ref().map(tls_to_wire);
+    status.storage = details.storage.map(storage_to_wire);
     if details.access_mode != AccessMode::Off {
         status.access_mode = mode_to_wire(details.access_mode);
     }
@@ -106,8 +127,31 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         mode => mode_from_wire(mode).unwrap_or(AccessMode::On),
     };
     let tls = status.tls.map(tls_from_wire);
-    let details = StatusDetails { release: status.release, access_mode, tls };
+    let storage = status.storage.map(storage_from_wire);
+    let details = StatusDetails { release: status.release, access_mode, tls, storage };
     Some((Incarnation::new(status.incarnation), details))
+}
+
+const fn storage_to_wire(storage: StorageStatus) -> wire::StorageStatus {
+    wire::StorageStatus {
+        keys: storage.keys,
+        sessions: storage.sessions,
+        state_bytes: storage.state_bytes,
+        state_limit_bytes: storage.state_limit_bytes,
+        disk_free_bytes: storage.disk_free_bytes,
+        disk_size_bytes: storage.disk_size_bytes,
+    }
+}
+
+const fn storage_from_wire(storage: wire::StorageStatus) -> StorageStatus {
+    StorageStatus {
+        keys: storage.keys,
+        sessions: storage.sessions,
+        state_bytes: storage.state_bytes,
+        state_limit_bytes: storage.state_limit_bytes,
+        disk_free_bytes: storage.disk_free_bytes,
+        disk_size_bytes: storage.disk_size_bytes,
+    }
 }
 
 fn tls_to_wire(tls: &TlsStatus) -> wire::TlsStatus {
@@ -174,8 +218,16 @@ mod tests {
                 plain_text_clients: 4,
                 plain_text_client_addrs: vec!["10.0.0.5".to_owned()],
             };
+            let storage = Some(StorageStatus {
+                keys: 5,
+                sessions: 6,
+                state_bytes: 7,
+                state_limit_bytes: 8,
+                disk_free_bytes: Some(0),
+                disk_size_bytes: Some(9),
+            });
             let details =
-                StatusDetails { release: "1.2.3".to_owned(), access_mode, tls: Some(tls) };
+                StatusDetails { release: "1.2.3".to_owned(), access_mode, tls: Some(tls), storage };
             let mut bytes = Vec::new();
             encode_status(1, &status(), &details, &mut bytes);
             let frame = frame::parse(&bytes, Kind::Reply, bytes.len()).unwrap().unwrap();

@@ -2105,6 +2105,9 @@ pub struct Status {
     /// Unspecified while access is off.
     #[prost(enumeration = "AccessMode", tag = "34")]
     pub access_mode: i32,
+    /// Absent before 0.3.0.
+    #[prost(message, optional, tag = "35")]
+    pub storage: ::core::option::Option<StorageStatus>,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }
@@ -2121,6 +2124,24 @@ pub mod status {
         #[prost(message, tag = "6")]
         Halted(super::Empty),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StorageStatus {
+    /// The number of keys, including the root.
+    #[prost(uint64, tag = "1")]
+    pub keys: u64,
+    #[prost(uint64, tag = "2")]
+    pub sessions: u64,
+    /// The approximate memory of all keys, values and sessions, and the size at which writes are refused.
+    #[prost(uint64, tag = "3")]
+    pub state_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub state_limit_bytes: u64,
+    /// The file system of the data directory. Absent if its space is unknown.
+    #[prost(uint64, optional, tag = "5")]
+    pub disk_free_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub disk_size_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TlsStatus {

@@ -22,7 +22,20 @@ impl ClusterStatus {
         let leader = self.leader().filter(|_| split_brain.is_none());
         let leader = leader.map(|leader| leader.node.to_string());
         let access = self.access_mode().map(|mode| mode.to_string());
-        json!({"leader": leader, "split_brain": split_brain, "access": access, "nodes": nodes})
+        let quorum = self.quorum_json();
+        json!({"leader": leader, "split_brain": split_brain, "access": access, "quorum": quorum, "nodes": nodes})
+    }
+
+    fn storage_json(&self, status: &Status) -> Option<Value> {
+        let storage = self.details.get(&status.incarnation)?.storage?;
+        Some(json!({
+            "keys": storage.keys,
+            "sessions": storage.sessions,
+            "state_bytes": storage.state_bytes,
+            "state_limit_bytes": storage.state_limit_bytes,
+            "disk_free_bytes": storage.disk_free_bytes,
+            "disk_size_bytes": storage.disk_size_bytes,
+        }))
     }
 
     fn node_json(&self, report: &NodeReport) -> Value {
@@ -44,6 +57,7 @@ impl ClusterStatus {
             "reached": true,
             "release": self.release(status),
             "tls": self.tls_json(status),
+            "storage": self.storage_json(status),
             "role": match status.role {
                 RoleStatus::Looking => "looking",
                 RoleStatus::Following { .. } => "following",

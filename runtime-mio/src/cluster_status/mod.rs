@@ -14,6 +14,7 @@
 mod json;
 mod lost_data;
 mod query;
+mod quorum;
 mod release;
 mod reports;
 mod security;

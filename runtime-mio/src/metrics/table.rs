@@ -225,6 +225,7 @@ table! {
         ClientRead "client.read" Seconds "Time from accepting a read to sending its reply."
         ClientWrite "client.write" Seconds "Time from accepting a write to sending its reply."
         ZooKeeperRequest "zookeeper.request" Seconds "Time from accepting a request on the ZooKeeper port to sending its reply."
+        ClientMonitoring "client.monitoring" Seconds "Time from accepting a status request, an operator's request, a login or a read of the console to sending its reply."
     }
 }
 

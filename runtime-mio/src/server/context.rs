@@ -5,6 +5,7 @@ use super::monitoring::telemetry::Telemetry;
 use super::ports::Port;
 use super::shared::ServerShared;
 use crate::net::NameCache;
+use crate::storage::LatestFreeSpace;
 use crate::tls::{Handshakes, NodeTls, PortTls, ZooKeeperTls};
 use mio::{Poll, Registry};
 use std::collections::{BTreeSet, VecDeque};
@@ -23,6 +24,7 @@ pub(super) struct Context {
     pub(super) now: Now,
     /// The backlog of the disk and the replica at the start of the current phase.
     pub(super) backlog: NodeBacklog,
+    pub(super) free_space: LatestFreeSpace,
     pub(super) poll: Poll,
     pub(super) name_cache: NameCache,
     pub(super) telemetry: Telemetry,

@@ -76,6 +76,7 @@ pub(super) fn prepare(
     let notify = wake_callback(&waker);
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
     let handshakes = start_tls(&shared, zookeeper_tls.as_ref(), max_waiting, &waker)?;
+    let free_space = store.space_monitor.latest_free_space();
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
     let authenticator = build_authenticator(&shared, &probe_socket, &name_cache)?;
     let diagnostics = Diagnostics::new(
@@ -93,6 +94,7 @@ pub(super) fn prepare(
     let cx = Context {
         now: clock.now(),
         backlog: NodeBacklog::default(),
+        free_space,
         poll,
         name_cache,
         telemetry: Telemetry::new(config.node, Arc::clone(&shared.metrics)),

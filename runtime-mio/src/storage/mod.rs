@@ -45,6 +45,7 @@ pub use dir::open::{OpenedStorage, Options, StorageContents, open, open_with_fs}
 pub(crate) use dir::open::{
     clear_dir_if_never_joined, finish_restore, has_node_data, open_for_restore,
 };
+pub(crate) use dir::space_monitor::LatestFreeSpace;
 pub(crate) use dir::volatile::volatility_reason;
 pub use error::{Corruption, OpenError, StorageFailure};
 pub use journal::recovery::inspect_journal;

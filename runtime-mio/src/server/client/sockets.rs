@@ -14,9 +14,10 @@ use mio::net::TcpStream;
 use std::io;
 use std::net::SocketAddr;
 use zabkeeper_core::api::{RequestResult, Response};
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::service::{Reply, Service};
 use zabkeeper_core::types::{ConnId, Txid, slot_index};
-use zabkeeper_proto::{StatusDetails, TlsStatus};
+use zabkeeper_proto::{StatusDetails, StorageStatus, TlsStatus};
 
 /// Size in bytes up to which a reply needs no memory reservation.
 const SMALL_REPLY_BYTES: usize = 4 << 10;
@@ -57,6 +58,19 @@ impl ClientSocket {
         }
         Ok(decoded.progress)
     }
+}
+
+fn storage_status(cx: &Context) -> StorageStatus {
+    let tree = cx.replica.app();
+    let space = cx.free_space.get();
+    let mut storage = StorageStatus::default();
+    storage.keys = tree.len() as u64;
+    storage.sessions = tree.session_count() as u64;
+    storage.state_bytes = tree.memory_bytes() as u64;
+    storage.state_limit_bytes = cx.shared.max_state_bytes as u64;
+    storage.disk_free_bytes = space.map(|space| space.free_bytes);
+    storage.disk_size_bytes = space.map(|space| space.total_bytes);
+    storage
 }
 
 impl ClientSockets {
@@ -136,6 +150,7 @@ impl ClientSockets {
         let mut details = StatusDetails::default();
         build_info::VERSION.clone_into(&mut details.release);
         details.access_mode = cx.replica.app().access().mode();
+        details.storage = Some(storage_status(cx));
         if let Some(tls) = &cx.tls {
             let expiry = tls.expiry();
             let status = details.tls.insert(TlsStatus::default());

@@ -9,6 +9,7 @@ use crate::storage::error::StorageFailure;
 use crate::storage::journal::archive::ArchivePurge;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Interval between checks of the free space while enough is free.
@@ -20,17 +21,37 @@ const LOW_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 const MIN_FREE_INODES: u64 = 16;
 
+/// The result of the monitor's latest check, for threads that must not wait for a file system.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LatestFreeSpace(Arc<Mutex<Option<FreeSpace>>>);
+
+impl LatestFreeSpace {
+    pub(crate) fn get(&self) -> Option<FreeSpace> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set(&self, space: Option<FreeSpace>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = space;
+    }
+}
+
 /// Decides whether space is short.
 pub(crate) struct SpaceMonitor {
     dir: PathBuf,
     /// The configured number of bytes that should be free.
     min_free_bytes: u64,
     is_space_low: bool,
+    latest: LatestFreeSpace,
 }
 
 impl SpaceMonitor {
     pub(crate) fn new(dir: &Path, min_free_bytes: u64) -> Self {
-        Self { dir: dir.to_path_buf(), min_free_bytes, is_space_low: false }
+        let latest = LatestFreeSpace::default();
+        Self { dir: dir.to_path_buf(), min_free_bytes, is_space_low: false, latest }
+    }
+
+    pub(crate) fn latest_free_space(&self) -> LatestFreeSpace {
+        self.latest.clone()
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -61,6 +82,7 @@ impl SpaceMonitor {
             // Skip the check if the free space is unknown. Also skip it if the data directory is
             // lost, so that no reserve is created in a directory that has replaced it.
             let space = if lost { None } else { query_free_space(&self.dir).ok().flatten() };
+            self.latest.set(space);
             if let Some(space) = space {
                 let is_reserve_full = reserve::fill_unless_recently_used(&self.dir, space);
                 if let Some(is_short) = self.update_low_space_state(space, is_reserve_full) {
