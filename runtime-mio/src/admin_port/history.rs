@@ -1,4 +1,4 @@
-//! The rates and latencies of requests in the last ten minutes, for the status page.
+//! The rates and latencies of requests in the last ten minutes, for the console.
 
 use super::node::NodeMonitor;
 use crate::metrics::{DurationHistogram, Metrics, Timer};

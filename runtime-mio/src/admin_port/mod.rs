@@ -19,6 +19,7 @@ mod access;
 mod api;
 mod changes;
 mod connection;
+mod console;
 mod download;
 mod handshake;
 mod health;

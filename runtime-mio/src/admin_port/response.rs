@@ -14,10 +14,6 @@ use std::io;
 
 pub(super) type HttpResponse = Response<BoxBody<Bytes, io::Error>>;
 
-/// The content security policy. It allows the page to load data from this port only.
-const PAGE_SECURITY_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
-                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-
 /// The reason why a request failed, with its HTTP status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct HttpError {
@@ -86,9 +82,9 @@ pub(super) fn metrics(body: String) -> HttpResponse {
     with_full_body(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", body)
 }
 
-pub(super) fn html_page(body: &'static str) -> HttpResponse {
+pub(super) fn html_page(body: &'static str, security_policy: &'static str) -> HttpResponse {
     let mut response = with_full_body(StatusCode::OK, "text/html; charset=utf-8", body);
-    set_header(&mut response, CONTENT_SECURITY_POLICY, PAGE_SECURITY_POLICY);
+    set_header(&mut response, CONTENT_SECURITY_POLICY, security_policy);
     response
 }
 

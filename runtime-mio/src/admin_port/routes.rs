@@ -4,7 +4,7 @@ use super::access::{HttpClient, Operation, Permit};
 use super::api::{self, QueryParams};
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
-use super::{changes, download, health, prometheus, safe_to_stop};
+use super::{changes, console, download, health, prometheus, safe_to_stop};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
@@ -83,7 +83,7 @@ pub(super) async fn route_request(
     }
     let node = &state.node;
     match path {
-        "/" => response::html_page(include_str!("page.html")),
+        "/" => console::get_page(),
         "/metrics" => match node.attached_node() {
             Some(running) => {
                 let node_state = node.current_state().await;

@@ -1,0 +1,124 @@
+// Requests to the admin port. All URLs are relative, so that the page works under a path prefix.
+
+/** Longer than the node waits for a leader, so that its more precise answer comes first. */
+const REQUEST_TIMEOUT_MS = 30000;
+/** A stream sends a keep-alive comment every two seconds. */
+const STREAM_SILENCE_MS = 10000;
+
+/** The token exists only here, so it is in no URL and no storage, and other pages cannot use it. */
+let token = "";
+
+/** `code` is null if the answer did not come from the node, but from a proxy, or not at all. */
+class ApiError extends Error {
+  constructor(message, status = 0, code = null) {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+
+  get isApiOff() { return this.code === "disabled"; }
+  get isMissingKey() { return this.code === "key_not_found"; }
+  get isDenied() { return this.code === "permission_denied" || this.code === "forbidden"; }
+  get isConflict() { return this.status === 412; }
+  /** True if a write with this result may have taken effect. */
+  get isOutcomeUnknown() {
+    const isRefused = (this.status >= 400 && this.status < 500) || (this.status === 503 && this.code !== null);
+    return !isRefused;
+  }
+}
+
+/** Keeps the digits of integers that a number cannot hold, such as the ids of ZooKeeper's sessions. */
+function parseJson(text) {
+  const isRounded = value => Number.isInteger(value) && !Number.isSafeInteger(value);
+  return JSON.parse(text, (_, value, context) => isRounded(value) && context ? context.source : value);
+}
+
+function errorOfReply(status, text) {
+  try {
+    const { error, code } = JSON.parse(text);
+    if (error && code) return new ApiError(error, status, code);
+  } catch {
+    // A proxy has answered with its own page.
+  }
+  return new ApiError(`HTTP status ${status}`, status);
+}
+
+async function send(path, { headers, ...options }) {
+  // The browser would resolve these names, and so address another key.
+  if (path.split("?")[0].split("/").some(name => name === "." || name === "..")) {
+    throw new ApiError("no part of a key may be '.' or '..'", 400, "invalid");
+  }
+  const authorization = token ? { Authorization: `Bearer ${token}` } : {};
+  // The second header keeps the console's reads out of the charts.
+  const reply = await fetch(path, { ...options, headers: { ...authorization, "Zabkeeper-Console": "1", ...headers } });
+  if (!reply.ok) throw errorOfReply(reply.status, await reply.text());
+  return reply;
+}
+
+/** Returns the JSON of the reply, or throws an `ApiError`. */
+async function request(path, options = {}) {
+  try {
+    const reply = await send(path, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS), ...options });
+    return parseJson(await reply.text() || "null");
+  } catch (error) {
+    if (error instanceof ApiError) throw error;
+    throw new ApiError(error.name === "TimeoutError" ? "no answer in time" : "the connection failed");
+  }
+}
+
+/** Like `request`, but returns `{ value }` or `{ error }`. */
+const attempt = (path, options) => request(path, options).then(value => ({ value }), error => ({ error }));
+
+const keyUrl = key => `v1/kv/${encodeKey(key)}`;
+
+/**
+ * Watches a key and all keys below it. Resolves once the node has accepted the watch, or to null if it has not.
+ * The promise `ended` resolves at the first change, or when the stream breaks.
+ */
+async function watchOnce(key, signal) {
+  const stream = new AbortController();
+  const stop = () => stream.abort();
+  let silence = setTimeout(stop, STREAM_SILENCE_MS);
+  const onData = () => {
+    clearTimeout(silence);
+    silence = setTimeout(stop, STREAM_SILENCE_MS);
+  };
+  const close = () => {
+    clearTimeout(silence);
+    signal.removeEventListener("abort", stop);
+    stop();
+  };
+  signal.addEventListener("abort", stop);
+  try {
+    // `EventSource` cannot send a token.
+    const reply = await send(`${keyUrl(key)}?watch`, { signal: stream.signal });
+    return { ended: readUntilChange(reply.body, onData).then(close, close), close };
+  } catch {
+    close();
+    return null;
+  }
+}
+
+async function readUntilChange(body, onData) {
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+  let partialLine = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    onData();
+    const lines = (partialLine + chunk.value).split("\n");
+    partialLine = lines.pop();
+    if (lines.some(line => line.startsWith("event: ") && line !== "event: upto")) return;
+  }
+}
+
+const sleep = millis => new Promise(resolve => setTimeout(resolve, millis));
+
+/** Explains why keys or sessions cannot be shown. */
+function readFailureNotice(error, subject) {
+  if (error.isApiOff) {
+    const setting = html("code", { class: "mono" }, '"AdminKeyApi": true');
+    return notice("neutral", "The key API is off", "To see keys and sessions here, set ", setting,
+      " in the configuration of this node, and restart it.");
+  }
+  if (error.isDenied) return notice("warn", `No permission to read ${subject}`, sentence(error.message));
+  return notice("bad", `Cannot read ${subject}`, sentence(error.message), " The console keeps trying.");
+}

@@ -1,0 +1,88 @@
+// Formats numbers, times, keys and values.
+
+const NO_VALUE = "–";
+/** Control characters, and those that reorder or hide text. */
+const INVISIBLE_CHARACTERS = /[\p{Cc}\u200b\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]/gu;
+const HEX_BYTES_PER_LINE = 16;
+
+function formatNumber(value) {
+  return value.toLocaleString("en", { maximumFractionDigits: value < 1 ? 2 : value < 10 ? 1 : 0 });
+}
+
+const formatCount = (count, noun, plural = `${noun}s`) => `${formatNumber(count)} ${count === 1 ? noun : plural}`;
+
+function formatBytes(bytes) {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+  const exponent = Math.floor(Math.log2(Math.max(bytes, 1)) / 10);
+  return `${formatNumber(bytes / 1024 ** exponent)} ${units[exponent]}`;
+}
+
+function formatDuration(millis) {
+  const units = [[86400e3, "d"], [3600e3, "h"], [60e3, "min"], [1e3, "s"]];
+  const [size, unit] = units.find(([size]) => millis >= size) ?? [1, "ms"];
+  return `${formatNumber(millis / size)} ${unit}`;
+}
+
+const twoDigits = number => String(number).padStart(2, "0");
+
+function formatClock(millis) {
+  const date = new Date(millis);
+  return [date.getHours(), date.getMinutes(), date.getSeconds()].map(twoDigits).join(":");
+}
+
+function formatDay(millis) {
+  const date = new Date(millis);
+  return [date.getFullYear(), date.getMonth() + 1, date.getDate()].map(twoDigits).join("-");
+}
+
+const formatTime = millis => `${formatDay(millis)} ${formatClock(millis)}`;
+
+/** Writes invisible characters as escapes, except for those in `kept`. */
+function printable(text, kept = "") {
+  const escape = character => `\\u{${character.codePointAt(0).toString(16)}}`;
+  return text.replace(INVISIBLE_CHARACTERS, character => kept.includes(character) ? character : escape(character));
+}
+
+const keyNames = key => key.split("/").filter(name => name);
+const joinKey = names => `/${names.join("/")}`;
+const encodeKey = key => keyNames(key).map(encodeURIComponent).join("/");
+const keyHref = key => `#/keys/${encodeKey(key)}`;
+const keyLink = (key, text = key) => html("a", { href: keyHref(key), class: "mono" }, html("bdi", {}, printable(text)));
+
+/** The value of a key in the JSON of the API. */
+function valueBytes(entry) {
+  if (entry.value_base64 === undefined) return new TextEncoder().encode(entry.value ?? "");
+  return Uint8Array.from(atob(entry.value_base64), character => character.charCodeAt(0));
+}
+
+/** Null unless a text field would preserve the bytes: it drops carriage returns, for example. */
+function editableText(bytes) {
+  try {
+    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
+    return printable(text, "\n\t") === text ? text : null;
+  } catch {
+    return null;
+  }
+}
+
+const toHex = bytes => Array.from(bytes, byte => byte.toString(16).padStart(2, "0")).join(" ");
+
+/** Null if the text is not hexadecimal. */
+function fromHex(text) {
+  const digits = text.replace(/\s/g, "");
+  if (digits.length % 2 !== 0 || /[^0-9a-f]/i.test(digits)) return null;
+  return Uint8Array.from(digits.match(/../g) ?? [], pair => parseInt(pair, 16));
+}
+
+function hexDump(bytes) {
+  const lines = [];
+  for (let offset = 0; offset < bytes.length; offset += HEX_BYTES_PER_LINE) {
+    const line = bytes.subarray(offset, offset + HEX_BYTES_PER_LINE);
+    const text = String.fromCharCode(...line).replace(/[^ -~]/g, ".");
+    lines.push(`${offset.toString(16).padStart(4, "0")}  ${toHex(line).padEnd(3 * HEX_BYTES_PER_LINE)} ${text}`);
+  }
+  return lines.join("\n");
+}
+
+/** Turns a message of the node into a sentence. */
+const sentence = message => printable(message).replace(/^[a-z](?![0-9])/, it => it.toUpperCase()).replace(/\.?$/, ".");

@@ -1,0 +1,140 @@
+// The key browser: the value and metadata of a key, and the keys below it.
+
+const KEYS_PER_PAGE = 50;
+/** Limits the load that an open console causes while keys change all the time. */
+const MIN_RELOAD_INTERVAL_MS = 1000;
+/** Applies if the node refuses a watch or a read. */
+const KEY_POLL_INTERVAL_MS = 3000;
+const MAX_PREVIEW_CHARS = 120;
+const MAX_SHOWN_CHARS = 65536;
+const MAX_SHOWN_BINARY_BYTES = 4096;
+
+/** The key in the URL, and its value and metadata if they were read. */
+let shownKey = { key: null, entry: null };
+
+/** Shows a key, and keeps it current until `signal` aborts. */
+async function followKey(key, after, signal) {
+  if (shownKey.key !== key) clearKey(key);
+  while (!signal.aborted) {
+    const pause = sleep(MIN_RELOAD_INTERVAL_MS);
+    // The watch begins before the reads, so no change falls between them. It ends at the first change, because a
+    // busy subtree would flood the browser.
+    const watch = await watchOnce(key, signal);
+    if (signal.aborted) return;
+    const [detail, listing] = await Promise.all([attempt(`${keyUrl(key)}?meta`), listChildren(key, after)]);
+    if (signal.aborted) return;
+    showKey(key, after, detail, listing);
+    const errors = [detail.error, listing.error].filter(error => error && !error.isMissingKey);
+    const isLive = watch && errors.length === 0;
+    render(byId("live-state"), isLive ? badge("good", "Live") : errors.length === 0 && badge("neutral", "Polling"));
+    await Promise.all([pause, isLive ? watch.ended : sleep(KEY_POLL_INTERVAL_MS)]);
+    watch?.close();
+  }
+}
+
+async function listChildren(key, after) {
+  const url = `${keyUrl(key)}?list&limit=${KEYS_PER_PAGE}${after ? `&after=${encodeURIComponent(after)}` : ""}`;
+  const listing = await attempt(`${url}&values`);
+  // An ACL may hide the value of a child, but not its name.
+  return listing.error?.isDenied ? attempt(url) : listing;
+}
+
+function clearKey(key) {
+  shownKey = { key, entry: null };
+  const names = keyNames(key);
+  const crumb = (name, depth) => html("a", {
+    href: keyHref(joinKey(names.slice(0, depth))),
+    "aria-current": depth === names.length ? "page" : undefined,
+  }, html("bdi", {}, printable(name)));
+  render(byId("breadcrumbs"), crumb("root", 0), names.map((name, index) => ["/", crumb(name, index + 1)]));
+  render(byId("keys-notice"), emptyState("Loading …"));
+  for (const id of ["children-table", "value", "metadata", "live-state"]) render(byId(id));
+  byId("children").hidden = true;
+  byId("detail").hidden = true;
+}
+
+function showKey(key, after, detail, listing) {
+  const entry = detail.value;
+  shownKey = { key, entry };
+  const error = detail.error ?? listing.error;
+  const subject = detail.error ? printable(key) : `the keys below ${printable(key)}`;
+  render(byId("keys-notice"), error && (error.isMissingKey
+    ? notice("neutral", "This key does not exist", "It appears here as soon as it is created.")
+    : readFailureNotice(error, subject)));
+  byId("key-tools").hidden = byId("breadcrumbs").hidden = Boolean(error?.isApiOff);
+  const isRoot = key === "/";
+  byId("detail").hidden = !entry || (isRoot && valueBytes(entry).length === 0);
+  byId("delete-key").hidden = isRoot;
+  if (entry) showDetail(entry);
+  byId("children").hidden = !listing.value || (listing.value.keys.length === 0 && !isRoot && !after);
+  if (listing.value) showChildren(key, after, listing.value);
+}
+
+function valuePreview(entry) {
+  if (entry.value_base64 !== undefined) return hint(`binary, ${formatBytes(valueBytes(entry).length)}`);
+  const text = entry.value?.slice(0, MAX_PREVIEW_CHARS).replace(/\s+/g, " ");
+  return text && html("bdi", { class: "preview mono" }, printable(text));
+}
+
+function showChildren(key, after, { keys, next }) {
+  const row = entry => [
+    [keyLink(entry.key, keyNames(entry.key).at(-1) + (entry.children > 0 ? "/" : "")),
+      entry.owner?.session && hint("ephemeral")],
+    valuePreview(entry),
+    entry.children > 0 && hint(formatCount(entry.children, "key")),
+    html("time", { class: "hint", title: formatTime(entry.modified_at_ms) }, shortTime(entry.modified_at_ms)),
+  ];
+  render(byId("children-table"), keys.length > 0
+    ? table(["Name", "Value", "Children", "Modified"], keys.map(row))
+    : emptyState(after ? "There are no further keys." : "There are no keys yet. Create one with “New key”."));
+  render(byId("children-pager"), pagerLinks(keyHref(key), after, next));
+}
+
+const shortTime = millis => formatDay(millis) === formatDay(Date.now()) ? formatClock(millis) : formatDay(millis);
+
+/** A value as text, or as a hex dump if it is not UTF-8. */
+function valueView(entry) {
+  const bytes = valueBytes(entry);
+  if (bytes.length === 0) return html("pre", {}, hint("empty"));
+  const isBinary = entry.value_base64 !== undefined;
+  const isCut = isBinary ? bytes.length > MAX_SHOWN_BINARY_BYTES : entry.value.length > MAX_SHOWN_CHARS;
+  const text = isBinary
+    ? hexDump(bytes.subarray(0, MAX_SHOWN_BINARY_BYTES))
+    : printable(entry.value.slice(0, MAX_SHOWN_CHARS), "\n\t");
+  return [
+    html("pre", { class: isBinary ? "hex" : undefined, tabindex: 0 }, text),
+    isCut && hint("This is only the beginning. Download the value to see all of it."),
+  ];
+}
+
+function describeLifetime(owner) {
+  if (owner?.session) return ["Ephemeral: ends with ", html("a", { href: sessionHref(owner.session) }, `session ${owner.session}`)];
+  if (owner?.time_to_live_ms) return `Time to live of ${formatDuration(owner.time_to_live_ms)}`;
+  return owner?.container ? "Container: ends with its last child" : "Persistent";
+}
+
+function showDetail(entry) {
+  const kind = entry.value_base64 === undefined ? "text" : "binary";
+  render(byId("value-summary"), `${kind}, ${formatBytes(valueBytes(entry).length)}`);
+  render(byId("value"), valueView(entry));
+  const fields = {
+    Lifetime: describeLifetime(entry.owner),
+    Modified: [formatTime(entry.modified_at_ms), " ", hint(`revision ${entry.modified}`)],
+    Created: [formatTime(entry.created_at_ms), " ", hint(`revision ${entry.created}`)],
+    Version: entry.version,
+    Children: formatNumber(entry.children),
+  };
+  render(byId("metadata"), Object.entries(fields).map(([name, value]) => [html("dt", {}, name), html("dd", {}, value)]));
+}
+
+byId("go-form").onsubmit = event => {
+  event.preventDefault();
+  location.hash = keyHref(byId("go-key").value);
+  byId("go-key").value = "";
+};
+
+byId("download-key").onclick = () => {
+  const url = URL.createObjectURL(new Blob([valueBytes(shownKey.entry)], { type: "application/octet-stream" }));
+  html("a", { href: url, download: keyNames(shownKey.key).at(-1) ?? "value" }).click();
+  setTimeout(() => URL.revokeObjectURL(url), REQUEST_TIMEOUT_MS);
+};

@@ -1,0 +1,108 @@
+// Selects the view that the URL names, asks for a token, and polls the status.
+
+const STATUS_POLL_INTERVAL_MS = 2000;
+/** The node waits two seconds for another node, in each of a few rounds. */
+const STATUS_TIMEOUT_MS = 12000;
+const isEncrypted = location.protocol === "https:";
+
+/** Aborting these ends the requests of the current view, and the polling of the status. */
+let viewActivity = new AbortController();
+let statusActivity = new AbortController();
+
+/** The fragment is `#/VIEW[/KEY][?after=START]`. */
+function currentRoute() {
+  const [path, query] = location.hash.slice(1).split("?");
+  const [name, ...names] = keyNames(path);
+  const view = ["keys", "sessions", "log"].includes(name) ? name : "overview";
+  const after = new URLSearchParams(query).get("after");
+  try {
+    return { view, key: joinKey(keyNames(decodeURIComponent(names.join("/")))), after };
+  } catch {
+    return { view, key: joinKey(names), after };
+  }
+}
+
+function showView() {
+  viewActivity.abort();
+  viewActivity = new AbortController();
+  const { view, key, after } = currentRoute();
+  for (const tab of byId("tabs").children) {
+    byId(`${tab.dataset.view}-view`).hidden = tab.dataset.view !== view;
+    tab.ariaCurrent = tab.dataset.view === view ? "page" : null;
+  }
+  // A browser opens only six connections to a host, so tabs in the background must not keep streams open.
+  if (document.hidden || byId("main").hidden) return;
+  if (view === "keys") followKey(key, after, viewActivity.signal);
+  if (view === "sessions") followSessions(after, viewActivity.signal);
+}
+
+/** Each path has its own loop, so that a slow one does not delay the others. */
+async function poll(path, signal, show) {
+  while (!signal.aborted) {
+    const result = await attempt(path, { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) });
+    if (signal.aborted) return;
+    show(result);
+    await sleep(STATUS_POLL_INTERVAL_MS);
+  }
+}
+
+function start() {
+  statusActivity = new AbortController();
+  const { signal } = statusActivity;
+  setLoginVisible(false);
+  poll("v1/status", signal, ({ value, error }) => {
+    if (value) showStatus(value);
+    else if (error.code === "forbidden") askForToken(error.message);
+    else showStatusFailure(error);
+  });
+  poll("v1/history", signal, ({ value }) => {
+    if (!value) return;
+    showCharts(value.samples);
+    showLog(value);
+  });
+  // Without a leader, this request fails, and no change makes progress.
+  poll("v1/tasks", signal, ({ value }) => showChanges(value?.tasks ?? []));
+  showView();
+}
+
+function setLoginVisible(isVisible) {
+  byId("login").hidden = !isVisible;
+  for (const id of ["main", "tabs", "health-badge"]) byId(id).hidden = isVisible;
+  byId("sign-out").hidden = !token;
+}
+
+function askForToken(reason) {
+  statusActivity.abort();
+  viewActivity.abort();
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+  render(byId("login-message"), !isEncrypted ? "This page needs a token. Open it with https://."
+    : token ? badge("bad", `The token was refused: ${reason}`) : "Enter the token of a user.");
+  token = "";
+  // The next user must not see what this one has read.
+  clearKey("/");
+  byId("sessions").hidden = true;
+  render(byId("log"));
+  document.title = "Zabkeeper";
+  setLoginVisible(true);
+  byId("login-form").hidden = !isEncrypted;
+  byId("token").focus();
+}
+
+byId("login-form").onsubmit = event => {
+  event.preventDefault();
+  // A header cannot contain other characters, and no token does.
+  token = byId("token").value.trim().replace(/[^ -~]/g, "?");
+  byId("token").value = "";
+  shownKey = { key: null, entry: null };
+  start();
+};
+byId("sign-out").onclick = () => location.reload();
+
+addEventListener("hashchange", () => {
+  const wasInTabs = byId("tabs").contains(document.activeElement);
+  showView();
+  // The link that had the focus is gone, so the keyboard continues at the top of the view.
+  if (!wasInTabs) byId(`${currentRoute().view}-view`).querySelector("h1").focus();
+});
+document.addEventListener("visibilitychange", showView);
+start();

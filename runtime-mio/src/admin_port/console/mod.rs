@@ -1,0 +1,45 @@
+//! The console: one page for browsers, which loads its data from the port's API.
+
+use super::response::{self, HttpResponse};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ring::digest::{SHA256, digest};
+use std::sync::LazyLock;
+
+const STYLE: &str = include_str!("style.css");
+/// The files share one scope. `main.js` starts the page, so it comes last.
+const SCRIPT: &str = concat!(
+    "\"use strict\";\n",
+    include_str!("dom.js"),
+    include_str!("format.js"),
+    include_str!("api.js"),
+    include_str!("charts.js"),
+    include_str!("overview.js"),
+    include_str!("keys.js"),
+    include_str!("editor.js"),
+    include_str!("sessions.js"),
+    include_str!("main.js"),
+);
+
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    include_str!("page.html").replacen("<style>", &format!("<style>{STYLE}"), 1).replacen(
+        "<script>",
+        &format!("<script>{SCRIPT}"),
+        1,
+    )
+});
+
+/// Allows only the page's own style and script, and requests to this port. With trusted types, the
+/// browser also refuses to parse any string as HTML.
+static SECURITY_POLICY: LazyLock<String> = LazyLock::new(|| {
+    let [style, script] = [STYLE, SCRIPT].map(|it| STANDARD.encode(digest(&SHA256, it.as_bytes())));
+    format!(
+        "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{script}'; \
+         connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
+         frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+    )
+});
+
+pub(super) fn get_page() -> HttpResponse {
+    response::html_page(&PAGE, &SECURITY_POLICY)
+}
