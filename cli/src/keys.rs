@@ -5,6 +5,7 @@ use crate::options::ConnectOptions;
 use crate::output::{self, printable};
 use zabkeeper_core::api::{Path, RejectReason};
 use zabkeeper_runtime_mio::client::{ClientError, Written};
+pub(super) use zabkeeper_runtime_mio::formats::parse_key;
 
 /// Parses the key of a listing. A `/` at its end is ignored, because some users type it to mean
 /// "everything below".
@@ -26,15 +27,6 @@ pub(super) fn parse_path(key: &str) -> Result<Path, Failure> {
     parse_key(key).map_err(|reason| {
         Failure::usage(format_args!("the key '{}': {reason}", output::excerpt(key)))
     })
-}
-
-/// Parses a key. An empty key is an error, because it usually comes from an unset variable in a
-/// script.
-pub(super) fn parse_key(key: &str) -> Result<Path, String> {
-    match key {
-        "" => Err("it is empty, perhaps a variable that is not set; the root is /".to_owned()),
-        key => Path::parse(key).map_err(|error| error.to_string()),
-    }
 }
 
 /// A key in printable form.

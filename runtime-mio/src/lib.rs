@@ -24,6 +24,8 @@ pub mod cluster_status;
 pub mod config;
 mod event_log;
 pub mod exit_code;
+#[doc(hidden)]
+pub mod formats;
 pub mod metrics;
 mod net;
 pub mod server;

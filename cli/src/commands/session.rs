@@ -5,7 +5,7 @@ use crate::keys::printable_path;
 use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::io::{self, Write};
 use std::num::ParseIntError;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,6 +14,7 @@ use zabkeeper_core::api::{
 };
 use zabkeeper_core::types::{ReadLevel, SessionId};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
+use zabkeeper_runtime_mio::formats::json::session_json;
 
 /// Maximum number of attempts to end a session. An attempt fails if another client takes over the
 /// session at the same time.
@@ -112,17 +113,6 @@ fn table_row(info: &SessionInfo) -> Vec<String> {
         info.last.to_string(),
         format!("{:?}", Duration::from_secs(age.as_secs())),
     ]
-}
-
-fn session_json(info: &SessionInfo) -> Value {
-    json!({
-        "session": info.attachment.session.get(),
-        "attached": info.attachment.since.get(),
-        "opened_at_ms": info.opened_at.as_millis(),
-        "timeout_ms": info.timeout,
-        "keys": info.keys,
-        "commands": info.last,
-    })
 }
 
 fn find_session(client: &mut Client, id: u64) -> Result<Option<SessionInfo>, Failure> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use zabkeeper_core::api::{KeyValue, Path};
 use zabkeeper_core::types::Micros;
 use zabkeeper_runtime_mio::client::{Operations, Read};
+use zabkeeper_runtime_mio::formats::json::read_json;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -61,8 +62,7 @@ pub(crate) fn print_read(
     let mut out = io::stdout().lock();
     match output {
         OutputFormat::Json => {
-            let mut fields = output::key_json(&entry);
-            fields.insert("revision".to_owned(), read.revision.get().into());
+            let mut fields = read_json(&entry, read.revision);
             if let Some(age) = age {
                 fields.insert("age_ms".to_owned(), (age.get() / 1000).into());
             }

@@ -3,7 +3,6 @@
 mod completion;
 mod input;
 mod request;
-pub(crate) mod split;
 mod syntax;
 
 use super::kv::{get, list};
@@ -27,6 +26,7 @@ use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations, Options, Written};
 use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
+use zabkeeper_runtime_mio::formats::words as split;
 
 const PROMPT: &str = "zabkeeper> ";
 const HELP: &str = "\

@@ -7,27 +7,27 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_DURATION: Duration = Duration::from_millis(u64::MAX);
 
 /// Parses a time limit, or the duration of a measurement.
-pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_in_range(text, MILLISECOND, DAY, "between 1ms and 1d")
 }
 
 /// Like [`parse_timeout`], but also accepts 0.
-pub(crate) fn parse_timeout_or_zero(text: &str) -> Result<Duration, String> {
+pub fn parse_timeout_or_zero(text: &str) -> Result<Duration, String> {
     parse_in_range(text, Duration::ZERO, DAY, "at most 1d")
 }
 
 /// Parses a time to live, or a maximum age.
-pub(crate) fn parse_lifetime(text: &str) -> Result<Duration, String> {
+pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
     parse_in_range(text, MILLISECOND, MAX_DURATION, "at least 1ms")
 }
 
 /// Parses the timeout of a session.
-pub(crate) fn parse_session_timeout(text: &str) -> Result<Duration, String> {
+pub fn parse_session_timeout(text: &str) -> Result<Duration, String> {
     parse_in_range(text, Duration::from_secs(1), Duration::from_secs(86_400), "from 1s to 1d")
 }
 
 /// Parses the time to live of a key that a transaction creates. Returns it in milliseconds.
-pub(crate) fn parse_ttl_millis(text: &str) -> Result<u64, String> {
+pub fn parse_ttl_millis(text: &str) -> Result<u64, String> {
     let duration = parse_in_range(text, Duration::ZERO, MAX_DURATION, "not negative")?;
     u64::try_from(duration.as_millis()).map_err(|_| too_long_error(text))
 }

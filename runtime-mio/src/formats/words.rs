@@ -1,4 +1,4 @@
-//! Splits a command of `zabkeeper client` into words.
+//! Splits a command of `zabkeeper client`, or a line of a transaction, into words.
 //!
 //! Spaces and tabs separate the words. A word that begins with a quote ends at the next quote of
 //! the same kind. No other character is special, and there are no escapes.
@@ -6,11 +6,12 @@
 const UNCLOSED_QUOTE_ERROR: &str = "a quote is not closed";
 
 /// True if the last word begins with a quote that is not closed.
-pub(crate) fn has_unclosed_quote(line: &str) -> bool {
+pub fn has_unclosed_quote(line: &str) -> bool {
     split_words(line) == Err(UNCLOSED_QUOTE_ERROR)
 }
 
-pub(crate) fn split_words(line: &str) -> Result<Vec<String>, &'static str> {
+/// The words of a line, without their quotes.
+pub fn split_words(line: &str) -> Result<Vec<String>, &'static str> {
     const SEPARATORS: [char; 2] = [' ', '\t'];
     let mut words = Vec::new();
     let mut rest = line;

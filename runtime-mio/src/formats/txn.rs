@@ -1,38 +1,43 @@
 //! Parser for transactions: one step per line, or JSON with the same words.
 
-use crate::commands::repl::split;
-use crate::exit::Failure;
-use crate::output::excerpt;
-use crate::{duration, keys};
+use super::escape::excerpt;
+use super::words::split_words;
+use super::{duration, parse_key};
+use crate::text::{confusable_hint, json_confusable_hint};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use zabkeeper_core::api::{Check, CreateMode, ExpectedState, ParentPolicy, Path, Step, Txn};
 use zabkeeper_core::types::{Payload, Revision};
-use zabkeeper_runtime_mio::text::{confusable_hint, json_confusable_hint};
 
 /// The keyword that marks the word before it as a value in base64.
 const BASE64_KEYWORD: &str = "base64";
+/// No valid step has this many words. Decoding further ones would only take memory.
+const MAX_JSON_WORDS: usize = 32;
 const CONDITION_USAGE: &str =
     "expected a key and one of: absent, present, version N, revision N, value TEXT, children N";
 const STEP_USAGE: &str = "expected get KEY, add KEY VALUE, set KEY VALUE, delete KEY, next KEY PREFIX \
                      VALUE or check KEY CONDITION; put a value with spaces in quotes";
 const JSON_WORD_USAGE: &str = "expected a string, a number, or {\"value_base64\": TEXT}";
 
+/// True if [`parse`] treats the text as JSON.
+pub fn is_json(text: &str) -> bool {
+    text.trim_start().starts_with('{')
+}
+
 /// Parses a transaction. Skips empty lines and those that begin with `#`.
-pub(crate) fn parse(text: &str) -> Result<Txn, Failure> {
-    let txn =
-        if text.trim_start().starts_with('{') { parse_json(text)? } else { parse_lines(text)? };
+pub fn parse(text: &str) -> Result<Txn, String> {
+    let txn = if is_json(text) { parse_json(text)? } else { parse_lines(text)? };
     if txn.then.is_empty() && txn.otherwise.is_empty() {
         let hint = confusable_hint(text);
-        Err(Failure::usage(format_args!("there is no step{hint}; see `zabkeeper txn --help`")))
+        Err(format!("there is no step{hint}; see `zabkeeper txn --help`"))
     } else {
         Ok(txn)
     }
 }
 
-fn parse_lines(text: &str) -> Result<Txn, Failure> {
+fn parse_lines(text: &str) -> Result<Txn, String> {
     let mut txn = Txn::default();
     for (number, line) in (1..).zip(text.lines()) {
         // `lines` does not remove the carriage return of a last line that has no newline.
@@ -43,14 +48,14 @@ fn parse_lines(text: &str) -> Result<Txn, Failure> {
         add_line(&mut txn, line).map_err(|reason| {
             let quoted = excerpt(line);
             let hint = confusable_hint(line);
-            Failure::usage(format_args!("line {number}, '{quoted}': {reason}{hint}"))
+            format!("line {number}, '{quoted}': {reason}{hint}")
         })?;
     }
     Ok(txn)
 }
 
 fn add_line(txn: &mut Txn, line: &str) -> Result<(), String> {
-    let words = split::split_words(line)?;
+    let words = split_words(line)?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["if", rest @ ..] => txn.checks.push(parse_check(rest)?),
@@ -80,10 +85,10 @@ struct BinaryValue {
     value_base64: String,
 }
 
-fn parse_json(text: &str) -> Result<Txn, Failure> {
+fn parse_json(text: &str) -> Result<Txn, String> {
     let steps: JsonTxn<'_> = serde_json::from_str(text).map_err(|error| {
         let hint = json_confusable_hint(text, error.line(), error.column());
-        Failure::usage(format_args!("the steps as JSON: {error}{hint}"))
+        format!("the steps as JSON: {error}{hint}")
     })?;
     Ok(Txn {
         checks: parse_list("if", &steps.checks, parse_check)?,
@@ -96,19 +101,18 @@ fn parse_list<T>(
     list_name: &str,
     steps: &[Vec<&RawValue>],
     parse_words: fn(&[&str]) -> Result<T, String>,
-) -> Result<Vec<T>, Failure> {
+) -> Result<Vec<T>, String> {
     let parse_item = |raw: &Vec<&RawValue>| {
         let mut words = Vec::new();
-        raw.iter().try_for_each(|raw| add_words(&mut words, raw))?;
+        raw.iter().take(MAX_JSON_WORDS).try_for_each(|raw| add_words(&mut words, raw))?;
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         parse_words(&words).map_err(|reason| {
             let text = words.join(" ");
             format!("'{}': {reason}{}", excerpt(&text), confusable_hint(&text))
         })
     };
-    let to_error = |number: usize, reason: String| {
-        Failure::usage(format_args!("\"{list_name}\", number {number}: {reason}"))
-    };
+    let to_error =
+        |number: usize, reason: String| format!("\"{list_name}\", number {number}: {reason}");
     let numbered = (1..).zip(steps);
     numbered
         .map(|(number, raw)| parse_item(raw).map_err(|reason| to_error(number, reason)))
@@ -132,7 +136,7 @@ fn add_words(words: &mut Vec<String>, raw: &RawValue) -> Result<(), String> {
 }
 
 fn parse_path(key: &str) -> Result<Path, String> {
-    keys::parse_key(key).map_err(|reason| format!("the key: {reason}"))
+    parse_key(key).map_err(|reason| format!("the key: {reason}"))
 }
 
 fn parse_check(words: &[&str]) -> Result<Check, String> {
@@ -284,7 +288,7 @@ mod tests {
         let word = "?".repeat(100_000);
         for line in ["WORD", "if a version WORD", "then set a WORD base64", r#"{"if": [["WORD"]]}"#]
         {
-            let failure = parse(&line.replace("WORD", &word)).unwrap_err().message;
+            let failure = parse(&line.replace("WORD", &word)).unwrap_err();
             assert!(failure.len() < 600, "{line}: {} bytes", failure.len());
         }
     }
@@ -313,7 +317,7 @@ mod tests {
             ("# nothing", "there is no step"),
             ("# old\rthen get a\r", "there is no step; it contains \\u{d}, a carriage return"),
         ] {
-            let failure = parse(text).unwrap_err().message;
+            let failure = parse(text).unwrap_err();
             assert!(failure.contains(expected), "{failure}\nlacks: {expected}");
         }
     }

@@ -1,20 +1,19 @@
 //! `txn`: executes several changes atomically.
 
-mod parse;
-
 use crate::exit::{Failure, REFUSED, ignore_broken_pipe};
 use crate::keys::printable_path;
 use crate::options::ConnectOptions;
-use crate::output::{self, OutputFormat, printable};
+use crate::output::{OutputFormat, printable};
 use crate::value::{self, InputSource};
 use clap::Args;
-use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use zabkeeper_core::api::{Step, StepResult, TxnFailure, TxnResult};
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::Operations;
+use zabkeeper_runtime_mio::formats::json::txn_json;
+use zabkeeper_runtime_mio::formats::txn;
 use zabkeeper_runtime_mio::text;
 
 /// Maximum size of the steps in bytes. It is enough for several values of maximum size.
@@ -62,7 +61,7 @@ pub(crate) fn run(args: &TxnArgs) -> Result<(), Failure> {
     let bytes = value::read_input(source, args.connect.timeout, MAX_INPUT_BYTES)?;
     let text = text::decode(&bytes);
     let text = text.map_err(|error| Failure::usage(format_args!("the steps: {error}")))?;
-    let txn = parse::parse(&text)?;
+    let txn = txn::parse(&text).map_err(Failure::usage)?;
     let (revision, result) = args.connect.client()?.run_txn(txn.clone())?;
     let steps = if result.checks_passed { &txn.then } else { &txn.otherwise };
     ignore_broken_pipe(print_result(args.connect.output, revision, &result, steps))?;
@@ -95,31 +94,7 @@ fn print_result(
 ) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     if output == OutputFormat::Json {
-        let step_json = |step_result: &StepResult| match step_result {
-            StepResult::CheckPassed => json!({"held": true}),
-            StepResult::Read(None) => Value::Null,
-            StepResult::Read(Some(entry)) => Value::Object(output::key_json(entry)),
-            StepResult::Written(stat) => Value::Object(output::stat_json(stat)),
-            StepResult::CreatedSequential(path, stat) => {
-                let mut fields = output::stat_json(stat);
-                fields.insert("key".to_owned(), path.to_string().into());
-                Value::Object(fields)
-            }
-            _ => Value::Null,
-        };
-        let (steps, failed) = match &result.steps {
-            Ok(steps) => (steps.iter().map(step_json).collect::<Vec<_>>(), Value::Null),
-            Err(failed) => {
-                (Vec::new(), json!({"index": failed.index, "error": failed.error.to_string()}))
-            }
-        };
-        let fields = json!({
-            "revision": revision.get(),
-            "held": result.checks_passed,
-            "steps": steps,
-            "failed": failed,
-        });
-        return Ok(writeln!(out, "{fields}")?);
+        return Ok(writeln!(out, "{}", txn_json(revision, result))?);
     }
     for (step, step_result) in steps.iter().zip(result.steps.iter().flatten()) {
         if let StepResult::CreatedSequential(path, _) = step_result {
