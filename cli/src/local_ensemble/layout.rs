@@ -339,6 +339,8 @@ fn render_configs(
         let mut config = serde_json::json!({
             "Host": address(node),
             "Peer": peers,
+            "AdminAddr": spec.admin_addr,
+            "AdminKeyApi": true,
         });
         config["ZooKeeper"] = serde_json::json!({"Words": ["*"]});
         if let Some(authority) = authority {

@@ -13,6 +13,7 @@ mod dev;
 mod docs;
 mod export;
 mod generate;
+mod http;
 mod input;
 mod lock;
 mod lock_job;

@@ -67,6 +67,8 @@ pub(super) async fn serve(
     protection: EvictionProtection,
     state: Arc<AdminPortState>,
 ) {
+    // The last chunk of a response must not wait for an acknowledgement. A failure only costs time.
+    let _ = stream.set_nodelay(true);
     let stream = Arc::new(stream);
     let socket = HttpSocket::new(Arc::clone(&stream), WRITE_TIMEOUT);
     let client = HttpClient { addr: protection.client_addr, certificates: None };

@@ -3,7 +3,8 @@
 //!
 //! The port has its own thread. Requests read a cached copy of the node's state, so even frequent
 //! requests do not delay the node. Requests that change the ensemble need the token in
-//! [`AdminConfig::token_file`], or the certificate or token of an admin.
+//! [`AdminConfig::token_file`], or the certificate or token of an admin. With
+//! [`AdminConfig::has_key_api`], the port also reads and writes keys, as a client of the node.
 //!
 //! ```no_run
 //! use zabkeeper_runtime_mio::admin_port::AdminPort;
@@ -17,6 +18,7 @@
 
 mod access;
 mod api;
+mod budget;
 mod changes;
 mod connection;
 mod console;
@@ -24,6 +26,7 @@ mod download;
 mod handshake;
 mod health;
 mod history;
+mod keys;
 mod leader;
 mod listener;
 mod lookup;
@@ -39,6 +42,7 @@ use crate::config::{AdminConfig, TlsConfig};
 use crate::server::Handle;
 use access::AccessControl;
 use api::MAX_WAITING_REQUESTS;
+use budget::KeyBudget;
 use handshake::HandshakeThread;
 use history::RateHistory;
 use lookup::SharedLookup;
@@ -56,9 +60,9 @@ use tokio::sync::oneshot;
 /// The port accepts this number of connections in less than two seconds.
 const ACCEPT_BACKLOG: i32 = 1024;
 /// Health checks must never wait for a thread. So there is one for each waiting request, for a
-/// backup on each connection, for the observation of the node, and for each [`SharedLookup`].
-/// Threads are started only when they are needed.
-const MAX_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + listener::MAX_CONNECTIONS + 5;
+/// backup on each connection, for the observation of the node, for each [`SharedLookup`], and
+/// for the [`KeyBudget`]. Threads are started only when they are needed.
+const MAX_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + listener::MAX_CONNECTIONS + 6;
 
 /// A running admin port. Dropping it closes the port.
 #[derive(Debug)]
@@ -87,6 +91,8 @@ impl AdminPort {
             handshakes: handshakes.map_or_else(OnceLock::new, OnceLock::from),
             cluster_status: SharedLookup::default(),
             leader_members: SharedLookup::default(),
+            has_key_api: config.has_key_api,
+            key_budget: KeyBudget::default(),
         });
         let runtime = runtime::Builder::new_current_thread()
             .enable_io()

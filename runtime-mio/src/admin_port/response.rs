@@ -39,6 +39,10 @@ impl HttpError {
         Self { status, code, message: message.to_string() }
     }
 
+    pub(super) fn with_code(self, code: &'static str) -> Self {
+        Self { code, ..self }
+    }
+
     pub(super) fn invalid(message: impl ToString) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
@@ -52,7 +56,7 @@ fn with_full_body(
     with_body(status, content_type, Full::new(body.into()).map_err(|never| match never {}).boxed())
 }
 
-fn with_body(
+pub(super) fn with_body(
     status: StatusCode,
     content_type: &'static str,
     body: BoxBody<Bytes, io::Error>,

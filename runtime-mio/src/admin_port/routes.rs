@@ -4,7 +4,7 @@ use super::access::{HttpClient, Operation, Permit};
 use super::api::{self, QueryParams};
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
-use super::{changes, console, download, health, prometheus, safe_to_stop};
+use super::{changes, console, download, health, keys, prometheus, safe_to_stop};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
@@ -21,7 +21,7 @@ pub(super) const BACKUP_PATH: &str = "/v1/backup";
 /// The paths for monitoring. They wait for no other node.
 pub(super) const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1/health"];
 /// All paths. The error message for an unknown path lists them.
-const KNOWN_PATHS: [&str; 13] = [
+const KNOWN_PATHS: [&str; 16] = [
     "/",
     "/metrics",
     "/livez",
@@ -35,6 +35,9 @@ const KNOWN_PATHS: [&str; 13] = [
     "/v1/changes",
     "/v1/safe-to-stop",
     BACKUP_PATH,
+    "/v1/kv/KEY",
+    "/v1/txn",
+    "/v1/sessions",
 ];
 
 /// Checks the sender of a request. Every request passes this check before it is routed.
@@ -43,11 +46,11 @@ pub(super) async fn authorize<'a>(
     client: &'a HttpClient,
     parts: &'a Parts,
 ) -> Result<Permit<'a>, HttpError> {
-    state.access.authorize(&state.node, client, parts, operation_of(parts)).await
+    state.access.authorize(&state.node, client, parts, operation_of(state, parts)).await
 }
 
 /// A request with the wrong method or path counts as a read, since it only gets an error.
-fn operation_of(parts: &Parts) -> Operation {
+fn operation_of(state: &AdminPortState, parts: &Parts) -> Operation {
     match (&parts.method, parts.uri.path()) {
         (_, "/") => Operation::Page,
         (_, "/livez" | "/readyz") => Operation::Probe,
@@ -55,6 +58,7 @@ fn operation_of(parts: &Parts) -> Operation {
         (&Method::GET | &Method::HEAD, "/v1/safe-to-stop") => Operation::Diagnose,
         (&Method::POST, "/v1/changes") => Operation::Change,
         (&Method::DELETE, path) if path.starts_with("/v1/tasks/") => Operation::Change,
+        (_, path) if state.has_key_api && keys::is_key_path(path) => Operation::Keys,
         _ => Operation::Read,
     }
 }
@@ -66,6 +70,9 @@ pub(super) async fn route_request(
     body: Incoming,
 ) -> HttpResponse {
     let path = parts.uri.path();
+    if keys::is_key_path(path) {
+        return keys::route_request(state, permit, parts, body).await;
+    }
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let query: QueryParams = form_urlencoded::parse(query).into_owned().collect();
     let task_id = path.strip_prefix("/v1/tasks/");

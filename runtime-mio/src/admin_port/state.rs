@@ -1,6 +1,7 @@
 //! The state of the admin port.
 
 use super::access::AccessControl;
+use super::budget::KeyBudget;
 use super::handshake::HandshakeThread;
 use super::history::RateHistory;
 use super::lookup::SharedLookup;
@@ -19,4 +20,6 @@ pub(super) struct AdminPortState {
     pub handshakes: OnceLock<HandshakeThread>,
     pub cluster_status: SharedLookup<ClusterStatus>,
     pub leader_members: SharedLookup<Arc<Membership>>,
+    pub has_key_api: bool,
+    pub key_budget: KeyBudget,
 }

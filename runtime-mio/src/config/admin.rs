@@ -1,4 +1,4 @@
-//! The fields `AdminAddr` and `AdminTokenFile` of a server's configuration file.
+//! The fields of a server's configuration file for the admin port.
 
 use super::error::{ConfigError, ConfigErrorKind};
 use super::file::{parse_root, read_config, resolve_path_field};
@@ -24,12 +24,24 @@ pub struct AdminConfig {
     pub token_file: Option<PathBuf>,
     /// The TLS configuration of the node, with which the port serves HTTPS.
     pub tls: Option<TlsConfig>,
+    /// True if the port reads and writes keys, and lists sessions.
+    pub has_key_api: bool,
+    /// Further host names under which clients may reach the keys. The port always accepts IP
+    /// addresses, `localhost`, the hosts of [`Self::addr`] and of the node's client address, and
+    /// the names in the node's certificate.
+    pub host_names: Vec<String>,
 }
 
 impl AdminConfig {
     /// Creates a configuration without a token file, so the port refuses to change the ensemble.
     pub fn new(addr: impl Into<String>) -> Self {
-        Self { addr: addr.into(), token_file: None, tls: None }
+        Self {
+            addr: addr.into(),
+            token_file: None,
+            tls: None,
+            has_key_api: false,
+            host_names: Vec::new(),
+        }
     }
 
     /// Reads the admin port's configuration from a server's configuration file. Returns `None` if
@@ -85,19 +97,41 @@ impl AdminConfig {
         tls: Option<TlsConfig>,
     ) -> Result<Option<Self>, ConfigError> {
         let token_file = root.take_string("AdminTokenFile")?.map(PathBuf::from);
+        let has_key_api = root.take_bool("AdminKeyApi")?.unwrap_or(false);
+        let host_names = take_host_names(root)?;
         let addr = match (take_listen_address(root, "AdminAddr")?, default_addr) {
             (None, Some(addr)) => Some(parse_address_field(root, "AdminAddr", addr.to_owned())?),
             (addr, _) => addr,
         };
         let Some(addr) = addr else {
-            if token_file.is_some() {
-                let problem = ConfigErrorKind::Missing("AdminTokenFile has no effect without it");
-                return Err(root.error("AdminAddr", problem));
-            }
-            return Ok(None);
+            let reason = if token_file.is_some() {
+                "AdminTokenFile has no effect without it"
+            } else if has_key_api {
+                "AdminKeyApi has no effect without it"
+            } else if !host_names.is_empty() {
+                "AdminHostNames has no effect without it"
+            } else {
+                return Ok(None);
+            };
+            return Err(root.error("AdminAddr", ConfigErrorKind::Missing(reason)));
         };
-        Ok(Some(Self { addr, token_file, tls }))
+        Ok(Some(Self { addr, token_file, tls, has_key_api, host_names }))
     }
+}
+
+fn take_host_names(root: &mut ObjectFields<'_>) -> Result<Vec<String>, ConfigError> {
+    const FIELD: &str = "AdminHostNames";
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let list = root.take_list(FIELD)?.unwrap_or_default();
+    let to_name = |element| match element {
+        JsonValue::Text(name) if !name.is_empty() && name.bytes().all(is_name_byte) => Ok(name),
+        JsonValue::Text(text) => {
+            let why = "write only a host name, without a scheme, a port or a wildcard";
+            Err(root.error(FIELD, ConfigErrorKind::Address { text, why }))
+        }
+        other => Err(root.type_error(FIELD, "a list of host names in quotes", &other)),
+    };
+    list.into_iter().map(to_name).collect()
 }
 
 /// Reads a field with a port or an address to listen on, if it is present.

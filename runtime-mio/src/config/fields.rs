@@ -1,12 +1,14 @@
 //! The names of the fields of a configuration file.
 
-pub(super) const ROOT_FIELDS: [&str; 11] = [
+pub(super) const ROOT_FIELDS: [&str; 13] = [
     "Host",
     "Peer",
     "Join",
     "DataDir",
     "AdminAddr",
     "AdminTokenFile",
+    "AdminKeyApi",
+    "AdminHostNames",
     "ZooKeeperAddr",
     "ZooKeeper",
     "Tls",

@@ -9,7 +9,7 @@ use std::fmt;
 #[derive(Clone, Debug)]
 pub(super) enum JsonValue {
     Null,
-    Bool,
+    Bool(bool),
     Number(Option<u64>),
     Text(String),
     List(Vec<Self>),
@@ -21,7 +21,7 @@ impl JsonValue {
     pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null",
-            Self::Bool => "true or false",
+            Self::Bool(_) => "true or false",
             Self::Number(_) => "a number",
             Self::Text(_) => "a string",
             Self::List(_) => "a list",
@@ -42,8 +42,8 @@ impl<'de> Deserialize<'de> for JsonValue {
             fn visit_unit<E>(self) -> Result<JsonValue, E> {
                 Ok(JsonValue::Null)
             }
-            fn visit_bool<E>(self, _: bool) -> Result<JsonValue, E> {
-                Ok(JsonValue::Bool)
+            fn visit_bool<E>(self, value: bool) -> Result<JsonValue, E> {
+                Ok(JsonValue::Bool(value))
             }
             fn visit_u64<E>(self, value: u64) -> Result<JsonValue, E> {
                 Ok(JsonValue::Number(Some(value)))
@@ -142,6 +142,15 @@ impl<'a> ObjectFields<'a> {
             None => Ok(None),
             Some(JsonValue::Text(text)) => Ok(Some(text)),
             Some(other) => Err(self.type_error(name, "a string in quotes", &other)),
+        }
+    }
+
+    /// Removes and returns a field that is true or false, if it is present.
+    pub(super) fn take_bool(&mut self, name: &str) -> Result<Option<bool>, ConfigError> {
+        match self.take(name) {
+            None => Ok(None),
+            Some(JsonValue::Bool(value)) => Ok(Some(value)),
+            Some(other) => Err(self.type_error(name, "true or false, without quotes", &other)),
         }
     }
 

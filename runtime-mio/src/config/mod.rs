@@ -17,7 +17,8 @@
 //!   `Host`.
 //! - `DataDir`: by default `zabkeeper-data/<id>`. A relative path is resolved from the directory
 //!   of the configuration file.
-//! - `AdminAddr` and `AdminTokenFile`: the [admin port](crate::admin_port).
+//! - `AdminAddr`, `AdminTokenFile`, `AdminKeyApi` and `AdminHostNames`: the
+//!   [admin port](crate::admin_port).
 //! - `ZooKeeperAddr` and `ZooKeeper`: see [`ZooKeeperConfig`].
 //! - `Tls`: see [`TlsConfig`].
 //! - `Timeouts` and `Limits`: see [`ServerConfig::parse`].

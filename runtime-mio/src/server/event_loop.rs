@@ -503,6 +503,14 @@ impl EventLoop {
                     let _ =
                         reply_sender.send(self.cx.replica.app().access().authenticate(&identity));
                 }
+                LoopRequest::Connect(client, reply_sender) => {
+                    if self.handlers.clients.accept_in_process(&mut self.cx, client) {
+                        let _ = reply_sender.send(());
+                    }
+                }
+                LoopRequest::EphemeralKeys { sessions, limit, reply_sender } => {
+                    let _ = reply_sender.send(self.cx.ephemeral_keys(&sessions, limit));
+                }
                 LoopRequest::Copy(request) => {
                     // The admin port checks the mode again when it has received the copy.
                     self.cx.publish_access_mode();

@@ -1,6 +1,7 @@
 //! Lets other threads send requests to the event loop.
 
 use super::backup::CopyRequest;
+use super::client::sockets::InProcessClient;
 use super::exit_reason::ExitReason;
 use super::monitoring::disk_space::disk_space;
 use super::monitoring::observation::Observation;
@@ -8,6 +9,7 @@ use super::shared::ServerShared;
 use crate::metrics::Metrics;
 use crate::tls::{NodeTls, TlsMode};
 use mio::Waker;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
@@ -15,9 +17,10 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use zabkeeper_core::api::{
-    AccessError, AccessMode, Authentication, Op, Refusal, RequestResult, Response, VerifiedIdentity,
+    AccessError, AccessMode, Authentication, Op, Path, Refusal, RequestResult, Response,
+    VerifiedIdentity,
 };
-use zabkeeper_core::types::{Micros, NodeId};
+use zabkeeper_core::types::{Micros, NodeId, SessionId};
 use zabkeeper_core::zab::{ProbeResult, Status};
 
 /// Pause before retrying a request that was refused because there was no leader.
@@ -38,10 +41,20 @@ pub struct NotRunningError;
 /// A request from another thread of this process to the event loop.
 #[derive(Debug)]
 pub(super) enum LoopRequest {
-    Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
+    Execute {
+        op: Op,
+        timeout: Micros,
+        reply_sender: ReplyGuard,
+    },
     Status(SyncSender<Status>),
     Observe(SyncSender<Observation>),
     Authenticate(VerifiedIdentity, oneshot::Sender<Result<Authentication, AccessError>>),
+    Connect(InProcessClient, oneshot::Sender<()>),
+    EphemeralKeys {
+        sessions: BTreeSet<SessionId>,
+        limit: usize,
+        reply_sender: oneshot::Sender<BTreeMap<SessionId, Vec<Path>>>,
+    },
     Copy(CopyRequest),
     ProbeResults(Vec<ProbeResult>),
     Stop,
@@ -170,8 +183,34 @@ impl Handle {
         &self,
         identity: VerifiedIdentity,
     ) -> oneshot::Receiver<Result<Authentication, AccessError>> {
+        self.request_without_blocking(|reply| LoopRequest::Authenticate(identity, reply))
+    }
+
+    /// Adds a client. The channel closes if the node does not accept it.
+    pub(crate) fn connect(&self, client: InProcessClient) -> oneshot::Receiver<()> {
+        self.request_without_blocking(|reply| LoopRequest::Connect(client, reply))
+    }
+
+    /// Up to `limit` of the keys that these sessions own in the node's state, without any check of
+    /// access. The channel closes if the node cannot take the request.
+    pub(crate) fn ephemeral_keys(
+        &self,
+        sessions: BTreeSet<SessionId>,
+        limit: usize,
+    ) -> oneshot::Receiver<BTreeMap<SessionId, Vec<Path>>> {
+        self.request_without_blocking(|reply_sender| LoopRequest::EphemeralKeys {
+            sessions,
+            limit,
+            reply_sender,
+        })
+    }
+
+    fn request_without_blocking<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> LoopRequest,
+    ) -> oneshot::Receiver<T> {
         let (reply_sender, reply) = oneshot::channel();
-        if self.inbox_sender.try_send(LoopRequest::Authenticate(identity, reply_sender)).is_ok() {
+        if self.inbox_sender.try_send(request(reply_sender)).is_ok() {
             let _ = self.waker.wake();
         }
         reply

@@ -41,6 +41,7 @@ mod start_error;
 mod state_copy;
 mod vote_auth;
 
+pub(crate) use client::sockets::InProcessClient;
 pub use exit_reason::ExitReason;
 pub use handle::{Handle, NotRunningError};
 pub use join::JoiningNode;

@@ -12,6 +12,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 use zabkeeper_runtime_mio::certs::CA_FILE;
+use zabkeeper_runtime_mio::config::AdminConfig;
 
 /// Time limit for writing the remaining output before the process ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -138,6 +139,7 @@ impl DevOutput {
                  run:\n  export ZABKEEPER_ENDPOINTS={endpoints}"
             ));
         }
+        self.print_curl_steps(layout);
         let hosts = layout.zookeeper_hosts();
         self.print_text(&format!("\nConnect string for ZooKeeper's clients:\n  {hosts}"));
         if let Some(dirs) = &layout.tls_dirs {
@@ -156,6 +158,25 @@ impl DevOutput {
             self.print_text(&format!("\nSee all nodes in a browser: {}", admin_url(layout, spec)));
         }
         self.print_text("\nCtrl-C stops all nodes.");
+    }
+
+    fn print_curl_steps(&self, layout: &EnsembleLayout) {
+        let Some(spec) = layout.specs.first() else { return };
+        // A directory of an earlier release lacks the setting.
+        if !matches!(AdminConfig::load(&spec.config_file), Ok(Some(config)) if config.has_key_api) {
+            return self.print_text(&format!(
+                "\nFor keys over HTTP, add \"AdminKeyApi\": true to {} and the other nodes' files.",
+                spec.config_file.display()
+            ));
+        }
+        let tls_options = layout.tls_dirs.as_ref().map(|dirs| {
+            let file = |name| quoted_path(&dirs.admin.join(name));
+            let (certificate, key) = (file("client.crt"), file("client.key"));
+            format!(" --cacert {} --cert {certificate} --key {key}", file(CA_FILE))
+        });
+        let curl = format!("curl{}", tls_options.unwrap_or_default());
+        let url = format!("{}v1/kv/answer", admin_url(layout, spec));
+        self.print_text(&format!("\nOr over HTTP:\n  {curl} -X PUT -d 42 {url}\n  {curl} {url}"));
     }
 
     fn print_zookeeper_tls_steps(&self, hosts: &str, client_dir: &Path) {

@@ -1,7 +1,8 @@
 //! Applies the policy to each request, and reports refusals.
 
 use super::audit::AuditLog;
-use super::headers::{bearer_token, is_local};
+use super::headers::{bearer_token, is_local, strip_port};
+use super::origin::{OriginGuard, is_same_name};
 use super::policy::{CredentialProblem, Denial, Operation, Policy};
 use super::sender::{Authenticator, HttpClient, Sender};
 use crate::admin_port::node::NodeMonitor;
@@ -12,11 +13,12 @@ use crate::tls::{NodeTls, describe_refusal};
 use hyper::http::request::Parts;
 use std::io;
 use std::net::SocketAddr;
-use zabkeeper_core::api::AccessMode;
+use zabkeeper_core::api::{AccessMode, VerifiedIdentity};
 
 #[derive(Debug)]
 pub(in crate::admin_port) struct AccessControl {
     authenticator: Authenticator,
+    origin_guard: OriginGuard,
     audit_log: AuditLog,
 }
 
@@ -37,7 +39,11 @@ struct AccessRequest<'a> {
 
 impl AccessControl {
     pub(in crate::admin_port) fn new(config: &AdminConfig, tls: Option<NodeTls>) -> Self {
-        Self { authenticator: Authenticator::new(config, tls), audit_log: AuditLog::default() }
+        Self {
+            authenticator: Authenticator::new(config, tls),
+            origin_guard: OriginGuard::new(config),
+            audit_log: AuditLog::default(),
+        }
     }
 
     pub(in crate::admin_port) async fn authorize<'a>(
@@ -49,7 +55,9 @@ impl AccessControl {
     ) -> Result<Permit<'a>, HttpError> {
         let request = AccessRequest { control: self, node, client, head, operation };
         let (policy, sender) = request.check().await?;
+        // The client service writes its own audit lines for keys.
         if policy.mode == AccessMode::LogOnly
+            && operation != Operation::Keys
             && let Err(denial) =
                 (Policy { mode: AccessMode::On, ..policy }).check(operation, sender.privilege)
         {
@@ -80,11 +88,17 @@ impl AccessRequest<'_> {
     async fn check(&self) -> Result<(Policy, Sender), HttpError> {
         let stranger = Sender::stranger(CredentialProblem::Missing);
         let policy = self.policy();
+        if let Err(denial) = self.check_origin(policy) {
+            let browser = Sender::stranger(CredentialProblem::CrossOrigin);
+            self.audit(Counter::AdminRefused, "refused", &browser, denial);
+            return Err(policy.explain(denial));
+        }
         let is_open = policy.check(self.operation, stranger.privilege).is_ok();
         let sender = if self.needs_sender(policy, is_open) {
             match self.control.authenticator.identify(self.node, self.client, self.head).await {
                 Ok(sender) => sender,
-                Err(_) if is_open => stranger,
+                // ACLs and the audit log depend on the sender of a request for keys.
+                Err(_) if is_open && self.operation != Operation::Keys => stranger,
                 Err(error) => return Err(error),
             }
         } else {
@@ -104,6 +118,19 @@ impl AccessRequest<'_> {
         }
     }
 
+    fn check_origin(&self, policy: Policy) -> Result<(), Denial> {
+        if self.operation != Operation::Keys {
+            return Ok(());
+        }
+        let endpoint = self.node.attached_node().map(|node| strip_port(&node.endpoint));
+        let tls = self.control.authenticator.tls.as_ref().or(self.node.tls());
+        let is_node_name = |name: &str| {
+            endpoint.is_some_and(|host| is_same_name(name, host))
+                || tls.is_some_and(|tls| tls.has_host_name(name))
+        };
+        self.control.origin_guard.check(self.head, policy.is_encrypted, is_node_name)
+    }
+
     /// A lookup waits for a file or for the node, so it is skipped where it cannot matter.
     fn needs_sender(&self, policy: Policy, is_open: bool) -> bool {
         if policy.requires_tls && !policy.is_encrypted {
@@ -112,6 +139,7 @@ impl AccessRequest<'_> {
         let has_credentials = self.client.has_certificate() || bearer_token(self.head).is_some();
         match self.operation {
             Operation::Page => false,
+            Operation::Keys => has_credentials,
             Operation::Probe => has_credentials && policy.is_restricted(),
             _ => !is_open || (has_credentials && policy.mode == AccessMode::LogOnly),
         }
@@ -145,6 +173,18 @@ impl Permit<'_> {
     /// True if the sender may also do `operation`.
     pub(in crate::admin_port) fn allows(&self, operation: Operation) -> bool {
         self.policy.check(operation, self.sender.privilege).is_ok()
+    }
+
+    pub(in crate::admin_port) const fn client_addr(&self) -> SocketAddr {
+        self.request.client.addr
+    }
+
+    /// What the sender has proven, for [`Operation::Keys`]. `None` for plain HTTP without
+    /// credentials.
+    pub(in crate::admin_port) fn identity(&self) -> Option<VerifiedIdentity> {
+        let identity = &self.sender.identity;
+        (self.policy.is_encrypted || *identity != VerifiedIdentity::Anonymous)
+            .then(|| identity.clone())
     }
 
     /// Repeats the check with the node's current state.

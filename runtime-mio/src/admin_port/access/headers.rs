@@ -44,13 +44,16 @@ pub(super) fn is_cross_origin(request: &Parts, is_own_name: impl Fn(&str) -> boo
         || !is_own_host
 }
 
-fn host(request: &Parts) -> &str {
+pub(super) fn host(request: &Parts) -> &str {
     request.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
 }
 
 /// The `Host` header without the port and the brackets of an IPv6 address.
-fn host_name(request: &Parts) -> &str {
-    let host = host(request);
+pub(super) fn host_name(request: &Parts) -> &str {
+    strip_port(host(request))
+}
+
+pub(super) fn strip_port(host: &str) -> &str {
     // The port follows the last colon. But if the text after that colon ends with `]`, the colon is
     // part of an IPv6 address without a port.
     let port = host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));

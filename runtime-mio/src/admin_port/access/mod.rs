@@ -3,6 +3,7 @@
 mod audit;
 mod control;
 mod headers;
+mod origin;
 mod policy;
 mod sender;
 mod token_file;

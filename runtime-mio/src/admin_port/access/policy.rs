@@ -20,6 +20,8 @@ pub(in crate::admin_port) enum Operation {
     Diagnose,
     Change,
     Backup,
+    /// Keys, transactions and sessions. The client service decides what the sender may do with them.
+    Keys,
 }
 
 impl Operation {
@@ -29,6 +31,7 @@ impl Operation {
             Self::Diagnose => "safe-to-stop request",
             Self::Change => "change of members",
             Self::Backup => "backup",
+            Self::Keys => "request for keys",
         }
     }
 }
@@ -62,6 +65,10 @@ pub(super) enum Denial {
     Unauthenticated(CredentialProblem),
     UserRequired,
     AdminRequired,
+    /// A token in plain HTTP that is not the one in `AdminTokenFile`.
+    PlainTextToken,
+    CrossOrigin,
+    UnknownHost,
 }
 
 /// All facts that decide about a request, except for its sender's credentials.
@@ -102,11 +109,21 @@ impl Policy {
             }
             Operation::Backup => !self.is_restricted() && self.is_local && !self.has_token_file,
             Operation::Change => false,
+            // As on the client port, invalid credentials are refused even if none are needed.
+            Operation::Keys => {
+                !self.is_restricted() && privilege == Privilege::None(CredentialProblem::Missing)
+            }
         };
         match (operation, privilege) {
             _ if is_open => Ok(()),
             (_, Privilege::Admin) => Ok(()),
+            (Operation::Keys, Privilege::None(CredentialProblem::Unknown))
+                if !self.is_encrypted =>
+            {
+                Err(Denial::PlainTextToken)
+            }
             (_, Privilege::None(problem)) => Err(Denial::Unauthenticated(problem)),
+            (Operation::Keys, _) => Ok(()),
             (Operation::Read | Operation::ReadDigest | Operation::Diagnose, _)
                 if !self.is_enforced() =>
             {
@@ -133,23 +150,34 @@ impl Policy {
 
     /// The response to a refused request.
     pub(super) fn explain(self, denial: Denial) -> HttpError {
-        let forbidden = |text| HttpError::new(StatusCode::FORBIDDEN, text);
-        let unauthorized = |text| HttpError::new(StatusCode::UNAUTHORIZED, text);
-        let problem = match denial {
+        match denial {
             Denial::TlsRequired => {
-                return forbidden("this node requires TLS: use https://, or the option --tls");
+                forbidden("this node requires TLS: use https://, or the option --tls")
             }
             Denial::UserRequired => {
-                return forbidden("the certificate names no user; see `zabkeeper user add`");
+                forbidden("the certificate names no user; see `zabkeeper user add`")
             }
-            Denial::AdminRequired => {
-                return forbidden(
-                    "this request needs the permission admin: use an admin's certificate or \
-                     token, or the token in AdminTokenFile",
-                );
-            }
-            Denial::Unauthenticated(problem) => problem,
-        };
+            Denial::AdminRequired => forbidden(
+                "this request needs the permission admin: use an admin's certificate or token, or \
+                 the token in AdminTokenFile",
+            ),
+            Denial::PlainTextToken => unauthorized(
+                "this is not the token in AdminTokenFile, and the token of a user needs https://",
+            ),
+            Denial::CrossOrigin => forbidden(
+                "a page of another origin may not use keys; a proxy must pass on the header Host",
+            )
+            .with_code("cross_origin"),
+            Denial::UnknownHost => forbidden(
+                "the header Host has an unknown name; use an IP address, or add the name to \
+                 AdminHostNames in the configuration of this node",
+            )
+            .with_code("unknown_host"),
+            Denial::Unauthenticated(problem) => self.explain_credentials(problem),
+        }
+    }
+
+    fn explain_credentials(self, problem: CredentialProblem) -> HttpError {
         match problem {
             CredentialProblem::CrossOrigin => forbidden(
                 "a browser's certificate counts only for this port's own page, opened by an IP \
@@ -181,6 +209,14 @@ impl Policy {
     }
 }
 
+fn forbidden(text: &str) -> HttpError {
+    HttpError::new(StatusCode::FORBIDDEN, text)
+}
+
+fn unauthorized(text: &str) -> HttpError {
+    HttpError::new(StatusCode::UNAUTHORIZED, text)
+}
+
 impl Denial {
     /// The reason, for the audit log.
     pub(super) const fn reason(self) -> &'static str {
@@ -188,6 +224,9 @@ impl Denial {
             Self::TlsRequired => "plain HTTP",
             Self::UserRequired => "no such user",
             Self::AdminRequired => "lacks the permission admin",
+            Self::PlainTextToken => "unknown token, or a user's token in plain HTTP",
+            Self::CrossOrigin => "caused by a page of another origin",
+            Self::UnknownHost => "a host name that is not in AdminHostNames",
             Self::Unauthenticated(problem) => match problem {
                 CredentialProblem::Missing => "no certificate or token",
                 CredentialProblem::Unknown => "unknown certificate or token",

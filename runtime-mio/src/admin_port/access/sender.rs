@@ -48,6 +48,7 @@ pub(super) struct Sender {
     pub(super) name: String,
     /// True if the privilege comes from a user's record, which can change.
     pub(super) has_record: bool,
+    pub(super) identity: VerifiedIdentity,
 }
 
 impl Sender {
@@ -61,10 +62,15 @@ impl Sender {
     }
 
     fn without_record(privilege: Privilege, name: &str) -> Self {
-        Self { privilege, name: name.to_owned(), has_record: false }
+        let identity = match privilege {
+            Privilege::Admin => VerifiedIdentity::Admin,
+            Privilege::Node => VerifiedIdentity::Node,
+            _ => VerifiedIdentity::Anonymous,
+        };
+        Self { privilege, name: name.to_owned(), has_record: false, identity }
     }
 
-    fn from_authentication(authentication: &Authentication) -> Self {
+    fn from_authentication(authentication: &Authentication, identity: VerifiedIdentity) -> Self {
         let has_record = matches!(authentication.caller, CallerId::User(_));
         let privilege = match has_record {
             _ if authentication.is_admin => Privilege::Admin,
@@ -75,7 +81,7 @@ impl Sender {
             Some(name) => format!("user {name}"),
             None => "a client without a user".to_owned(),
         };
-        Self { privilege, name, has_record }
+        Self { privilege, name, has_record, identity }
     }
 }
 
@@ -148,10 +154,10 @@ impl Authenticator {
         let mut found = look_up(node, identity.clone()).await?;
         let is_known = found.as_ref().is_ok_and(|found| found.caller != CallerId::Anonymous);
         if !is_known && self.catch_up(node).await.is_ok() {
-            found = look_up(node, identity).await?;
+            found = look_up(node, identity.clone()).await?;
         }
         Ok(match found {
-            Ok(authentication) => Sender::from_authentication(&authentication),
+            Ok(authentication) => Sender::from_authentication(&authentication, identity),
             Err(_) => Sender::stranger(CredentialProblem::Unknown),
         })
     }

@@ -6,7 +6,7 @@ use super::codec::ClientCodec;
 use super::credentials::CertificateChecker;
 use super::local_requests::LocalRequests;
 use super::native_codec::NativeCodec;
-use super::sockets::ClientSockets;
+use super::sockets::{ClientSockets, InProcessClient};
 use super::transport::ClientTransport;
 use super::zookeeper::codec::new_codec;
 use super::zookeeper::faults::report_missing_x509_id;
@@ -179,6 +179,35 @@ impl ClientHandler {
         let opened = self
             .new_codec(cx, port, from, x509_id)
             .and_then(|codec| self.sockets.open(cx, id, stream, from, codec, session));
+        self.finish_opening(cx, id, from, has_slot, opened);
+    }
+
+    /// Returns false if the client was not accepted.
+    pub(crate) fn accept_in_process(&mut self, cx: &mut Context, client: InProcessClient) -> bool {
+        if self.service.is_stopping() {
+            return false;
+        }
+        cx.telemetry.metrics().increment(Counter::ClientAccepted);
+        let from = client.addr;
+        let (id, has_slot) = self.service.on_opened(cx.now.at, from.ip());
+        if let Some(identity) = &client.identity {
+            self.service.set_identity(id, identity.clone());
+        }
+        let codec = Box::new(NativeCodec::new(cx.shared.max_command_bytes));
+        let opened = self.sockets.open_in_process(cx, id, client, codec);
+        let is_open = opened.is_ok();
+        self.finish_opening(cx, id, from, has_slot, opened);
+        is_open
+    }
+
+    fn finish_opening(
+        &mut self,
+        cx: &mut Context,
+        id: ConnId,
+        from: SocketAddr,
+        has_slot: bool,
+        opened: io::Result<()>,
+    ) {
         if let Err(error) = opened {
             self.service.on_closed(id);
             let text = format!("cannot accept the connection of the client {from}: {error}");

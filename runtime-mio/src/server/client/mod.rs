@@ -12,6 +12,6 @@ mod latency;
 mod local_requests;
 mod native_codec;
 mod operator;
-mod sockets;
+pub(super) mod sockets;
 mod transport;
 pub(super) mod zookeeper;

@@ -13,7 +13,9 @@ use crate::tls::TlsSession;
 use mio::net::TcpStream;
 use std::io;
 use std::net::SocketAddr;
-use zabkeeper_core::api::{RequestResult, Response};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use zabkeeper_core::api::{RequestResult, Response, VerifiedIdentity};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::service::{Reply, Service};
 use zabkeeper_core::types::{ConnId, Txid, slot_index};
@@ -21,6 +23,17 @@ use zabkeeper_proto::{StatusDetails, StorageStatus, TlsStatus};
 
 /// Size in bytes up to which a reply needs no memory reservation.
 const SMALL_REPLY_BYTES: usize = 4 << 10;
+
+/// A client for which the admin port speaks the native protocol.
+#[derive(Debug)]
+pub(crate) struct InProcessClient {
+    /// The node's end of a non-blocking socket pair.
+    pub(crate) socket: UnixStream,
+    /// The address of the HTTP client, for the limits and the log.
+    pub(crate) addr: SocketAddr,
+    /// What the admin port has verified. `None` counts as a connection in plain text.
+    pub(crate) identity: Option<VerifiedIdentity>,
+}
 
 pub(super) struct ClientSockets {
     /// The socket of each client, at the index that [`slot_index`] returns for its connection.
@@ -42,6 +55,7 @@ pub(super) struct ClientSocket {
     /// `None` on the request port.
     pub(super) zookeeper_stats: Option<Box<SocketStats>>,
     pub(super) certificate: Option<Box<ClientCertificate>>,
+    is_plain_text: bool,
 }
 
 impl ClientSocket {
@@ -103,8 +117,37 @@ impl ClientSockets {
             conn.start_tls(connection);
             certificate = expires_at
                 .map(|expires_at| Box::new(ClientCertificate { identity, generation, expires_at }));
-        } else if cx.tls.is_some() {
-            self.plain_text_clients.add(addr.ip());
+        }
+        let is_plain_text = conn.tls().is_none();
+        self.insert(cx, id, conn, codec, certificate, is_plain_text);
+        Ok(())
+    }
+
+    pub(super) fn open_in_process(
+        &mut self,
+        cx: &Context,
+        id: ConnId,
+        client: InProcessClient,
+        codec: Box<dyn ClientCodec>,
+    ) -> io::Result<()> {
+        // `Conn` only reads and writes this socket, which works for every stream socket.
+        let stream = TcpStream::from_std(OwnedFd::from(client.socket).into());
+        let conn = Conn::new(stream, client.addr, Port::Requests.token(id), cx.registry())?;
+        self.insert(cx, id, conn, codec, None, client.identity.is_none());
+        Ok(())
+    }
+
+    fn insert(
+        &mut self,
+        cx: &Context,
+        id: ConnId,
+        conn: Conn,
+        codec: Box<dyn ClientCodec>,
+        certificate: Option<Box<ClientCertificate>>,
+        is_plain_text: bool,
+    ) {
+        if is_plain_text && cx.tls.is_some() {
+            self.plain_text_clients.add(conn.peer().ip());
         }
         let index = slot_index(id);
         if self.slots.len() <= index {
@@ -114,9 +157,16 @@ impl ClientSockets {
             let zookeeper_stats =
                 codec.as_zookeeper().map(|_| self.zookeeper_stats.on_opened(cx.now.wall));
             let latency = LatencyTracker::default();
-            *slot = Some(ClientSocket { id, codec, conn, latency, zookeeper_stats, certificate });
+            *slot = Some(ClientSocket {
+                id,
+                codec,
+                conn,
+                latency,
+                zookeeper_stats,
+                certificate,
+                is_plain_text,
+            });
         }
-        Ok(())
     }
 
     pub(super) fn get_mut(&mut self, id: ConnId) -> Option<&mut ClientSocket> {
@@ -140,7 +190,7 @@ impl ClientSockets {
         if let Some(stats) = &socket.zookeeper_stats {
             self.zookeeper_stats.on_closed(stats);
         }
-        if socket.conn.tls().is_none() {
+        if socket.is_plain_text {
             self.plain_text_clients.remove(socket.conn.peer().ip());
         }
         Some(socket)

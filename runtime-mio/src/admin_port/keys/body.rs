@@ -1,0 +1,158 @@
+//! Bodies of requests and responses, within the memory budget.
+
+use crate::admin_port::budget::{MemoryPool, Reservation};
+use crate::admin_port::response::{self, HttpError, HttpResponse};
+use http_body_util::BodyExt;
+use hyper::StatusCode;
+use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
+use hyper::header::EXPECT;
+use hyper::http::request::Parts;
+use serde_json::Value;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::timeout;
+use zabkeeper_core::api::KeyValue;
+
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Many clients read the response only after they have sent the whole body. They would miss the
+/// error if the connection were closed earlier.
+const MAX_DISCARDED_BYTES: usize = 16 << 20;
+/// hyper copies each chunk into a buffer of its own, which no reservation covers.
+const CHUNK_BYTES: usize = 16 << 10;
+/// JSON needs up to six bytes for one, as in `\u0001`.
+pub(super) const MAX_JSON_EXPANSION: usize = 6;
+/// Maximum size of the JSON of a key or session, apart from names and values.
+pub(super) const MAX_METADATA_JSON_BYTES: usize = 400;
+
+/// The limits for the body of a request.
+#[derive(Clone, Copy)]
+pub(super) struct BodyLimit {
+    /// What the body contains, for the error message.
+    pub(super) subject: &'static str,
+    pub(super) max_bytes: usize,
+    /// The memory that the request needs for each byte of its body.
+    pub(super) memory_factor: usize,
+}
+
+/// Reads the body of a request. The caller must keep the reservation until the request has ended.
+pub(super) async fn read(
+    pool: &MemoryPool,
+    head: &Parts,
+    mut body: Incoming,
+    limit: BodyLimit,
+) -> Result<(Vec<u8>, Reservation), HttpError> {
+    let declared_bytes = body.size_hint().exact().map(|it| it.try_into().unwrap_or(usize::MAX));
+    let max_bytes = declared_bytes.unwrap_or(limit.max_bytes);
+    let reserved = if max_bytes > limit.max_bytes {
+        Err(too_large(limit))
+    } else {
+        pool.reserve(max_bytes * limit.memory_factor).await
+    };
+    let mut reservation = match reserved {
+        Ok(reservation) => reservation,
+        // Reading would invite this client to send the body.
+        Err(error) if head.headers.contains_key(EXPECT) => return Err(error),
+        Err(error) => {
+            discard(body).await;
+            return Err(error);
+        }
+    };
+    let mut bytes = Vec::with_capacity(declared_bytes.unwrap_or(0));
+    match timeout(BODY_TIMEOUT, read_up_to(&mut body, max_bytes, &mut bytes)).await {
+        Ok(Ok(true)) => {
+            reservation.shrink_to(bytes.len() * limit.memory_factor);
+            bytes.shrink_to_fit();
+            Ok((bytes, reservation))
+        }
+        Ok(Ok(false)) => {
+            drop((bytes, reservation));
+            discard(body).await;
+            Err(too_large(limit))
+        }
+        Ok(Err(error)) => Err(HttpError::invalid(format!("cannot read the request: {error}"))),
+        Err(_) => Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete")),
+    }
+}
+
+/// Returns false if the body has more than `max_bytes`.
+async fn read_up_to(
+    body: &mut Incoming,
+    max_bytes: usize,
+    bytes: &mut Vec<u8>,
+) -> hyper::Result<bool> {
+    while let Some(frame) = body.frame().await {
+        let Ok(chunk) = frame?.into_data() else { continue };
+        if bytes.len() + chunk.len() > max_bytes {
+            return Ok(false);
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(true)
+}
+
+async fn discard(mut body: Incoming) {
+    if body.size_hint().lower() > MAX_DISCARDED_BYTES as u64 {
+        return;
+    }
+    let read_all = async {
+        let mut discarded_bytes = 0;
+        while discarded_bytes < MAX_DISCARDED_BYTES
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            discarded_bytes += frame.data_ref().map_or(0, Bytes::len);
+        }
+    };
+    let _ = timeout(BODY_TIMEOUT, read_all).await;
+}
+
+fn too_large(limit: BodyLimit) -> HttpError {
+    let text = format!("{} may have at most {} bytes", limit.subject, limit.max_bytes);
+    HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text).with_code("too_large")
+}
+
+/// An upper bound for the size of a key's JSON.
+pub(super) fn max_json_bytes(entry: &KeyValue) -> usize {
+    let value_bytes = entry.value.as_ref().map_or(0, |value| value.len());
+    MAX_METADATA_JSON_BYTES + MAX_JSON_EXPANSION * (entry.path.as_str().len() + value_bytes)
+}
+
+pub(super) fn encode_json(value: &Value) -> Vec<u8> {
+    let mut bytes = format!("{value}\n").into_bytes();
+    bytes.shrink_to_fit();
+    bytes
+}
+
+/// A response that keeps its reservation until the client has read it, or has left.
+pub(super) fn reserved_response(
+    content_type: &'static str,
+    bytes: Vec<u8>,
+    mut reservation: Reservation,
+) -> HttpResponse {
+    reservation.shrink_to(bytes.len());
+    let body = ReservedBody { rest: bytes.into(), _reservation: reservation };
+    response::with_body(StatusCode::OK, content_type, body.boxed())
+}
+
+struct ReservedBody {
+    rest: Bytes,
+    _reservation: Reservation,
+}
+
+impl Body for ReservedBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let chunk_bytes = self.rest.len().min(CHUNK_BYTES);
+        Poll::Ready((chunk_bytes > 0).then(|| Ok(Frame::data(self.rest.split_to(chunk_bytes)))))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.rest.len() as u64)
+    }
+}

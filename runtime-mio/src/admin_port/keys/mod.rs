@@ -1,0 +1,18 @@
+//! Keys, transactions and sessions over HTTP.
+//!
+//! Each request becomes a client of the node's ordinary service, with the identity that the admin
+//! port has verified. So this module decides nothing about roles, ACLs or the node's limits.
+
+mod body;
+mod conditions;
+mod errors;
+mod read;
+mod request;
+mod routes;
+mod service;
+mod sessions;
+mod target;
+mod txn;
+mod write;
+
+pub(super) use routes::{is_key_path, route_request};

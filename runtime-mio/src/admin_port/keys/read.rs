@@ -1,0 +1,113 @@
+//! Reads a key, or one page of a listing. All reads are linearizable.
+
+use super::body::{self, MAX_METADATA_JSON_BYTES, max_json_bytes};
+use super::request::KeyRequest;
+use super::service::ServiceConnection;
+use super::target::parse_path;
+use super::{conditions, errors};
+use crate::admin_port::budget::Reservation;
+use crate::admin_port::response::{self, HttpError, HttpResponse};
+use crate::formats::json::{key_json, read_json};
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use zabkeeper_client::{Completion, Read};
+use zabkeeper_core::api::{KeyValue, Op, Page, Path, Query, Response};
+use zabkeeper_core::types::{ReadLevel, Revision};
+
+const DEFAULT_PAGE_KEYS: u32 = 1000;
+const MAX_PAGE_KEYS: u32 = 10_000;
+const VALUE_TYPE: &str = "application/octet-stream";
+
+pub(super) async fn get_key(
+    request: &KeyRequest<'_>,
+    path: Path,
+) -> Result<HttpResponse, HttpError> {
+    // The others cannot occur here, but the error for a misspelt parameter should name them.
+    request.params.allow_only(&["meta", "list", "watch"])?;
+    let headers = &request.head.headers;
+    let expected = conditions::if_match(headers)?;
+    let mut connection = request.connect().await?;
+    let Read { revision, answer } = read_key(&mut connection, &path).await?;
+    let Some(entry) = answer else { return Ok(not_found(&path, revision)) };
+    let stat = entry.stat;
+    if expected.is_some_and(|expected| !conditions::is_met(&expected, Some(&stat))) {
+        return Err(errors::precondition_failed(&path));
+    }
+    // The metadata changes with the key's children, so the entity tag does not validate it.
+    let mut response = if request.params.flag("meta") {
+        let max_bytes = max_json_bytes(&entry);
+        request.json_response(max_bytes, move || read_json(&entry, revision).into()).await?
+    } else if conditions::is_not_modified(headers, &stat) {
+        let mut response = body::reserved_response(VALUE_TYPE, Vec::new(), Reservation::default());
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+        response
+    } else {
+        let value = entry.value.as_deref().unwrap_or_default();
+        let reservation = request.state.key_budget.responses.reserve(value.len()).await?;
+        body::reserved_response(VALUE_TYPE, value.to_vec(), reservation)
+    };
+    conditions::set_etag(&mut response, &stat);
+    conditions::set_revision(&mut response, revision);
+    Ok(response)
+}
+
+pub(super) async fn read_key(
+    connection: &mut ServiceConnection,
+    path: &Path,
+) -> Result<Read<KeyValue>, HttpError> {
+    let op = Op::Read { query: Query::Get { path: path.clone() }, level: ReadLevel::Linearizable };
+    match connection.execute(op).await? {
+        Completion { revision, response: Response::KeyValue(answer), .. } => {
+            Ok(Read { revision, answer })
+        }
+        other => Err(errors::failed_read(&other.response)),
+    }
+}
+
+pub(super) async fn get_listing(
+    request: &KeyRequest<'_>,
+    path: Path,
+) -> Result<HttpResponse, HttpError> {
+    let params = &request.params;
+    params.allow_only(&["list", "recursive", "values", "limit", "after"])?;
+    let after = params.text("after").filter(|key| !key.is_empty()).map(parse_path).transpose()?;
+    if after.as_ref().is_some_and(|after| !after.starts_with(&path)) {
+        let text = format!("after takes the whole name of a key below {path}, as in \"next\"");
+        return Err(HttpError::invalid(text));
+    }
+    let query = Query::List {
+        path: path.clone(),
+        recursive: params.flag("recursive"),
+        after,
+        limit: params.limit(DEFAULT_PAGE_KEYS, MAX_PAGE_KEYS)?,
+        with_values: params.flag("values"),
+    };
+    let mut connection = request.connect().await?;
+    let Completion { revision, response, .. } =
+        connection.execute(Op::Read { query, level: ReadLevel::Linearizable }).await?;
+    let page = match response {
+        Response::List(Some(page)) => page,
+        Response::List(None) => return Ok(not_found(&path, revision)),
+        other => return Err(errors::failed_read(&other)),
+    };
+    // The last key may occur again in `next`.
+    let entries = page.nodes.iter().chain(page.nodes.last());
+    let max_bytes = MAX_METADATA_JSON_BYTES + entries.map(max_json_bytes).sum::<usize>();
+    let mut response = request.json_response(max_bytes, move || page_json(&page, revision)).await?;
+    conditions::set_revision(&mut response, revision);
+    Ok(response)
+}
+
+fn page_json(page: &Page, revision: Revision) -> Value {
+    let next = page.nodes.last().filter(|_| page.more).map(|entry| entry.path.to_string());
+    let mut fields = json!({"revision": revision.get(), "next": next});
+    fields["keys"] = page.nodes.iter().map(key_json).collect();
+    fields
+}
+
+/// Contains the revision, so that a client can watch for the key from there.
+fn not_found(path: &Path, revision: Revision) -> HttpResponse {
+    let mut response = response::json(Err(errors::key_not_found(path)));
+    conditions::set_revision(&mut response, revision);
+    response
+}

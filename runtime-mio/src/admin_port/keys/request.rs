@@ -1,0 +1,49 @@
+//! What the handlers of all requests for keys need.
+
+use super::body::{self, BodyLimit};
+use super::errors;
+use super::service::ServiceConnection;
+use super::target::Params;
+use crate::admin_port::access::Permit;
+use crate::admin_port::budget::Reservation;
+use crate::admin_port::response::{HttpError, HttpResponse};
+use crate::admin_port::state::AdminPortState;
+use hyper::body::Incoming;
+use hyper::http::request::Parts;
+use serde_json::Value;
+use std::sync::Arc;
+
+/// A request that has passed the admin port's checks.
+pub(super) struct KeyRequest<'a> {
+    pub(super) state: &'a Arc<AdminPortState>,
+    pub(super) permit: &'a Permit<'a>,
+    pub(super) head: &'a Parts,
+    pub(super) params: Params,
+}
+
+impl KeyRequest<'_> {
+    pub(super) async fn connect(&self) -> Result<ServiceConnection, HttpError> {
+        ServiceConnection::open(self.state, self.permit).await
+    }
+
+    pub(super) async fn read_body(
+        &self,
+        body: Incoming,
+        limit: BodyLimit,
+    ) -> Result<(Vec<u8>, Reservation), HttpError> {
+        body::read(&self.state.key_budget.requests, self.head, body, limit).await
+    }
+
+    /// The response to a read, whose JSON has at most `max_bytes`.
+    pub(super) async fn json_response(
+        &self,
+        max_bytes: usize,
+        render: impl FnOnce() -> Value + Send + 'static,
+    ) -> Result<HttpResponse, HttpError> {
+        let budget = &self.state.key_budget;
+        let reservation = budget.responses.reserve(max_bytes).await?;
+        let bytes = budget.offload(max_bytes, || body::encode_json(&render())).await;
+        let bytes = bytes.ok_or_else(|| errors::unavailable("the node is stopping"))?;
+        Ok(body::reserved_response("application/json", bytes, reservation))
+    }
+}

@@ -1,0 +1,87 @@
+//! The paths and methods for keys, transactions and sessions.
+
+use super::request::KeyRequest;
+use super::target::{KeyText, Params};
+use super::{read, sessions, txn, write};
+use crate::admin_port::access::Permit;
+use crate::admin_port::response::{self, HttpError, HttpResponse};
+use crate::admin_port::state::AdminPortState;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use std::sync::Arc;
+
+const KEYS_PATH: &str = "/v1/kv";
+const TXN_PATH: &str = "/v1/txn";
+const SESSIONS_PATH: &str = "/v1/sessions";
+/// A browser that displays a response in spite of its type runs nothing in it.
+const SECURITY_POLICY: &str = "default-src 'none'; frame-ancestors 'none'; sandbox";
+
+pub(in crate::admin_port) fn is_key_path(path: &str) -> bool {
+    path == TXN_PATH || path == SESSIONS_PATH || encoded_key(path).is_some()
+}
+
+fn encoded_key(path: &str) -> Option<&str> {
+    match path.strip_prefix(KEYS_PATH)? {
+        "" => Some(""),
+        rest => rest.strip_prefix('/'),
+    }
+}
+
+/// Answers a request whose path has passed [`is_key_path`].
+pub(in crate::admin_port) async fn route_request(
+    state: &Arc<AdminPortState>,
+    permit: &Permit<'_>,
+    head: &Parts,
+    body: Incoming,
+) -> HttpResponse {
+    let result = route(state, permit, head, body).await;
+    let mut response = result.unwrap_or_else(|error| response::json(Err(error)));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(SECURITY_POLICY));
+    // Over plain HTTP, browsers do not reveal that a foreign page embeds a URL.
+    headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+    response
+}
+
+async fn route(
+    state: &Arc<AdminPortState>,
+    permit: &Permit<'_>,
+    head: &Parts,
+    body: Incoming,
+) -> Result<HttpResponse, HttpError> {
+    if !state.has_key_api {
+        let text = "keys are not served over HTTP; set \"AdminKeyApi\": true in the configuration \
+                    of this node, and restart it";
+        return Err(HttpError::new(StatusCode::NOT_FOUND, text).with_code("disabled"));
+    }
+    let params = Params::parse(head.uri.query().unwrap_or_default())?;
+    let request = KeyRequest { state, permit, head, params };
+    let path = head.uri.path();
+    if let Some(key) = encoded_key(path) {
+        return route_key(&request, &KeyText::decode(key)?, body).await;
+    }
+    match (path, &head.method) {
+        (TXN_PATH, &Method::POST) => txn::post_txn(&request, body).await,
+        (TXN_PATH, _) => Ok(response::method_not_allowed("POST")),
+        (_, &Method::GET | &Method::HEAD) => sessions::get_sessions(&request).await,
+        _ => Ok(response::method_not_allowed("GET, HEAD")),
+    }
+}
+
+async fn route_key(
+    request: &KeyRequest<'_>,
+    key: &KeyText,
+    body: Incoming,
+) -> Result<HttpResponse, HttpError> {
+    match request.head.method {
+        Method::GET | Method::HEAD if request.params.flag("list") => {
+            read::get_listing(request, key.for_subtree()?).await
+        }
+        Method::GET | Method::HEAD => read::get_key(request, key.for_read()?).await,
+        Method::PUT => write::put_key(request, key.for_write()?, body).await,
+        Method::DELETE => write::delete_key(request, key.for_write()?).await,
+        _ => Ok(response::method_not_allowed("GET, HEAD, PUT, DELETE")),
+    }
+}

@@ -1,0 +1,177 @@
+//! Sets and deletes a key.
+
+use super::body::BodyLimit;
+use super::read::read_key;
+use super::request::KeyRequest;
+use super::service::{RETRY_PERIOD, ServiceConnection};
+use super::{conditions, errors};
+use crate::admin_port::response::{self, HttpError, HttpResponse};
+use crate::formats::duration::parse_lifetime;
+use crate::formats::json::write_json;
+use hyper::StatusCode;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, IF_NONE_MATCH};
+use std::time::Instant;
+use zabkeeper_client::{Completion, Written};
+use zabkeeper_core::api::{
+    Check, Command, CreateMode, ExpectedState, Op, Owner, ParentPolicy, Path, Refusal, Response,
+    Stat, Step, StepResult, Txn,
+};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_core::types::Payload;
+
+/// The node applies `Limits.ValueBytes`, which may be lower.
+const VALUE_LIMIT: BodyLimit =
+    BodyLimit { subject: "a value", max_bytes: MAX_VALUE_BYTES, memory_factor: 3 };
+
+pub(super) async fn put_key(
+    request: &KeyRequest<'_>,
+    path: Path,
+    body: Incoming,
+) -> Result<HttpResponse, HttpError> {
+    request.params.allow_only(&["ttl"])?;
+    let ttl_millis = request.params.text("ttl").map(parse_ttl_millis).transpose()?;
+    let headers = &request.head.headers;
+    let expected = conditions::put_condition(headers)?;
+    // Such a body is not the value that the client means.
+    conditions::reject(headers, &CONTENT_RANGE)?;
+    conditions::reject(headers, &CONTENT_ENCODING)?;
+    let (value, _reservation) = request.read_body(body, VALUE_LIMIT).await?;
+    let value = Payload::from(value);
+    let connection = &mut request.connect().await?;
+    let written = match (ttl_millis, expected) {
+        (Some(ttl_millis), expected) => {
+            set_with_ttl(connection, &path, expected, &value, ttl_millis).await?
+        }
+        (None, Some(expected)) => {
+            let set = Step::Set { path: path.clone(), value, parents: ParentPolicy::Make };
+            let written = write_if(connection, &path, expected, vec![set]).await?;
+            written.ok_or_else(|| errors::precondition_failed(&path))?
+        }
+        (None, None) => {
+            write(connection, &path, Command::Set { path: path.clone(), value }).await?
+        }
+    };
+    let mut response = write_response(&path, &written);
+    if written.stat.created == written.revision {
+        *response.status_mut() = StatusCode::CREATED;
+    }
+    conditions::set_etag(&mut response, &written.stat);
+    Ok(response)
+}
+
+/// A subtree that is too large for one write is refused, because an error after some of its parts
+/// would have changed something.
+pub(super) async fn delete_key(
+    request: &KeyRequest<'_>,
+    path: Path,
+) -> Result<HttpResponse, HttpError> {
+    request.params.allow_only(&["recursive"])?;
+    let recursive = request.params.flag("recursive");
+    conditions::reject(&request.head.headers, &IF_NONE_MATCH)?;
+    let expected = conditions::if_match(&request.head.headers)?;
+    let connection = &mut request.connect().await?;
+    let written = if let Some(expected) = expected {
+        let delete = Step::Delete { path: path.clone(), recursive };
+        let written = write_if(connection, &path, expected, vec![delete]).await;
+        written.and_then(|written| written.ok_or_else(|| errors::precondition_failed(&path)))
+    } else {
+        write(connection, &path, Command::Delete { path: path.clone(), recursive }).await
+    };
+    let written = written.map_err(|error| explain_children(error, "delete it with ?recursive"))?;
+    Ok(write_response(&path, &written))
+}
+
+fn parse_ttl_millis(text: &str) -> Result<u64, HttpError> {
+    let ttl =
+        parse_lifetime(text).map_err(|reason| HttpError::invalid(format!("ttl: {reason}")))?;
+    Ok(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn write_response(path: &Path, written: &Written) -> HttpResponse {
+    let mut response = response::json(Ok(write_json(path, written.revision, &written.stat)));
+    conditions::set_revision(&mut response, written.revision);
+    response
+}
+
+fn explain_children(mut error: HttpError, remedy: &str) -> HttpError {
+    if error.code == errors::HAS_CHILDREN_CODE {
+        error.message = format!("{}; {remedy}", error.message);
+    }
+    error
+}
+
+async fn write(
+    connection: &mut ServiceConnection,
+    path: &Path,
+    command: Command,
+) -> Result<Written, HttpError> {
+    let Completion { revision, response, .. } = connection.execute(Op::Write(command)).await?;
+    match response {
+        Response::Written(Ok(stat)) => Ok(Written { revision, stat }),
+        Response::Written(Err(error)) => Err(errors::command_error(path, error)),
+        other => Err(errors::failed_write(&other)),
+    }
+}
+
+/// Executes `steps` if the key is as expected. Otherwise, changes nothing and returns `None`.
+async fn write_if(
+    connection: &mut ServiceConnection,
+    path: &Path,
+    expected: ExpectedState,
+    steps: Vec<Step>,
+) -> Result<Option<Written>, HttpError> {
+    let checks = vec![Check { path: path.clone(), expected }];
+    let txn = Command::Txn(Txn { checks, then: steps, otherwise: Vec::new() });
+    let Completion { revision, response, .. } = connection.execute(Op::Write(txn)).await?;
+    let Response::Txn(result) = response else { return Err(errors::failed_write(&response)) };
+    let steps = result.steps.map_err(|failure| errors::command_error(path, failure.error))?;
+    match steps.last() {
+        _ if !result.checks_passed => Ok(None),
+        Some(StepResult::Written(stat)) => Ok(Some(Written { revision, stat: *stat })),
+        _ => Err(errors::unknown_outcome()),
+    }
+}
+
+/// A transaction cannot test the time to live. So this reads the key, and writes only if it has not
+/// changed since. Only an attempt that has certainly changed nothing is repeated.
+async fn set_with_ttl(
+    connection: &mut ServiceConnection,
+    path: &Path,
+    expected: Option<ExpectedState>,
+    value: &Payload,
+    ttl_millis: u64,
+) -> Result<Written, HttpError> {
+    let started_at = Instant::now();
+    loop {
+        let current = read_key(connection, path).await?.answer.map(|entry| entry.stat);
+        if expected.as_ref().is_some_and(|it| !conditions::is_met(it, current.as_ref())) {
+            return Err(errors::precondition_failed(path));
+        }
+        let unchanged =
+            current.map_or(ExpectedState::Absent, |stat| ExpectedState::Revision(stat.modified));
+        let steps = ttl_steps(path, current, value, ttl_millis);
+        let remedy = "its time to live cannot change, so leave out ttl";
+        let written = write_if(connection, path, unchanged, steps).await;
+        if let Some(written) = written.map_err(|error| explain_children(error, remedy))? {
+            return Ok(written);
+        }
+        if started_at.elapsed() >= RETRY_PERIOD {
+            return Err(errors::refusal(Refusal::Busy));
+        }
+    }
+}
+
+/// The time to live of a key is fixed, so a key with another one is created again.
+fn ttl_steps(path: &Path, current: Option<Stat>, value: &Payload, ttl_millis: u64) -> Vec<Step> {
+    let parents = ParentPolicy::Make;
+    let mode = CreateMode::TtlMillis(ttl_millis);
+    let add = Step::Add { path: path.clone(), value: value.clone(), parents, mode };
+    match current {
+        None => vec![add],
+        Some(stat) if stat.owner == Owner::TimeToLive(ttl_millis) => {
+            vec![Step::Set { path: path.clone(), value: value.clone(), parents }]
+        }
+        Some(_) => vec![Step::Delete { path: path.clone(), recursive: false }, add],
+    }
+}
