@@ -7,6 +7,7 @@ mod certs_dir;
 mod command_line;
 mod commands;
 mod connect_string;
+mod duration;
 mod env;
 mod exit;
 mod gometa_flags;
@@ -30,7 +31,6 @@ use exit::{Failure, USAGE_ERROR};
 use signals::StopSignals;
 use std::io::{self, Write};
 use std::process::ExitCode;
-use zabkeeper_runtime_mio::formats::duration;
 
 fn main() -> ExitCode {
     if std::env::args_os().next().is_some_and(|name| name == lock::guard::PROCESS_NAME) {

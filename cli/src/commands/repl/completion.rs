@@ -1,6 +1,5 @@
 //! Completion and hints for the interactive client.
 
-use super::split;
 use clap::Command;
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::Highlighter;
@@ -12,6 +11,7 @@ use std::time::Duration;
 use zabkeeper_core::api::Path;
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{Client, Listing, Operations, Options};
+use zabkeeper_runtime_mio::formats::words;
 
 /// Maximum number of keys that a completion offers.
 const MAX_CANDIDATES: u32 = 200;
@@ -82,7 +82,7 @@ impl ReplHelper {
 
 /// True if the client parses this text as a single word even if it is not in quotes.
 fn needs_no_quotes(text: &str) -> bool {
-    let is_same = split::split_words(text).is_ok_and(|words| words == [text]);
+    let is_same = words::split_words(text).is_ok_and(|words| words == [text]);
     is_same && !text.contains(char::is_control)
 }
 
@@ -114,7 +114,7 @@ impl Completer for ReplHelper {
             }
             // Offer no keys for a word in quotes: if it contains a blank, `word` is only the text
             // after the blank.
-            _ if split::split_words(typed).is_err() => Vec::new(),
+            _ if words::split_words(typed).is_err() => Vec::new(),
             _ => {
                 // Only these commands accept a slash at the end of a key.
                 let name = typed.split_whitespace().next().unwrap_or_default().to_ascii_lowercase();

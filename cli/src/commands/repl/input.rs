@@ -1,7 +1,6 @@
 //! Input of the interactive client: from a terminal with editing and history, or from a pipe.
 
 use super::completion::ReplHelper;
-use super::split;
 use rustix::termios::{QueueSelector, tcflush};
 use rustyline::error::ReadlineError;
 use rustyline::history::DefaultHistory;
@@ -10,6 +9,7 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Stdin};
 use std::path::PathBuf;
 use zabkeeper_core::api::MAX_PATH_BYTES;
 use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_runtime_mio::formats::words;
 use zabkeeper_runtime_mio::text::Utf8Reader;
 
 /// Maximum length of a line in bytes. A command with the largest key and value fits.
@@ -81,7 +81,7 @@ impl LineReader {
         let mut lines = text.split('\n').map(str::to_owned);
         let mut command = lines.next().unwrap_or_default();
         self.pasted_lines.extend(lines);
-        while split::has_unclosed_quote(&command)
+        while words::has_unclosed_quote(&command)
             && let Some(next) = self.pasted_lines.pop_front()
         {
             command.push('\n');

@@ -26,7 +26,7 @@ use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations, Options, Written};
 use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
-use zabkeeper_runtime_mio::formats::words as split;
+use zabkeeper_runtime_mio::formats::words::split_words;
 
 const PROMPT: &str = "zabkeeper> ";
 const HELP: &str = "\
@@ -215,7 +215,7 @@ impl Repl {
     }
 
     fn execute(&mut self, line: &str) -> Result<ReplAction, Failure> {
-        let mut words = split::split_words(line).map_err(Failure::usage)?.into_iter();
+        let mut words = split_words(line).map_err(Failure::usage)?.into_iter();
         let Some(name) = words.next() else {
             return Ok(ReplAction::Continue);
         };
