@@ -5,7 +5,7 @@ use crate::cli_support::{
     wrap_command, zabkeeper_command,
 };
 use serde_json::Value;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
@@ -71,6 +71,60 @@ fn a_watch_stops_and_continues_between_revisions() {
     // the newest revision, so the watch must also print the revision from which to continue.
     let output = dev.run(&["watch", "jobs", "--from", "9999@1", "--count", "1"]);
     assert!(output.stderr.contains(&format!("use --from {newest}\n")), "{}", output.stderr);
+}
+
+#[test]
+fn an_initial_watch_reports_the_current_keys_and_then_the_changes() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    set_three_keys(&dev, "jobs");
+    let revision = dev.run_json(&["set", "jobs/a", "new"])["revision"].to_string();
+    let watch = |args: &[&str]| {
+        let output = dev.run(&[&["watch", "--initial"], args].concat());
+        assert_eq!(output.exit_code, 0, "{output:#?}");
+        assert!(!output.stderr.contains("missing"), "{output:#?}");
+        output.stdout
+    };
+    let expected = format!("{revision} present /jobs/a new\n");
+    assert_eq!(watch(&["jobs/a", "--only", "--count", "1"]), expected);
+    assert_eq!(watch(&["absent", "--count", "0"]), "");
+    let command = "echo $ZABKEEPER_EVENT $ZABKEEPER_KEY $(cat)";
+    assert_eq!(
+        watch(&["jobs/", "--children", "--count", "1", "--exec", command]),
+        "present /jobs/a new\npresent /jobs/b 2\npresent /jobs/c 3\n"
+    );
+    assert_eq!(dev.run(&["watch", "--initial", "--from", "1"]).exit_code, 2);
+
+    let args = ["watch", "later", "--only", "--initial", "--count", "1", "--output", "json"];
+    let mut watch = TestProcess::start(&mut dev.command(&args));
+    assert_eq!(next_change(&watch)["event"], "whole");
+    dev.run(&["set", "later", "1"]);
+    assert_eq!(next_change(&watch)["event"], "created");
+    assert_eq!(watch.wait_for_exit(), Some(0));
+
+    check_initial_watch_during_writes(&dev);
+}
+
+fn next_change(watch: &TestProcess) -> Value {
+    serde_json::from_str(&watch.wait_for_line(|line| !line.contains(r#""upto""#))).unwrap()
+}
+
+/// Changes a key after the watch has begun, but before it has read the page with this key.
+fn check_initial_watch_during_writes(dev: &DevEnsemble) {
+    const KEY_COUNT: usize = 2100;
+    let keys = (0..KEY_COUNT).map(|n| format!("{{\"key\":\"/many/{n:04}\",\"value\":\"old\"}}\n"));
+    let import = dev.run_with_input(&["import", "-"], keys.collect::<String>().as_bytes());
+    assert_eq!(import.exit_code, 0, "{import:#?}");
+    let args = ["watch", "many", "--children", "--initial", "--count", "0", "--output", "json"];
+    let mut child = dev.command(&args).stdout(Stdio::piped()).spawn().unwrap();
+    // The first page does not fit into the pipe, so the watch waits until the test reads on.
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let first = lines.next().unwrap();
+    dev.run(&["set", "many/2099", "new"]);
+    let lines: Vec<_> = [first].into_iter().chain(lines).collect();
+    assert!(child.wait().unwrap().success());
+    let of_changed_key: Vec<_> = lines.iter().filter(|it| it.contains("/many/2099")).collect();
+    assert!(matches!(of_changed_key[..], [it] if it.contains("new")), "{of_changed_key:#?}");
+    assert_eq!(lines.iter().filter(|line| line.contains("/many/")).count(), KEY_COUNT);
 }
 
 #[test]

@@ -3,27 +3,33 @@
 mod exec;
 
 use crate::exit::{Failure, OTHER_FAILURE};
-use crate::keys::{parse_path, parse_path_or_root, printable_path};
+use crate::keys::{parse_list_path, parse_path, printable_path};
 use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::Args;
 use exec::CommandRunner;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Effect, KeyValue, RevisionChanges, Watch, WatchScope};
+use zabkeeper_core::api::{Effect, KeyValue, Path, RevisionChanges, Watch, WatchScope};
 use zabkeeper_core::client::{Position, WatchEvent};
-use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_core::types::{ClusterId, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Operations, WatchStream};
 
 /// If no message arrives for this time, the command checks whether the watch still works, and
 /// reports any problem.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// No ensemble has the id 0, and a watch that comes from another ensemble begins with the current
+/// state.
+const FOREIGN_POSITION: Position = Position::new(Revision::ZERO, Some(ClusterId::new(0)));
+
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   zabkeeper watch app                      # app and all keys below it
+  zabkeeper watch app --initial            # the current keys and values, then the changes
   zabkeeper watch app --from 17            # begins with the changes after revision 17
   zabkeeper watch leader --only --exec 'echo \"$ZABKEEPER_KEY is now: $(cat)\"'
 
@@ -44,6 +50,9 @@ pub(crate) struct WatchArgs {
     /// Watch only the children of the key
     #[arg(long)]
     pub(crate) children: bool,
+    /// First report the current keys and values, as `present`. With --count 0, report only these
+    #[arg(long, conflicts_with = "from")]
+    pub(crate) initial: bool,
     /// Begin after this revision, or after a position from ZABKEEPER_POSITION or the JSON field
     /// `position`. With 0, the watch also reports the keys that already exist
     #[arg(long, value_name = "REVISION")]
@@ -51,7 +60,7 @@ pub(crate) struct WatchArgs {
     /// Run this shell command for each change, instead of printing the change
     #[arg(long, value_name = "COMMAND")]
     pub(crate) exec: Option<String>,
-    /// Stop after N changes, but only at the end of a transaction
+    /// Stop after N changes or current keys, but only at the end of a transaction or of the keys
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
     #[command(flatten)]
@@ -70,14 +79,15 @@ struct ChangeRecord {
 }
 
 pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
-    let path = parse_path_or_root(args.key.as_deref().unwrap_or("/"))?;
+    let path = parse_list_path(args.key.as_deref().unwrap_or("/"))?;
     let scope = match (args.only, args.children) {
         (true, _) => WatchScope::Node,
         (_, true) => WatchScope::Children,
         _ => WatchScope::Subtree,
     };
     let watch = Watch { path: path.clone(), reach: scope, values: true };
-    let mut stream = WatchStream::open(args.connect.options()?, watch, args.from)?;
+    let from = if args.initial { Some(FOREIGN_POSITION) } else { args.from };
+    let mut stream = WatchStream::open(args.connect.options()?, watch, from)?;
     let mut handler = WatchHandler::new(args)?;
     let mut is_established = false;
     let mut has_warned = false;
@@ -144,6 +154,11 @@ struct WatchHandler<'a> {
     /// While the watch receives the current state: the position from which it continues afterwards.
     /// Otherwise `None`.
     resync_position: Option<Position>,
+    /// With `--initial`: true until the current state has arrived completely for the first time.
+    is_initial_state_pending: bool,
+    /// The changes that were reported while the watch receives the current state. A later part of
+    /// the state may contain their values again.
+    changes_during_resync: BTreeMap<Path, Revision>,
 }
 
 impl<'a> WatchHandler<'a> {
@@ -160,6 +175,8 @@ impl<'a> WatchHandler<'a> {
             last_revision: None,
             deferred_record: None,
             resync_position: None,
+            is_initial_state_pending: args.initial,
+            changes_during_resync: BTreeMap::new(),
         })
     }
 
@@ -168,6 +185,7 @@ impl<'a> WatchHandler<'a> {
     fn is_done(&self) -> bool {
         self.args.count.is_some_and(|count| self.emitted_record_count >= count)
             && self.resync_position.is_none()
+            && !self.is_initial_state_pending
     }
 
     /// Prints a message of the watch, or runs the command for its changes. `start` is the position
@@ -180,24 +198,13 @@ impl<'a> WatchHandler<'a> {
                 // If the watch is interrupted here, the next watch must read the whole state again.
                 // So print the start position with every key.
                 for entry in entries {
-                    self.emit_or_defer(record_from_state(entry, start))?;
+                    let reported_at = self.changes_during_resync.get(&entry.path);
+                    if reported_at != Some(&entry.stat.modified) {
+                        self.emit_or_defer(record_from_state(entry, start))?;
+                    }
                 }
             }
-            WatchEvent::Lost(revision) => {
-                // A line that is still deferred belongs to a state that will not arrive
-                // completely. So its command gets the start position, from which another watch
-                // reads the whole state again.
-                if let Some(record) = self.deferred_record.take() {
-                    self.emit(&record)?;
-                }
-                self.resync_position = Some(position_at(revision));
-                match self.args.connect.output {
-                    OutputFormat::Text => output::print_stderr(format_args!(
-                        "zabkeeper: changes are missing here; the present keys and values follow:"
-                    )),
-                    OutputFormat::Json => print_json_marker(&json!({"event": "lost"}))?,
-                }
-            }
+            WatchEvent::Lost(revision) => self.on_lost(position_at(revision))?,
             WatchEvent::Whole => self.on_state_complete(start)?,
             WatchEvent::Upto(revision) => {
                 if self.args.connect.output == OutputFormat::Json {
@@ -210,6 +217,27 @@ impl<'a> WatchHandler<'a> {
                     )?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn on_lost(&mut self, position: Position) -> Result<(), Failure> {
+        // A line that is still deferred belongs to a state that will not arrive completely. So its
+        // command gets the start position, from which another watch reads the whole state again.
+        if let Some(record) = self.deferred_record.take() {
+            self.emit(&record)?;
+        }
+        self.resync_position = Some(position);
+        self.changes_during_resync.clear();
+        if self.is_initial_state_pending && self.emitted_record_count == 0 {
+            // The user has asked for the state, and has nothing to discard.
+            return Ok(());
+        }
+        match self.args.connect.output {
+            OutputFormat::Text => output::print_stderr(format_args!(
+                "zabkeeper: changes are missing here; the present keys and values follow:"
+            )),
+            OutputFormat::Json => print_json_marker(&json!({"event": "lost"}))?,
         }
         Ok(())
     }
@@ -232,6 +260,7 @@ impl<'a> WatchHandler<'a> {
         }
         if is_resyncing {
             self.resync_position = Some(position_after);
+            self.changes_during_resync.extend(effects.iter().map(|it| (it.path(), revision)));
         }
         Ok(())
     }
@@ -241,10 +270,13 @@ impl<'a> WatchHandler<'a> {
         if let Some(record) = self.deferred_record.take() {
             self.emit(&ChangeRecord { resume_at: position, ..record })?;
         }
+        self.changes_during_resync.clear();
+        let needs_position = !self.is_initial_state_pending || self.args.count.is_some();
+        self.is_initial_state_pending = false;
         let revision = position.revision();
         if self.args.connect.output == OutputFormat::Json {
             print_json_marker(&json!({"event": "whole", "position": position.to_string()}))?;
-        } else if self.exec.is_none() && self.last_revision != Some(revision) {
+        } else if needs_position && self.exec.is_none() && self.last_revision != Some(revision) {
             output::print_stderr(format_args!(
                 "zabkeeper: to continue from here later, use --from {revision}"
             ));
