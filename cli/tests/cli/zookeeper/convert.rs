@@ -202,10 +202,11 @@ fn the_newest_server_is_picked_and_may_have_its_logs_elsewhere() {
     let [lagging, data, logs, zoo_cfg, file] =
         [&lagging, &data, &logs, &zoo_cfg, &file].map(|it| text(it));
 
+    assert_refused(&[data, "--log-dir", logs], "write SOURCE, and then FILE");
     assert_refused(&[data, file], "with --log-dir");
     assert_refused(&[data, file, "--log-dir", data], "with --log-dir");
     assert_refused(&[lagging, data, file, "--log-dir", logs], "once for each source");
-    let summary = convert_to_json(&[lagging, data, file, "--log-dir", lagging, "--log-dir", logs]);
+    let summary = convert_to_json(&[lagging, "--log-dir", lagging, data, "--log-dir", logs, file]);
     assert_eq!(summary["source"], data);
     assert_eq!(summary["last_zxid"], 0x2_0000_0063_i64);
 

@@ -20,6 +20,7 @@ use target::Target;
 
 /// The arguments of `zookeeper convert`.
 #[derive(Args, Debug)]
+#[command(override_usage = "zabkeeper zookeeper convert [OPTIONS] <SOURCE>... <FILE>")]
 #[command(after_help = "\
 Examples:
   zabkeeper zookeeper convert /etc/zookeeper/conf/zoo.cfg zookeeper.zkb
@@ -30,11 +31,11 @@ Examples:
 Stop all ZooKeeper servers first, and name the directories of all of them: a single one may lack the
 last writes. They are only read. Then create the new ensemble with `zabkeeper restore`.")]
 pub(super) struct ConvertArgs {
-    /// A server's dataDir, the version-2 in it, its zoo.cfg, or the HOST:PORT of a running server
+    /// A server's dataDir, the version-2 in it, its zoo.cfg, or the HOST:PORT of a running server.
+    /// The last argument is FILE, the backup to write
+    // With FILE as a separate argument, clap would refuse an option before it.
     #[arg(value_name = "SOURCE", required = true)]
-    sources: Vec<PathBuf>,
-    /// The backup to write
-    file: PathBuf,
+    paths: Vec<PathBuf>,
     /// The server's dataLogDir. With several sources, give one for each, in the same order
     #[arg(long = "log-dir", value_name = "DIR")]
     log_dirs: Vec<PathBuf>,
@@ -52,10 +53,13 @@ pub(super) struct ConvertArgs {
 }
 
 pub(super) fn run(args: &ConvertArgs) -> Result<(), Failure> {
-    let source = StateSource::new(&args.sources, &args.log_dirs)?;
-    let target = Target::create(&args.file, args.force, &source.paths())?;
+    let Some((file, sources @ [_, ..])) = args.paths.split_last() else {
+        return Err(Failure::usage("an argument is missing: write SOURCE, and then FILE"));
+    };
+    let source = StateSource::new(sources, &args.log_dirs)?;
+    let target = Target::create(file, args.force, &source.paths())?;
     let mut progress = Progress::new();
-    let mut summary = Summary::new(&args.file);
+    let mut summary = Summary::new(file);
     let state = match &source {
         StateSource::Files(servers) => {
             source::read_newest(servers, args.allow_changes, &mut progress, &mut summary)?
