@@ -6,6 +6,7 @@ use super::ports::{
 use super::setting::{self, Setting};
 use super::tls::{LocalAuthority, TlsDirs};
 use crate::exit::{Failure, OTHER_FAILURE};
+use crate::output::pluralize;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::net::TcpListener;
@@ -187,9 +188,10 @@ impl EnsembleMetadata {
             || base_port.is_some_and(|port| port != self.base_port)
         {
             return Err(Failure::usage(format_args!(
-                "{dir} holds an ensemble of {} nodes at base port {}; \
+                "{dir} holds an ensemble of {} at base port {}; \
                  leave out --nodes and --base-port, or choose another --data-dir",
-                self.nodes, self.base_port
+                pluralize(self.nodes, "node"),
+                self.base_port
             )));
         }
         if !settings.is_empty() {

@@ -1,6 +1,7 @@
 //! Creates an SVG plot of latency against throughput.
 
 use super::args::{LoadArgs, value_name};
+use crate::output::pluralize;
 use std::fmt::{self, Write};
 use zabkeeper_load::Measurement;
 
@@ -119,9 +120,9 @@ fn subtitle(load: &LoadArgs, measurements: &[Measurement]) -> String {
             None => "points: connections",
         };
     format!(
-        "{}, {} keys of {} bytes, {} outstanding each; {legend}",
+        "{}, {} of {} bytes, {} outstanding each; {legend}",
         value_name(load.load),
-        load.keys,
+        pluralize(load.keys, "key"),
         load.value_size,
         load.outstanding
     )

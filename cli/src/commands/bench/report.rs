@@ -109,7 +109,8 @@ fn print_notes(out: &mut impl Write, measurement: &Measurement) -> io::Result<()
     if measurement.stats.errors.total() > 0 {
         writeln!(
             out,
-            "\nErrors with {connections} connections: {}.",
+            "\nErrors with {}: {}.",
+            pluralize(connections, "connection"),
             measurement.stats.errors.summary()
         )?;
     }
