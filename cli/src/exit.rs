@@ -13,6 +13,8 @@ use zabkeeper_runtime_mio::text::confusable_hint;
 
 /// Errors of parsers may quote input of any length.
 const MAX_MESSAGE_BYTES: usize = 8 << 10;
+/// A command that fails to reach this endpoint has probably used the default.
+const FIRST_DEV_ENDPOINT: &str = "127.0.0.1:4213";
 
 /// The reason why a command failed.
 #[derive(Debug)]
@@ -84,7 +86,11 @@ impl From<ClientError> for Failure {
         };
         if let ClientError::Unreachable(_) = error {
             let hint = "with --endpoints; `zabkeeper dev` starts nodes for a trial";
-            return Self::new(code, format_args!("{error} {hint}"));
+            let mut message = format!("{error} {hint}");
+            if message.contains(FIRST_DEV_ENDPOINT) {
+                message += ", and the node of the Debian package listens on 127.0.0.1:5003";
+            }
+            return Self::new(code, message);
         }
         Self::new(code, error)
     }

@@ -2,6 +2,7 @@
 //! single dash, as is usual in Go.
 
 use crate::command_line::{self, Cli};
+use crate::habits;
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, Error, Parser};
 use std::collections::BTreeSet;
@@ -30,6 +31,13 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
     // to parse the command line as it was typed.
     Cli::try_parse_from(&args)
         .or_else(|_| Cli::try_parse_from(normalize_long_options(args.clone())))
+        .or_else(|error| {
+            if !error.use_stderr() {
+                return Err(error);
+            }
+            let words = normalize_long_options(args.clone());
+            Cli::try_parse_from(habits::translate(&Cli::command(), words)?)
+        })
         .map_err(|error| reject_accidental_help(error, &args))
         .and_then(|cli| check_args_before_double_dash(cli, &args))
 }

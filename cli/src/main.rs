@@ -11,6 +11,7 @@ mod duration;
 mod env;
 mod exit;
 mod gometa_flags;
+mod habits;
 mod keys;
 mod local_ensemble;
 mod nonblocking_writer;

@@ -8,6 +8,7 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, Options, Tls, endpoint_list};
@@ -116,6 +117,9 @@ impl ConnectOptions {
             return Ok(config.endpoints);
         }
         let list = env::read_var(ENDPOINTS_ENV_VAR).map_err(Failure::usage)?;
+        if list.is_none() {
+            warn_about_etcd_endpoints();
+        }
         // An empty variable is an error. Falling back to the default could reach the wrong
         // ensemble.
         let list = list.unwrap_or_else(|| DEFAULT_ENDPOINTS.to_owned());
@@ -175,6 +179,19 @@ impl ConnectOptions {
 
     pub(super) fn client(&self) -> Result<Client, Failure> {
         Ok(Client::open(self.options()?)?)
+    }
+}
+
+/// A user who has set etcdctl's variable does not expect a command to reach the default endpoints.
+fn warn_about_etcd_endpoints() {
+    static WARN_ONCE: Once = Once::new();
+    if std::env::var_os("ETCDCTL_ENDPOINTS").is_some() {
+        WARN_ONCE.call_once(|| {
+            output::print_stderr(format_args!(
+                "zabkeeper: ETCDCTL_ENDPOINTS is ignored: set {ENDPOINTS_ENV_VAR}. Using the \
+                 nodes of `zabkeeper dev`"
+            ));
+        });
     }
 }
 

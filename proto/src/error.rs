@@ -115,7 +115,8 @@ impl fmt::Display for FrameError {
         match self {
             Self::Kind { got, expected } => write!(
                 f,
-                "a frame of kind {got} where a {expected} is expected: is this the right port?"
+                "the other side speaks another protocol (frame kind {got} instead of a \
+                 {expected}): is this the right port?"
             ),
             Self::TooLong { len, limit } => {
                 write!(f, "a frame of {len} bytes, more than the {limit} allowed")

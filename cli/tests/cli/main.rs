@@ -14,6 +14,7 @@ mod docs;
 mod export;
 mod generate;
 mod http;
+mod habits;
 mod input;
 mod lock;
 mod lock_job;

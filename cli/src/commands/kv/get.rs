@@ -2,7 +2,7 @@
 
 use crate::duration;
 use crate::exit::Failure;
-use crate::keys::{key_failure, not_found, parse_path_or_root};
+use crate::keys::{key_failure, not_found, parse_path, parse_path_or_root};
 use crate::options::{ConnectOptions, read_level};
 use crate::output::{self, OutputFormat};
 use clap::Args;
@@ -38,13 +38,25 @@ pub(crate) struct GetArgs {
 }
 
 pub(crate) fn run(args: &GetArgs) -> Result<(), Failure> {
-    let path = parse_path_or_root(&args.key)?;
+    let path = parse_path_or_root(&args.key).map_err(|error| with_list_hint(error, &args.key))?;
     let mut client = args.connect.client()?;
     let read = client.get(&path, read_level(args.local, args.max_age));
     let read = read.map_err(|error| key_failure(&path, error))?;
     let output = args.connect.output;
     let age = if args.local && output == OutputFormat::Json { client.status()?.led } else { None };
     print_read(read, &path, age, output, !args.no_newline)
+}
+
+/// A `/` at the end of a key usually means "everything below".
+fn with_list_hint(failure: Failure, key: &str) -> Failure {
+    match key.strip_suffix('/').filter(|parent| parse_path(parent).is_ok()) {
+        Some(parent) => Failure::usage(format_args!(
+            "{}; to read the keys below it, run `zabkeeper list {} --recursive --values`",
+            failure.message,
+            output::shell_quote(parent)
+        )),
+        None => failure,
+    }
 }
 
 /// Prints the result of a read: only the value, or a JSON object that also contains the metadata

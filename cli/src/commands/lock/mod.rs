@@ -9,7 +9,7 @@ mod owner;
 mod process;
 pub(crate) mod register;
 
-use crate::exit::Failure;
+use crate::exit::{Failure, USAGE_ERROR};
 use crate::output;
 use args::LockArgs;
 use job::Job;
@@ -43,7 +43,7 @@ pub(crate) fn run_elect(args: &LockArgs) -> Result<(), Failure> {
         let mut lock = owner.acquire(args.wait)?;
         output::print_stderr(format_args!("zabkeeper: elected, with token {}", lock.token()));
         if let Err(failure) = job.start(&owner.endpoints(), &owner.path, Some(&lock)) {
-            return owner.release_after_failure(lock, failure);
+            return owner.release_after_failure(lock, with_proposal_hint(failure, args));
         }
         let outcome = owner.supervise(&job, &mut lock);
         if !outcome.key_lost || job.is_stop_requested() {
@@ -57,4 +57,12 @@ pub(crate) fn run_elect(args: &LockArgs) -> Result<(), Failure> {
             ))
             .report_code();
     }
+}
+
+/// In `etcdctl elect NAME PROPOSAL`, the second word is a value, not a program.
+fn with_proposal_hint(failure: Failure, args: &LockArgs) -> Failure {
+    if failure.code != USAGE_ERROR || args.value.is_some() || args.program.command.len() > 1 {
+        return failure;
+    }
+    Failure::usage(format_args!("{}; the value of the key goes after --value", failure.message))
 }

@@ -221,6 +221,9 @@ impl Repl {
         };
         let words: Vec<_> = words.collect();
         match name.to_ascii_lowercase().as_str() {
+            name if self.syntax.needs_subcommand(name, &words) => {
+                self.run_subcommand(name, &words)?;
+            }
             "add" | "create" => self.write("creates", words, Client::add)?,
             "set" | "put" => self.write("sets", words, Client::set)?,
             "delete" | "del" | "rm" => self.delete(words)?,
@@ -266,7 +269,8 @@ impl Repl {
         let before = std::iter::once("").chain(words.iter().map(String::as_str));
         let mut pairs = before.zip(words);
         let reads_stdin = pairs.any(|(before, word)| word == "-" && before != "--value");
-        if reads_stdin && matches!(name, "cas" | "import") && !self.reader.is_terminal() {
+        let accepts_stdin = matches!(name, "cas" | "import" | "set" | "put" | "add" | "create");
+        if reads_stdin && accepts_stdin && !self.reader.is_terminal() {
             let text = "in a script, stdin contains the commands, so `-` cannot stand for it";
             return Err(Failure::usage(text));
         }

@@ -1,5 +1,6 @@
 //! The subcommands of the program, as the interactive client runs them.
 
+use crate::habits;
 use std::ffi::OsString;
 
 /// The command line of the whole program, whose subcommands the user can type, too.
@@ -10,6 +11,28 @@ pub(crate) struct ProgramSyntax {
 }
 
 impl ProgramSyntax {
+    /// True for lines that the client's own commands, which have no options, would refuse or
+    /// misread. For example, zkCli's `create -e /a` would create the key `-e`.
+    pub(super) fn needs_subcommand(&self, name: &str, words: &[String]) -> bool {
+        let Some(command) = self.command.find_subcommand(name) else {
+            return habits::is_foreign_command(name);
+        };
+        let operand_count = match command.get_name() {
+            "set" | "add" => 2,
+            "get" | "delete" | "list" => 1,
+            _ => return false,
+        };
+        let Some(first) = words.first() else { return false };
+        if habits::is_foreign_option(command.get_name(), first) {
+            return true;
+        }
+        match words.get(operand_count..) {
+            None | Some([]) => false,
+            Some([repetitions]) if repetitions.parse::<u32>().is_ok() => false,
+            Some(extra) => is_option(first) || extra.iter().any(|word| is_option(word)),
+        }
+    }
+
     /// Adds `--output json` to the arguments of a subcommand, if it accepts this option and the
     /// user has not typed it.
     pub(super) fn with_json_output(&self, name: &str, words: &[String]) -> Vec<String> {
@@ -30,4 +53,8 @@ impl ProgramSyntax {
             words.to_vec()
         }
     }
+}
+
+fn is_option(word: &str) -> bool {
+    word.starts_with('-') && word.trim_start_matches('-').starts_with(char::is_alphabetic)
 }
