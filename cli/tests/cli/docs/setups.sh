@@ -70,6 +70,22 @@ stop_machines() {
     kill "${node_pids[@]}" && systemctl stop zabkeeper && wait "${node_pids[@]}"
 }
 
+# start_joining_node IP: starts a node that waits to be added.
+start_joining_node() {
+    zabkeeper server --join "$ZABKEEPER_ENDPOINTS" --address "$1:5003" --data-dir "/var/lib/$1" &>"/run/$1.log" &
+    eventually bash -c "true >/dev/tcp/$1/5003"
+}
+
+# Gives a server and three copied directories the data of a real ZooKeeper.
+copy_zookeeper_data() {
+    mkdir -p /etc/zookeeper/conf && cp zoo.cfg /etc/zookeeper/conf/ || return
+    local directory
+    for directory in /var/lib/zookeeper zk1 zk2 zk3; do
+        cp -r zookeeper/tests/data/ensemble-snappy $directory || return
+    done
+    echo 2 >zk2/myid && echo 3 >zk3/myid
+}
+
 # start_dev [OPTION...]
 start_dev() {
     zabkeeper dev --data-dir /run/dev --output json "$@" &>/run/dev.log &
