@@ -17,15 +17,16 @@ class Outcome(Enum):
     CHECKED = "only checked"
 
 
-def configure_curl(fail_on_http_errors: bool) -> None:
+def configure_curl(command: Command) -> None:
     options = ["silent", "show-error"]
-    if fail_on_http_errors:
-        options.append("fail-with-body")
+    # Without output to compare, only the exit code can reveal an HTTP error.
+    if command.output is None and "--fail-with-body" not in command.text:
+        options.append("fail")
     (sandbox.HOME / ".curlrc").write_text("\n".join(options) + "\n")
 
 
 def execute(shell: Shell, command: Command, interrupt_after: str | None = None) -> None:
-    configure_curl(fail_on_http_errors=command.output is None)
+    configure_curl(command)
     try:
         result = shell.run(command.text, interrupt_after)
     except ShellError as error:

@@ -25,6 +25,8 @@ NETWORK
 node_config() {
     local data_dir=/var/lib/zabkeeper
     [ "$1" = 1 ] || data_dir=/var/lib/n$1
+    # With TLS, a node refuses to open a ZooKeeper port without it.
+    [[ $2 = *Tls* ]] || local zookeeper_addr='"ZooKeeperAddr": "0.0.0.0:2181",'
     cat <<CONFIG
 {
   "Host": {"ElectionAddr": "10.0.0.$1:5001", "MessageAddr": "10.0.0.$1:5002", "RequestAddr": "10.0.0.$1:5003"},
@@ -33,8 +35,7 @@ node_config() {
     {"ElectionAddr": "10.0.0.2:5001", "MessageAddr": "10.0.0.2:5002"},
     {"ElectionAddr": "10.0.0.3:5001", "MessageAddr": "10.0.0.3:5002"}
   ],
-  "DataDir": "$data_dir", ${2:+$2,}
-  "ZooKeeperAddr": "0.0.0.0:2181",
+  "DataDir": "$data_dir", ${2:+$2,} $zookeeper_addr
   "AdminAddr": "0.0.0.0:5004"
 }
 CONFIG
@@ -84,6 +85,14 @@ copy_zookeeper_data() {
         cp -r zookeeper/tests/data/ensemble-snappy $directory || return
     done
     echo 2 >zk2/myid && echo 3 >zk3/myid
+}
+
+# Writes the files of a single node, and of a client and a learner for `dev`.
+write_gometa_configs() {
+    local n1='{"ElectionAddr": "127.0.0.1:4211", "MessageAddr": "127.0.0.1:4212", "RequestAddr": "127.0.0.1:4213"}'
+    node_config 4 | jq '{Host, Peer: []}' >node1.json &&
+        echo '{"Peer": [{"RequestAddr": "127.0.0.1:4213"}]}' >client.json &&
+        node_config 5 | jq "{Host, Peer: [$n1]}" >watcher.json
 }
 
 # start_dev [OPTION...]

@@ -11,6 +11,8 @@ from pathlib import Path
 COMMAND_TIMEOUT_SECONDS = 180
 POLL_INTERVAL_SECONDS = 0.02
 SCRIPT = Path("/run/command")
+# Like a terminal at which nobody types, this pipe has neither data nor an end.
+IDLE_INPUT = Path("/run/idle-input")
 # The exit code of a program that leaves Ctrl-C to the kernel.
 INTERRUPTED = 128 + signal.SIGINT
 
@@ -36,6 +38,7 @@ class Shell:
             stderr=subprocess.DEVNULL,
             bufsize=0,
         )
+        os.mkfifo(IDLE_INPUT)
         self.command_count = 0
         self.output_file = Path()
         self.deadline = 0.0
@@ -49,13 +52,13 @@ class Shell:
         # A command before `head` may fail only because nobody reads its output.
         pipefail = "+o" if "| head" in command else "-o"
         SCRIPT.write_text(f"set {pipefail} pipefail; {command}\n")
-        source = f"source {SCRIPT} </dev/null >>{self.output_file} 2>&1"
+        source = f"source {SCRIPT} >>{self.output_file} 2>&1"
         if interrupt_after is None:
-            self.send(f"{source}; echo $?")
+            self.send(f"{source} </dev/null; echo $?")
             return Result(self.read_number(), self.output())
         # Job control gives the command a process group, as a terminal does. The trap
         # lets the subshell wait for the command, and return its exit code.
-        self.send(f"set -m; (trap : INT; {source}) & set +m; echo $!")
+        self.send(f"set -m; (trap : INT; {source} <>{IDLE_INPUT}) & set +m; echo $!")
         group = self.read_number()
         self.send(f"wait {group}; echo $?")
         while interrupt_after not in self.output():
