@@ -18,7 +18,7 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct KeyBudget {
-    /// Bodies of requests, with their decoded and encoded copies.
+    /// Bodies of requests, with their decoded and encoded copies, and the keys of sessions.
     pub(super) requests: MemoryPool,
     /// The node's replies to reads, until they are rendered.
     pub(super) replies: MemoryPool,

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 use zabkeeper_client::Completion;
-use zabkeeper_core::api::{Op, Path, Query, Response, SessionInfo};
+use zabkeeper_core::api::{MAX_PATH_BYTES, Op, Path, Query, Response, SessionInfo};
 use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
 
 const DEFAULT_PAGE_SESSIONS: u32 = 100;
@@ -40,7 +40,11 @@ pub(super) async fn get_sessions(request: &KeyRequest<'_>) -> Result<HttpRespons
     let page_len = page_len(&sessions);
     let has_more = has_more || page_len < sessions.len();
     sessions.truncate(page_len);
-    let mut owned = owned_keys(request, &sessions).await?;
+    let key_count = sessions.iter().map(|it| it.keys).sum::<u64>().min(MAX_PAGE_KEYS) as usize;
+    // The length of the keys and their parents is not known before they are in memory.
+    let budget = &request.state.key_budget;
+    let _reservation = budget.requests.reserve(key_count * 2 * MAX_PATH_BYTES).await?;
+    let mut owned = owned_keys(request, &sessions, key_count).await?;
     remove_hidden_keys(&mut connection, &mut owned, revision).await?;
     let key_bytes: usize = owned.values().flatten().map(|path| path.as_str().len() + 1).sum();
     let max_bytes = MAX_METADATA_JSON_BYTES * (page_len + 1) + MAX_JSON_EXPANSION * key_bytes;
@@ -62,11 +66,12 @@ fn page_len(sessions: &[SessionInfo]) -> usize {
 async fn owned_keys(
     request: &KeyRequest<'_>,
     sessions: &[SessionInfo],
+    limit: usize,
 ) -> Result<BTreeMap<SessionId, Vec<Path>>, HttpError> {
     let unresponsive = || errors::unavailable("the node does not answer; try another node");
     let node = request.state.node.attached_node().ok_or_else(unresponsive)?;
     let ids = sessions.iter().map(|session| session.attachment.session).collect();
-    let reply = node.handle.ephemeral_keys(ids, MAX_PAGE_KEYS as usize);
+    let reply = node.handle.ephemeral_keys(ids, limit);
     timeout(INDEX_TIMEOUT, reply).await.ok().and_then(Result::ok).ok_or_else(unresponsive)
 }
 
