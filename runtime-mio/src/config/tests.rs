@@ -356,3 +356,22 @@ fn the_admin_port_listens_on_loopback_unless_configured_otherwise() {
     assert!(parse("\"AdminAddr\": 70000").is_err() && parse("\"AdminAddr\": []").is_err());
     assert!(parse("\"AdminTokenFile\": \"token\"").is_err());
 }
+
+#[test]
+fn key_api_is_off_by_default_and_needs_an_admin_port() {
+    let parse = |fields: &str| AdminConfig::parse("file", &format!("{{{fields}}}"));
+    assert!(!parse(r#""AdminAddr": 4"#).unwrap().unwrap().has_key_api);
+    let fields = r#""AdminAddr": 4, "AdminKeyApi": true, "AdminHostNames": ["zk.example"]"#;
+    let config = parse(fields).unwrap().unwrap();
+    assert_eq!((config.has_key_api, config.host_names), (true, vec!["zk.example".to_owned()]));
+    assert_eq!(parse(r#""AdminKeyApi": false"#), Ok(None));
+    for fields in [r#""AdminKeyApi": true"#, r#""AdminHostNames": ["a"]"#] {
+        assert_eq!(parse(fields).unwrap_err().field(), "AdminAddr");
+    }
+    let error = parse(r#""AdminAddr": 4, "AdminKeyApi": "true""#).unwrap_err();
+    assert_eq!(error.field(), "AdminKeyApi");
+    for names in [r#""a""#, "[1]", r#"[""]"#, r#"["a:1"]"#, r#"["http://a"]"#, r#"["*.a"]"#] {
+        let error = parse(&format!(r#""AdminAddr": 4, "AdminHostNames": {names}"#)).unwrap_err();
+        assert_eq!(error.field(), "AdminHostNames", "{names}");
+    }
+}

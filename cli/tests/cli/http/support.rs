@@ -96,6 +96,10 @@ pub(crate) struct PendingReply {
 }
 
 impl PendingReply {
+    pub(crate) fn send_more(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.stream.get_mut().write_all(bytes)
+    }
+
     /// Reads the status and the headers, but not the body.
     pub(crate) fn read_head(&mut self) -> io::Result<HttpReply> {
         let status = self.read_line()?.split(' ').nth(1).unwrap().parse().unwrap();

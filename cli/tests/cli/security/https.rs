@@ -20,16 +20,16 @@ use tempfile::TempDir;
 use zabkeeper_client::parts::tls::provider;
 use zabkeeper_runtime_mio::certs::{Authority, Validity};
 
-pub(super) const FILE_TOKEN: &str = "the-token-of-the-file";
+pub(crate) const FILE_TOKEN: &str = "the-token-of-the-file";
 
 /// A directory with certificates for `node`, `admin`, `alice` and `bob`.
-pub(super) struct Certificates {
-    pub(super) authority: Authority,
+pub(crate) struct Certificates {
+    pub(crate) authority: Authority,
     dir: TempDir,
 }
 
 impl Certificates {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let authority = Authority::create("main").unwrap();
         let dir = tempfile::tempdir().unwrap();
         let node = authority.issue_node(&["127.0.0.1"], Validity::node()).unwrap();
@@ -42,23 +42,24 @@ impl Certificates {
         Self { authority, dir }
     }
 
-    pub(super) fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.dir.path().join(name).to_str().unwrap().to_owned()
     }
 
     /// The settings of a single node with these certificates.
-    pub(super) fn settings(&self, mode: &str) -> Value {
+    pub(crate) fn settings(&self, mode: &str) -> Value {
         let [ca, cert, key] =
             ["node/ca.crt", "node/node.crt", "node/node.key"].map(|it| self.path(it));
         json!({"Peer": [], "Tls": {"Ca": ca, "Cert": cert, "Key": key, "Mode": mode, "ReloadMs": 20}})
     }
 
     /// Connects to a node, with the certificate of `user` if there is one.
-    pub(super) fn connect(&self, node: &AdminNode, user: Option<&str>) -> HttpsClient {
+    pub(crate) fn connect(&self, node: &AdminNode, user: Option<&str>) -> HttpsClient {
         self.connect_to(&node.admin_addr, user)
     }
 
-    pub(super) fn connect_to(&self, admin_addr: &str, user: Option<&str>) -> HttpsClient {
+    /// The settings of a client, with the certificate of `user` if there is one.
+    pub(crate) fn client_config(&self, user: Option<&str>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.path("node/ca.crt")).unwrap()).unwrap();
         let builder = ClientConfig::builder_with_provider(provider());
@@ -76,7 +77,12 @@ impl Certificates {
                     .unwrap()
             }
         };
-        let tls = ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap()).unwrap();
+        Arc::new(config)
+    }
+
+    pub(crate) fn connect_to(&self, admin_addr: &str, user: Option<&str>) -> HttpsClient {
+        let tls = ClientConnection::new(self.client_config(user), "127.0.0.1".try_into().unwrap())
+            .unwrap();
         let socket = TcpStream::connect(admin_addr).unwrap();
         socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         socket.set_nodelay(true).unwrap();
@@ -86,16 +92,16 @@ impl Certificates {
 }
 
 /// A node with an admin port, whose log goes to a file.
-pub(super) struct AdminNode {
-    pub(super) config: String,
-    pub(super) endpoint: String,
-    pub(super) admin_addr: String,
+pub(crate) struct AdminNode {
+    pub(crate) config: String,
+    pub(crate) endpoint: String,
+    pub(crate) admin_addr: String,
     log_file: PathBuf,
     process: Option<TestProcess>,
 }
 
 impl AdminNode {
-    pub(super) fn configure(dir: impl AsRef<Path>, mut settings: Value) -> Self {
+    pub(crate) fn configure(dir: impl AsRef<Path>, mut settings: Value) -> Self {
         let admin_addr = format!("127.0.0.1:{}", free_port());
         settings["AdminAddr"] = admin_addr.clone().into();
         let (config, endpoint) = write_node_config(dir.as_ref(), settings);
@@ -103,47 +109,47 @@ impl AdminNode {
     }
 
     /// Starts the process, without waiting for it.
-    pub(super) fn spawn(mut self) -> Self {
+    pub(crate) fn spawn(mut self) -> Self {
         let mut command = zabkeeper_command(&["server", "--config", &self.config]);
         command.env("RUST_LOG", "info").stderr(Stdio::from(File::create(&self.log_file).unwrap()));
         self.process = Some(TestProcess::start(&mut command));
         self
     }
 
-    pub(super) fn wait_until_ready(&self) {
+    pub(crate) fn wait_until_ready(&self) {
         self.process.as_ref().unwrap().wait_for_line(|line| line.starts_with("ready "));
         wait_until("the node is ready", || http_get(&self.admin_addr, "/readyz").0 == 200);
     }
 
-    pub(super) fn start(self) -> Self {
+    pub(crate) fn start(self) -> Self {
         let node = self.spawn();
         node.wait_until_ready();
         node
     }
 
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         let mut process = self.process.take().unwrap();
         process.signal("TERM");
         assert_eq!(process.wait_for_exit(), Some(0));
     }
 
     /// Runs a client command with the credentials in the directory `tls`.
-    pub(super) fn run(&self, tls: &str, args: &[&str]) -> RunOutput {
+    pub(crate) fn run(&self, tls: &str, args: &[&str]) -> RunOutput {
         run(&[args, &["--tls", tls, "--endpoints", &self.endpoint]].concat())
     }
 
     /// Like [`Self::run`], for a command that must succeed. Returns its output.
-    pub(super) fn execute(&self, tls: &str, args: &[&str]) -> String {
+    pub(crate) fn execute(&self, tls: &str, args: &[&str]) -> String {
         let output = self.run(tls, args);
         assert_eq!(output.exit_code, 0, "{args:?}: {output:#?}");
         output.stdout
     }
 
-    pub(super) fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log_file).unwrap_or_default()
     }
 
-    pub(super) fn wait_for_log(&self, text: &str) {
+    pub(crate) fn wait_for_log(&self, text: &str) {
         wait_until(&format!("the log says {text:?}"), || self.log().contains(text));
     }
 }
@@ -162,28 +168,28 @@ pub(crate) fn all_metrics() -> String {
 }
 
 /// One connection, which is kept alive.
-pub(super) struct HttpsClient {
+pub(crate) struct HttpsClient {
     stream: BufReader<StreamOwned<ClientConnection, TcpStream>>,
-    pub(super) headers: String,
+    pub(crate) headers: String,
 }
 
 impl HttpsClient {
-    pub(super) fn with_header(mut self, header: &str) -> Self {
+    pub(crate) fn with_header(mut self, header: &str) -> Self {
         self.headers += &format!("{header}\r\n");
         self
     }
 
-    pub(super) fn with_token(self, token: &str) -> Self {
+    pub(crate) fn with_token(self, token: &str) -> Self {
         self.with_header(&format!("Authorization: Bearer {}", token.trim()))
     }
 
-    pub(super) fn get(&mut self, path: &str) -> (u16, String) {
+    pub(crate) fn get(&mut self, path: &str) -> (u16, String) {
         self.request("GET", path).unwrap()
     }
 
     /// The status codes of a read, a diagnosis, a change and a backup. The change names a task that
     /// does not exist, so 404 means that it was allowed.
-    pub(super) fn status_codes(&mut self) -> [u16; 4] {
+    pub(crate) fn status_codes(&mut self) -> [u16; 4] {
         let requests = [
             ("GET", "/metrics"),
             ("GET", "/v1/safe-to-stop?nodes=n1"),
@@ -193,7 +199,7 @@ impl HttpsClient {
         requests.map(|(method, path)| self.request(method, path).unwrap().0)
     }
 
-    pub(super) fn request(&mut self, method: &str, path: &str) -> io::Result<(u16, String)> {
+    pub(crate) fn request(&mut self, method: &str, path: &str) -> io::Result<(u16, String)> {
         let head = format!("{method} {path} HTTP/1.1\r\n{}\r\n", self.headers);
         self.stream.get_mut().write_all(head.as_bytes())?;
         let status = self.read_line()?.split(' ').nth(1).unwrap().parse().unwrap();
