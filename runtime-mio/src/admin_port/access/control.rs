@@ -179,6 +179,11 @@ impl Permit<'_> {
         self.request.client.addr
     }
 
+    /// True if the request says that it comes from the console. Only the metrics depend on this.
+    pub(in crate::admin_port) fn is_console(&self) -> bool {
+        self.request.head.headers.contains_key("zabkeeper-console")
+    }
+
     /// What the sender has proven, for [`Operation::Keys`]. `None` for plain HTTP without
     /// credentials.
     pub(in crate::admin_port) fn identity(&self) -> Option<VerifiedIdentity> {

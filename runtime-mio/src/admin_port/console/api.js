@@ -72,10 +72,10 @@ const attempt = (path, options) => request(path, options).then(value => ({ value
 const keyUrl = key => `v1/kv/${encodeKey(key)}`;
 
 /**
- * Watches a key and all keys below it. Resolves once the node has accepted the watch, or to null if it has not.
- * The promise `ended` resolves at the first change, or when the stream breaks.
+ * Opens an event stream. Returns like `attempt`, once the node has accepted or refused the watch.
+ * The promise `value.ended` resolves at the first change, or when the stream breaks.
  */
-async function watchOnce(key, signal) {
+async function watchOnce(url, signal) {
   const stream = new AbortController();
   const stop = () => stream.abort();
   let silence = setTimeout(stop, STREAM_SILENCE_MS);
@@ -91,11 +91,11 @@ async function watchOnce(key, signal) {
   signal.addEventListener("abort", stop);
   try {
     // `EventSource` cannot send a token.
-    const reply = await send(`${keyUrl(key)}?watch`, { signal: stream.signal });
-    return { ended: readUntilChange(reply.body, onData).then(close, close), close };
-  } catch {
+    const reply = await send(url, { signal: stream.signal });
+    return { value: { ended: readUntilChange(reply.body, onData).then(close, close), close } };
+  } catch (error) {
     close();
-    return null;
+    return { error };
   }
 }
 

@@ -79,7 +79,8 @@ function drawChart(chart) {
   const width = figure.clientWidth - parseFloat(paddingLeft) - parseFloat(paddingRight);
   // A hidden chart has no width.
   if (width <= CHART_MARGIN.left + CHART_MARGIN.right) return;
-  render(figure, caption, latest ? plot(chart, chartSamples, width) : emptyState("The first sample takes ten seconds."));
+  const content = latest ? plot(chart, chartSamples, width) : emptyState("The first sample takes ten seconds.");
+  render(figure, caption, content);
 }
 
 function showCharts(samples) {

@@ -82,7 +82,8 @@ async function saveDraft() {
   const isNew = !byId("editor-key").readOnly;
   const key = isNew ? joinKey(keyNames(byId("editor-key").value)) : draft.key;
   const ttl = byId("editor-ttl").value.trim();
-  const url = keyUrl(key) + (ttl ? `?ttl=${encodeURIComponent(ttl)}` : "");
+  // The API refuses a write to an empty key, which is usually a mistake.
+  const url = keyUrl(key) + (key === "/" ? "%2F" : "") + (ttl && `?ttl=${encodeURIComponent(ttl)}`);
   const { error } = await attempt(url, { method: "PUT", headers: ifMatch(draft.revision), body: bytes });
   if (!error) {
     byId("editor").close();
@@ -107,7 +108,8 @@ async function showEditConflict() {
   } else if (error.isMissingKey) {
     draft.revision = null;
     render(byId("editor-submit"), "Create again");
-    showDialogNotice("editor", notice("warn", "The key was deleted since you opened it", "This attempt saved nothing."));
+    showDialogNotice("editor", notice("warn", "The key was deleted since you opened it",
+      "This attempt saved nothing."));
   } else {
     showDialogNotice("editor", notice("warn", "The key has changed since you opened it",
       "This attempt saved nothing, and the new value cannot be read. ", sentence(error.message)));

@@ -15,28 +15,36 @@ let shownKey = { key: null, entry: null };
 /** Shows a key, and keeps it current until `signal` aborts. */
 async function followKey(key, after, signal) {
   if (shownKey.key !== key) clearKey(key);
+  // Denied requests are not repeated, because they would fill the audit log.
+  const denied = new Map();
+  const unlessDenied = async (url, send = attempt) => {
+    const result = denied.get(url) ?? await send(url);
+    if (result.error?.isDenied) denied.set(url, result);
+    return result;
+  };
   while (!signal.aborted) {
     const pause = sleep(MIN_RELOAD_INTERVAL_MS);
     // The watch begins before the reads, so no change falls between them. It ends at the first change, because a
     // busy subtree would flood the browser.
-    const watch = await watchOnce(key, signal);
+    const { value: watch } = await unlessDenied(`${keyUrl(key)}?watch`, url => watchOnce(url, signal));
     if (signal.aborted) return;
-    const [detail, listing] = await Promise.all([attempt(`${keyUrl(key)}?meta`), listChildren(key, after)]);
+    const [detail, listing] =
+      await Promise.all([unlessDenied(`${keyUrl(key)}?meta`), listChildren(key, after, unlessDenied)]);
     if (signal.aborted) return;
     showKey(key, after, detail, listing);
-    const errors = [detail.error, listing.error].filter(error => error && !error.isMissingKey);
-    const isLive = watch && errors.length === 0;
-    render(byId("live-state"), isLive ? badge("good", "Live") : errors.length === 0 && badge("neutral", "Polling"));
+    const hasFailed = ({ error }) => error && !error.isMissingKey;
+    const isLive = watch && [detail, listing].every(result => !hasFailed(result) || result.error.isDenied);
+    render(byId("live-state"), !hasFailed(detail) && (isLive ? badge("good", "Live") : badge("neutral", "Polling")));
     await Promise.all([pause, isLive ? watch.ended : sleep(KEY_POLL_INTERVAL_MS)]);
     watch?.close();
   }
 }
 
-async function listChildren(key, after) {
+async function listChildren(key, after, read) {
   const url = `${keyUrl(key)}?list&limit=${KEYS_PER_PAGE}${after ? `&after=${encodeURIComponent(after)}` : ""}`;
-  const listing = await attempt(`${url}&values`);
+  const listing = await read(`${url}&values`);
   // An ACL may hide the value of a child, but not its name.
-  return listing.error?.isDenied ? attempt(url) : listing;
+  return listing.error?.isDenied ? read(url) : listing;
 }
 
 function clearKey(key) {
@@ -108,7 +116,9 @@ function valueView(entry) {
 }
 
 function describeLifetime(owner) {
-  if (owner?.session) return ["Ephemeral: ends with ", html("a", { href: sessionHref(owner.session) }, `session ${owner.session}`)];
+  if (owner?.session) {
+    return ["Ephemeral: ends with ", html("a", { href: sessionHref(owner.session) }, `session ${owner.session}`)];
+  }
   if (owner?.time_to_live_ms) return `Time to live of ${formatDuration(owner.time_to_live_ms)}`;
   return owner?.container ? "Container: ends with its last child" : "Persistent";
 }
@@ -124,7 +134,8 @@ function showDetail(entry) {
     Version: entry.version,
     Children: formatNumber(entry.children),
   };
-  render(byId("metadata"), Object.entries(fields).map(([name, value]) => [html("dt", {}, name), html("dd", {}, value)]));
+  const field = ([name, value]) => [html("dt", {}, name), html("dd", {}, value)];
+  render(byId("metadata"), Object.entries(fields).map(field));
 }
 
 byId("go-form").onsubmit = event => {

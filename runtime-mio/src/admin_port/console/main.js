@@ -51,7 +51,9 @@ function start() {
   const { signal } = statusActivity;
   setLoginVisible(false);
   poll("v1/status", signal, ({ value, error }) => {
-    if (value) showStatus(value);
+    if (value?.quorum) showStatus(value);
+    // A load balancer can pass the request to a node that is not upgraded yet.
+    else if (value) showStatusFailure(new ApiError("a node of an older release has answered", 200, "outdated"));
     else if (error.code === "forbidden") askForToken(error.message);
     else showStatusFailure(error);
   });

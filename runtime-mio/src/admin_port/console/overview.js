@@ -46,8 +46,8 @@ function showHealth({ tone, title, text, tolerance }, quorum) {
 function showTotals({ leader, nodes }) {
   const reached = nodes.filter(node => node.reached).sort((a, b) => b.revision - a.revision);
   const storage = reached.find(node => node.storage)?.storage;
-  const tile = (name, value, detail) =>
-    html("div", { class: "card" }, html("dt", {}, name), html("dd", {}, value ?? NO_VALUE, " ", detail && hint(detail)));
+  const tile = (name, value, detail) => html("div", { class: "card" },
+    html("dt", {}, name), html("dd", {}, value ?? NO_VALUE, " ", detail && hint(detail)));
   render(byId("totals"),
     tile("Leader", leader ?? "none", leader && `epoch ${reached.find(node => node.node === leader).epoch}`),
     // The root is no key that a user has created.

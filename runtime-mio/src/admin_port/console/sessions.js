@@ -15,6 +15,7 @@ async function followSessions(after, signal) {
     render(byId("sessions-notice"), error && readFailureNotice(error, "the sessions"));
     byId("sessions").hidden = !value;
     if (value) showSessions(value, after);
+    if (error?.isDenied) return;
     await sleep(SESSION_POLL_INTERVAL_MS);
   }
 }

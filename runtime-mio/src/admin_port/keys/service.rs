@@ -55,8 +55,12 @@ impl ServiceConnection {
         let (stream, socket) = socket_pair().map_err(|error| {
             errors::unavailable(format!("cannot connect to the node: {error}; try again later"))
         })?;
-        let client =
-            InProcessClient { socket, addr: permit.client_addr(), identity: permit.identity() };
+        let client = InProcessClient {
+            socket,
+            addr: permit.client_addr(),
+            identity: permit.identity(),
+            is_console: permit.is_console(),
+        };
         let Ok(Ok(())) = timeout(OPEN_TIMEOUT, node.handle.connect(client)).await else {
             return Err(errors::unavailable("the node is stopping or blocked; try another node"));
         };

@@ -9,6 +9,8 @@ use zabkeeper_core::types::{Instant, Micros};
 /// stored outside the queue, so that a client with one request at a time causes no allocation.
 #[derive(Debug, Default)]
 pub(super) struct LatencyTracker {
+    /// The console's reads count as monitoring, so that its charts do not show them.
+    pub(super) is_console: bool,
     oldest_batch: Option<RequestBatch>,
     newer_batches: VecDeque<RequestBatch>,
 }
@@ -48,7 +50,10 @@ pub(super) const fn timer_for(op: &Op) -> Timer {
 
 impl LatencyTracker {
     /// Records a new request.
-    pub(super) fn on_request(&mut self, now: Instant, timer: Timer) {
+    pub(super) fn on_request(&mut self, now: Instant, mut timer: Timer) {
+        if self.is_console && timer == Timer::ClientRead {
+            timer = Timer::ClientMonitoring;
+        }
         let batch = RequestBatch { received_at: now, timer, request_count: 1 };
         match self.newer_batches.back_mut().or(self.oldest_batch.as_mut()) {
             Some(last) if last.received_at == now && last.timer == timer => last.request_count += 1,

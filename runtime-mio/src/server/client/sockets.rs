@@ -33,6 +33,8 @@ pub(crate) struct InProcessClient {
     pub(crate) addr: SocketAddr,
     /// What the admin port has verified. `None` counts as a connection in plain text.
     pub(crate) identity: Option<VerifiedIdentity>,
+    /// True if the reads count as monitoring.
+    pub(crate) is_console: bool,
 }
 
 pub(super) struct ClientSockets {
@@ -134,6 +136,9 @@ impl ClientSockets {
         let stream = TcpStream::from_std(OwnedFd::from(client.socket).into());
         let conn = Conn::new(stream, client.addr, Port::Requests.token(id), cx.registry())?;
         self.insert(cx, id, conn, codec, None, client.identity.is_none());
+        if let Some(socket) = self.get_mut(id) {
+            socket.latency.is_console = client.is_console;
+        }
         Ok(())
     }
 
