@@ -1,4 +1,4 @@
-//! Tests the admin port of running nodes: metrics, health checks, the API and the status page.
+//! Tests the admin port of running nodes: metrics, health checks and the API.
 
 use crate::cli_support::{
     DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, run, send_signal, wait_until,
@@ -323,30 +323,8 @@ fn broken_and_slow_requests_do_not_disturb_others() {
     drop(idle);
 }
 
-/// Returns the status page as a browser renders it.
-fn render_page(address: &str) -> String {
-    let dir = tempfile::tempdir().unwrap();
-    let rendered = Command::new("chromium")
-        .args(["--headless", "--no-sandbox", "--disable-gpu", "--virtual-time-budget=5000"])
-        .arg(format!("--user-data-dir={}", dir.path().display()))
-        .args(["--dump-dom", &format!("http://{address}/")])
-        .output();
-    String::from_utf8_lossy(&rendered.expect("chromium is installed").stdout).into_owned()
-}
-
 #[test]
 fn health_checks_show_a_lost_leader_and_a_lost_majority() {
-    lose_leader_and_majority(|_| None);
-}
-
-#[test]
-#[ignore = "needs chromium"]
-fn the_page_shows_a_lost_leader() {
-    lose_leader_and_majority(|address| Some(render_page(address)));
-}
-
-/// `render` returns the rendered status page, if the test checks it.
-fn lose_leader_and_majority(render: impl Fn(&str) -> Option<String>) {
     let dev = DevEnsemble::start(&[]);
     let is_ready = |index: &usize| http_get(dev.admin_addr(*index), "/readyz").0 == 200;
     wait_until("all nodes are ready", || (0..3).all(|index| is_ready(&index)));
@@ -354,10 +332,13 @@ fn lose_leader_and_majority(render: impl Fn(&str) -> Option<String>) {
     let leader = (0..3).find(|index| status["leader"] == format!("n{}", index + 1)).unwrap();
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     let address = dev.admin_addr(others[0]).to_owned();
-    if let Some(rendered) = render(&address) {
-        let summary = format!("n{} leads. All 3 nodes serve clients.", leader + 1);
-        assert!(rendered.contains(&summary), "{rendered}");
-    }
+    assert_eq!(status["quorum"]["size"], 2, "{status}");
+    wait_until("all nodes report their free disk space", || {
+        let nodes = get_json(&address, "/v1/status")["nodes"].take();
+        (0..3).all(|index| nodes[index]["storage"]["disk_free_bytes"].as_u64() > Some(0))
+    });
+    let metrics = http_get(&address, "/metrics").1;
+    assert!(metrics.contains("\nzabkeeper_client_read_seconds_count 0\n"), "status is no read");
     send_signal(dev.pids()[leader], "KILL");
     wait_until("the others are ready with a new leader", || {
         let status = get_json(&address, "/v1/status");
@@ -370,10 +351,6 @@ fn lose_leader_and_majority(render: impl Fn(&str) -> Option<String>) {
             .iter()
             .any(|index| http_get(dev.admin_addr(*index), "/metrics").1.contains(&absent_metric))
     });
-    if let Some(rendered) = render(&address) {
-        assert!(rendered.contains("leads. 2 of 3 nodes serve clients."), "{rendered}");
-        assert!(rendered.contains("no answer"), "{rendered}");
-    }
     send_signal(dev.pids()[others[1]], "KILL");
     wait_until("the last node is not ready", || http_get(&address, "/readyz").0 == 503);
     let (_, reasons) = http_get(&address, "/readyz");

@@ -9,6 +9,7 @@ mod admin_port;
 mod backup;
 mod bench;
 mod client;
+mod console;
 mod dev;
 mod docs;
 mod export;

@@ -7,6 +7,7 @@ mod certs_command;
 mod client_commands;
 mod clients;
 mod configured_ensemble;
+mod console;
 mod dev_command;
 mod handshake_storm;
 pub(crate) mod https;
@@ -15,7 +16,6 @@ mod migration;
 mod openssl;
 mod peers;
 mod refusals;
-mod status_page;
 mod user_commands;
 
 use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};

@@ -1,0 +1,156 @@
+//! Chromium with one tab, controlled through its debugging pipe.
+
+use crate::cli_support::TEST_TIMEOUT;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+const MAX_TAB_PRESSES: usize = 100;
+const PHONE_WIDTH: u32 = 390;
+const DESKTOP_WIDTH: u32 = 1280;
+
+pub(crate) struct Browser {
+    process: Child,
+    messages: Receiver<Value>,
+    session: Value,
+    _profile: TempDir,
+}
+
+impl Browser {
+    pub(crate) fn open(url: &str) -> Self {
+        let script = "exec chromium --headless --no-sandbox --disable-gpu --no-proxy-server \
+                      --disable-background-networking --ignore-certificate-errors \
+                      --remote-debugging-pipe --user-data-dir=\"$0\" 3<&0 4>&1 >/dev/null 2>&1";
+        let profile = tempfile::tempdir().unwrap();
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).arg(profile.path());
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let output = BufReader::new(process.stdout.take().unwrap());
+        let (sender, messages) = channel();
+        thread::spawn(move || {
+            for bytes in output.split(0).map_while(Result::ok) {
+                let _ = sender.send(serde_json::from_slice(&bytes).unwrap());
+            }
+        });
+        let mut browser = Self { process, messages, session: "".into(), _profile: profile };
+        let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
+        let attach = json!({"targetId": target["targetId"], "flatten": true});
+        browser.session = browser.call("Target.attachToTarget", attach)["sessionId"].take();
+        browser.call("Runtime.enable", json!({}));
+        browser.call("Log.enable", json!({}));
+        browser.set_width(DESKTOP_WIDTH);
+        browser.navigate(url);
+        browser
+    }
+
+    /// Fails if the page has thrown an exception, or has violated its security policy.
+    pub(crate) fn call(&self, method: &str, params: Value) -> Value {
+        let call = json!({"id": 1, "method": method, "params": params, "sessionId": self.session});
+        write!(self.process.stdin.as_ref().unwrap(), "{call}\0").unwrap();
+        loop {
+            let mut message = self.messages.recv_timeout(TEST_TIMEOUT).expect("chromium answers");
+            assert_ne!(message["method"], "Runtime.exceptionThrown", "{message}");
+            assert_ne!(message["params"]["entry"]["source"], "security", "{message}");
+            if message["id"] == 1 {
+                return message["result"].take();
+            }
+        }
+    }
+
+    pub(crate) fn navigate(&self, url: &str) {
+        self.call("Page.navigate", json!({"url": url}));
+    }
+
+    /// Null if the script fails, as it may while a page loads.
+    pub(crate) fn evaluate(&self, script: &str) -> Value {
+        self.call("Runtime.evaluate", json!({"expression": script}))["result"]["value"].take()
+    }
+
+    pub(crate) fn visible_text(&self) -> String {
+        self.evaluate("document.body.innerText").as_str().unwrap_or_default().to_owned()
+    }
+
+    pub(crate) fn wait_for(&self, condition: &str) {
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        while self.evaluate(&format!("Boolean({condition})")) != true {
+            assert!(Instant::now() < deadline, "never true: {condition}\n{}", self.visible_text());
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Returns all visible text, once it contains `text`.
+    pub(crate) fn wait_for_text(&self, text: &str) -> String {
+        self.wait_for(&format!("document.body.innerText.includes({})", json!(text)));
+        self.visible_text()
+    }
+
+    fn press(&self, key: &str, code: u8, text: &str) {
+        for kind in ["keyDown", "keyUp"] {
+            let event =
+                json!({"type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text});
+            self.call("Input.dispatchKeyEvent", event);
+        }
+    }
+
+    pub(crate) fn press_enter(&self) {
+        self.press("Enter", 13, "\r");
+    }
+
+    pub(crate) fn press_escape(&self) {
+        self.press("Escape", 27, "");
+    }
+
+    /// Presses Tab until the control with this text or label has the focus.
+    pub(crate) fn tab_to(&self, name: &str) {
+        let focused_name =
+            "(it => it.ariaLabel ?? (it.labels?.[0] ?? it).innerText)(document.activeElement)";
+        for _ in 0..MAX_TAB_PRESSES {
+            if self.evaluate(focused_name) == name {
+                return;
+            }
+            self.press("Tab", 9, "");
+        }
+        panic!("the keyboard does not reach {name:?}:\n{}", self.visible_text());
+    }
+
+    /// Follows a link, or presses a button, with the keyboard alone.
+    pub(crate) fn activate(&self, name: &str) {
+        self.wait_for_text(name);
+        self.tab_to(name);
+        self.press_enter();
+    }
+
+    /// Replaces the text of the field with this label.
+    pub(crate) fn fill(&self, label: &str, text: &str) {
+        self.tab_to(label);
+        self.evaluate("document.activeElement.select()");
+        self.call("Input.insertText", json!({"text": text}));
+    }
+
+    fn set_width(&self, width: u32) {
+        let size = json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
+        self.call("Emulation.setDeviceMetricsOverride", size);
+    }
+
+    /// Checks that neither the page, nor a card or a dialog, scrolls sideways on a phone.
+    pub(crate) fn assert_fits_phone(&self) {
+        self.set_width(PHONE_WIDTH);
+        self.wait_for(&format!(
+            "innerWidth === {PHONE_WIDTH} && [...document.querySelectorAll('html, .card, dialog')]
+                .every(it => it.scrollWidth <= it.clientWidth)"
+        ));
+        self.set_width(DESKTOP_WIDTH);
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        // Chromium ends with all its processes when the pipe is closed, which `wait` does.
+        let _ = self.process.wait();
+    }
+}

@@ -1,0 +1,68 @@
+//! Tests in a browser that the console asks for a token, and shows a user only what the roles
+//! allow.
+
+use super::https::{AdminNode, Certificates};
+use crate::console::browser::Browser;
+
+fn sign_in(browser: &Browser, token: &str) {
+    browser.fill("Token", token.trim());
+    browser.press_enter();
+}
+
+fn go_to_key(browser: &Browser, key: &str) {
+    browser.fill("Go to key", key);
+    browser.press_enter();
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn the_console_acts_as_the_user_of_its_token() {
+    let certs = Certificates::new();
+    let admin = certs.path("admin");
+    let mut settings = certs.settings("require");
+    let without_keys = AdminNode::configure(certs.path("other"), settings.clone()).spawn();
+    settings["AdminKeyApi"] = true.into();
+    let node = AdminNode::configure(certs.path("n1"), settings).start();
+    node.execute(&admin, &["set", "shared/motto", "first"]);
+    node.execute(&admin, &["set", "private/password", "hunter2"]);
+    node.execute(&admin, &["role", "add", "reader", "read,watch:/shared"]);
+    let token = node.execute(&admin, &["user", "add", "carol", "--role", "reader"]);
+    node.execute(&admin, &["access", "on"]);
+
+    let url = format!("https://{}/", node.admin_addr);
+    let browser = Browser::open(&url);
+    browser.wait_for_text("Enter the token");
+    browser.assert_fits_phone();
+    sign_in(&browser, "wrong");
+    browser.wait_for_text("The token was refused");
+    sign_in(&browser, &token);
+    let page = browser.wait_for_text("n1 leads.");
+    assert!(page.contains("certificate until 2") && page.contains("Access control: on"), "{page}");
+    assert_eq!(browser.evaluate("location.href"), url);
+    assert_eq!(browser.evaluate("localStorage.length + sessionStorage.length"), 0);
+
+    browser.activate("Keys");
+    go_to_key(&browser, "private/password");
+    let page = browser.wait_for_text("No permission to read /private/password");
+    assert!(!page.contains("hunter2"), "{page}");
+    go_to_key(&browser, "shared/motto");
+    browser.wait_for_text("Live");
+    node.execute(&admin, &["set", "shared/motto", "second"]);
+    browser.wait_for_text("second");
+    browser.activate("Edit");
+    browser.fill("Value", "forbidden");
+    browser.activate("Save");
+    browser.wait_for_text("No permission to change this key");
+    assert_eq!(node.execute(&admin, &["get", "shared/motto"]), "second\n");
+
+    node.execute(&admin, &["user", "delete", "carol"]);
+    let page = browser.wait_for_text("The token was refused");
+    assert!(!page.contains("n1") && !page.contains("second"), "{page}");
+
+    without_keys.wait_until_ready();
+    let token = without_keys.execute(&admin, &["user", "add", "dave"]);
+    browser.navigate(&format!("https://{}/#/keys/", without_keys.admin_addr));
+    browser.wait_for_text("Enter the token");
+    sign_in(&browser, &token);
+    browser.wait_for_text("The key API is off");
+}
