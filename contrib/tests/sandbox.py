@@ -39,6 +39,7 @@ class Machine:
     def __init__(self, directory: Path, program: Path) -> None:
         self.directory = directory
         self.serials = itertools.count(2)
+        self.next_addresses: list[str] = []
         self.records: dict[str, list[str]] = {}
         self.records_lock = threading.Lock()
         self.programs = directory / "bin"
@@ -94,6 +95,8 @@ class Container:
         serial = next(machine.serials)
         self.name = name
         self.ip = f"10.88.0.{serial}"
+        if machine.next_addresses:
+            self.ip = machine.next_addresses.pop(0)
         self.namespace = f"net{serial}"
         self.environment = {"PATH": "/usr/local/bin:/usr/bin:/usr/sbin", **environment}
         self.root = machine.directory / f"root{serial}"
@@ -124,8 +127,10 @@ class Container:
         name = self.namespace
         outside = f"""netns add {name}
             link add {name} up master bridge0 type veth peer name eth0 netns {name}"""
+        # ARP caches stay valid if another container gets the same IP address.
+        mac = f"02:00:00:00:00:{int(self.ip.split('.')[3]):02x}"
         inside = f"""link set lo up
-            link set eth0 up
+            link set eth0 address {mac} up
             address add {self.ip}/24 dev eth0"""
         for options, commands in [([], outside), (["-netns", name], inside)]:
             batch = ["ip", *options, "-batch", "-"]

@@ -142,6 +142,9 @@ def restarts(machine: Machine) -> None:
     assert all(pod.exit_codes == [0] for pod in old_pods)
     writer.check(cluster.pods.values(), voters=3)
 
+    # Each pod gets the address of another one, so old DNS records lead to the wrong node.
+    first, second, third = (pod.ip for pod in cluster.pods.values())
+    machine.next_addresses = [second, third, first]
     manual.run("kubectl delete pod zabkeeper-0 zabkeeper-1 zabkeeper-2")
     cluster.wait_until_ready(*cluster.pods)
     writer.check(cluster.pods.values(), voters=3)
@@ -176,17 +179,15 @@ def lost_majority(machine: Machine) -> None:
     manual.run("kubectl delete pvc --wait=false data-zabkeeper-0 data-zabkeeper-1")
     cluster.delete_pods(*empty)
     assert_waiting(cluster, *empty)
-    count = len(writer.acknowledged)
     manual.run(*(f"kubectl exec {pod} -- touch /data/bootstrap" for pod in empty))
     cluster.delete_pods(*empty)
-    for pod in empty:
-        wait_for_log(cluster.pods[pod], "ready node=")
-    deadline = time.monotonic() + 3
-    while time.monotonic() < deadline:
-        assert not any(cluster.is_ready(cluster.pods[pod]) for pod in empty)
-        time.sleep(POLL_SECONDS)
-    assert len(writer.acknowledged) == count
+    for pod in [cluster.pods[name] for name in empty]:
+        wait_for_log(pod, "refuses this node")
+        # The pod has found the other empty one, and still lacks the third.
+        wait_for_log(pod, "has not formed yet: waiting for n3")
+        assert not cluster.is_ready(pod)
 
+    # The writes after the backup are lost.
     writer.acknowledged = keys
     manual.follow("Restoring a backup")
     writer.check(cluster.pods.values(), voters=3)
@@ -225,6 +226,13 @@ def compose(machine: Machine) -> None:
     manual.follow("Three nodes with Compose")
     writer = Writer(machine, "node1:5003,node2:5003,node3:5003")
     writer.check(project.containers.values(), voters=3)
+
+    # Like the host, this client cannot resolve the names of the nodes.
+    host = Container(machine, "host", {}, {"/etc": machine.volume("no-names")})
+    for node in project.containers.values():
+        host.check_output(
+            ["zabkeeper", "set", "a", "1", "--endpoints", f"{node.ip}:5003"]
+        )
 
     commands = manual.commands("Replacing a lost volume")
     manual.run(*commands[:2], "docker compose up --detach node1")
