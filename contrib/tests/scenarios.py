@@ -3,6 +3,7 @@
 Usage: scenarios.py PROGRAM DIRECTORY SCENARIO. `.ci/deploy` provides the namespaces.
 """
 
+import http.client
 import itertools
 import json
 import os
@@ -233,6 +234,10 @@ def compose(machine: Machine) -> None:
         host.check_output(
             ["zabkeeper", "set", "a", "1", "--endpoints", f"{node.ip}:5003"]
         )
+
+    admin_port = http.client.HTTPConnection(node.ip, 5004)
+    admin_port.request("GET", "/v1/kv/answer")
+    assert admin_port.getresponse().read() == b"42"
 
     commands = manual.commands("Replacing a lost volume")
     manual.run(*commands[:2], "docker compose up --detach node1")
