@@ -45,7 +45,7 @@ CONFIG
 start_machines() {
     TOKEN=a-token-for-the-examples-of-the-manual
     install -D -m 0600 <(echo $TOKEN) /etc/zabkeeper/token
-    local fields='"AdminTokenFile": "/etc/zabkeeper/token"'${1:+, $1} machine
+    local fields='"AdminKeyApi": true, "AdminTokenFile": "/etc/zabkeeper/token"'${1:+, $1} machine
     node_pids=()
     for machine in 2 3; do
         node_config $machine "$fields" >/run/n$machine.json
