@@ -28,13 +28,20 @@ class CheckError(Exception):
     pass
 
 
+def read_code(file: Path) -> str:
+    """Leaves out comments, because mentioning a page does not run it."""
+    lines = file.read_text().splitlines()
+    return " ".join(line for line in lines if not re.match(r'\s*(#|//|""")', line))
+
+
 def verify_other_test(checkout: Path, page: Path, block: Block) -> None:
-    """The other test must read the page, or have each of the commands."""
+    """The test or its Python scripts must read the page, or have each command."""
     test = checkout / str(block.markers.run_by)
     if not test.is_file():
         raise PageError(block.line, f"{block.markers.run_by} does not exist")
-    lines = test.read_text().splitlines()
-    code = " ".join(line for line in lines if not re.match(r'\s*(#|//|""")', line))
+    code = read_code(test)
+    for script in re.findall(r"python3 (\S+\.py)", code):
+        code += read_code(checkout / script)
     if os.path.relpath(page.resolve(), checkout) in code:
         return
     for command in block.commands:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-SETUPS = ("dev", "dev-tls", "machines", "machines-tls", "none")
+SETUPS = ("dev", "dev-tls", "machines", "machines-tls", "machines-token", "none")
 # A list of what is allowed, so that commands cannot escape the test in a `bash` block.
 OTHER_LANGUAGES = [
     "go",

@@ -102,6 +102,16 @@ def report(job: Job, verbose: bool) -> None:
             print(f"{'':16}{outcome.value}: {command.text.splitlines()[0]}")
 
 
+def report_other_tests(jobs: list[Job]) -> None:
+    counts: Counter[str] = Counter()
+    for job in jobs:
+        for block in job.scenario.blocks:
+            if block.markers.run_by and not job.scenario.is_repetition:
+                counts[block.markers.run_by] += len(block.commands)
+    for test, count in sorted(counts.items()):
+        print(f"left to {test}: {count}")
+
+
 def main() -> int:
     options = parse_arguments()
     program = options.zabkeeper.resolve()
@@ -126,6 +136,7 @@ def main() -> int:
             failures += bool(job.error)
             if not job.scenario.is_repetition:
                 counts.update(job.outcomes)
+    report_other_tests(jobs)
     summary = ", ".join(f"{counts[outcome]} {outcome.value}" for outcome in Outcome)
     print(f"{counts.total()} commands: {summary}")
     if failures:

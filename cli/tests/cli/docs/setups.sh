@@ -43,15 +43,14 @@ CONFIG
 
 # start_machines [FIELDS]: starts n1 as the service of the shell's machine, and n2 and n3 on theirs.
 start_machines() {
-    TOKEN=a-token-for-the-examples-of-the-manual
-    install -D -m 0600 <(echo $TOKEN) /etc/zabkeeper/token
-    local fields='"AdminKeyApi": true, "AdminTokenFile": "/etc/zabkeeper/token"'${1:+, $1} machine
+    local fields='"AdminKeyApi": true'${1:+, $1} machine
     node_pids=()
     for machine in 2 3; do
         node_config $machine "$fields" >/run/n$machine.json
         nsenter --net=/run/netns/machine$machine zabkeeper server --config /run/n$machine.json &>/run/n$machine.log &
         node_pids+=($!)
     done
+    mkdir -p /etc/zabkeeper
     node_config 1 "$fields" >/etc/zabkeeper/zabkeeper.json
     ln -sf /run/programs/zabkeeper /usr/local/bin/
     cp contrib/zabkeeper.service /etc/systemd/system/
@@ -74,7 +73,14 @@ stop_machines() {
 # start_joining_node IP: starts a node that waits to be added.
 start_joining_node() {
     zabkeeper server --join "$ZABKEEPER_ENDPOINTS" --address "$1:5003" --data-dir "/var/lib/$1" &>"/run/$1.log" &
+    node_pids+=($!)
     eventually bash -c "true >/dev/tcp/$1/5003"
+}
+
+# Stops an ensemble of five, and keeps the data of n1 and n2.
+lose_three_of_five_nodes() {
+    start_joining_node 10.0.0.4 && start_joining_node 10.0.0.5 && zabkeeper member add 10.0.0.4:5003 10.0.0.5:5003 &&
+        zabkeeper set answer 42 --endpoints 10.0.0.1:5003 && stop_machines && mv /var/lib/n2 /tmp/from-n2
 }
 
 # Gives a server and three copied directories the data of a real ZooKeeper.
@@ -121,6 +127,12 @@ setup_dev_tls() {
 
 setup_machines() {
     create_network && start_machines
+}
+
+setup_machines_token() {
+    TOKEN=a-token-for-the-examples-of-the-manual
+    install -D -m 0600 <(echo $TOKEN) /etc/zabkeeper/token &&
+        create_network && start_machines '"AdminTokenFile": "/etc/zabkeeper/token"'
 }
 
 setup_machines_tls() {
