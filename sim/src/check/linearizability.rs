@@ -32,6 +32,15 @@ pub enum KeyOpKind {
     Add(usize, Option<bool>),
     /// Deletes the value. The flag is true if there was one, and `None` if that is unknown.
     Delete(Option<bool>),
+    /// Replaces or deletes the value, but only if it is `expected`.
+    Swap {
+        /// Value that the key must have.
+        expected: usize,
+        /// New value, or `None` to delete the value.
+        new: Option<usize>,
+        /// True if the key had the expected value, and `None` if that is unknown.
+        succeeded: Option<bool>,
+    },
     /// Reads the value.
     Get(Option<usize>),
 }
@@ -120,6 +129,7 @@ impl KeyOpKind {
     fn written_value(self) -> Option<usize> {
         match self {
             Self::Set(value) | Self::Add(value, _) => Some(value),
+            Self::Swap { new, .. } => new,
             Self::Delete(_) | Self::Get(_) => None,
         }
     }
@@ -144,6 +154,13 @@ impl KeyOpKind {
             (Self::Delete(None | Some(true)), Some(_)) => Some(None),
             (Self::Delete(Some(false)), None) => Some(None),
             (Self::Delete(_), _) => None,
+            (Self::Swap { expected, new, succeeded }, _) => {
+                match (before == Some(expected), succeeded) {
+                    (true, None | Some(true)) => Some(new),
+                    (false, Some(false)) => Some(before),
+                    _ => None,
+                }
+            }
             (Self::Get(found), _) => (found == before).then_some(before),
         }
     }
@@ -285,7 +302,7 @@ mod tests {
         check_linearizable(ops, 10_000)
     }
 
-    use KeyOpKind::{Add, Delete, Get, Set};
+    use KeyOpKind::{Add, Delete, Get, Set, Swap};
 
     #[test]
     fn reads_see_all_earlier_writes() {
@@ -329,10 +346,15 @@ mod tests {
                     let started_at = rng.between(1, 12);
                     let unknown = rng.chance(250_000);
                     let outcome = (!unknown).then(|| rng.chance(500_000));
-                    let kind = match rng.below(5) {
+                    let kind = match rng.below(6) {
                         0 | 1 => Set(id),
                         2 => Add(id, outcome),
                         3 => Delete(outcome),
+                        4 => Swap {
+                            expected: rng.below(count as u64) as usize,
+                            new: rng.chance(700_000).then_some(id),
+                            succeeded: outcome,
+                        },
                         _ if rng.chance(300_000) => Get(None),
                         _ => Get(Some(rng.below(count as u64) as usize)),
                     };
@@ -363,6 +385,17 @@ mod tests {
         let twice =
             [unknown, key_op(2, 3, Get(Some(1))), key_op(4, 5, Set(2)), key_op(6, 7, Get(Some(1)))];
         assert_eq!(verdict(&twice), Verdict::Violated);
+    }
+
+    #[test]
+    fn only_one_swap_of_a_value_succeeds() {
+        let swap = |new, succeeded| {
+            key_op(3, 4, Swap { expected: 1, new: Some(new), succeeded: Some(succeeded) })
+        };
+        let set = key_op(1, 2, Set(1));
+        assert_eq!(verdict(&[set, swap(2, false), swap(3, true)]), Verdict::Linearizable);
+        assert_eq!(verdict(&[set, swap(2, true), swap(3, true)]), Verdict::Violated);
+        assert_eq!(verdict(&[set, swap(2, false), swap(3, false)]), Verdict::Violated);
     }
 
     #[test]
