@@ -67,7 +67,7 @@ pub(super) struct MemoryPool {
 }
 
 impl MemoryPool {
-    fn new(capacity: u32) -> Self {
+    pub(super) fn new(capacity: u32) -> Self {
         Self { free_bytes: Arc::new(Semaphore::new(capacity as usize)), capacity }
     }
 

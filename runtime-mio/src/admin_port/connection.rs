@@ -2,7 +2,7 @@
 
 use super::access::HttpClient;
 use super::handshake::starts_with_handshake;
-use super::response::{self, HttpResponse};
+use super::response::{self, HttpResponse, StreamSlot};
 use super::routes;
 use super::socket::HttpSocket;
 use super::state::AdminPortState;
@@ -11,16 +11,18 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// Time limit for the head of a request. It also limits how long a connection may be idle.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,12 +34,15 @@ const MAX_KEEPALIVE_AGE: Duration = Duration::from_secs(300);
 /// Additional time for a request that is still running at this age, such as a large backup.
 const IN_FLIGHT_REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Longer than [`DISCONNECT_CHECK_INTERVAL`], because hundreds of streams may be open all day.
+const STREAM_DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Decides whether the listener may replace a connection.
 #[derive(Clone, Debug)]
 pub(super) struct EvictionProtection {
     client_addr: SocketAddr,
     is_serving_probe: Arc<AtomicBool>,
+    is_event_stream: Arc<AtomicBool>,
     /// The client of the latest backup. All connections of the port share this value.
     backup_client: Arc<Mutex<Option<SocketAddr>>>,
 }
@@ -47,7 +52,12 @@ impl EvictionProtection {
         client_addr: SocketAddr,
         backup_client: Arc<Mutex<Option<SocketAddr>>>,
     ) -> Self {
-        Self { client_addr, is_serving_probe: Arc::default(), backup_client }
+        Self {
+            client_addr,
+            is_serving_probe: Arc::default(),
+            is_event_stream: Arc::default(),
+            backup_client,
+        }
     }
 
     /// Clients cannot use this protection to occupy the port: a probe is answered within a second,
@@ -55,6 +65,10 @@ impl EvictionProtection {
     pub(super) fn is_protected(&self) -> bool {
         let backup = *self.backup_client.lock().unwrap_or_else(PoisonError::into_inner);
         self.is_serving_probe.load(Ordering::Relaxed) || backup == Some(self.client_addr)
+    }
+
+    pub(super) fn is_event_stream(&self) -> bool {
+        self.is_event_stream.load(Ordering::Relaxed)
     }
 
     fn protect_for_backup(&self) {
@@ -72,7 +86,13 @@ pub(super) async fn serve(
     let stream = Arc::new(stream);
     let socket = HttpSocket::new(Arc::clone(&stream), WRITE_TIMEOUT);
     let client = HttpClient { addr: protection.client_addr, certificates: None };
-    let mut connection = HttpConnection { state: &state, stream: &stream, protection, client };
+    let mut connection = HttpConnection {
+        state: &state,
+        stream: &stream,
+        protection,
+        client,
+        stream_slot: OnceLock::new(),
+    };
     let Some(handshakes) = state.handshakes.get() else {
         return connection.serve_requests(socket).await;
     };
@@ -97,10 +117,28 @@ struct HttpConnection<'a> {
     stream: &'a TcpStream,
     protection: EvictionProtection,
     client: HttpClient,
+    stream_slot: OnceLock<StreamSlot>,
 }
 
 impl HttpConnection<'_> {
     async fn serve_requests(&self, socket: impl AsyncRead + AsyncWrite + Unpin) {
+        let mut http = pin!(self.run_http(socket));
+        let mut disconnect = pin!(self.wait_for_stream_disconnect());
+        poll_fn(|cx| match http.as_mut().poll(cx) {
+            Poll::Pending if self.stream_slot.get().is_some() => disconnect.as_mut().poll(cx),
+            progress => progress,
+        })
+        .await;
+    }
+
+    /// hyper would notice the end of an idle stream only when a later write fails.
+    async fn wait_for_stream_disconnect(&self) {
+        while !HttpSocket::is_closed_by_client(self.stream).await {
+            sleep(STREAM_DISCONNECT_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn run_http(&self, socket: impl AsyncRead + AsyncWrite + Unpin) {
         let service = service_fn(|request| self.respond(request));
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
@@ -147,6 +185,10 @@ impl HttpConnection<'_> {
         is_serving_probe.store(false, Ordering::Relaxed);
         if path == routes::BACKUP_PATH && reply.status().is_success() {
             self.protection.protect_for_backup();
+        }
+        if let Some(slot) = reply.extensions().get::<StreamSlot>() {
+            self.stream_slot.get_or_init(|| slot.clone());
+            self.protection.is_event_stream.store(true, Ordering::Relaxed);
         }
         reply
     }

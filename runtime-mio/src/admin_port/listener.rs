@@ -1,7 +1,8 @@
 //! Accepts HTTP connections, and limits their number.
 //!
 //! The port never stops accepting. At the limit, a new connection replaces an old one, so that a
-//! health check gets its answer whatever the other connections do.
+//! health check gets its answer whatever the other connections do. Event streams have their own
+//! limit, so they neither count here nor are replaced.
 
 use super::connection::{self, EvictionProtection};
 use super::state::AdminPortState;
@@ -54,7 +55,8 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<AdminPortState>) {
 
 async fn free_connection_slot(connections: &mut Vec<OpenConnection>) {
     loop {
-        connections.retain(|connection| !connection.task.is_finished());
+        // A dropped `JoinHandle` leaves its task running.
+        connections.retain(|it| !it.task.is_finished() && !it.protection.is_event_stream());
         if connections.len() < MAX_CONNECTIONS {
             return;
         }

@@ -37,6 +37,7 @@ mod routes;
 mod safe_to_stop;
 mod socket;
 mod state;
+mod streams;
 
 use crate::config::{AdminConfig, TlsConfig};
 use crate::server::Handle;
@@ -53,6 +54,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
+use streams::StreamLimits;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
@@ -93,6 +95,7 @@ impl AdminPort {
             leader_members: SharedLookup::default(),
             has_key_api: config.has_key_api,
             key_budget: KeyBudget::default(),
+            streams: StreamLimits::default(),
         });
         let runtime = runtime::Builder::new_current_thread()
             .enable_io()

@@ -5,12 +5,14 @@ use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::header::{
-    ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue,
-    WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+    ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName,
+    HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 use std::io;
+use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) type HttpResponse = Response<BoxBody<Bytes, io::Error>>;
 
@@ -43,8 +45,26 @@ impl HttpError {
         Self { code, ..self }
     }
 
+    /// True if the sender lacks credentials or a permission.
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+    }
+
     pub(super) fn invalid(message: impl ToString) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
+    }
+}
+
+/// An extension that marks a response as an event stream. The connection keeps the slot until it is
+/// closed, and no longer counts towards the limit of the listener.
+#[derive(Clone, Debug)]
+pub(super) struct StreamSlot {
+    _permit: Arc<OwnedSemaphorePermit>,
+}
+
+impl StreamSlot {
+    pub(super) fn new(permit: OwnedSemaphorePermit) -> Self {
+        Self { _permit: Arc::new(permit) }
     }
 }
 
@@ -80,6 +100,16 @@ pub(super) fn plain_text(status: StatusCode, body: String) -> HttpResponse {
 /// A response whose body is a file that is still being created.
 pub(super) fn file_stream(body: Channel<Bytes, io::Error>) -> HttpResponse {
     with_body(StatusCode::OK, "application/octet-stream", body.boxed())
+}
+
+/// A response with server-sent events. It is the last response on its connection.
+pub(super) fn event_stream(body: BoxBody<Bytes, io::Error>, slot: StreamSlot) -> HttpResponse {
+    let mut response = with_body(StatusCode::OK, "text/event-stream", body);
+    set_header(&mut response, CONNECTION, "close");
+    // Otherwise, nginx delays the events until its buffer is full.
+    set_header(&mut response, HeaderName::from_static("x-accel-buffering"), "no");
+    response.extensions_mut().insert(slot);
+    response
 }
 
 pub(super) fn metrics(body: String) -> HttpResponse {

@@ -6,6 +6,7 @@ use super::handshake::HandshakeThread;
 use super::history::RateHistory;
 use super::lookup::SharedLookup;
 use super::node::NodeMonitor;
+use super::streams::StreamLimits;
 use crate::cluster_status::ClusterStatus;
 use std::sync::{Arc, OnceLock};
 use zabkeeper_core::zab::Membership;
@@ -22,4 +23,5 @@ pub(super) struct AdminPortState {
     pub leader_members: SharedLookup<Arc<Membership>>,
     pub has_key_api: bool,
     pub key_budget: KeyBudget,
+    pub streams: StreamLimits,
 }

@@ -5,6 +5,7 @@ pub mod duration;
 pub mod escape;
 pub mod json;
 pub mod txn;
+pub mod watch;
 pub mod words;
 
 use zabkeeper_core::api::Path;

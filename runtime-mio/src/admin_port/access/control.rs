@@ -175,8 +175,8 @@ impl Permit<'_> {
         self.policy.check(operation, self.sender.privilege).is_ok()
     }
 
-    pub(in crate::admin_port) const fn client_addr(&self) -> SocketAddr {
-        self.request.client.addr
+    pub(in crate::admin_port) const fn client(&self) -> &HttpClient {
+        self.request.client
     }
 
     /// True if the request says that it comes from the console. Only the metrics depend on this.

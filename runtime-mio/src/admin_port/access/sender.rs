@@ -27,7 +27,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The other end of a connection.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::admin_port) struct HttpClient {
     pub addr: SocketAddr,
     /// The client's certificate chain, which may be empty. `None` for plain HTTP.

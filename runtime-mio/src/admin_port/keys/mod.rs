@@ -6,6 +6,7 @@
 mod body;
 mod conditions;
 mod errors;
+mod events;
 mod read;
 mod request;
 mod routes;

@@ -2,7 +2,7 @@
 
 use super::request::KeyRequest;
 use super::target::{KeyText, Params};
-use super::{read, sessions, txn, write};
+use super::{events, read, sessions, txn, write};
 use crate::admin_port::access::Permit;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use crate::admin_port::state::AdminPortState;
@@ -76,6 +76,9 @@ async fn route_key(
     body: Incoming,
 ) -> Result<HttpResponse, HttpError> {
     match request.head.method {
+        Method::GET | Method::HEAD if request.params.flag("watch") => {
+            events::get_watch(request, key.for_subtree()?).await
+        }
         Method::GET | Method::HEAD if request.params.flag("list") => {
             read::get_listing(request, key.for_subtree()?).await
         }

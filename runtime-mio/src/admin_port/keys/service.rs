@@ -57,7 +57,7 @@ impl ServiceConnection {
         })?;
         let client = InProcessClient {
             socket,
-            addr: permit.client_addr(),
+            addr: permit.client().addr,
             identity: permit.identity(),
             is_console: permit.is_console(),
         };
@@ -72,6 +72,11 @@ impl ServiceConnection {
             reply_memory: None,
             expects_write_reply: false,
         })
+    }
+
+    /// Takes the memory for large replies from this pool, and not from that of ordinary requests.
+    pub(super) fn with_reply_pool(self, reply_pool: MemoryPool) -> Self {
+        Self { reply_pool, ..self }
     }
 
     /// Executes a request. It is repeated only after a refusal, so no write is executed twice. After
