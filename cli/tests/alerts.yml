@@ -131,7 +131,7 @@ tests:
             exp_annotations:
               summary: The CA expires within 30 days
               description: Replace it on all nodes and clients, for example with `zabkeeper certs replace-ca`.
-  # A program keeps sending a revoked token to n1. Somebody opened the status page of n2, which then asked for a token.
+  # A program keeps sending a revoked token to n1. Somebody opened the console of n2, which then asked for a token.
   - interval: 1m
     input_series:
       - series: 'zabkeeper_admin_refused_total{instance="n1"}'

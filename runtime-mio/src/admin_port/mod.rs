@@ -1,4 +1,4 @@
-//! The admin port: metrics, health checks, a status page, and an API for cluster managers, over
+//! The admin port: metrics, health checks, the console, and an API for cluster managers, over
 //! HTTP. If the node has a certificate, the same port also serves HTTPS.
 //!
 //! The port has its own thread. Requests read a cached copy of the node's state, so even frequent

@@ -58,7 +58,7 @@ pub(crate) struct ServerArgs {
     /// The directory for the node's data. Overrides DataDir in the file
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Where to serve metrics, health checks, the status page and the API for cluster managers.
+    /// Where to serve metrics, health checks, the console and the API for cluster managers.
     /// Without a host, only this machine can connect. Overrides AdminAddr in the file
     #[arg(long, value_name = "[HOST:]PORT", value_parser = parse_listen_address)]
     pub(crate) admin_addr: Option<String>,

@@ -1,6 +1,7 @@
 //! The steps that use the key browser.
 
 use super::Console;
+use crate::admin_port::http_request;
 use serde_json::json;
 
 impl Console {
@@ -45,7 +46,7 @@ pub(super) fn shows_changes_live_without_counting_its_reads(console: &Console) {
 
 fn http_read_is_counted(console: &Console, reads_before: u64) {
     let request = "GET /v1/kv/app/color HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    assert_eq!(crate::admin_port::http_request(console.dev.admin_addr(0), request).2, "green");
+    assert_eq!(http_request(console.dev.admin_addr(0), request).2, "green");
     assert!(console.charted_reads() > reads_before);
 }
 

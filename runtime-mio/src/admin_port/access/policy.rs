@@ -9,7 +9,7 @@ use zabkeeper_core::api::AccessMode;
 pub(in crate::admin_port) enum Operation {
     /// `/livez` and `/readyz`, without the reasons.
     Probe,
-    /// The status page, which contains no data.
+    /// The console's page, which contains no data.
     Page,
     Read,
     /// The node's log, which the client port shows to nobody.

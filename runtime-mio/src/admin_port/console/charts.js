@@ -48,13 +48,15 @@ function plot({ title, axis, field }, samples, width) {
   const end = samples.at(-1).at_ms;
   const start = Math.min(samples[0].at_ms, end - MIN_TIME_SPAN_MS);
   const kinds = Object.keys(SERIES);
-  const ticks = valueTicks(Math.max(...samples.flatMap(sample => kinds.map(kind => sample[kind][field] ?? 0))));
+  const max = Math.max(...samples.flatMap(sample => kinds.map(kind => sample[kind][field] ?? 0)));
+  const ticks = valueTicks(max);
   const x = time => left + (right - left) * (time - start) / (end - start);
   const y = value => bottom - (bottom - top) * value / ticks.at(-1);
   const point = (time, value) => value === null ? null : { cx: x(time).toFixed(1), cy: y(value).toFixed(1) };
   const valueLabel = value => value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 3 });
   return svg("svg", { class: "plot", height: CHART_HEIGHT, role: "img", "aria-label": `${title}, in ${axis}` },
     svg("text", { x: 0, y: 14 }, axis),
+    max === 0 && svg("text", { x: (left + right) / 2, y: y(1.4), "text-anchor": "middle" }, "No requests"),
     ticks.map(value => [
       svg("line", { class: value === 0 ? "axis" : undefined, x1: left, x2: right, y1: y(value), y2: y(value) }),
       svg("text", { x: left - 8, y: y(value) + 4, "text-anchor": "end" }, valueLabel(value)),

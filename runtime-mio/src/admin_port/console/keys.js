@@ -2,7 +2,7 @@
 
 const KEYS_PER_PAGE = 50;
 /** Limits the load that an open console causes while keys change all the time. */
-const MIN_RELOAD_INTERVAL_MS = 1000;
+const MIN_RELOAD_INTERVAL_MS = 500;
 /** Applies if the node refuses a watch or a read. */
 const KEY_POLL_INTERVAL_MS = 3000;
 const MAX_PREVIEW_CHARS = 120;

@@ -7,6 +7,8 @@ const CHANGE_STAGES = {
 };
 /** A meter warns when this share is used. */
 const METER_WARNING_SHARE = 0.9;
+/** A revision has 16 digits after a restore. */
+const MAX_TILE_CHARS = 10;
 
 function assessHealth({ leader, split_brain, nodes, quorum }) {
   if (split_brain) return { tone: "bad", title: "Split brain", text: sentence(split_brain) };
@@ -46,14 +48,14 @@ function showHealth({ tone, title, text, tolerance }, quorum) {
 function showTotals({ leader, nodes }) {
   const reached = nodes.filter(node => node.reached).sort((a, b) => b.revision - a.revision);
   const storage = reached.find(node => node.storage)?.storage;
-  const tile = (name, value, detail) => html("div", { class: "card" },
-    html("dt", {}, name), html("dd", {}, value ?? NO_VALUE, " ", detail && hint(detail)));
+  const tile = (name, value, detail) => html("div", { class: "card" }, html("dt", {}, name),
+    html("dd", { class: value?.length > MAX_TILE_CHARS ? "long" : undefined }, value ?? NO_VALUE, " ", hint(detail)));
   render(byId("totals"),
     tile("Leader", leader ?? "none", leader && `epoch ${reached.find(node => node.node === leader).epoch}`),
     // The root is no key that a user has created.
     tile("Keys", storage && formatNumber(storage.keys - 1)),
     tile("Sessions", storage && formatNumber(storage.sessions)),
-    tile("Revision", reached[0] && formatNumber(reached[0].revision)));
+    tile("Revision", reached[0] && String(reached[0].revision)));
 }
 
 function nodeProblems(node) {

@@ -1,6 +1,6 @@
 //! Writes the audit log: refused requests, and changes of users, roles and the access mode.
 //!
-//! The lines name keys, so they go only to the log, and never to the status page.
+//! The lines name keys, so they go only to the log, and never to the console.
 
 use crate::metrics::{Counter, Metrics};
 use log::Level;
