@@ -132,7 +132,10 @@ impl Server {
             sockets.tls = Some(tls.open()?);
         }
         let endpoints = options.join_endpoints().to_vec();
-        let config = JoinConfig { server: options.node().clone(), endpoints };
+        let mut config = JoinConfig { server: options.node().clone(), endpoints };
+        if options.admin().is_some_and(|admin| admin.has_key_api) {
+            resources::fit_clients_to_key_api(&mut config.server);
+        }
         let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);
         let PreparedServer { event_loop, waker, shared, address_change, prober } =
             start::prepare(config, sockets, inbox)?;

@@ -90,6 +90,27 @@ pub(super) fn fit_handshakes_to_host(config: &mut ServerConfig) -> usize {
     descriptors.saturating_sub(HANDSHAKE_RESERVED_FDS).max(MIN_WAITING_HANDSHAKES)
 }
 
+/// Leaves descriptors for clients over HTTP, each of which has two more than other clients.
+pub(super) fn fit_clients_to_key_api(config: &mut ServerConfig) {
+    let clients = max_clients_with_key_api(raise_fd_limit());
+    if clients < config.net.clients {
+        log::warn!(
+            "{}: {clients} clients may connect, not {}: AdminKeyApi needs the other descriptors; \
+             see `ulimit -Hn`, LimitNOFILE",
+            config.node,
+            config.net.clients
+        );
+        config.net.clients = clients;
+    }
+}
+
+fn max_clients_with_key_api(fd_limit: Option<usize>) -> usize {
+    /// Two for each of the admin port's 64 connections and 256 event streams.
+    const KEY_API_FDS: usize = 640;
+    let available = max_clients(usize::MAX, fd_limit);
+    available.saturating_sub(KEY_API_FDS).max(available / 3).max(1)
+}
+
 /// Adapts the memory for the watches of ZooKeeper's clients to the memory of this process.
 pub(super) fn fit_watch_bytes_to_host(configured: usize) -> usize {
     let share = memory_limit_bytes().map_or(u64::MAX, |total| total / CLIENT_MEMORY_DIVISOR);
@@ -187,6 +208,15 @@ mod tests {
         assert_eq!(cgroup_memory_limit("0::/slow\n", read), Some(48 << 20));
         assert_eq!(cgroup_memory_limit("0::/c\n", read), None);
         assert_eq!(parse_mem_total("MemFree: 7 kB\nMemTotal:       2048 kB\n"), Some(2 << 20));
+    }
+
+    #[test]
+    fn clients_over_http_leave_reserved_descriptors() {
+        for fd_limit in [1024, 1300, 4096, 65_536] {
+            let clients = max_clients_with_key_api(Some(fd_limit));
+            let used = clients + 2 * clients.min(64 + 256);
+            assert!((fd_limit - 2..=fd_limit).contains(&(used + RESERVED_FDS)), "{fd_limit}");
+        }
     }
 
     #[test]
