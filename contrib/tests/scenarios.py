@@ -70,7 +70,7 @@ class Writer:
             command = ["zabkeeper", "set", key, key, "--timeout", "2s"]
             if self.client.execute(command).returncode == 0:
                 self.acknowledged.append(key)
-            time.sleep(POLL_SECONDS)
+            time.sleep(2 * POLL_SECONDS)
 
     def wait_for_write(self) -> None:
         # The next acknowledgement may belong to a write that began before this call.
