@@ -8,14 +8,15 @@ use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::Args;
 use exec::CommandRunner;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Effect, KeyValue, Path, RevisionChanges, Watch, WatchScope};
+use zabkeeper_core::api::{Path, RevisionChanges, Watch, WatchScope};
 use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{ClusterId, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Operations, WatchStream};
+use zabkeeper_runtime_mio::formats::watch::{ChangeRecord, lost_json, upto_json, whole_json};
 
 /// If no message arrives for this time, the command checks whether the watch still works, and
 /// reports any problem.
@@ -65,17 +66,6 @@ pub(crate) struct WatchArgs {
     pub(crate) count: Option<u64>,
     #[command(flatten)]
     pub(crate) connect: ConnectOptions,
-}
-
-/// A change as it is printed or passed to a command.
-struct ChangeRecord {
-    revision: Revision,
-    event: &'static str,
-    key: String,
-    version: Option<u64>,
-    value: Option<Vec<u8>>,
-    /// The position from which another watch can continue without missing a change.
-    resume_at: Position,
 }
 
 pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
@@ -200,7 +190,7 @@ impl<'a> WatchHandler<'a> {
                 for entry in entries {
                     let reported_at = self.changes_during_resync.get(&entry.path);
                     if reported_at != Some(&entry.stat.modified) {
-                        self.emit_or_defer(record_from_state(entry, start))?;
+                        self.emit_or_defer(ChangeRecord::from_state(entry, start))?;
                     }
                 }
             }
@@ -210,11 +200,7 @@ impl<'a> WatchHandler<'a> {
                 if self.args.connect.output == OutputFormat::Json {
                     let position =
                         if self.resync_position.is_some() { start } else { position_at(revision) };
-                    let position = position.to_string();
-                    let revision = revision.get();
-                    print_json_marker(
-                        &json!({"event": "upto", "revision": revision, "position": position}),
-                    )?;
+                    print_json_marker(&upto_json(revision, position))?;
                 }
             }
         }
@@ -237,7 +223,7 @@ impl<'a> WatchHandler<'a> {
             OutputFormat::Text => output::print_stderr(format_args!(
                 "zabkeeper: changes are missing here; the present keys and values follow:"
             )),
-            OutputFormat::Json => print_json_marker(&json!({"event": "lost"}))?,
+            OutputFormat::Json => print_json_marker(&lost_json())?,
         }
         Ok(())
     }
@@ -256,7 +242,7 @@ impl<'a> WatchHandler<'a> {
             } else {
                 start.before(revision)
             };
-            self.emit_or_defer(record_from_effect(revision, effect, resume_at))?;
+            self.emit_or_defer(ChangeRecord::from_effect(revision, effect, resume_at))?;
         }
         if is_resyncing {
             self.resync_position = Some(position_after);
@@ -275,7 +261,7 @@ impl<'a> WatchHandler<'a> {
         self.is_initial_state_pending = false;
         let revision = position.revision();
         if self.args.connect.output == OutputFormat::Json {
-            print_json_marker(&json!({"event": "whole", "position": position.to_string()}))?;
+            print_json_marker(&whole_json(position))?;
         } else if needs_position && self.exec.is_none() && self.last_revision != Some(revision) {
             output::print_stderr(format_args!(
                 "zabkeeper: to continue from here later, use --from {revision}"
@@ -336,35 +322,13 @@ impl<'a> WatchHandler<'a> {
     }
 }
 
-fn record_from_effect(revision: Revision, effect: &Effect, resume_at: Position) -> ChangeRecord {
-    let event = match (effect.before, effect.after) {
-        (None, _) => "created",
-        (_, None) => "deleted",
-        _ => "set",
-    };
-    let value = effect.value.as_ref().map(|value| value.to_vec());
-    let key = effect.path().to_string();
-    ChangeRecord { revision, event, key, version: effect.after, value, resume_at }
-}
-
-fn record_from_state(entry: KeyValue, resume_at: Position) -> ChangeRecord {
-    ChangeRecord {
-        revision: entry.stat.modified,
-        event: "present",
-        key: entry.path.to_string(),
-        version: Some(entry.stat.version),
-        value: entry.value.map(|value| value.to_vec()),
-        resume_at,
-    }
-}
-
 fn print_json_marker(fields: &Value) -> Result<(), Failure> {
     Ok(writeln!(io::stdout().lock(), "{fields}")?)
 }
 
 fn print_record(record: &ChangeRecord, format: OutputFormat) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    let ChangeRecord { revision, event, key, version, value, resume_at } = record;
+    let ChangeRecord { revision, event, key, value, .. } = record;
     match format {
         OutputFormat::Text => {
             write!(out, "{revision} {event} {}", output::printable(key.as_bytes()))?;
@@ -373,18 +337,7 @@ fn print_record(record: &ChangeRecord, format: OutputFormat) -> Result<(), Failu
             }
             writeln!(out)?;
         }
-        OutputFormat::Json => {
-            let mut fields = Map::new();
-            fields.insert("revision".to_owned(), revision.get().into());
-            fields.insert("event".to_owned(), (*event).into());
-            fields.insert("key".to_owned(), key.clone().into());
-            fields.insert("version".to_owned(), json!(version));
-            if let Some(value) = value {
-                output::insert_value(&mut fields, value);
-            }
-            fields.insert("position".to_owned(), resume_at.to_string().into());
-            writeln!(out, "{}", Value::Object(fields))?;
-        }
+        OutputFormat::Json => writeln!(out, "{}", record.to_json())?,
     }
     Ok(out.flush()?)
 }
