@@ -3,7 +3,8 @@
 use super::event_reader::{Event, EventReader};
 use super::failover::{FailoverEnsemble, NODE_COUNT, StopOnDrop, new_agent};
 use crate::admin_port::http_get;
-use crate::cli_support::{DevEnsemble, TestProcess, wait_until};
+use crate::backup::write_node_config;
+use crate::cli_support::{DevEnsemble, TestProcess, free_port, wait_until, zabkeeper_command};
 use crate::security::SecureEnsemble;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -59,8 +60,7 @@ fn streams_report_and_resume_changes() {
     assert!(stream.last_id.as_ref().unwrap().starts_with(&format!("{revision}@")));
 
     dev.process.signal("TERM");
-    assert_eq!(dev.process.wait_for_exit(), Some(0));
-    while stream.next_event().is_some() {}
+    assert_eq!(dev.process.wait_for_exit(), Some(0), "an open stream must not prevent the stop");
 }
 
 fn report_changes_like_the_command_line(dev: &DevEnsemble, addr: &str) {
@@ -230,6 +230,9 @@ fn stream_resumes_across_leader_kills_without_gap_or_repeat() {
     assert_complete(&events, &acknowledged.into_inner().unwrap());
 
     ensemble.kill(other);
+    wait_until("the last node has no leader", || http_get(&addrs[survivor], "/readyz").0 == 503);
+    let refusal = EventReader::try_open(&addrs[survivor], "log?watch", stream.last_id.as_deref());
+    assert_eq!(refusal.err().map(|(status, _)| status), Some(503));
     assert_eq!(stream.expect(&["end"])[0].data["code"], "unavailable");
     assert_eq!(stream.next_event(), None);
 }
@@ -251,6 +254,27 @@ fn assert_complete(events: &[Event], acknowledged: &[u64]) {
     assert!(missing.is_empty(), "revisions without events: {missing:?}");
 }
 
+/// The client service knows nothing of this token, so only the stream itself can check it.
+#[test]
+fn stream_ends_when_the_token_in_the_file_is_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let addr = format!("127.0.0.1:{}", free_port());
+    fs::write(dir.path().join("token"), "old").unwrap();
+    let settings =
+        json!({"Peer": [], "AdminAddr": addr, "AdminKeyApi": true, "AdminTokenFile": "token"});
+    let (config, _) = write_node_config(dir.path(), settings);
+    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
+    node.wait_for_line(|line| line.starts_with("ready "));
+    wait_until("the node is ready", || http_get(&addr, "/readyz").0 == 200);
+
+    let request = new_agent().get(format!("http://{addr}/v1/kv/app?watch"));
+    let mut response = request.header("Authorization", "Bearer old").call().unwrap();
+    assert_eq!(response.status(), 200);
+    fs::write(dir.path().join("token"), "new").unwrap();
+    let text = response.body_mut().read_to_string().unwrap();
+    assert!(text.contains("event: end\ndata: {\"code\":\"forbidden\""), "{text}");
+}
+
 /// Watches `app` over HTTPS with the token of a user. curl prints the status at the end.
 fn watch_with_curl(ensemble: &SecureEnsemble, user: &str) -> TestProcess {
     let token = fs::read_to_string(ensemble.tls_dir(user).join("token")).unwrap();
@@ -266,6 +290,7 @@ fn watch_with_curl(ensemble: &SecureEnsemble, user: &str) -> TestProcess {
 #[ignore = "needs curl"]
 fn stream_ends_when_its_permission_is_revoked() {
     let ensemble = SecureEnsemble::start(&["--nodes", "1"]);
+    ensemble.succeed(&["access", "on"]);
     for (user, revocation, status) in [
         ("alice", &["role", "revoke", "alice", "watch:/app"][..], "status 403"),
         ("bob", &["user", "delete", "bob"], "status 401"),
