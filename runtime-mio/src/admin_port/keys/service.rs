@@ -105,9 +105,8 @@ impl ServiceConnection {
 
     async fn attempt(&mut self, op: Op) -> RequestResult<Response> {
         // The node executes no request of which it has received only a part.
-        let id = match timeout(ATTEMPT_TIMEOUT, self.send(op, ATTEMPT_TIMEOUT)).await {
-            Ok(Ok(id)) => id,
-            Ok(Err(_)) | Err(_) => return RequestResult::Refused(Refusal::TimedOut),
+        let Ok(Ok(id)) = timeout(ATTEMPT_TIMEOUT, self.send(op, ATTEMPT_TIMEOUT)).await else {
+            return RequestResult::Refused(Refusal::TimedOut);
         };
         match timeout(ATTEMPT_TIMEOUT + REPLY_GRACE_PERIOD, self.receive()).await {
             Ok(Ok(reply)) if reply.id == id => reply.result,
