@@ -27,6 +27,7 @@ pub(crate) fn run(nodes: &str) -> ExampleResult {
     show_values(&client)?;
     show_transaction(&client)?;
     show_lock(&client)?;
+    show_session_timeout(nodes)?;
     show_watch(&client)?;
     show_deadline(&client)?;
     show_options(nodes)?;
@@ -43,6 +44,9 @@ fn show_values(client: &Client) -> ExampleResult {
     for entry in client.list("app")? {
         println!("{}", entry?.key());
     }
+
+    client.set_with_ttl("app/banner", "back soon", Duration::from_secs(60))?;
+    client.delete("app/banner")?;
 
     match client.replace(&color, "blue") {
         Ok(revision) => println!("changed at revision {revision}"),
@@ -87,6 +91,14 @@ fn show_lock(client: &Client) -> ExampleResult {
     let registration = client.register("services/web/1", "10.0.0.5:80")?;
 
     registration.release()?;
+    Ok(())
+}
+
+fn show_session_timeout(nodes: &str) -> ExampleResult {
+    let options = Options::new(nodes)?.session_timeout(Duration::from_secs(5))?;
+    let leadership = Client::open(options)?.elect("scheduler/leader", "host-a")?;
+
+    leadership.release()?;
     Ok(())
 }
 
@@ -159,7 +171,24 @@ fn show_session(nodes: &str) -> ExampleResult {
 
 fn show_async_client(nodes: &str) -> ExampleResult {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    runtime.block_on(deploy_async(nodes))?;
     runtime.block_on(set_color_async(nodes))
+}
+
+async fn deploy_async(nodes: &str) -> ExampleResult {
+    let client = kv::AsyncClient::connect(nodes)?;
+    let lock = client.lock("locks/deploy").await?;
+    client.set("app/version", "2").await?;
+    lock.release().await?;
+
+    let mut watch = client.watch("app")?;
+    while let Some(event) = watch.next().await {
+        match event? {
+            Event::Complete => break,
+            event => println!("{event:?}"),
+        }
+    }
+    Ok(())
 }
 
 async fn set_color_async(nodes: &str) -> ExampleResult {

@@ -4,12 +4,13 @@ use crate::error::ClientError;
 use crate::fork::check_not_forked;
 use crate::operations::typed_op::{Listing, TypedOp};
 use crate::options::{ClientOptions, Options};
-use crate::reply_slot::PendingReply;
-use crate::results::{CasResult, Completion, Read, Written};
+use crate::reply_slot::Reply;
+use crate::results::{CasResult, Read, Written};
 use crate::shared_client::SharedClient;
 use crate::watch_stream::{Canceller, WatchStream};
+use futures_core::Stream;
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -25,7 +26,8 @@ use zabkeeper_core::zab::Status;
 /// Maximum number of events that a watch buffers until the program reads them.
 const MAX_BUFFERED_EVENTS: usize = 16;
 
-/// A client for async programs. Clones share their connection and their session.
+/// The complete interface for async programs. Most programs need only
+/// [`kv::AsyncClient`](crate::kv::AsyncClient). Clones share their connection and their session.
 ///
 /// ```no_run
 /// use zabkeeper_client::api::Path;
@@ -46,23 +48,6 @@ const MAX_BUFFERED_EVENTS: usize = 16;
 /// request may never be sent.
 #[derive(Clone, Debug)]
 pub struct AsyncClient(SharedClient);
-
-/// A future that returns the result of a request that an [`AsyncClient`] has sent.
-#[must_use = "the result is only known after `.await`"]
-#[derive(Debug)]
-pub struct Reply<T> {
-    pending: PendingReply,
-    decode: fn(Completion) -> Result<T, ClientError>,
-}
-
-impl<T> Future for Reply<T> {
-    type Output = Result<T, ClientError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let polled = Future::poll(Pin::new(&mut self.pending), cx);
-        polled.map(|result| result.and_then(self.decode))
-    }
-}
 
 impl From<SharedClient> for AsyncClient {
     fn from(client: SharedClient) -> Self {
@@ -87,7 +72,7 @@ impl AsyncClient {
     }
 
     pub(crate) fn submit<T>(&self, typed_op: TypedOp<T>) -> Reply<T> {
-        Reply { pending: self.0.send(typed_op.op), decode: typed_op.decode }
+        self.0.submit(typed_op)
     }
 
     /// Reads one key. See [`Operations::get`](super::Operations::get).
@@ -176,10 +161,18 @@ impl AsyncClient {
 #[derive(Debug)]
 pub struct AsyncWatchStream {
     queue: Arc<EventQueue>,
-    canceller: Canceller,
+    pub(crate) canceller: Canceller,
     position: Option<Position>,
     /// Id of the process in which the watch's thread runs.
     owner_pid: u32,
+}
+
+/// What the thread of a watch does after an error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ErrorPolicy {
+    End,
+    /// Tries again once the program has read the error.
+    Continue,
 }
 
 /// The events that the watch's thread has received, but the program has not read yet.
@@ -196,6 +189,8 @@ struct QueueState {
     /// True once the program has dropped the watch, or the thread has ended.
     is_closed: bool,
     waker: Option<Waker>,
+    /// See [`WatchStream::failure`].
+    failure: Option<ClientError>,
 }
 
 #[derive(Debug)]
@@ -227,6 +222,12 @@ impl EventQueue {
             waker.wake();
         }
         !is_closed
+    }
+
+    /// Blocks the thread until the program has read all events, or dropped the watch.
+    fn wait_until_empty(&self) {
+        let has_events = |state: &mut QueueState| !state.events.is_empty() && !state.is_closed;
+        drop(self.not_full.wait_while(self.lock(), has_events));
     }
 
     fn close(&self) {
@@ -265,17 +266,32 @@ impl AsyncWatchStream {
     }
 
     /// Moves a watch to a thread of its own.
-    pub fn new(mut stream: WatchStream) -> Result<Self, ClientError> {
+    pub fn new(stream: WatchStream) -> Result<Self, ClientError> {
+        Self::spawn(stream, ErrorPolicy::End)
+    }
+
+    pub(crate) fn spawn(
+        mut stream: WatchStream,
+        error_policy: ErrorPolicy,
+    ) -> Result<Self, ClientError> {
         stream.catch_hook_panics();
         let queue = Arc::new(EventQueue::default());
         let canceller = stream.canceller();
         let position = stream.position();
         let queue_guard = CloseOnDrop(Arc::clone(&queue));
         let run = move || {
-            while let Some(event) = stream.next() {
+            let queue = &queue_guard.0;
+            let publish_failure = |stream: &WatchStream| queue.lock().failure = stream.failure();
+            while let Some(event) = stream.next_with_observer(publish_failure) {
                 let has_failed = event.is_err();
-                if !queue_guard.0.push(event, stream.position()) || has_failed {
+                publish_failure(&stream);
+                if !queue.push(event, stream.position()) {
                     break;
+                }
+                match error_policy {
+                    ErrorPolicy::End if has_failed => break,
+                    ErrorPolicy::Continue if has_failed => queue.wait_until_empty(),
+                    _ => {}
                 }
             }
         };
@@ -289,33 +305,41 @@ impl AsyncWatchStream {
     /// Waits for the next event. An error ends the watch: all later calls return `None`. If the
     /// returned future is dropped, no event is lost.
     pub async fn next(&mut self) -> Option<Result<WatchEvent, ClientError>> {
-        let queue = &self.queue;
-        let entry = poll_fn(|cx| {
-            let mut state = queue.lock();
-            if let Some(entry) = state.events.pop_front() {
-                queue.not_full.notify_all();
-                return Poll::Ready(Some(entry));
-            }
-            if state.is_closed {
-                return Poll::Ready(None);
-            }
-            if let Err(error) = check_not_forked(self.owner_pid) {
-                state.is_closed = true;
-                let event = Err(ClientError::from_poll_error(error));
-                return Poll::Ready(Some(QueuedEvent { event, position: None }));
-            }
-            state.waker = Some(cx.waker().clone());
-            Poll::Pending
-        });
-        let QueuedEvent { event, position } = entry.await?;
-        self.position = position;
-        Some(event)
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+
+    pub(crate) fn failure(&self) -> Option<ClientError> {
+        self.queue.lock().failure.clone()
     }
 
     /// The position after the last returned event, from which another watch can continue. See
     /// [`WatchStream::position`].
     pub const fn position(&self) -> Option<Position> {
         self.position
+    }
+}
+
+impl Stream for AsyncWatchStream {
+    type Item = Result<WatchEvent, ClientError>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Self { queue, position, owner_pid, .. } = self.get_mut();
+        let mut state = queue.lock();
+        if let Some(queued) = state.events.pop_front() {
+            queue.not_full.notify_all();
+            *position = queued.position;
+            return Poll::Ready(Some(queued.event));
+        }
+        if state.is_closed {
+            return Poll::Ready(None);
+        }
+        if let Err(error) = check_not_forked(*owner_pid) {
+            state.is_closed = true;
+            *position = None;
+            return Poll::Ready(Some(Err(ClientError::from_poll_error(error))));
+        }
+        state.waker = Some(cx.waker().clone());
+        Poll::Pending
     }
 }
 

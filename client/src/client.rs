@@ -51,7 +51,7 @@ fn has_invalid_name_prefix(step: &Step) -> bool {
     matches!(step, Step::AddSequential { prefix, .. } if prefix.contains(['/', '\0']))
 }
 
-/// A client of an ensemble. The [crate documentation](crate) has an example.
+/// A client of an ensemble that belongs to one thread. [`Operations`] has its requests.
 #[derive(Debug)]
 pub struct Client {
     state_machine: AnyClient,

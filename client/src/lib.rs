@@ -1,36 +1,10 @@
-//! A client for Zabkeeper, a distributed key-value store for coordination.
-//!
-//! Most programs need [`kv::Client`]:
-//!
-//! ```no_run
-//! use zabkeeper_client::kv::Client;
-//!
-//! let client = Client::connect("127.0.0.1:4213,127.0.0.1:4223")?;
-//! client.set("answer", "42")?;
-//! assert_eq!(client.get("answer")?.expect("it was just set").value(), b"42");
-//! # Ok::<(), zabkeeper_client::kv::Error>(())
-//! ```
-//!
-//! If a node fails, the client continues with another one. No write is executed twice: without a
-//! session, the client repeats a write only if it was certainly not executed. With a session, the
-//! nodes recognise repeated writes.
-//!
-//! The other clients of this crate offer sessions, transactions that read, and the metadata of
-//! keys:
-//!
-//! - [`SharedClient`] is for any number of threads, and [`AsyncClient`] for async programs.
-//! - [`Client`] belongs to one thread, and starts other threads only to look up host names and to
-//!   compare its endpoints. With [`Client::send`] and [`Client::receive`], it can have many
-//!   requests in progress at the same time.
-//!
-//! All clients take the same [`Options`].
-#![cfg_attr(not(doctest), doc = "\n", doc = include_str!("../README.md"))]
-//!
+#![doc = include_str!("tutorial.md")]
 
 #[macro_use]
 mod v0_1;
 
 mod async_client;
+mod block_on;
 mod client;
 mod endpoint_list;
 mod error;
@@ -47,14 +21,15 @@ mod reply_slot;
 mod results;
 mod shared_client;
 mod sockets;
+mod timer;
 mod trace;
 mod watch_stream;
 
-pub use async_client::{AsyncClient, AsyncWatchStream, Reply};
+pub use async_client::{AsyncClient, AsyncWatchStream};
 pub use client::Client;
 pub use endpoint_list::endpoint_list;
 pub use error::{ClientError, FailedEndpoints};
-pub use lock::{BlockReason, Lock};
+pub use lock::{AsyncLock, BlockReason, Lock};
 pub use member_cache::MemberCache;
 #[cfg(feature = "tls")]
 pub use net::tls::{
@@ -68,7 +43,7 @@ pub use operations::access::IssuedToken;
 pub use operations::typed_op::Listing;
 pub use operations::{ListIter, Operations};
 pub use options::{ClientOptions, Options, SessionOptions, SlowCallNotice};
-pub use reply_slot::PendingReply;
+pub use reply_slot::{PendingReply, Reply};
 pub use results::{CasResult, CompletedRequest, Completion, Deleted, Read, Written};
 pub use shared_client::SharedClient;
 pub use trace::{Counter, Counters, Hook, TraceEvent};

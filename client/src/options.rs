@@ -36,6 +36,7 @@ pub struct Options {
     pub(crate) slow_call_notice: Option<SlowCallNotice>,
     pub(crate) hook: Option<Hook>,
     pub(crate) session: Option<SessionOptions>,
+    pub(crate) lock_session_timeout: Option<Duration>,
     pub(crate) connector: Connector,
 }
 
@@ -57,6 +58,19 @@ impl Options {
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Sets the session timeout of locks, elections and registrations. If their process crashes or
+    /// cannot reach the ensemble, their keys are deleted after this time. A shorter timeout lets
+    /// another process take over sooner, but loses locks in shorter outages.
+    ///
+    /// Fails unless `timeout` is between a second and a day. The default is ten seconds, or the
+    /// timeout of [`Options::session`] if that is set. This option does not give the client itself
+    /// a session, and is lost in a conversion to [`ClientOptions`].
+    pub fn session_timeout(mut self, timeout: Duration) -> Result<Self, Error> {
+        check_session_timeout(timeout)?;
+        self.lock_session_timeout = Some(timeout);
+        Ok(self)
     }
 
     /// Connects to the first node of the list if possible. By default, the client chooses a random
@@ -150,6 +164,7 @@ impl From<ClientOptions> for Options {
             slow_call_notice: notice,
             hook,
             session,
+            lock_session_timeout: None,
             connector: Connector::default(),
         }
     }
@@ -171,6 +186,7 @@ impl From<Options> for ClientOptions {
             slow_call_notice: notice,
             hook,
             session,
+            lock_session_timeout: _,
             connector,
         } = options;
         let endpoints =
@@ -259,14 +275,18 @@ impl SessionOptions {
     }
 
     pub(super) fn to_session_config(&self) -> Result<SessionConfig, ClientError> {
-        let millis = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX);
-        if !(MIN_SESSION_MILLIS..=MAX_SESSION_MILLIS).contains(&millis) {
-            let message = "a session's timeout is between a second and a day";
-            return Err(ClientError::Options(message.to_owned()));
-        }
-        let timeout = Micros::millis(millis);
+        let timeout = check_session_timeout(self.timeout)?;
         Ok(SessionConfig { timeout, secret: self.secret, resume: self.resume })
     }
+}
+
+fn check_session_timeout(timeout: Duration) -> Result<Micros, ClientError> {
+    let millis = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+    if !(MIN_SESSION_MILLIS..=MAX_SESSION_MILLIS).contains(&millis) {
+        let message = "a session's timeout is between a second and a day";
+        return Err(ClientError::Options(message.to_owned()));
+    }
+    Ok(Micros::millis(millis))
 }
 
 /// Converts a duration to the type that the core uses.

@@ -123,6 +123,24 @@ impl Future for PendingReply {
     }
 }
 
+/// A future that returns the result of a request that an [`AsyncClient`](crate::AsyncClient) has
+/// sent.
+#[must_use = "the result is only known after `.await`"]
+#[derive(Debug)]
+pub struct Reply<T> {
+    pub(crate) pending: PendingReply,
+    pub(crate) decode: fn(Completion) -> Result<T, ClientError>,
+}
+
+impl<T> Future for Reply<T> {
+    type Output = Result<T, ClientError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let polled = Future::poll(Pin::new(&mut self.pending), cx);
+        polled.map(|result| result.and_then(self.decode))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

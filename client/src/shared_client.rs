@@ -18,6 +18,7 @@
 //!
 //! [`AsyncClient`](super::AsyncClient) is the same client for async programs.
 
+use crate::block_on::block_on;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::fork::check_not_forked;
@@ -25,8 +26,9 @@ use crate::member_cache::MemberCache;
 use crate::net::clock::Clock;
 use crate::net::wake_guard::WakeGuard;
 use crate::operations::Operations;
+use crate::operations::typed_op::TypedOp;
 use crate::options::{ClientOptions, Options};
-use crate::reply_slot::{PendingReply, ReplySender};
+use crate::reply_slot::{PendingReply, Reply, ReplySender};
 use crate::results::Completion;
 use crate::sockets::endpoints::OtherMembers;
 use crate::trace::Counters;
@@ -143,6 +145,10 @@ impl SharedClient {
         self.enqueue(JobKind::Execute(op))
     }
 
+    pub(crate) fn submit<T>(&self, typed_op: TypedOp<T>) -> Reply<T> {
+        Reply { pending: self.send(typed_op.op), decode: typed_op.decode }
+    }
+
     fn enqueue(&self, kind: JobKind) -> PendingReply {
         let (reply_sender, pending) = PendingReply::new(self.owner_pid);
         // The client's thread does not exist in a forked child process, so nothing would ever take
@@ -194,7 +200,11 @@ impl SharedClient {
     /// ended. After [`ClientError::Unknown`], the session may continue until its timeout, but this
     /// client does not use it any more.
     pub fn end_session(&mut self) -> Result<(), ClientError> {
-        match self.enqueue(JobKind::EndSession).wait()?.response {
+        block_on(self.end_session_async())
+    }
+
+    pub(crate) async fn end_session_async(&self) -> Result<(), ClientError> {
+        match self.enqueue(JobKind::EndSession).await?.response {
             Response::Session(Ok(_) | Err(SessionError::Gone)) => Ok(()),
             Response::Session(Err(reason)) => Err(ClientError::Session(reason)),
             _ => Err(ClientError::Unknown),

@@ -85,6 +85,10 @@ impl Canceller {
         // An error means that the watch has already been dropped.
         let _ = self.waker.wake();
     }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
 }
 
 impl WatchStream {
@@ -195,8 +199,24 @@ impl WatchStream {
     /// Fails if the endpoints belong to different ensembles, or with a
     /// [denial](ClientError::is_denial). A further call tries again.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
+        self.next_observed_within(timeout, |_| {})
+    }
+
+    /// Like [`Iterator::next`], but calls `observe` before each wait for the sockets.
+    pub(crate) fn next_with_observer(
+        &mut self,
+        observe: impl Fn(&Self),
+    ) -> Option<Result<WatchEvent, ClientError>> {
+        self.next_observed_within(Duration::MAX, observe).transpose()
+    }
+
+    fn next_observed_within(
+        &mut self,
+        timeout: Duration,
+        observe: impl Fn(&Self),
+    ) -> Result<Option<WatchEvent>, ClientError> {
         self.exclude_caller_pause_from_clock();
-        let result = self.wait_for_event(timeout);
+        let result = self.wait_for_event(timeout, observe);
         self.last_call_ended_at = self.now();
         result
     }
@@ -236,7 +256,11 @@ impl WatchStream {
         Instant::from_micros(micros.saturating_sub(self.excluded_pause_time.get()))
     }
 
-    fn wait_for_event(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
+    fn wait_for_event(
+        &mut self,
+        timeout: Duration,
+        observe: impl Fn(&Self),
+    ) -> Result<Option<WatchEvent>, ClientError> {
         let deadline = StdInstant::now().checked_add(timeout);
         loop {
             if let Some(event) = self.pending_events.pop_front() {
@@ -247,6 +271,7 @@ impl WatchStream {
             if self.is_cancelled() {
                 return Ok(None);
             }
+            observe(self);
             let remaining =
                 deadline.map(|deadline| deadline.saturating_duration_since(StdInstant::now()));
             let timer = self.watcher.deadline().since(self.now());

@@ -1,20 +1,11 @@
 //! The simple interface of this library: keys are strings, values are bytes, and a write whose
-//! condition does not hold returns an [`Error`].
-//!
-//! ```no_run
-//! use zabkeeper_client::kv::Client;
-//!
-//! let client = Client::connect("127.0.0.1:4213,127.0.0.1:4223")?;
-//! client.set("app/color", "red")?;
-//! let color = client.get("app/color")?.expect("the key was just set");
-//! assert_eq!(color.value(), b"red");
-//! client.replace(&color, "blue")?; // fails if another client has changed the key
-//! # Ok::<(), zabkeeper_client::kv::Error>(())
-//! ```
+//! condition does not hold returns an [`Error`]. [`Client`] blocks, and [`AsyncClient`] has the
+//! same methods for async programs. The [front page](crate) is a tutorial.
 //!
 //! Future releases can add fields and variants to the types of this module without breaking
 //! programs.
 
+mod async_client;
 mod client;
 mod entry;
 pub(crate) mod error;
@@ -22,10 +13,12 @@ mod list;
 mod transaction;
 mod watch;
 
+pub use crate::lock::{AsyncLock, Lock};
 pub use crate::options::Options;
+pub use async_client::AsyncClient;
 pub use client::Client;
 pub use entry::Entry;
 pub use error::Error;
-pub use list::Entries;
-pub use transaction::Transaction;
-pub use watch::{Event, Watch};
+pub use list::{AsyncEntries, Entries};
+pub use transaction::{AsyncTransaction, Transaction};
+pub use watch::{AsyncWatch, Event, Watch};

@@ -2,6 +2,7 @@
 
 use super::entry::{Entry, to_payload};
 use super::error::Error;
+use crate::block_on::block_on;
 use crate::operations::typed_op::TypedOp;
 use crate::shared_client::SharedClient;
 use zabkeeper_core::api::{
@@ -24,14 +25,67 @@ use zabkeeper_core::types::Revision;
 /// ```
 #[derive(Debug)]
 #[must_use = "a transaction changes nothing before `commit`"]
-pub struct Transaction<'a> {
+pub struct Transaction<'a>(pub(super) AsyncTransaction<'a>);
+
+impl Transaction<'_> {
+    /// Requires that the key exists.
+    pub fn if_exists(self, key: &str) -> Self {
+        Self(self.0.if_exists(key))
+    }
+
+    /// Requires that the key does not exist.
+    pub fn if_absent(self, key: &str) -> Self {
+        Self(self.0.if_absent(key))
+    }
+
+    /// Requires that the key was not changed or deleted after the entry was read.
+    pub fn if_unchanged(self, entry: &Entry) -> Self {
+        Self(self.0.if_unchanged(entry))
+    }
+
+    /// Requires that the key has this value.
+    pub fn if_value(self, key: &str, value: impl AsRef<[u8]>) -> Self {
+        Self(self.0.if_value(key, value))
+    }
+
+    /// Sets a key, and creates it if needed.
+    pub fn set(self, key: &str, value: impl AsRef<[u8]>) -> Self {
+        Self(self.0.set(key, value))
+    }
+
+    /// Creates a key. The transaction fails with [`Error::Exists`] if the key exists.
+    pub fn create(self, key: &str, value: impl AsRef<[u8]>) -> Self {
+        Self(self.0.create(key, value))
+    }
+
+    /// Deletes a key. The transaction fails with [`Error::NotFound`] if the key does not exist.
+    pub fn delete(self, key: &str) -> Self {
+        Self(self.0.delete(key))
+    }
+
+    /// Deletes a key and all keys below it. The transaction fails with [`Error::NotFound`] if the
+    /// key does not exist.
+    pub fn delete_all(self, key: &str) -> Self {
+        Self(self.0.delete_all(key))
+    }
+
+    /// Executes the transaction. Fails with [`Error::Changed`] if a condition does not hold.
+    pub fn commit(self) -> Result<Revision, Error> {
+        block_on(self.0.commit())
+    }
+}
+
+/// The async form of [`Transaction`].
+#[derive(Debug)]
+#[must_use = "a transaction changes nothing before `commit`"]
+pub struct AsyncTransaction<'a> {
     client: &'a SharedClient,
     txn: Txn,
     /// The first invalid key. `commit` reports it.
     path_error: Option<PathError>,
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> AsyncTransaction<'a> {
     pub(super) fn new(client: &'a SharedClient) -> Self {
         Self { client, txn: Txn::default(), path_error: None }
     }
@@ -81,12 +135,11 @@ impl<'a> Transaction<'a> {
     }
 
     /// Executes the transaction. Fails with [`Error::Changed`] if a condition does not hold.
-    pub fn commit(self) -> Result<Revision, Error> {
+    pub async fn commit(self) -> Result<Revision, Error> {
         if let Some(error) = self.path_error {
             return Err(error.into());
         }
-        let TypedOp { op, decode } = TypedOp::transact(self.txn);
-        let (revision, txn_result) = self.client.send(op).wait().and_then(decode)?;
+        let (revision, txn_result) = self.client.submit(TypedOp::transact(self.txn)).await?;
         match txn_result.steps {
             Ok(_) if txn_result.checks_passed => Ok(revision),
             Ok(_) => Err(Error::Changed),

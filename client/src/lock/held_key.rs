@@ -11,7 +11,7 @@ use zabkeeper_core::api::{CreateMode, KeyValue, Path, RejectReason, Watch, Watch
 use zabkeeper_core::client::{Position, SessionState, WatchEvent};
 use zabkeeper_core::types::{Payload, ReadLevel, RefuseReason, Revision};
 
-/// Timeout of the lock's session if the options do not contain a session.
+/// Timeout of the lock's session if the options do not set one.
 const DEFAULT_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which the caller is asked whether to continue waiting. Also the pause after a failed
 /// attempt to acquire the lock.
@@ -23,7 +23,7 @@ const HOLDER_READ_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which [`HeldKey::is_held`] checks the lease while it waits. Also the time limit for
 /// reading the lock's key, which is necessary only if the watch may have missed the loss of the
 /// lock.
-const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum time to wait until the watch on an acquired lock is connected.
 const WATCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time for which dropping a lock blocks. It is long enough for the election of a leader.
@@ -56,17 +56,19 @@ pub enum BlockReason {
 }
 
 impl HeldKey {
-    /// See [`Lock::acquire_while`](super::Lock::acquire_while).
+    /// See [`Lock::acquire_while`](super::Lock::acquire_while). Once `is_cancelled` returns true,
+    /// no further attempt begins.
     pub(super) fn acquire(
         options: Options,
         path: &Path,
         value: Payload,
         cache: &MemberCache,
         mut keep_waiting: impl FnMut(&BlockReason) -> bool,
+        is_cancelled: impl Fn() -> bool,
     ) -> Result<Option<Self>, ClientError> {
         let mut watch_stream = watch_key(&options, path, None, cache)?;
         let mut client = start_session_client(&options, cache)?;
-        loop {
+        while !is_cancelled() {
             let blocked = match try_create(&mut client, path, &value) {
                 Ok(CreateResult::Created(token)) => {
                     return Self::start(client, &options, path, token, cache).map(Some);
@@ -79,8 +81,8 @@ impl HeldKey {
                 BlockReason::Failed(_) => WAIT_POLL_INTERVAL,
                 BlockReason::Held(_) => HOLDER_READ_INTERVAL,
             };
-            let should_continue =
-                wait_for_release(&mut watch_stream, max_wait, &mut || keep_waiting(&blocked))?;
+            let mut should_wait = || !is_cancelled() && keep_waiting(&blocked);
+            let should_continue = wait_for_release(&mut watch_stream, max_wait, &mut should_wait)?;
             // Despite the error, the key may have been created in this session. Ending the session
             // deletes it, and the next attempt uses a new session.
             if let BlockReason::Failed(ClientError::Unknown | ClientError::Session(_)) = blocked {
@@ -93,6 +95,7 @@ impl HeldKey {
                 BlockReason::Failed(error) => return Err(error),
             }
         }
+        Ok(None)
     }
 
     /// Begins to watch a key that `client` has created at the revision `token`.
@@ -306,8 +309,9 @@ fn start_session_client(
     cache: &MemberCache,
 ) -> Result<SharedClient, ClientError> {
     let mut options = options.clone();
+    let client_timeout = options.session.as_ref().map(|session| session.timeout);
     let timeout =
-        options.session.as_ref().map_or(DEFAULT_SESSION_TIMEOUT, |session| session.timeout);
+        options.lock_session_timeout.or(client_timeout).unwrap_or(DEFAULT_SESSION_TIMEOUT);
     // An ended session cannot be used again, so each attempt has its own session.
     options.session = Some(SessionOptions::new(timeout));
     SharedClient::start_with(options, cache)
@@ -427,8 +431,14 @@ mod tests {
             };
             let options = start_fake_node(None, Some(reason.into()));
             let value = b"".as_slice().into();
-            let lock =
-                HeldKey::acquire(options, &Path::root(), value, &MemberCache::new(), keep_waiting);
+            let lock = HeldKey::acquire(
+                options,
+                &Path::root(),
+                value,
+                &MemberCache::new(),
+                keep_waiting,
+                || false,
+            );
             assert_eq!(lock.unwrap_err(), refused);
         }
     }

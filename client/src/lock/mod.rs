@@ -1,15 +1,20 @@
 //! Locks. A lock is a key that exists as long as the session of its owner.
 
+mod async_lock;
 mod held_key;
-mod registration;
+mod monitor;
+mod request;
 
+pub use async_lock::AsyncLock;
 pub use held_key::BlockReason;
+pub(crate) use monitor::LossPolicy;
+pub(crate) use request::LockRequest;
 
+use crate::block_on::block_on;
 use crate::error::ClientError;
 use crate::member_cache::MemberCache;
 use crate::options::{ClientOptions, Options};
-use held_key::HeldKey;
-use registration::{Registration, ServiceInstance};
+use held_key::{HeldKey, MAX_DROP_WAIT};
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, Revision};
@@ -49,6 +54,16 @@ enum Ownership {
     Single(Box<HeldKey>),
     /// The key is created again when it is lost.
     Recreated(Registration),
+}
+
+#[derive(Debug)]
+struct Registration(AsyncLock);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        // The process may exit next, so do not leave the release to the thread.
+        self.0.discard(MAX_DROP_WAIT);
+    }
 }
 
 impl Lock {
@@ -97,21 +112,21 @@ impl Lock {
         cache: &MemberCache,
         keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Self>, ClientError> {
-        let key = HeldKey::acquire(options.into(), path, value, cache, keep_waiting)?;
-        Ok(key.map(|key| Self(Ownership::Single(Box::new(key)))))
+        let key = HeldKey::acquire(options.into(), path, value, cache, keep_waiting, || false)?;
+        Ok(key.map(Self::from_key))
     }
 
-    /// Like [`Lock::acquire_with`], but the key is created again whenever it is lost.
-    pub(crate) fn register(
-        options: Options,
-        path: &Path,
-        value: Payload,
-        cache: &MemberCache,
-        keep_waiting: impl FnMut(&BlockReason) -> bool,
-    ) -> Result<Option<Self>, ClientError> {
-        let instance = ServiceInstance { options, path: path.clone(), value, cache: cache.clone() };
-        let registration = Registration::start(instance, keep_waiting)?;
-        Ok(registration.map(|registration| Self(Ownership::Recreated(registration))))
+    /// Acquires the lock on the calling thread.
+    pub(crate) fn from_request(request: &LockRequest) -> Result<Option<Self>, ClientError> {
+        Ok(request.acquire(|| false)?.map(Self::from_key))
+    }
+
+    fn from_key(key: HeldKey) -> Self {
+        Self(Ownership::Single(Box::new(key)))
+    }
+
+    pub(crate) const fn from_registration(registration: AsyncLock) -> Self {
+        Self(Ownership::Recreated(Registration(registration)))
     }
 
     /// The fencing token of the lock: the revision that created the key. It is higher than the
@@ -120,7 +135,7 @@ impl Lock {
     pub fn token(&self) -> Revision {
         match &self.0 {
             Ownership::Single(key) => key.token(),
-            Ownership::Recreated(registration) => registration.token(),
+            Ownership::Recreated(registration) => registration.0.token(),
         }
     }
 
@@ -129,7 +144,7 @@ impl Lock {
     pub fn lease_expiry(&self) -> Option<Instant> {
         match &self.0 {
             Ownership::Single(key) => key.lease_expiry(),
-            Ownership::Recreated(registration) => registration.lease_expiry(),
+            Ownership::Recreated(registration) => registration.0.lease_expiry(),
         }
     }
 
@@ -139,7 +154,7 @@ impl Lock {
     pub fn is_held(&mut self, duration: Duration) -> bool {
         match &mut self.0 {
             Ownership::Single(key) => key.is_held(duration),
-            Ownership::Recreated(registration) => registration.is_held(duration),
+            Ownership::Recreated(registration) => block_on(registration.0.is_held(duration)),
         }
     }
 
@@ -158,7 +173,7 @@ impl Lock {
     fn end_session(self, timeout: Option<Duration>) -> Result<(), ClientError> {
         match self.0 {
             Ownership::Single(mut key) => key.release(timeout),
-            Ownership::Recreated(registration) => registration.release(timeout),
+            Ownership::Recreated(registration) => block_on(registration.0.end_session(timeout)),
         }
     }
 }

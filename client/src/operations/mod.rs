@@ -5,9 +5,11 @@ pub(crate) mod page_cursor;
 pub(crate) mod ttl;
 pub(crate) mod typed_op;
 
+use crate::block_on::block_on;
 use crate::error::ClientError;
 use crate::results::{CasResult, Completion, Deleted, Read, Written};
 use page_cursor::PageCursor;
+use std::future::ready;
 use std::time::Duration;
 use ttl::TtlWrite;
 use typed_op::{Listing, TypedOp};
@@ -84,20 +86,8 @@ pub trait Operations {
     /// If an error occurs after some keys have been deleted, the result is
     /// [`ClientError::Unknown`].
     fn delete_all(&mut self, path: &Path) -> Result<Deleted, ClientError> {
-        match self.delete(path, true) {
-            Err(ClientError::Rejected(RejectReason::TooMany)) => {}
-            other => return other.map(|written| Deleted { written, parts: 1 }),
-        }
-        for write_count in 1.. {
-            match self.write(Command::Clear { path: path.clone() }) {
-                Err(ClientError::Rejected(RejectReason::Unfinished)) => {}
-                // Earlier writes have already deleted some keys, so the error must not claim that
-                // nothing was changed.
-                Err(_) if write_count > 1 => return Err(ClientError::Unknown),
-                other => return other.map(|written| Deleted { written, parts: write_count }),
-            }
-        }
-        unreachable!("the range of the loop has no end")
+        let first_result = self.delete(path, true);
+        block_on(finish_delete_all(path, first_result, |command| ready(self.write(command))))
     }
 
     /// Deletes a key. Rejected if the key does not exist, or if it has children and `recursive` is
@@ -238,6 +228,29 @@ impl<C: Operations> Iterator for ListIter<'_, C> {
     }
 }
 
+/// Deletes a tree in several writes if `first_result`, the result of a recursive delete, shows that
+/// it is too large for one.
+pub(crate) async fn finish_delete_all<F: Future<Output = Result<Written, ClientError>>>(
+    path: &Path,
+    first_result: Result<Written, ClientError>,
+    mut write: impl FnMut(Command) -> F,
+) -> Result<Deleted, ClientError> {
+    match first_result {
+        Err(ClientError::Rejected(RejectReason::TooMany)) => {}
+        other => return other.map(|written| Deleted { written, parts: 1 }),
+    }
+    for write_count in 1.. {
+        match write(Command::Clear { path: path.clone() }).await {
+            Err(ClientError::Rejected(RejectReason::Unfinished)) => {}
+            // Earlier writes have already deleted some keys, so the error must not claim that
+            // nothing was changed.
+            Err(_) if write_count > 1 => return Err(ClientError::Unknown),
+            other => return other.map(|written| Deleted { written, parts: write_count }),
+        }
+    }
+    unreachable!("the range of the loop has no end")
+}
+
 /// Sets a key with this time to live, if the key meets the condition `expected`.
 fn run_set_with_ttl<C: Operations + ?Sized>(
     client: &mut C,
@@ -247,9 +260,8 @@ fn run_set_with_ttl<C: Operations + ?Sized>(
     ttl: Duration,
 ) -> Result<CasResult, ClientError> {
     let write = TtlWrite::new(path, expected, value, ttl)?;
-    // A local read needs no majority, but may return an outdated state. The write detects that.
-    let current = client.get(path, ReadLevel::Local(Revision::ZERO))?.answer;
-    write.run(current, |op| client.execute(op))
+    let current = client.get(path, TtlWrite::READ_LEVEL)?.answer;
+    block_on(write.run(current, |op| ready(client.execute(op))))
 }
 
 /// Executes an operation, and converts its response to the type `T`.

@@ -3,6 +3,7 @@
 use crate::error::ClientError;
 use crate::operations::typed_op::Listing;
 use crate::results::Read;
+use std::task::{Poll, ready};
 use std::vec;
 use zabkeeper_core::api::{KeyValue, Page};
 use zabkeeper_core::types::Revision;
@@ -29,14 +30,28 @@ impl PageCursor {
         &mut self,
         mut read_page: impl FnMut(&Listing) -> Result<Read<Page>, ClientError>,
     ) -> Option<Result<KeyValue, ClientError>> {
+        match self.poll_next(|listing| Poll::Ready(read_page(listing))) {
+            Poll::Ready(next) => next,
+            Poll::Pending => unreachable!("each page is ready"),
+        }
+    }
+
+    /// Like [`PageCursor::next`]. While `poll_page` is pending, it is called with the same listing.
+    pub(crate) fn poll_next(
+        &mut self,
+        mut poll_page: impl FnMut(&Listing) -> Poll<Result<Read<Page>, ClientError>>,
+    ) -> Poll<Option<Result<KeyValue, ClientError>>> {
         loop {
             if let Some(key_value) = self.page.next() {
-                return Some(Ok(key_value));
+                return Poll::Ready(Some(Ok(key_value)));
             }
-            let listing = self.remaining_listing.take()?;
-            match read_page(&listing) {
+            let Some(listing) = &self.remaining_listing else { return Poll::Ready(None) };
+            let result = ready!(poll_page(listing));
+            let listing = listing.clone();
+            self.remaining_listing = None;
+            match result {
                 Ok(read) => self.store_page(listing, read),
-                Err(error) => return Some(Err(error)),
+                Err(error) => return Poll::Ready(Some(Err(error))),
             }
         }
     }

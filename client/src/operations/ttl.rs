@@ -14,10 +14,10 @@ use zabkeeper_core::api::{
     Check, Command, CreateMode, ExpectedState, KeyValue, Op, Owner, ParentPolicy, Path, Step,
     StepResult, Txn,
 };
-use zabkeeper_core::types::Payload;
+use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 
 /// A write that sets a key with a time to live, if the key meets the condition `expected`.
-pub(super) struct TtlWrite<'a> {
+pub(crate) struct TtlWrite<'a> {
     path: &'a Path,
     expected: Option<ExpectedState>,
     value: Payload,
@@ -25,7 +25,11 @@ pub(super) struct TtlWrite<'a> {
 }
 
 impl<'a> TtlWrite<'a> {
-    pub(super) fn new(
+    /// The level of the read before the write. A local read needs no majority, but may return an
+    /// outdated state. The write detects that.
+    pub(crate) const READ_LEVEL: ReadLevel = ReadLevel::Local(Revision::ZERO);
+
+    pub(crate) fn new(
         path: &'a Path,
         expected: Option<ExpectedState>,
         value: Payload,
@@ -37,10 +41,10 @@ impl<'a> TtlWrite<'a> {
     }
 
     /// Executes transactions until one decides. `current` is the key as it was last read.
-    pub(super) fn run(
+    pub(crate) async fn run<F: Future<Output = Result<Completion, ClientError>>>(
         &self,
         mut current: Option<KeyValue>,
-        mut execute: impl FnMut(Op) -> Result<Completion, ClientError>,
+        mut execute: impl FnMut(Op) -> F,
     ) -> Result<CasResult, ClientError> {
         loop {
             let unchanged_check = expect_unchanged(current.as_ref());
@@ -50,7 +54,7 @@ impl<'a> TtlWrite<'a> {
             let then = self.write_steps(current.as_ref());
             let otherwise = vec![Step::Get(self.path.clone())];
             let txn = Op::Write(Command::Txn(Txn { checks, then, otherwise }));
-            let (revision, txn_result) = execute(txn).and_then(decode_txn_result)?;
+            let (revision, txn_result) = execute(txn).await.and_then(decode_txn_result)?;
             match txn_result.steps.map(|mut steps| steps.pop()) {
                 Ok(Some(StepResult::Written(stat))) => {
                     return Ok(CasResult::Done(Written { revision, stat }));
@@ -107,7 +111,7 @@ mod tests {
     use zabkeeper_core::api::{Command, Op, RejectReason};
     use zabkeeper_core::replica::application::Application;
     use zabkeeper_core::store::Store;
-    use zabkeeper_core::types::{EntryMeta, ReadLevel, Revision, WallTime};
+    use zabkeeper_core::types::{EntryMeta, WallTime};
 
     const TTL: Duration = Duration::from_secs(30);
     const TTL_OWNER: Owner = Owner::TimeToLive(30_000);

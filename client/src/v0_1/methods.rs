@@ -1,12 +1,13 @@
 //! The former names of public methods.
 
 use super::results::{Asked, Completed, Done};
-use crate::async_client::{AsyncClient, Reply};
+use crate::async_client::AsyncClient;
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::kv;
 use crate::lock::Lock;
 use crate::operations::typed_op::{self, TypedOp};
+use crate::reply_slot::Reply;
 use crate::results::Written;
 use crate::shared_client::SharedClient;
 use crate::watch_stream::WatchStream;

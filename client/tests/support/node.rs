@@ -1,0 +1,32 @@
+// The examples of the tutorial use `include!` for this file, which allows no inner doc comment.
+
+use tempfile::TempDir;
+use zabkeeper_core::types::NodeId;
+use zabkeeper_core::zab::{Member, Membership};
+use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_runtime_mio::server::{Server, Sockets};
+
+/// An ensemble of one node in this process. Dropping it stops the node, and deletes its data.
+pub(crate) struct TestNode {
+    pub(crate) endpoint: String,
+    _server: Server,
+    _data_dir: TempDir,
+}
+
+impl TestNode {
+    pub(crate) fn start() -> Self {
+        let sockets = Sockets::loopback().unwrap();
+        let endpoint = sockets.request_addr().unwrap().to_string();
+        let member = Member::initial(
+            sockets.election_addr().unwrap().to_string(),
+            sockets.message_addr().unwrap().to_string(),
+        );
+        let id = NodeId::new(1);
+        let membership = Membership::initial([(id, member)].into()).into();
+        let data_dir = tempfile::tempdir().unwrap();
+        let options =
+            ServerOptions::new(id, membership, endpoint.clone(), data_dir.path().join("n1"));
+        let server = Server::start_bound(options, sockets).unwrap();
+        Self { endpoint, _server: server, _data_dir: data_dir }
+    }
+}
