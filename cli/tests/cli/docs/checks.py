@@ -10,7 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from page import Block, PageError
-from sandbox import CHECKOUT
+from sandbox import CHECKOUT, PROGRAMS
 
 # Runs a script until it has parsed its arguments.
 PARSE_ARGUMENTS_ONLY = """
@@ -139,6 +139,9 @@ def check_simple_command(words: list[str]) -> None:
         if word == "cargo":
             variables = [w.partition("=")[0] for w in words[:index] if "=" in w]
             check_cargo(variables, arguments)
+            if arguments[0] == "run" and {"zabkeeper-sim", "--"} <= set(arguments):
+                simulator_arguments = arguments[arguments.index("--") + 1 :]
+                check_options(str(PROGRAMS / "zabkeeper-sim"), simulator_arguments)
         elif is_program and os.path.basename(word) in ("zabkeeper", "zabkeeper-sim"):
             check_options(word, arguments)
         elif in_checkout and word.startswith("peers/"):

@@ -4,6 +4,7 @@
 import argparse
 import json
 import os
+import pickle
 import subprocess
 import sys
 import time
@@ -17,7 +18,7 @@ sys.dont_write_bytecode = True
 import sandbox
 from checks import verify_other_test
 from page import PageError, Scenario, parse_page
-from scenario import Outcome, node_logs, run_scenario
+from scenario import Outcome
 
 CHECKOUT = Path(__file__).resolve().parents[4]
 README = CHECKOUT / "README.md"
@@ -26,7 +27,6 @@ README = CHECKOUT / "README.md"
 @dataclass
 class Job:
     page: Path
-    index: int
     scenario: Scenario
     outcomes: list[Outcome] = field(default_factory=list)
     error: str = ""
@@ -39,10 +39,9 @@ def parse_arguments() -> argparse.Namespace:
     add("pages", nargs="*", type=Path, help="default: README.md and all of docs/")
     program = os.environ.get("ZABKEEPER", CHECKOUT / "target/debug/zabkeeper")
     add("--zabkeeper", type=Path, default=program, help="default: %(default)s")
-    add("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
+    add("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)))
     add("--parse-only", action="store_true", help="check syntax and markers")
     add("--verbose", action="store_true", help="list what did not run as written")
-    add("--scenario", type=int, help=argparse.SUPPRESS)
     return parser.parse_args()
 
 
@@ -59,33 +58,20 @@ def read_scenarios(page: Path) -> list[Scenario]:
     return scenarios
 
 
-def run_in_this_process(page: Path, index: int, program: Path) -> int:
-    scenario = read_scenarios(page)[index]
-    sandbox.enter(CHECKOUT, program)
-    try:
-        outcomes = run_scenario(scenario)
-    except PageError as error:
-        print(f"{error}\n{node_logs()}", file=sys.stderr)
-        return 1
-    print(json.dumps([outcome.value for outcome in outcomes]))
-    return 0
-
-
 def run_in_sandbox(job: Job, program: Path) -> Job:
     start = time.monotonic()
-    arguments = [f"--zabkeeper={program}", f"--scenario={job.index}", str(job.page)]
+    script = Path(__file__).with_name("scenario.py")
     result = subprocess.run(
-        [*sandbox.UNSHARE, sys.executable, __file__, *arguments],
-        stdin=subprocess.DEVNULL,
+        [*sandbox.UNSHARE, sys.executable, "-B", script, CHECKOUT, program],
+        input=pickle.dumps(job.scenario),
         capture_output=True,
-        text=True,
         check=False,
     )
     job.seconds = time.monotonic() - start
     if result.returncode == 0:
         job.outcomes = [Outcome(value) for value in json.loads(result.stdout)]
     else:
-        job.error = result.stderr or f" the sandbox exited with {result.returncode}"
+        job.error = result.stderr.decode() or f" exit code {result.returncode}"
     return job
 
 
@@ -115,13 +101,11 @@ def report_other_tests(jobs: list[Job]) -> None:
 def main() -> int:
     options = parse_arguments()
     program = options.zabkeeper.resolve()
-    if options.scenario is not None:
-        return run_in_this_process(options.pages[0], options.scenario, program)
     failures = 0
     jobs: list[Job] = []
     for page in options.pages or [README, *sorted(CHECKOUT.glob("docs/**/*.md"))]:
         try:
-            jobs += [Job(page, i, s) for i, s in enumerate(read_scenarios(page))]
+            jobs += [Job(page, scenario) for scenario in read_scenarios(page)]
         except PageError as error:
             print(f"{os.path.relpath(page)}:{error}")
             failures += 1

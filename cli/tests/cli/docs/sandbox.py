@@ -148,5 +148,7 @@ def enter(checkout: Path, program: Path) -> None:
         LANG="C.UTF-8",
         PATH=f"{STAND_INS}:{HOME}/.cargo/bin:{system_path}",
         PYTHONDONTWRITEBYTECODE="1",
+        # Other tests may keep the machine busy.
+        ZABKEEPER_TIMEOUT="60s",
     )
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)

@@ -1,5 +1,9 @@
-"""Runs the blocks of one scenario. This needs the sandbox."""
+"""Runs the blocks of the scenario on stdin. run.py starts this script in new namespaces."""
 
+import json
+import pickle
+import re
+import sys
 from enum import Enum
 from pathlib import Path
 
@@ -7,6 +11,9 @@ import sandbox
 from checks import CheckError, check_command, without_comments
 from page import Block, Command, Markers, PageError, Scenario, output_matches
 from shell import Shell, ShellError
+
+# Any command may print these lines when the machine is busy.
+DELAY_NOTICE = re.compile(r"^zabkeeper: (no answer yet |waiting: ).*\n", re.MULTILINE)
 
 
 class Outcome(Enum):
@@ -31,9 +38,10 @@ def execute(shell: Shell, command: Command, interrupt_after: str | None = None) 
         result = shell.run(command.text, interrupt_after)
     except ShellError as error:
         raise PageError(command.line, f"$ {command.text}\n{error}") from error
+    output = DELAY_NOTICE.sub("", result.output)
     if result.exit_code != command.exit_code:
         problem = f"exited with {result.exit_code}, not {command.exit_code}"
-    elif command.output is None or output_matches(command.output, result.output):
+    elif command.output is None or output_matches(command.output, output):
         return
     else:
         problem = "\n".join(["should print:", *command.output, "but did not"])
@@ -85,3 +93,17 @@ def node_logs() -> str:
         f"--- {log.name}\n" + "".join(log.read_text().splitlines(keepends=True)[-5:])
         for log in sorted(Path("/run").glob("*.log"))
     )
+
+
+def main() -> None:
+    scenario = pickle.load(sys.stdin.buffer)
+    sandbox.enter(checkout=Path(sys.argv[1]), program=Path(sys.argv[2]))
+    try:
+        outcomes = run_scenario(scenario)
+    except PageError as error:
+        sys.exit(f"{error}\n{node_logs()}")
+    print(json.dumps([outcome.value for outcome in outcomes]))
+
+
+if __name__ == "__main__":
+    main()

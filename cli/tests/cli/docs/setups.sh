@@ -2,7 +2,7 @@
 
 # eventually COMMAND...: repeats the command until it succeeds. The runner ends the wait.
 eventually() {
-    until "$@" >/dev/null 2>&1; do sleep 0.05; done
+    until "$@" >/dev/null 2>&1; do sleep 0.1; done
 }
 
 # The machines 2 and 3 have network namespaces of their own, so that each node can listen on 0.0.0.0. All other
@@ -106,7 +106,7 @@ start_dev() {
     zabkeeper dev --data-dir /run/dev --output json "$@" &>/run/dev.log &
     until grep -qs '"ready"' /run/dev.log; do
         kill -0 $! || return
-        sleep 0.05
+        sleep 0.1
     done
     export ZABKEEPER_ENDPOINTS=127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233
 }

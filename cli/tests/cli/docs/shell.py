@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 COMMAND_TIMEOUT_SECONDS = 180
-POLL_INTERVAL_SECONDS = 0.02
+POLL_INTERVAL_SECONDS = 0.05
 SCRIPT = Path("/run/command")
 # Like a terminal at which nobody types, this pipe has neither data nor an end.
 IDLE_INPUT = Path("/run/idle-input")
