@@ -246,7 +246,7 @@ fn api_responses_match_the_openapi_spec() {
     let spec = get_json(&address, "/v1/openapi.json");
     let mut checked = 0;
     for (path, methods) in spec["paths"].as_object().unwrap() {
-        if path == "/v1/backup" {
+        if ["/v1/backup", "/v1/kv/{key}", "/v1/txn", "/v1/sessions"].contains(&path.as_str()) {
             continue;
         }
         let Some(schema) = methods.pointer("/get/responses/200/content/application~1json/schema")
@@ -265,6 +265,10 @@ fn api_responses_match_the_openapi_spec() {
         }
     }
     assert!(checked > 15);
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/openapi_keys.py");
+    let output =
+        dev.run(&["lock", "held", "--session", "1m", "--", "python3", "-B", script, &address]);
+    assert_eq!(output.stdout, "checked 6 operations\n", "{}", output.stderr);
     for (path, status) in [
         ("/nothing", 404),
         ("/v1/safe-to-stop", 400),
