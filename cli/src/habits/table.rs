@@ -79,7 +79,7 @@ pub(super) const HABITS: &[(&str, &str, Remedy)] = &[
     ("delete", "--prefix|--from-key|-R", Hint(
         "`zabkeeper delete app --recursive` deletes app itself and all keys below it, but not apple")),
     ("delete", EXTRA_ARGUMENT, Hint(
-        "delete takes one key; `zabkeeper delete app --recursive` also deletes all keys below it")),
+        "delete takes one key, and no range; for a version, run `zabkeeper delete app --version 3`")),
     (TOP_LEVEL, "deleteall|rmr", Hint("run `zabkeeper delete app --recursive`")),
     ("txn", "-i|--interactive", Hint("the steps come from stdin or a file: see `zabkeeper txn --help`")),
 
