@@ -69,6 +69,17 @@ fn every_pitfall_names_an_existing_test() {
 }
 
 #[test]
+fn every_guarantee_names_an_existing_test() {
+    let checked = check_references("docs/guarantees.md", &["."]);
+    assert!(checked > 25, "only {checked} references were found");
+    for row in read("docs/guarantees.md").lines().filter(|line| line.starts_with("| ")) {
+        let tests = row.rsplit(" | ").next().unwrap_or_default();
+        let is_heading = tests == "tested by |" || tests.contains("---");
+        assert!(is_heading || tests.contains(".rs"), "no test is named: {row}");
+    }
+}
+
+#[test]
 fn every_script_is_named_by_the_protocol_document() {
     let text = read("docs/internals/protocol.md");
     for entry in std::fs::read_dir(root().join("core/tests/testdata")).unwrap() {
