@@ -61,8 +61,9 @@ impl Options {
     }
 
     /// Sets the session timeout of locks, elections and registrations. If their process crashes or
-    /// cannot reach the ensemble, their keys are deleted after this time. A shorter timeout lets
-    /// another process take over sooner, but loses locks in shorter outages.
+    /// cannot reach the ensemble, their keys are deleted after this time, or later if a node fails,
+    /// too. A shorter timeout lets another process take over sooner, but loses locks in shorter
+    /// outages.
     ///
     /// Fails unless `timeout` is between a second and a day. The default is ten seconds, or the
     /// timeout of [`Options::session`] if that is set. This option does not give the client itself

@@ -6,6 +6,7 @@ use super::request::LockRequest;
 use crate::error::ClientError;
 use crate::timer::poll_within;
 use std::future::poll_fn;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::Revision;
@@ -49,16 +50,33 @@ impl AsyncLock {
     /// that needs the lock. Dropping the future does not affect the lock.
     pub async fn is_held(&mut self, duration: Duration) -> bool {
         let started_at = Instant::now();
-        while let Some(lease_expiry) = self.lease_expiry() {
-            let remaining = duration.saturating_sub(started_at.elapsed());
-            if remaining.is_zero() {
-                return true;
-            }
-            let lease = lease_expiry.saturating_duration_since(Instant::now());
-            let timeout = remaining.min(lease).min(LEASE_CHECK_INTERVAL);
-            poll_within(timeout, |cx| self.0.poll_lost(cx)).await;
+        loop {
+            match self.check_lease(duration.saturating_sub(started_at.elapsed())) {
+                Break(is_held) => return is_held,
+                Continue(timeout) => poll_within(timeout, |cx| self.0.poll_lost(cx)).await,
+            };
         }
-        false
+    }
+
+    /// Like [`AsyncLock::is_held`], but needs no timer, whose thread would outlive all clients.
+    pub(super) fn is_held_blocking(&self, duration: Duration) -> bool {
+        let started_at = Instant::now();
+        loop {
+            match self.check_lease(duration.saturating_sub(started_at.elapsed())) {
+                Break(is_held) => return is_held,
+                Continue(timeout) => self.0.wait_until_lost(timeout),
+            }
+        }
+    }
+
+    /// Returns the result of `is_held`, or the time until the next check.
+    fn check_lease(&self, remaining: Duration) -> ControlFlow<bool, Duration> {
+        let Some(lease_expiry) = self.lease_expiry() else { return Break(false) };
+        if remaining.is_zero() {
+            return Break(true);
+        }
+        let lease = lease_expiry.saturating_duration_since(Instant::now());
+        Continue(remaining.min(lease).min(LEASE_CHECK_INTERVAL))
     }
 
     /// Releases the lock, and waits until the ensemble has confirmed this. If the future is

@@ -57,7 +57,7 @@ pub enum BlockReason {
 
 impl HeldKey {
     /// See [`Lock::acquire_while`](super::Lock::acquire_while). Once `is_cancelled` returns true,
-    /// no further attempt begins.
+    /// no further attempt to create the key begins.
     pub(super) fn acquire(
         options: Options,
         path: &Path,
@@ -69,11 +69,12 @@ impl HeldKey {
         let mut watch_stream = watch_key(&options, path, None, cache)?;
         let mut client = start_session_client(&options, cache)?;
         while !is_cancelled() {
-            let blocked = match try_create(&mut client, path, &value) {
+            let blocked = match try_create(&mut client, path, &value, &is_cancelled) {
                 Ok(CreateResult::Created(token)) => {
                     return Self::start(client, &options, path, token, cache).map(Some);
                 }
                 Ok(CreateResult::Exists(holder)) => BlockReason::Held(holder),
+                Ok(CreateResult::Cancelled) => break,
                 Err(error) => BlockReason::Failed(error),
             };
             let max_wait = match &blocked {
@@ -273,17 +274,24 @@ impl Drop for HeldKey {
 enum CreateResult {
     Created(Revision),
     Exists(KeyValue),
+    Cancelled,
 }
 
 fn try_create(
     client: &mut SharedClient,
     path: &Path,
     value: &Payload,
+    is_cancelled: impl Fn() -> bool,
 ) -> Result<CreateResult, ClientError> {
     loop {
         let read = client.get(path, ReadLevel::Linearizable)?;
         if let Some(holder) = read.answer {
             return Ok(CreateResult::Exists(holder));
+        }
+        // The read can last as long as an outage. A key that is created after that would announce a
+        // leader or a service that has given up long ago.
+        if is_cancelled() {
+            return Ok(CreateResult::Cancelled);
         }
         match client.create_with_mode(path, value.clone(), CreateMode::Ephemeral) {
             Ok(written) => return Ok(CreateResult::Created(written.revision)),

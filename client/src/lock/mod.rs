@@ -154,7 +154,7 @@ impl Lock {
     pub fn is_held(&mut self, duration: Duration) -> bool {
         match &mut self.0 {
             Ownership::Single(key) => key.is_held(duration),
-            Ownership::Recreated(registration) => block_on(registration.0.is_held(duration)),
+            Ownership::Recreated(registration) => registration.0.is_held_blocking(duration),
         }
     }
 

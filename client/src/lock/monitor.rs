@@ -9,7 +9,7 @@ use crate::trace::Hook;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use zabkeeper_core::types::Revision;
 
 /// The registrations of this process. A program that notices the loss of its key may register again
@@ -30,7 +30,7 @@ pub(super) struct KeyMonitor {
     request: LockRequest,
     loss_policy: LossPolicy,
     state: Mutex<KeyState>,
-    stopped: Condvar,
+    state_changed: Condvar,
 }
 
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl KeyMonitor {
             is_loss_reported: false,
             waker: None,
         });
-        let monitor = Arc::new(Self { request, loss_policy, state, stopped: Condvar::new() });
+        let monitor = Arc::new(Self { request, loss_policy, state, state_changed: Condvar::new() });
         let guard = StopOnDrop(Arc::clone(&monitor));
         thread::Builder::new()
             .name("zabkeeper lock".to_owned())
@@ -104,6 +104,12 @@ impl KeyMonitor {
         Poll::Pending
     }
 
+    /// Blocks until the key is missing, but not longer than `timeout`.
+    pub(super) fn wait_until_lost(&self, timeout: Duration) {
+        let has_key = |state: &mut KeyState| state.client.is_some();
+        drop(self.state_changed.wait_timeout_while(self.state(), timeout, has_key));
+    }
+
     pub(super) fn token(&self) -> Revision {
         self.state().token
     }
@@ -121,7 +127,6 @@ impl KeyMonitor {
     pub(super) fn stop(&self) -> Option<SharedClient> {
         self.update(|state| {
             state.is_stopped = true;
-            self.stopped.notify_all();
             state.client.take()
         })
     }
@@ -130,13 +135,14 @@ impl KeyMonitor {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the state, and wakes the task that waits for it.
+    /// Changes the state, and wakes the task and the threads that wait for it.
     fn update<T>(&self, change: impl FnOnce(&mut KeyState) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state);
         let waker = state.waker.take();
         // Some executors run the task during `wake`, and the task locks the state.
         drop(state);
+        self.state_changed.notify_all();
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -149,7 +155,7 @@ impl KeyMonitor {
 
     fn pause_unless_stopped(&self) {
         let is_running = |state: &mut KeyState| !state.is_stopped;
-        drop(self.stopped.wait_timeout_while(self.state(), LEASE_CHECK_INTERVAL, is_running));
+        drop(self.state_changed.wait_timeout_while(self.state(), LEASE_CHECK_INTERVAL, is_running));
     }
 
     fn run(self: &Arc<Self>) {

@@ -118,6 +118,33 @@ fn a_future_that_is_dropped_while_it_creates_its_key_deletes_the_key() {
 }
 
 #[test]
+fn a_future_that_is_dropped_while_it_reads_its_key_does_not_create_the_key() {
+    let node = TestNode::start();
+    // The hook holds the read back until the future is dropped.
+    let gate = Arc::new(Mutex::new(()));
+    let closed_gate = gate.lock().unwrap();
+    let (sender, requests) = mpsc::channel();
+    let hook_gate = Arc::clone(&gate);
+    let hook = Hook::from_fn(move |event| match event {
+        TraceEvent::Started { op: Op::Write(_), .. } => {
+            let _ = sender.send(Traced::WriteStarted);
+        }
+        TraceEvent::Ended { .. } => {
+            let _ = sender.send(Traced::RequestEnded);
+            drop(hook_gate.lock());
+        }
+        _ => {}
+    });
+    let client = AsyncClient::open(long_session_options(&node).hook(hook)).unwrap();
+    let mut candidate = Box::pin(client.elect("leader", "gone"));
+    assert!(poll_once(candidate.as_mut()).is_pending());
+    assert_eq!(requests.recv_timeout(TEST_TIMEOUT), Ok(Traced::RequestEnded));
+    drop(candidate);
+    drop((closed_gate, client));
+    assert_eq!(wait_for_threads(&requests), 0);
+}
+
+#[test]
 fn dropped_guards_and_releases_delete_their_keys_and_end_their_threads() {
     let node = TestNode::start();
     let other = Client::open(node_options(&node)).unwrap();

@@ -4,6 +4,7 @@
 #![allow(clippy::duplicate_mod, reason = "each client gets its own copy of the suite")]
 
 mod cancellation;
+mod child_process;
 mod interface;
 #[path = "../../../../client/tests/support/node.rs"]
 mod node;

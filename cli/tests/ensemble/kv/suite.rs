@@ -20,6 +20,11 @@ fn start_node() -> (TestNode, Client) {
     (node, client)
 }
 
+fn connect(ensemble: &Ensemble, nodes: &[usize]) -> Client {
+    let endpoints: Vec<_> = nodes.iter().map(|node| ensemble.endpoint(*node)).collect();
+    Client::connect(&endpoints.join(",")).unwrap().with_timeout(TEST_TIMEOUT)
+}
+
 fn list_keys(client: &Client, key: &str) -> Vec<String> {
     let mut entries = client.list(key).unwrap();
     iter::from_fn(|| entries.next().wait()).map(|it| it.unwrap().key().to_owned()).collect()
@@ -67,15 +72,17 @@ fn each_refused_request_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn concurrent_updates_and_numbered_keys_lose_nothing() {
-    let (_node, client) = start_node();
+fn concurrent_updates_and_numbered_keys_at_different_nodes_lose_nothing() {
+    let ensemble = Ensemble::start("");
+    let clients = [0, 1, 2].map(|node| connect(&ensemble, &[node]));
     let increment = |before: Option<&Entry>| {
         let count = before.and_then(|entry| entry.text()?.parse::<u32>().ok());
         (count.unwrap_or(0) + 1).to_string()
     };
     thread::scope(|scope| {
-        for _ in 0..4 {
-            scope.spawn(|| {
+        // Two of the threads share a client.
+        for client in clients.iter().cycle().take(4) {
+            scope.spawn(move || {
                 for _ in 0..10 {
                     client.update("count", increment).wait().unwrap();
                     client.create_numbered("queue/job-", "").wait().unwrap();
@@ -83,9 +90,11 @@ fn concurrent_updates_and_numbered_keys_lose_nothing() {
             });
         }
     });
-    assert_eq!(client.get("count").wait().unwrap().unwrap().text(), Some("40"));
-    let jobs = list_keys(&client, "queue");
-    assert_eq!((jobs.len(), &*jobs[39]), (40, "queue/job-0000000039"));
+    for client in &clients {
+        assert_eq!(client.get("count").wait().unwrap().unwrap().text(), Some("40"));
+        let jobs = list_keys(client, "queue");
+        assert_eq!((jobs.len(), &*jobs[39]), (40, "queue/job-0000000039"));
+    }
 }
 
 fn next_event(watch: &mut Watch) -> Event {
@@ -298,4 +307,43 @@ fn a_watch_and_a_standby_outlast_an_outage_and_dropped_guards_do_not_wait_for_it
     let mut events = iter::repeat_with(|| next_event(&mut watch));
     assert!(events.any(|it| matches!(it, Event::Set(entry) if entry.text() == Some("back"))));
     assert_eq!(watch.failure(), None);
+}
+
+#[test]
+fn a_lock_a_registration_and_a_watch_survive_the_death_of_the_leader() {
+    let mut ensemble = Ensemble::start("");
+    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let endpoints = [leader, followers[0], followers[1]].map(|node| ensemble.endpoint(node));
+    let options = Options::from_endpoints(endpoints.into()).in_order().timeout(TEST_TIMEOUT);
+    let client = Client::open(options.session_timeout(TEST_TIMEOUT).unwrap()).unwrap();
+    let mut lock = client.lock("lock").wait().unwrap();
+    let mut registration = client.register("service", "").wait().unwrap();
+    let tokens = (lock.token(), registration.token());
+    let mut watch = client.watch("app").unwrap();
+    assert_eq!(next_event(&mut watch), Event::Complete);
+    client.set("app", "before").wait().unwrap();
+
+    ensemble.kill(leader);
+    ensemble.wait_for_leader(&followers);
+    let rival = connect(&ensemble, &followers);
+    rival.set("app", "after").wait().unwrap();
+    for value in ["before", "after"] {
+        let event = next_event(&mut watch);
+        assert!(matches!(&event, Event::Set(entry) if entry.text() == Some(value)), "{event:?}");
+    }
+    assert!(rival.try_lock("lock", Duration::ZERO).wait().unwrap().is_none());
+    assert!(lock.is_held(Duration::ZERO).wait() && registration.is_held(Duration::ZERO).wait());
+    assert_eq!((lock.token(), registration.token()), tokens);
+
+    // The guards also work at their new nodes.
+    let session = session_of(rival.shared(), "service").attachment.session.get().to_string();
+    run_admin_ok(&ensemble.endpoint(followers[1]), &["session", "kill", &session]);
+    wait_until("the key is created again", || registration.token() > tokens.1);
+    thread::scope(|scope| {
+        let successor = scope.spawn(|| rival.lock("lock").wait().unwrap());
+        lock.release().wait().unwrap();
+        assert!(successor.join().unwrap().token() > tokens.0);
+    });
+    registration.release().wait().unwrap();
 }
