@@ -43,7 +43,7 @@ mod tests {
     use super::*;
     use crate::cluster_status::reports::NodeReport;
     use std::sync::Arc;
-    use zabkeeper_core::types::{Incarnation, Micros, Txid};
+    use zabkeeper_core::types::{ClusterId, Epoch, Incarnation, Micros, Txid};
     use zabkeeper_core::zab::{FollowerStatus, Member, MemberKind, Membership};
 
     /// The quorum of five voters and the learner n6, if only n1 replies.
@@ -53,7 +53,9 @@ mod tests {
             member.kind = if id == 6 { MemberKind::Learner } else { MemberKind::Voter };
             (NodeId::new(id), member)
         };
-        let members = Arc::new(Membership::initial((1..=6).map(member).collect()));
+        let version = Txid::new(Epoch::new(1), 1).unwrap();
+        let members = (1..=6).map(member).collect();
+        let members = Arc::new(Membership::new(version, ClusterId::new(1), members));
         let follower = |&(id, ready): &(u32, bool)| FollowerStatus {
             node: NodeId::new(id),
             client_addr: String::new(),
