@@ -39,7 +39,7 @@ def parse_arguments() -> argparse.Namespace:
     add("pages", nargs="*", type=Path, help="default: README.md and all of docs/")
     program = os.environ.get("ZABKEEPER", CHECKOUT / "target/debug/zabkeeper")
     add("--zabkeeper", type=Path, default=program, help="default: %(default)s")
-    add("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)))
+    add("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
     add("--parse-only", action="store_true", help="check syntax and markers")
     add("--verbose", action="store_true", help="list what did not run as written")
     return parser.parse_args()
