@@ -10,8 +10,6 @@ spec:
   serviceName: zabkeeper-nodes
   # A node is ready only together with a majority, so no pod may wait for the previous one.
   podManagementPolicy: Parallel
-  # Longer than DNS caches keep the old address of a restarted pod.
-  minReadySeconds: 40
   selector:
     matchLabels:
       app.kubernetes.io/name: zabkeeper
@@ -80,6 +78,9 @@ spec:
             - {name: zookeeper, containerPort: 2181}
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
+            # The next pod may stop only when DNS caches have dropped the old address of this one. minReadySeconds
+            # would not do: evictions ignore it, and so do rollouts with Parallel in many releases of Kubernetes.
+            initialDelaySeconds: 40
             periodSeconds: 2
             timeoutSeconds: 5
           # /livez also passes while the node loads its data or waits to be added, so no startup probe is needed.
@@ -87,6 +88,8 @@ spec:
             httpGet: {path: /livez, port: admin}
             periodSeconds: 10
             timeoutSeconds: 5
+            # A blocked node cannot stop cleanly, so do not wait for the pod's grace period.
+            terminationGracePeriodSeconds: 10
           resources:
             # A CPU limit would pause the leader, and cause elections. A third of the memory is available for data.
             requests: {cpu: 500m, memory: 2Gi}

@@ -1,6 +1,6 @@
 """Does with contrib/kubernetes/ what Kubernetes would do, for the commands in the manual.
 
-Probes and restarts do not wait for their periods, and minReadySeconds is ignored.
+Probes and restarts do not wait for their delays and periods.
 """
 
 import http.client
