@@ -122,6 +122,8 @@ def wait_for_log(container: Container, text: str) -> None:
 def assert_halted(container: Container, code: int) -> None:
     wait_for_log(container, "not restarting")
     assert set(container.exit_codes) == {code}, container.exit_codes
+    lines = container.log.read_text().split("not restarting")[0].splitlines()
+    assert lines.count(lines[-1]) == 2, f"the cause is not repeated: {lines}"
 
 
 def first_start(machine: Machine) -> tuple[Cluster, Manual, Writer]:
