@@ -4,6 +4,9 @@ on:
     branches: [main]
   pull_request:
 
+permissions:
+  contents: read
+
 jobs:
   run:
     # Runs the same checks that developers run locally, one stage per machine.
