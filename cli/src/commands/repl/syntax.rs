@@ -23,7 +23,9 @@ impl ProgramSyntax {
             _ => return false,
         };
         let Some(first) = words.first() else { return false };
-        if habits::is_foreign_option(command.get_name(), first) {
+        // zkCli's paths are absolute. Without one, the word is a key, as in earlier releases.
+        let is_followed_by_path = words.get(1).is_some_and(|word| word.starts_with('/'));
+        if is_followed_by_path && habits::is_foreign_option(command.get_name(), first) {
             return true;
         }
         match words.get(operand_count..) {
