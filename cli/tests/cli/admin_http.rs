@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 /// More connections than the port serves at a time.
 const FLOOD_CONNECTIONS: usize = 100;
+/// The same for a port with `AdminKeyApi`.
+const KEY_API_FLOOD_CONNECTIONS: usize = 350;
 /// Less than any timeout after which the port would close a connection by itself.
 const PROMPT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const CHANGE_REQUEST_HEAD: &str =
@@ -92,7 +94,8 @@ fn new_connections_do_not_interrupt_a_backup() {
     let head = "GET /v1/backup HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     let mut backup = send_request(&address, head);
     assert_eq!(read_status_code(&backup), 200);
-    let _flood: Vec<_> = (0..FLOOD_CONNECTIONS).map(|_| send_request(&address, "")).collect();
+    let _flood: Vec<_> =
+        (0..KEY_API_FLOOD_CONNECTIONS).map(|_| send_request(&address, "")).collect();
     assert_prompt_response(&address, "/livez", 200);
     let mut rest = Vec::new();
     backup.read_to_end(&mut rest).unwrap();

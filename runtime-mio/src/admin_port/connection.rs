@@ -3,9 +3,9 @@
 use super::access::HttpClient;
 use super::handshake::starts_with_handshake;
 use super::response::{self, HttpResponse, StreamSlot};
-use super::routes;
 use super::socket::HttpSocket;
 use super::state::AdminPortState;
+use super::{keys, routes};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -21,6 +21,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
@@ -43,6 +44,7 @@ pub(super) struct EvictionProtection {
     client_addr: SocketAddr,
     is_serving_probe: Arc<AtomicBool>,
     is_event_stream: Arc<AtomicBool>,
+    has_key_slot: Arc<AtomicBool>,
     /// The client of the latest backup. All connections of the port share this value.
     backup_client: Arc<Mutex<Option<SocketAddr>>>,
 }
@@ -56,6 +58,7 @@ impl EvictionProtection {
             client_addr,
             is_serving_probe: Arc::default(),
             is_event_stream: Arc::default(),
+            has_key_slot: Arc::default(),
             backup_client,
         }
     }
@@ -69,6 +72,10 @@ impl EvictionProtection {
 
     pub(super) fn is_event_stream(&self) -> bool {
         self.is_event_stream.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_key_slot(&self) -> bool {
+        self.has_key_slot.load(Ordering::Relaxed)
     }
 
     fn protect_for_backup(&self) {
@@ -92,6 +99,7 @@ pub(super) async fn serve(
         protection,
         client,
         stream_slot: OnceLock::new(),
+        key_slot: Mutex::default(),
     };
     let Some(handshakes) = state.handshakes.get() else {
         return connection.serve_requests(socket).await;
@@ -118,6 +126,7 @@ struct HttpConnection<'a> {
     protection: EvictionProtection,
     client: HttpClient,
     stream_slot: OnceLock<StreamSlot>,
+    key_slot: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
 impl HttpConnection<'_> {
@@ -155,13 +164,21 @@ impl HttpConnection<'_> {
     }
 
     async fn respond(&self, request: Request<Incoming>) -> io::Result<HttpResponse> {
+        let is_for_keys = self.state.has_key_api && keys::is_key_path(request.uri().path());
+        if is_for_keys && !self.acquire_key_slot() {
+            return Ok(keys::refuse_as_busy(request).await);
+        }
         // Clients that send many requests at once take turns with the others. They are not
         // protected meanwhile, or they would be protected all the time.
         yield_now().await;
         let is_read = request.method().is_safe();
         let mut response = pin!(self.authorize_and_route(request));
         loop {
-            if let Ok(reply) = timeout(DISCONNECT_CHECK_INTERVAL, response.as_mut()).await {
+            if let Ok(mut reply) = timeout(DISCONNECT_CHECK_INTERVAL, response.as_mut()).await {
+                // Clients with keep-alive must take turns with those that have no slot.
+                if self.protection.has_key_slot() && self.state.key_slots.available_permits() == 0 {
+                    response::close_connection(&mut reply);
+                }
                 return Ok(reply);
             }
             // A change must not begin long after its client has given up.
@@ -171,13 +188,30 @@ impl HttpConnection<'_> {
         }
     }
 
+    /// Returns false if the connection has no slot, and none is free.
+    fn acquire_key_slot(&self) -> bool {
+        if !self.protection.has_key_slot() {
+            self.set_key_slot(Arc::clone(&self.state.key_slots).try_acquire_owned().ok());
+        }
+        self.protection.has_key_slot()
+    }
+
+    fn set_key_slot(&self, slot: Option<OwnedSemaphorePermit>) {
+        self.protection.has_key_slot.store(slot.is_some(), Ordering::Relaxed);
+        *self.key_slot.lock().unwrap_or_else(PoisonError::into_inner) = slot;
+    }
+
     async fn authorize_and_route(&self, request: Request<Incoming>) -> HttpResponse {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
-        // The check of credentials can wait for a leader, so it must not protect the connection.
+        // The check of credentials can wait for a leader, so it must not count as a probe.
         let permit = match routes::authorize(self.state, &self.client, &head).await {
             Ok(permit) => permit,
-            Err(error) => return response::json(Err(error)),
+            Err(error) => {
+                // Strangers must not keep the slots of users.
+                self.set_key_slot(None);
+                return response::json(Err(error));
+            }
         };
         let is_serving_probe = &self.protection.is_serving_probe;
         is_serving_probe.store(routes::PROBE_PATHS.contains(&path), Ordering::Relaxed);
@@ -189,6 +223,7 @@ impl HttpConnection<'_> {
         if let Some(slot) = reply.extensions().get::<StreamSlot>() {
             self.stream_slot.get_or_init(|| slot.clone());
             self.protection.is_event_stream.store(true, Ordering::Relaxed);
+            self.set_key_slot(None);
         }
         reply
     }

@@ -3,6 +3,9 @@
 //! The port never stops accepting. At the limit, a new connection replaces an old one, so that a
 //! health check gets its answer whatever the other connections do. Event streams have their own
 //! limit, so they neither count here nor are replaced.
+//!
+//! A connection with a key slot is not replaced either, not even between requests, because its
+//! client could not know whether a write was executed. Each slot raises the limit by one.
 
 use super::connection::{self, EvictionProtection};
 use super::state::AdminPortState;
@@ -13,7 +16,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-pub(super) const MAX_CONNECTIONS: usize = 64;
+/// The connections that are left when all key slots are taken.
+pub(super) const BASE_CONNECTIONS: usize = 64;
 /// Time in which a new connection can send its request without being replaced. Without it, clients
 /// that reconnect in a loop would replace each connection before its request has arrived.
 const MIN_EVICTION_AGE: Duration = Duration::from_millis(100);
@@ -36,15 +40,16 @@ struct EvictionCandidate {
     is_protected: bool,
 }
 
-pub(super) async fn serve(listener: TcpListener, state: Arc<AdminPortState>) {
+pub(super) async fn serve(listener: TcpListener, state: Arc<AdminPortState>, limit: usize) {
     let mut connections = Vec::new();
+    let mut paused_at = Instant::now();
     let backup_client = Arc::default();
     loop {
         let Ok((stream, from)) = listener.accept().await else {
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        free_connection_slot(&mut connections).await;
+        free_connection_slot(&mut connections, limit, &mut paused_at).await;
         let protection = EvictionProtection::new(from, Arc::clone(&backup_client));
         let task = tokio::spawn(connection::serve(stream, protection.clone(), Arc::clone(&state)));
         let source = from.ip();
@@ -53,16 +58,26 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<AdminPortState>) {
     }
 }
 
-async fn free_connection_slot(connections: &mut Vec<OpenConnection>) {
+/// Ages are measured at the start of the listener's last pause, in which the connections could read.
+/// Otherwise, a stall of this thread would cost connections whose requests have already arrived.
+async fn free_connection_slot(
+    connections: &mut Vec<OpenConnection>,
+    limit: usize,
+    paused_at: &mut Instant,
+) {
     loop {
         // A dropped `JoinHandle` leaves its task running.
         connections.retain(|it| !it.task.is_finished() && !it.protection.is_event_stream());
-        if connections.len() < MAX_CONNECTIONS {
+        if connections.len() < limit {
             return;
         }
-        let candidates = connections.iter().map(|connection| EvictionCandidate {
+        // Connections with a key slot must not count towards a majority, which could then have
+        // nothing to replace.
+        connections.sort_by_key(|it| it.protection.has_key_slot());
+        let without_slot = connections.iter().take_while(|it| !it.protection.has_key_slot());
+        let candidates = without_slot.map(|connection| EvictionCandidate {
             source: connection.source,
-            age: connection.accepted_at.elapsed(),
+            age: paused_at.saturating_duration_since(connection.accepted_at),
             is_protected: connection.protection.is_protected(),
         });
         match choose_eviction(&candidates.collect::<Vec<_>>()) {
@@ -72,7 +87,10 @@ async fn free_connection_slot(connections: &mut Vec<OpenConnection>) {
                 // The descriptor is closed only when the task has ended.
                 let _ = task.await;
             }
-            None => sleep(EVICTION_RETRY_DELAY).await,
+            None => {
+                *paused_at = Instant::now();
+                sleep(EVICTION_RETRY_DELAY).await;
+            }
         }
     }
 }

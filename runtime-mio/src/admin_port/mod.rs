@@ -40,7 +40,7 @@ mod state;
 mod streams;
 
 use crate::config::{AdminConfig, TlsConfig};
-use crate::server::Handle;
+use crate::server::{Handle, max_key_connections};
 use access::AccessControl;
 use api::MAX_WAITING_REQUESTS;
 use budget::KeyBudget;
@@ -56,15 +56,15 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use streams::StreamLimits;
 use tokio::runtime;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 /// If the backlog is full, a health check loses seconds until its machine tries to connect again.
 /// The port accepts this number of connections in less than two seconds.
 const ACCEPT_BACKLOG: i32 = 1024;
-/// Health checks must never wait for a thread. So there is one for each waiting request, for a
-/// backup on each connection, for the observation of the node, for each [`SharedLookup`], and
-/// for the [`KeyBudget`]. Threads are started only when they are needed.
-const MAX_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + listener::MAX_CONNECTIONS + 6;
+/// Health checks must never wait for a thread. So there is one for each waiting request, for the
+/// observation of the node, for each [`SharedLookup`], and for the [`KeyBudget`], in addition to
+/// one for a backup on each connection. Threads are started only when they are needed.
+const SHARED_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + 6;
 
 /// A running admin port. Dropping it closes the port.
 #[derive(Debug)]
@@ -86,6 +86,8 @@ impl AdminPort {
         SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
         let addr = listener.local_addr()?;
         let handshakes = tls.clone().map(HandshakeThread::start).transpose()?;
+        let key_slots = if config.has_key_api { max_key_connections() } else { 0 };
+        let max_connections = listener::BASE_CONNECTIONS + key_slots;
         let state = Arc::new(AdminPortState {
             node: NodeMonitor::default(),
             history: RateHistory::default(),
@@ -94,13 +96,14 @@ impl AdminPort {
             cluster_status: SharedLookup::default(),
             leader_members: SharedLookup::default(),
             has_key_api: config.has_key_api,
+            key_slots: Arc::new(Semaphore::new(key_slots)),
             key_budget: KeyBudget::default(),
             streams: StreamLimits::default(),
         });
         let runtime = runtime::Builder::new_current_thread()
             .enable_io()
             .enable_time()
-            .max_blocking_threads(MAX_BLOCKING_THREADS)
+            .max_blocking_threads(SHARED_BLOCKING_THREADS + max_connections)
             .build()?;
         let listener = {
             let _runtime_guard = runtime.enter();
@@ -112,7 +115,7 @@ impl AdminPort {
             let sampled = Arc::clone(&thread_state);
             runtime
                 .spawn(async move { history::run_sampler(&sampled.node, &sampled.history).await });
-            runtime.spawn(listener::serve(listener, thread_state));
+            runtime.spawn(listener::serve(listener, thread_state, max_connections));
             // Wait until the `AdminPort` is dropped. That drops the channel's sender, so `stopped`
             // returns an error.
             let _ = runtime.block_on(stopped);

@@ -93,6 +93,11 @@ fn set_header(response: &mut HttpResponse, name: HeaderName, value: &'static str
     response.headers_mut().insert(name, HeaderValue::from_static(value));
 }
 
+/// Makes this the last response on its connection.
+pub(super) fn close_connection(response: &mut HttpResponse) {
+    set_header(response, CONNECTION, "close");
+}
+
 pub(super) fn plain_text(status: StatusCode, body: String) -> HttpResponse {
     with_full_body(status, "text/plain; charset=utf-8", body)
 }
@@ -105,7 +110,7 @@ pub(super) fn file_stream(body: Channel<Bytes, io::Error>) -> HttpResponse {
 /// A response with server-sent events. It is the last response on its connection.
 pub(super) fn event_stream(body: BoxBody<Bytes, io::Error>, slot: StreamSlot) -> HttpResponse {
     let mut response = with_body(StatusCode::OK, "text/event-stream", body);
-    set_header(&mut response, CONNECTION, "close");
+    close_connection(&mut response);
     // Otherwise, nginx delays the events until its buffer is full.
     set_header(&mut response, HeaderName::from_static("x-accel-buffering"), "no");
     response.extensions_mut().insert(slot);

@@ -9,6 +9,7 @@ use super::node::NodeMonitor;
 use super::streams::StreamLimits;
 use crate::cluster_status::ClusterStatus;
 use std::sync::{Arc, OnceLock};
+use tokio::sync::Semaphore;
 use zabkeeper_core::zab::Membership;
 
 /// The data that all requests share.
@@ -22,6 +23,8 @@ pub(super) struct AdminPortState {
     pub cluster_status: SharedLookup<ClusterStatus>,
     pub leader_members: SharedLookup<Arc<Membership>>,
     pub has_key_api: bool,
+    /// One for each connection that sends requests for keys.
+    pub key_slots: Arc<Semaphore>,
     pub key_budget: KeyBudget,
     pub streams: StreamLimits,
 }

@@ -49,6 +49,7 @@ pub use monitoring::disk_space::DiskSpace;
 pub use monitoring::observation::{LogLine, Observation};
 #[doc(hidden)]
 pub use resources::default_tree_bytes;
+pub(crate) use resources::max_key_connections;
 pub use sockets::Sockets;
 pub(crate) use start::load_state;
 pub use start_error::StartError;

@@ -22,6 +22,7 @@ const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
 /// Limits for the number of clients that may wait for a TLS handshake.
 const MAX_WAITING_HANDSHAKES: usize = 8192;
 const MIN_WAITING_HANDSHAKES: usize = 16;
+const MAX_KEY_CONNECTIONS: usize = 256;
 
 /// Adapts the configuration to the descriptors, memory and disk space available to this process.
 pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
@@ -105,10 +106,20 @@ pub(super) fn fit_clients_to_key_api(config: &mut ServerConfig) {
 }
 
 fn max_clients_with_key_api(fd_limit: Option<usize>) -> usize {
-    /// Two for each of the admin port's 64 connections and 256 event streams.
-    const KEY_API_FDS: usize = 640;
-    let available = max_clients(usize::MAX, fd_limit);
-    available.saturating_sub(KEY_API_FDS).max(available / 3).max(1)
+    /// Two for each of the admin port's 256 event streams.
+    const STREAM_FDS: usize = 512;
+    let available = max_clients(usize::MAX, fd_limit).saturating_sub(2 * key_connections(fd_limit));
+    available.saturating_sub(STREAM_FDS).max(available / 3).max(1)
+}
+
+/// The number of connections to the admin port that may send requests for keys.
+pub(crate) fn max_key_connections() -> usize {
+    key_connections(raise_fd_limit())
+}
+
+/// If descriptors are scarce, these connections get a quarter of them, at two each.
+fn key_connections(fd_limit: Option<usize>) -> usize {
+    (max_clients(usize::MAX, fd_limit) / 8).clamp(1, MAX_KEY_CONNECTIONS)
 }
 
 /// Adapts the memory for the watches of ZooKeeper's clients to the memory of this process.
@@ -214,7 +225,7 @@ mod tests {
     fn clients_over_http_leave_reserved_descriptors() {
         for fd_limit in [1024, 1300, 4096, 65_536] {
             let clients = max_clients_with_key_api(Some(fd_limit));
-            let used = clients + 2 * clients.min(64 + 256);
+            let used = clients + 2 * key_connections(Some(fd_limit)) + 2 * clients.min(256);
             assert!((fd_limit - 2..=fd_limit).contains(&(used + RESERVED_FDS)), "{fd_limit}");
         }
     }

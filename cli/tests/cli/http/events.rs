@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 const MAX_STREAMS: usize = 256;
 /// More connections than the port serves at a time.
-const FLOOD_CONNECTIONS: usize = 100;
+const FLOOD_CONNECTIONS: usize = 350;
 /// Less than any timeout after which the port would close a connection by itself.
 const PROMPT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 

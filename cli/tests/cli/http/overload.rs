@@ -4,6 +4,8 @@ use super::support::Http;
 use crate::cli_support::wait_until;
 use crate::security::https::AdminNode;
 use serde_json::json;
+use std::net::TcpStream;
+use std::thread;
 use zabkeeper_client::kv;
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 
@@ -27,6 +29,51 @@ fn limits_of_the_node_apply() {
     assert!(http.get("/v1/kv/a").expect_error(503, "busy").contains("Limits.Clients"));
     drop(clients);
     wait_until("a slot is free", || http.get("/v1/kv/a").status == 200);
+}
+
+#[test]
+fn concurrent_writers_all_get_a_status() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = AdminNode::configure(&dir, json!({"Peer": [], "AdminKeyApi": true})).start();
+    let http = Http::new(&node.admin_addr);
+    let write = |writer: usize| {
+        let target = format!("/v1/kv/{writer}");
+        let mut connection = http.send("PUT", &target, b"").unwrap();
+        connection.read_reply().unwrap().expect(201);
+        for _ in 0..4 {
+            if writer.is_multiple_of(2) {
+                let head = format!("PUT {target} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+                connection.send_more(head.as_bytes()).unwrap();
+            } else {
+                connection = http.with("Connection", "close").send("PUT", &target, b"").unwrap();
+            }
+            connection.read_reply().unwrap().expect(200);
+        }
+    };
+    thread::scope(|scope| (0..150).for_each(|writer| drop(scope.spawn(move || write(writer)))));
+}
+
+#[test]
+fn requests_beyond_the_key_slots_are_refused_and_none_is_evicted() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = AdminNode::configure(&dir, json!({"Peer": [], "AdminKeyApi": true})).start();
+    let http = Http::new(&node.admin_addr);
+    let uploader = http.with("Content-Length", "1").with("Expect", "100-continue");
+    let mut uploads: Vec<_> =
+        (0..256).map(|_| uploader.send_raw("PUT", "/v1/kv/a", b"").unwrap()).collect();
+    uploads.iter_mut().for_each(|upload| drop(upload.read_head().unwrap().expect(100)));
+    let refusal = http.put("/v1/kv/refused", vec![0; MAX_VALUE_BYTES]);
+    assert_eq!(refusal.header("connection"), Some("close"));
+    refusal.expect_error(503, "busy");
+
+    let _flood: Vec<_> = (0..100).map(|_| TcpStream::connect(&node.admin_addr).unwrap()).collect();
+    http.get("/livez").expect(200);
+    uploads.iter_mut().for_each(|upload| upload.send_more(b"x").unwrap());
+    let replies: Vec<_> = uploads.iter_mut().map(|upload| upload.read_reply().unwrap()).collect();
+    assert!(replies.iter().all(|reply| matches!(reply.status, 200 | 201)));
+    // The uploads are still open at this end, so the node itself must have freed a slot.
+    assert!(replies.iter().any(|reply| reply.header("connection") == Some("close")));
+    wait_until("a slot is free", || http.get("/v1/kv/refused").status == 404);
 }
 
 #[test]

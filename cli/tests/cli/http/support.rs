@@ -112,6 +112,11 @@ impl PendingReply {
 
     /// Reads a response that declares its length.
     pub(crate) fn finish(mut self) -> io::Result<HttpReply> {
+        self.read_reply()
+    }
+
+    /// Like [`Self::finish`], but keeps the connection open.
+    pub(crate) fn read_reply(&mut self) -> io::Result<HttpReply> {
         let mut reply = self.read_head()?;
         if !self.is_head && reply.status != 304 {
             reply.body = vec![0; reply.header("content-length").unwrap().parse().unwrap()];

@@ -92,7 +92,7 @@ async fn read_up_to(
     Ok(true)
 }
 
-async fn discard(mut body: Incoming) {
+pub(super) async fn discard(mut body: Incoming) {
     if body.size_hint().lower() > MAX_DISCARDED_BYTES as u64 {
         return;
     }

@@ -16,4 +16,4 @@ mod target;
 mod txn;
 mod write;
 
-pub(super) use routes::{is_key_path, route_request};
+pub(super) use routes::{is_key_path, refuse_as_busy, route_request};

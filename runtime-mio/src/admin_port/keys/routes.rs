@@ -2,14 +2,14 @@
 
 use super::request::KeyRequest;
 use super::target::{KeyText, Params};
-use super::{events, read, sessions, txn, write};
+use super::{body, errors, events, read, sessions, txn, write};
 use crate::admin_port::access::Permit;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use crate::admin_port::state::AdminPortState;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
+use hyper::header::{CONTENT_SECURITY_POLICY, EXPECT, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::{Method, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use std::sync::Arc;
 
 const KEYS_PATH: &str = "/v1/kv";
@@ -36,7 +36,23 @@ pub(in crate::admin_port) async fn route_request(
     head: &Parts,
     body: Incoming,
 ) -> HttpResponse {
-    let result = route(state, permit, head, body).await;
+    finish_response(route(state, permit, head, body).await)
+}
+
+/// Answers a request for which no key slot is free. Its connection is closed, because the listener
+/// could otherwise replace it just when the client sends the next request.
+pub(in crate::admin_port) async fn refuse_as_busy(request: Request<Incoming>) -> HttpResponse {
+    // Reading would invite a client with this header to send the body.
+    if !request.headers().contains_key(EXPECT) {
+        body::discard(request.into_body()).await;
+    }
+    let text = "too many connections are sending requests for keys; try again, or try another node";
+    let mut response = finish_response(Err(errors::unavailable(text).with_code("busy")));
+    response::close_connection(&mut response);
+    response
+}
+
+fn finish_response(result: Result<HttpResponse, HttpError>) -> HttpResponse {
     let mut response = result.unwrap_or_else(|error| response::json(Err(error)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(SECURITY_POLICY));
