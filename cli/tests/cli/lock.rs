@@ -16,17 +16,20 @@ fn start_command(dev: &DevEnsemble, args: &[&str]) -> TestProcess {
 #[test]
 fn a_lock_is_held_by_one_command_at_a_time_with_rising_tokens() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let script = "echo $ZABKEEPER_KEY $ZABKEEPER_TOKEN; sleep 0.2";
-    let mut processes: Vec<_> = (0..4)
-        .map(|_| start_command(&dev, &["lock", "jobs/a", "--", "sh", "-c", script]))
-        .collect();
-    let mut tokens: Vec<u64> = Vec::new();
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let script =
+        r#"note() { echo $ZABKEEPER_KEY $ZABKEEPER_TOKEN >>"$0"; }; note; sleep 0.2; note"#;
+    let args = ["lock", "jobs/a", "--", "sh", "-c", script, log.path().to_str().unwrap()];
+    let mut processes: Vec<_> = (0..4).map(|_| start_command(&dev, &args)).collect();
     for process in &mut processes {
-        let line = process.wait_for_line(|_| true);
-        tokens.push(line.strip_prefix("/jobs/a ").expect("the key").parse().expect("a number"));
         assert_eq!(process.wait_for_exit(), Some(0));
     }
-    tokens.sort_unstable();
+    let mut tokens: Vec<u64> = Vec::new();
+    for line in std::fs::read_to_string(log.path()).unwrap().lines() {
+        tokens.push(line.strip_prefix("/jobs/a ").expect("the key").parse().expect("a number"));
+    }
+    // Each command logs its start and its end, so overlapping commands would break the order.
+    assert!(tokens.len() == 8 && tokens.is_sorted(), "{tokens:?}");
     tokens.dedup();
     assert_eq!(tokens.len(), 4, "{tokens:?}");
     assert_eq!(dev.run(&["get", "jobs/a"]).exit_code, 1, "nobody holds it any more");
