@@ -100,6 +100,7 @@ pub(super) async fn serve(
         client,
         stream_slot: OnceLock::new(),
         key_slot: Mutex::default(),
+        has_had_request: AtomicBool::new(false),
     };
     let Some(handshakes) = state.handshakes.get() else {
         return connection.serve_requests(socket).await;
@@ -127,6 +128,7 @@ struct HttpConnection<'a> {
     client: HttpClient,
     stream_slot: OnceLock<StreamSlot>,
     key_slot: Mutex<Option<OwnedSemaphorePermit>>,
+    has_had_request: AtomicBool,
 }
 
 impl HttpConnection<'_> {
@@ -169,8 +171,11 @@ impl HttpConnection<'_> {
             return Ok(keys::refuse_as_busy(request).await);
         }
         // Clients that send many requests at once take turns with the others. They are not
-        // protected meanwhile, or they would be protected all the time.
-        yield_now().await;
+        // protected meanwhile, or they would be protected all the time. The first request does not
+        // wait, because under load a probe could be replaced before its turn.
+        if self.has_had_request.swap(true, Ordering::Relaxed) {
+            yield_now().await;
+        }
         let is_read = request.method().is_safe();
         let mut response = pin!(self.authorize_and_route(request));
         loop {
