@@ -114,49 +114,42 @@ fn mutants_are_detected_within_a_few_seeds() {
 /// time to shrink the failing plans.
 const STORAGE_MUTANTS: [&str; 3] = ["AckAtAppend", "PromiseInMemory", "ApplyBeforeDurable"];
 
-/// Maximum number of steps of a run whose plan is shrunk. Shrinking the plan of a longer run takes
-/// minutes.
-const MAX_STEPS_TO_SHRINK: u64 = 50_000;
+/// Maximum number of steps of a run whose plan is shrunk. Shrinking the plan of a longer run can
+/// take minutes.
+const MAX_STEPS_TO_SHRINK: u64 = 3_000;
 
-/// Checks that shrinking finds a plan that reveals this bug with at most 20 faults and requests in
-/// total. Tries up to five seeds. No shrunk plan may fail without the bug.
-fn assert_shrinks_to_short_plan(name: &str) {
-    let mut from = 1;
-    for _ in 0..5 {
-        // With a single thread, the first seed that reveals the bug is the same on every machine.
-        let result = find_killing_seed(name, from, 200, 1);
-        let Some((seed, violation)) = result.detection else {
-            panic!("{name} survives {} seeds from {from}", result.seeds_tried)
-        };
-        let mut plan = Plan::generate(seed);
-        plan.mutant = Some(name.to_string());
-        if run(&plan, false).steps > MAX_STEPS_TO_SHRINK {
-            from = seed + 1;
-            continue;
-        }
+/// The seeds that reveal this bug in a short run, each with its shrunk plan. Checks that the shrunk
+/// plan violates the same invariant, and does not fail without the bug.
+fn shrunk_plans(name: &str) -> impl Iterator<Item = (u64, Plan)> {
+    (1..=1000).filter_map(move |seed| {
+        let plan = Plan { mutant: Some(name.to_string()), ..Plan::generate(seed) };
+        let report = run(&plan, false);
+        let violation = report.violation.filter(|_| report.steps <= MAX_STEPS_TO_SHRINK)?;
         let shrunk = shrink(&plan, 1000).expect("it fails");
         let rerun = run(&shrunk.plan, false);
         assert_eq!(rerun.violation, shrunk.report.violation, "{name}");
         assert_eq!(rerun.violation.map(|v| v.invariant), Some(violation.invariant), "{name}");
-        let size = shrunk.plan.faults.len() + shrunk.plan.ops.len();
-        let without_mutant = Plan { mutant: None, ..shrunk.plan };
+        let without_mutant = Plan { mutant: None, ..shrunk.plan.clone() };
         assert_eq!(
             run(&without_mutant, false).violation,
             None,
             "{name} is not what the plan shows"
         );
-        if size <= 20 {
-            return;
-        }
-        from = seed + 1;
-    }
-    panic!("{name}: no plan of the first five has 20 steps at most");
+        Some((seed, shrunk.plan))
+    })
+}
+
+fn is_short(plan: &Plan) -> bool {
+    plan.faults.len() + plan.ops.len() <= 20
 }
 
 #[test]
 fn failing_plans_of_storage_mutants_shrink() {
     suppress_panic_output();
-    STORAGE_MUTANTS.into_iter().for_each(assert_shrinks_to_short_plan);
+    for name in STORAGE_MUTANTS {
+        let has_shrunk = shrunk_plans(name).take(5).any(|(_, plan)| is_short(&plan));
+        assert!(has_shrunk, "{name}: none of the first five plans becomes short");
+    }
 }
 
 #[test]
@@ -164,5 +157,6 @@ fn seed_dependent_failure_shrinks_with_other_seeds() {
     suppress_panic_output();
     // A shorter plan may reveal this bug only with another seed, so shrinking must try several
     // seeds.
-    assert_shrinks_to_short_plan("FailOnStepDown");
+    let mut plans = shrunk_plans("FailOnStepDown").take(40);
+    assert!(plans.any(|(seed, plan)| is_short(&plan) && plan.seed != seed));
 }

@@ -193,8 +193,9 @@ mod tests {
         let description: Value = serde_json::from_str(OPENAPI_JSON).unwrap();
         check_schemas(&description);
         assert_eq!(description["components"]["securitySchemes"]["token"]["scheme"], "bearer");
-        for operations in description["paths"].as_object().unwrap().values() {
-            for operation in operations.as_object().unwrap().values() {
+        for path in description["paths"].as_object().unwrap().values() {
+            // A path's other fields, its description and parameters, are not objects.
+            for operation in path.as_object().unwrap().values().filter(|it| it.is_object()) {
                 assert!(operation["operationId"].is_string(), "{operation}");
                 let needs_token = operation["responses"]["401"].is_object();
                 assert_eq!(operation["security"].is_array(), needs_token, "{operation}");
