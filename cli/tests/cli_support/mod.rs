@@ -162,6 +162,18 @@ fn spawn_line_reader(stream: impl Read + Send + 'static) -> Receiver<String> {
 pub(crate) fn send_signal(pid: u32, name: &str) {
     let kill = Command::new("kill").args(["-s", name, &pid.to_string()]).status();
     assert!(kill.expect("kill runs").success(), "cannot signal {pid}");
+    if name == "STOP" {
+        // On a busy machine, some threads still run for a while after `kill` has returned.
+        wait_until("all threads of the process are stopped", || are_all_threads_stopped(pid));
+    }
+}
+
+fn are_all_threads_stopped(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process exists");
+    threads.flatten().all(|thread| {
+        let status = std::fs::read_to_string(thread.path().join("status"));
+        status.is_ok_and(|status| status.contains("State:\tT"))
+    })
 }
 
 /// True if the process exists and is not a zombie.

@@ -61,14 +61,6 @@ impl TestMachine {
     pub(crate) fn copy_data_to(&self, other: &Self) {
         let process = self.process.as_ref().unwrap();
         process.signal("STOP");
-        let is_stopped = |thread: fs::DirEntry| {
-            let status = fs::read_to_string(thread.path().join("status"));
-            status.is_ok_and(|status| status.contains("State:\tT"))
-        };
-        let threads = format!("/proc/{}/task", process.child.id());
-        wait_until("all threads of the node are stopped", || {
-            fs::read_dir(&threads).unwrap().flatten().all(is_stopped)
-        });
         let copied =
             Command::new("cp").arg("-r").args([self.data_dir(), other.data_dir()]).status();
         process.signal("CONT");
