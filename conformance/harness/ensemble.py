@@ -22,6 +22,7 @@ from harness.ports import HOST
 SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 MIN_SESSION_MILLIS = 1_000
 MAX_SESSION_MILLIS = 60_000
+LOG_EXCERPT_CHARS = 2000
 START_TIMEOUT_SECONDS = 120
 STOP_TIMEOUT_SECONDS = 30
 PORT_NAMES = ("zookeeper", "message", "election", "request", "tls")
@@ -122,7 +123,11 @@ class Ensemble(ABC):
         for node, process in list(self.processes.items()):
             while not wire.has_started(self.address(node)):
                 if process.poll() is not None:
-                    raise SetupError(f"node {node} exited with {process.returncode}")
+                    log = self.node_directory(node) / "server.log"
+                    ending = log.read_text(errors="replace")[-LOG_EXCERPT_CHARS:]
+                    raise SetupError(
+                        f"node {node} exited with {process.returncode}; {log}:\n{ending}"
+                    )
                 if time.monotonic() > deadline:
                     raise SetupError(f"node {node} does not serve clients")
                 time.sleep(0.1)

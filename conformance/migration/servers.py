@@ -121,6 +121,10 @@ class Reference(ZooKeeper):
             if disk.is_fuzzy(snapshot) is False:
                 break
             snapshot.unlink()
+        # It also exits if the crash has left a new log without its header.
+        for log in disk.newest_first(directory, "log"):
+            if log.stat().st_size < disk.FILE_HEADER_BYTES:
+                log.unlink()
         append_settings(
             directory,
             {"tickTime": ENDLESS_TICK_MILLIS, "preAllocSize": LOG_PREALLOCATION_KIB},
