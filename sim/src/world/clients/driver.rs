@@ -277,6 +277,13 @@ impl World {
         Ok(())
     }
 
+    /// The node to which `conn` is still connecting. A restarted client numbers its connections
+    /// anew, so a delayed event of its predecessor can name a connection that is already open.
+    fn connecting_node(&self, client: u32, conn: ConnId) -> Option<NodeId> {
+        let link = self.clients.by_client.get(&client)?.conns.get(&conn)?;
+        link.net_conn.is_none().then_some(link.node)
+    }
+
     /// Handles a client's attempt to connect to a node. If the link is cut, the client gets no
     /// reply.
     pub(crate) fn on_client_connect(
@@ -285,12 +292,8 @@ impl World {
         conn: ConnId,
         refused: bool,
     ) -> CheckResult {
-        let process = self.clients.by_client.get(&client);
-        let Some(link) = process.and_then(|process| process.conns.get(&conn)) else {
-            return Ok(());
-        };
+        let Some(node) = self.connecting_node(client, conn) else { return Ok(()) };
         let machine = machine_of(client);
-        let node = link.node;
         if self.net.is_stream_cut(machine, node) || self.net.is_stream_cut(node, machine) {
             return Ok(());
         }
@@ -313,11 +316,13 @@ impl World {
 
     /// Handles a failed connection attempt.
     pub(crate) fn on_client_connect_failed(&mut self, client: u32, conn: ConnId) -> CheckResult {
-        let process = self.clients.by_client.get_mut(&client);
-        match process.and_then(|process| process.conns.remove(&conn)) {
-            Some(_) => self.drive_client(client, Event::ConnectFailed(conn)),
-            None => Ok(()),
+        if self.connecting_node(client, conn).is_none() {
+            return Ok(());
         }
+        if let Some(process) = self.clients.by_client.get_mut(&client) {
+            process.conns.remove(&conn);
+        }
+        self.drive_client(client, Event::ConnectFailed(conn))
     }
 
     /// Handles a packet that reaches a client.
