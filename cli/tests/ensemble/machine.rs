@@ -1,7 +1,7 @@
 //! Support for tests of membership changes: nodes that join, operator commands, and a writing
 //! client.
 
-use crate::cli_support::{RunOutput, TestProcess, run, wait_until, zabkeeper_command};
+use crate::cli_support::{RunOutput, TestProcess, run, zabkeeper_command};
 use crate::ensemble_support::key;
 use serde_json::Value;
 use std::fs::{self, File};
