@@ -277,8 +277,8 @@ impl World {
         Ok(())
     }
 
-    /// The node to which `conn` is still connecting. A restarted client numbers its connections
-    /// anew, so a delayed event of its predecessor can name a connection that is already open.
+    /// The node to which `conn` is still connecting. A restarted client reuses connection ids,
+    /// so a delayed event of its predecessor can name a connection that is already open.
     fn connecting_node(&self, client: u32, conn: ConnId) -> Option<NodeId> {
         let link = self.clients.by_client.get(&client)?.conns.get(&conn)?;
         link.net_conn.is_none().then_some(link.node)
