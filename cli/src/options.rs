@@ -182,7 +182,7 @@ impl ConnectOptions {
     }
 }
 
-/// A user who has set etcdctl's variable does not expect a command to reach the default endpoints.
+/// `ETCDCTL_ENDPOINTS` is ignored, so the command goes to the default endpoints instead.
 fn warn_about_etcd_endpoints() {
     static WARN_ONCE: Once = Once::new();
     if std::env::var_os("ETCDCTL_ENDPOINTS").is_some() {

@@ -13,14 +13,16 @@ use clap::error::ErrorKind;
 use clap::{Arg, Args, Command, Error};
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use table::{ANY_COMMAND, EXTRA_ARGUMENT, HABITS, MISSING_PROGRAM, Remedy, TOP_LEVEL};
+use table::{
+    ANY_COMMAND, EXTRA_ARGUMENT, FOREIGN_COMMANDS, HabitAction, MISSING_PROGRAM, TOP_LEVEL,
+};
 
 /// Rewrites a command line, including the program's name, in the syntax of `program`. Connection
 /// options move behind the command. Returns an error with a hint for a habit that has no exact
 /// equivalent. Other mistakes remain, so that clap reports them.
 pub(crate) fn translate(program: &Command, words: Vec<OsString>) -> Result<Vec<OsString>, Error> {
     let mut unread = VecDeque::from(words);
-    let mut translator = Translator {
+    let mut translator = CommandTranslator {
         command: program,
         connect_options: ConnectOptions::augment_args(Command::new("connect")),
         command_words: unread.pop_front().into_iter().collect(),
@@ -31,7 +33,7 @@ pub(crate) fn translate(program: &Command, words: Vec<OsString>) -> Result<Vec<O
         unread,
     };
     while translator.translate_next_word()? {}
-    let Translator { command_words, arguments, unread, .. } = translator;
+    let CommandTranslator { command_words, arguments, unread, .. } = translator;
     Ok(command_words.into_iter().chain(arguments).chain(unread).collect())
 }
 
@@ -47,20 +49,20 @@ pub(crate) fn is_foreign_option(command: &str, word: &str) -> bool {
 }
 
 /// One spelling from a row of the table.
-struct Pattern {
+struct CommandPattern {
     first: &'static str,
     second: Option<&'static str>,
-    remedy: Remedy,
+    remedy: HabitAction,
 }
 
-fn patterns(command: &str) -> impl Iterator<Item = Pattern> {
-    let rows = HABITS.iter().filter(move |(commands, ..)| {
+fn patterns(command: &str) -> impl Iterator<Item = CommandPattern> {
+    let rows = FOREIGN_COMMANDS.iter().filter(move |(commands, ..)| {
         commands.split('|').any(|name| name == command || name == ANY_COMMAND)
     });
     rows.flat_map(|&(_, spellings, remedy)| {
         spellings.split('|').map(move |spelling| match spelling.split_once(' ') {
-            Some((first, second)) => Pattern { first, second: Some(second), remedy },
-            None => Pattern { first: spelling, second: None, remedy },
+            Some((first, second)) => CommandPattern { first, second: Some(second), remedy },
+            None => CommandPattern { first: spelling, second: None, remedy },
         })
     })
 }
@@ -70,7 +72,7 @@ fn is_same_word(pattern: &str, word: &str) -> bool {
     if pattern.starts_with('-') { pattern == word } else { pattern.eq_ignore_ascii_case(word) }
 }
 
-struct Translator<'a> {
+struct CommandTranslator<'a> {
     /// The innermost command so far.
     command: &'a Command,
     /// Contains the options that may precede a command.
@@ -85,7 +87,7 @@ struct Translator<'a> {
     unread: VecDeque<OsString>,
 }
 
-impl Translator<'_> {
+impl CommandTranslator<'_> {
     /// Returns false once the remaining words must stay as they are.
     fn translate_next_word(&mut self) -> Result<bool, Error> {
         let Some(word) = self.unread.front() else {
@@ -147,7 +149,9 @@ impl Translator<'_> {
 
     fn fail_if_listed(&self, mistake: &str, problem: &str) -> Result<(), Error> {
         match patterns(&self.command_names.join(" ")).find(|pattern| pattern.first == mistake) {
-            Some(Pattern { remedy: Remedy::Hint(hint), .. }) => Err(hint_error(problem, hint)),
+            Some(CommandPattern { remedy: HabitAction::Hint(hint), .. }) => {
+                Err(hint_error(problem, hint))
+            }
             _ => Ok(()),
         }
     }
@@ -160,17 +164,17 @@ impl Translator<'_> {
             is_same_word(pattern.first, name)
                 && pattern.second.is_none_or(|second| Some(second) == next_word)
         });
-        let Some(Pattern { first, second, remedy }) = pattern else { return Ok(false) };
+        let Some(CommandPattern { first, second, remedy }) = pattern else { return Ok(false) };
         let replacement = match (remedy, second, attached_value) {
-            (Remedy::Hint(hint), ..) => {
+            (HabitAction::Hint(hint), ..) => {
                 let kind = if first.starts_with('-') { "option" } else { "command" };
                 let command = [&["zabkeeper"], &self.command_names[..]].concat().join(" ");
                 let typed = second.map_or(first.to_owned(), |second| format!("{first} {second}"));
                 return Err(hint_error(&format!("'{command}' has no {kind} '{typed}'"), hint));
             }
-            (Remedy::Replace(word), None, Some(value)) => Some(format!("{word}={value}")),
-            (Remedy::Replace(word), ..) => Some(word.to_owned()),
-            (Remedy::Ignore, ..) => None,
+            (HabitAction::Replace(word), None, Some(value)) => Some(format!("{word}={value}")),
+            (HabitAction::Replace(word), ..) => Some(word.to_owned()),
+            (HabitAction::Ignore, ..) => None,
         };
         self.unread.pop_front();
         if second.is_some() && attached_value.is_none() {

@@ -1,9 +1,9 @@
 //! The commands and options of etcdctl and zkCli, and what becomes of them.
 
-use Remedy::{Hint, Ignore, Replace};
+use HabitAction::{Hint, Ignore, Replace};
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Remedy {
+pub(super) enum HabitAction {
     /// Only for words whose replacement has the same effect on the data. For example, `del --prefix
     /// app` also deletes `apple` in etcd, and zkCli's `-t` counts milliseconds, so both get a hint.
     Replace(&'static str),
@@ -21,9 +21,9 @@ pub(super) const EXTRA_ARGUMENT: &str = "<extra>";
 pub(super) const MISSING_PROGRAM: &str = "<program>";
 
 /// Each row has the commands to which it applies, the spellings of one or two words that may follow
-/// them, and the remedy. `|` separates alternatives. The first matching row wins.
+/// them, and the action. `|` separates alternatives. The first matching row wins.
 #[rustfmt::skip]
-pub(super) const HABITS: &[(&str, &str, Remedy)] = &[
+pub(super) const FOREIGN_COMMANDS: &[(&str, &str, HabitAction)] = &[
     // Connection and output
     (ANY_COMMAND, "--json|-w json|--write-out json", Replace("--output=json")),
     (ANY_COMMAND, "-w simple|-w table|--write-out simple|--write-out table", Ignore),

@@ -95,18 +95,18 @@ fn unknown_mistakes_are_left_to_clap() {
 /// option hides it.
 #[test]
 fn every_row_takes_effect() {
-    for (commands, spellings, remedy) in HABITS {
+    for (commands, spellings, remedy) in FOREIGN_COMMANDS {
         for command in commands.split('|').map(|name| name.replace(ANY_COMMAND, "get")) {
             for spelling in spellings.split('|') {
                 let typed = spelling.replace(EXTRA_ARGUMENT, "a b c").replace(MISSING_PROGRAM, "a");
                 let line = format!("{command} {typed}");
                 let translated = translate_line(&line).map_err(|error| error.to_string());
                 match remedy {
-                    Remedy::Replace(word) => {
+                    HabitAction::Replace(word) => {
                         assert_eq!(translated, Ok(words(&format!("{command} {word}"))), "{line}");
                     }
-                    Remedy::Ignore => assert_eq!(translated, Ok(words(&command)), "{line}"),
-                    Remedy::Hint(hint) => {
+                    HabitAction::Ignore => assert_eq!(translated, Ok(words(&command)), "{line}"),
+                    HabitAction::Hint(hint) => {
                         assert!(translated.is_err_and(|error| error.contains(hint)), "{line}");
                     }
                 }
@@ -117,8 +117,8 @@ fn every_row_takes_effect() {
 
 #[test]
 fn every_hint_names_valid_commands() {
-    for (_, _, remedy) in HABITS {
-        let Remedy::Hint(hint) = remedy else { continue };
+    for (_, _, remedy) in FOREIGN_COMMANDS {
+        let HabitAction::Hint(hint) = remedy else { continue };
         let commands: Vec<_> = hint.split('`').skip(1).step_by(2).collect();
         assert!(!commands.is_empty(), "{hint}");
         for command in commands {

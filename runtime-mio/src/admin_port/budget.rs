@@ -72,16 +72,16 @@ impl MemoryPool {
     }
 
     /// Waits for memory without a time limit. More than the capacity takes the whole pool.
-    pub(super) async fn wait_for(&self, bytes: usize) -> Reservation {
+    pub(super) async fn wait_for(&self, bytes: usize) -> MemoryReservation {
         if bytes <= MAX_UNRESERVED_BYTES {
-            return Reservation::default();
+            return MemoryReservation::default();
         }
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.capacity);
         // Acquiring cannot fail, because the semaphore is never closed.
-        Reservation(Arc::clone(&self.free_bytes).acquire_many_owned(bytes).await.ok())
+        MemoryReservation(Arc::clone(&self.free_bytes).acquire_many_owned(bytes).await.ok())
     }
 
-    pub(super) async fn reserve(&self, bytes: usize) -> Result<Reservation, HttpError> {
+    pub(super) async fn reserve(&self, bytes: usize) -> Result<MemoryReservation, HttpError> {
         timeout(RESERVATION_TIMEOUT, self.wait_for(bytes)).await.map_err(|_| {
             let text = "too many large requests or responses are in progress; try again later";
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_code("busy")
@@ -91,9 +91,9 @@ impl MemoryPool {
 
 /// Memory of a [`MemoryPool`]. Dropping the reservation returns it.
 #[derive(Debug, Default)]
-pub(super) struct Reservation(Option<OwnedSemaphorePermit>);
+pub(super) struct MemoryReservation(Option<OwnedSemaphorePermit>);
 
-impl Reservation {
+impl MemoryReservation {
     pub(super) fn shrink_to(&mut self, bytes: usize) {
         if let Some(permit) = &mut self.0 {
             drop(permit.split(permit.num_permits().saturating_sub(bytes)));
@@ -107,7 +107,7 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
-    fn try_reserve(pool: &MemoryPool, bytes: usize) -> Option<Reservation> {
+    fn try_reserve(pool: &MemoryPool, bytes: usize) -> Option<MemoryReservation> {
         match pin!(pool.wait_for(bytes)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(reservation) => Some(reservation),
             Poll::Pending => None,

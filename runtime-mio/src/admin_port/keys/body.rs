@@ -1,6 +1,6 @@
 //! Bodies of requests and responses, within the memory budget.
 
-use crate::admin_port::budget::{MemoryPool, Reservation};
+use crate::admin_port::budget::{MemoryPool, MemoryReservation};
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use http_body_util::BodyExt;
 use hyper::StatusCode;
@@ -42,7 +42,7 @@ pub(super) async fn read(
     head: &Parts,
     mut body: Incoming,
     limit: BodyLimit,
-) -> Result<(Vec<u8>, Reservation), HttpError> {
+) -> Result<(Vec<u8>, MemoryReservation), HttpError> {
     let declared_bytes = body.size_hint().exact().map(|it| it.try_into().unwrap_or(usize::MAX));
     let max_bytes = declared_bytes.unwrap_or(limit.max_bytes);
     let reserved = if max_bytes > limit.max_bytes {
@@ -128,7 +128,7 @@ pub(super) fn encode_json(value: &Value) -> Vec<u8> {
 pub(super) fn reserved_response(
     content_type: &'static str,
     bytes: Vec<u8>,
-    mut reservation: Reservation,
+    mut reservation: MemoryReservation,
 ) -> HttpResponse {
     reservation.shrink_to(bytes.len());
     let body = ReservedBody { rest: bytes.into(), _reservation: reservation };
@@ -137,7 +137,7 @@ pub(super) fn reserved_response(
 
 struct ReservedBody {
     rest: Bytes,
-    _reservation: Reservation,
+    _reservation: MemoryReservation,
 }
 
 impl Body for ReservedBody {

@@ -5,7 +5,7 @@ use super::request::KeyRequest;
 use super::service::ServiceConnection;
 use super::target::parse_path;
 use super::{conditions, errors};
-use crate::admin_port::budget::Reservation;
+use crate::admin_port::budget::MemoryReservation;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use crate::formats::json::{key_json, read_json};
 use hyper::StatusCode;
@@ -38,7 +38,8 @@ pub(super) async fn get_key(
         let max_bytes = max_json_bytes(&entry);
         request.json_response(max_bytes, move || read_json(&entry, revision).into()).await?
     } else if conditions::is_not_modified(headers, &stat) {
-        let mut response = body::reserved_response(VALUE_TYPE, Vec::new(), Reservation::default());
+        let mut response =
+            body::reserved_response(VALUE_TYPE, Vec::new(), MemoryReservation::default());
         *response.status_mut() = StatusCode::NOT_MODIFIED;
         response
     } else {

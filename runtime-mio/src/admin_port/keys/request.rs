@@ -3,9 +3,9 @@
 use super::body::{self, BodyLimit};
 use super::errors;
 use super::service::ServiceConnection;
-use super::target::Params;
+use super::target::KeyParams;
 use crate::admin_port::access::Permit;
-use crate::admin_port::budget::Reservation;
+use crate::admin_port::budget::MemoryReservation;
 use crate::admin_port::response::{HttpError, HttpResponse};
 use crate::admin_port::state::AdminPortState;
 use hyper::body::Incoming;
@@ -18,7 +18,7 @@ pub(super) struct KeyRequest<'a> {
     pub(super) state: &'a Arc<AdminPortState>,
     pub(super) permit: &'a Permit<'a>,
     pub(super) head: &'a Parts,
-    pub(super) params: Params,
+    pub(super) params: KeyParams,
 }
 
 impl KeyRequest<'_> {
@@ -30,7 +30,7 @@ impl KeyRequest<'_> {
         &self,
         body: Incoming,
         limit: BodyLimit,
-    ) -> Result<(Vec<u8>, Reservation), HttpError> {
+    ) -> Result<(Vec<u8>, MemoryReservation), HttpError> {
         body::read(&self.state.key_budget.requests, self.head, body, limit).await
     }
 

@@ -1,7 +1,7 @@
 //! The paths and methods for keys, transactions and sessions.
 
 use super::request::KeyRequest;
-use super::target::{KeyText, Params};
+use super::target::{KeyParams, KeyText};
 use super::{body, errors, events, read, sessions, txn, write};
 use crate::admin_port::access::Permit;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
@@ -72,7 +72,7 @@ async fn route(
                     of this node, and restart it";
         return Err(HttpError::new(StatusCode::NOT_FOUND, text).with_code("disabled"));
     }
-    let params = Params::parse(head.uri.query().unwrap_or_default())?;
+    let params = KeyParams::parse(head.uri.query().unwrap_or_default())?;
     let request = KeyRequest { state, permit, head, params };
     let path = head.uri.path();
     if let Some(key) = encoded_key(path) {

@@ -2,7 +2,7 @@
 
 use super::errors;
 use crate::admin_port::access::Permit;
-use crate::admin_port::budget::{MemoryPool, Reservation};
+use crate::admin_port::budget::{MemoryPool, MemoryReservation};
 use crate::admin_port::response::HttpError;
 use crate::admin_port::state::AdminPortState;
 use crate::server::InProcessClient;
@@ -37,7 +37,7 @@ pub(super) struct ServiceConnection {
     input: Vec<u8>,
     reply_pool: MemoryPool,
     /// Covers the reply that is being received, or else the last one.
-    reply_memory: Option<Reservation>,
+    reply_memory: Option<MemoryReservation>,
     /// True if the last request was a write. Its reply must not wait for memory, because a timeout
     /// would make the result unknown. A write with a large result reserves memory in advance.
     expects_write_reply: bool,

@@ -7,17 +7,18 @@ use std::collections::BTreeMap;
 use zabkeeper_core::api::Path;
 
 /// The parameters that need no value.
-const FLAGS: [&str; 7] = ["meta", "list", "recursive", "values", "watch", "only", "initial"];
+const BOOLEAN_PARAMS: [&str; 7] =
+    ["meta", "list", "recursive", "values", "watch", "only", "initial"];
 
 /// The query parameters of a request. A flag that is set to false counts as absent.
 #[derive(Debug)]
-pub(super) struct Params(BTreeMap<String, String>);
+pub(super) struct KeyParams(BTreeMap<String, String>);
 
-impl Params {
+impl KeyParams {
     pub(super) fn parse(query: &str) -> Result<Self, HttpError> {
         let mut params = BTreeMap::new();
         for (name, value) in form_urlencoded::parse(query.as_bytes()).into_owned() {
-            if FLAGS.contains(&name.as_str()) && !parse_flag(&name, &value)? {
+            if BOOLEAN_PARAMS.contains(&name.as_str()) && !parse_flag(&name, &value)? {
                 continue;
             }
             if params.contains_key(&name) {

@@ -13,7 +13,7 @@ use zabkeeper_core::client::{Action, Config, Event, NodeEnsemble, WatchEvent, Wa
 use zabkeeper_core::types::{ClusterId, ConnId, Instant};
 
 /// The state machine needs no clock, because only its reconnections depend on time.
-const NOW: Instant = Instant::from_micros(0);
+const FROZEN_TIME: Instant = Instant::from_micros(0);
 
 #[derive(Debug)]
 pub(super) struct NodeWatch {
@@ -30,20 +30,21 @@ impl NodeWatch {
         watch: Watch,
         start: StreamStart,
     ) -> Result<Self, HttpError> {
-        let resume =
-            |watch, id: EventId| Watcher::resume(Config::new(1), watch, id.position, 0, NOW);
+        let resume = |watch, id: EventId| {
+            Watcher::resume(Config::new(1), watch, id.position, 0, FROZEN_TIME)
+        };
         let mut watcher = match start {
-            StreamStart::NextChange => Watcher::new(Config::new(1), watch, None, 0, NOW),
+            StreamStart::NextChange => Watcher::new(Config::new(1), watch, None, 0, FROZEN_TIME),
             StreamStart::CurrentState => resume(watch, EventId::CURRENT_STATE),
             StreamStart::After(id) => resume(watch, id),
         };
         let mut actions = Vec::new();
-        watcher.handle(NOW, Event::Tick, &mut actions, &mut Vec::new());
+        watcher.handle(FROZEN_TIME, Event::Tick, &mut actions, &mut Vec::new());
         let Some(Action::Connect { conn: conn_id, .. }) = actions.pop() else {
             return Err(disconnected());
         };
         let ensemble = NodeEnsemble::Serving(ensemble);
-        watcher.on_connected(NOW, conn_id, ensemble, &mut actions, &mut Vec::new());
+        watcher.on_connected(FROZEN_TIME, conn_id, ensemble, &mut actions, &mut Vec::new());
         let mut watch = Self { connection, watcher, conn_id };
         watch.execute(actions).await?;
         Ok(watch)
@@ -55,7 +56,7 @@ impl NodeWatch {
         let received = Event::Received { conn: self.conn_id, result: reply.result };
         let mut actions = Vec::new();
         let mut events = Vec::new();
-        self.watcher.handle(NOW, received, &mut actions, &mut events);
+        self.watcher.handle(FROZEN_TIME, received, &mut actions, &mut events);
         self.execute(actions).await?;
         Ok(events)
     }
