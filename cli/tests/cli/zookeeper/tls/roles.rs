@@ -2,7 +2,6 @@
 
 use super::pki::{Dialer, KeyStore, SelfSigned};
 use super::{ADMIN_PORT, MESSAGE_PORT, PLAIN_PORT, REQUEST_PORT, TLS_PORT, TestNode};
-use crate::cli_support::wait_until;
 use crate::security::{SecureEnsemble, expect_failure, expect_success};
 use crate::zookeeper_client::{create_request, set_request};
 use rustls::version::TLS12;
@@ -128,8 +127,10 @@ fn certificate_names_a_user_only_if_the_node_trusts_it() {
     let carl = secure.client_ca.issue("x", &["carl.example"]);
     secure.succeed("user add carl --no-token");
     secure.succeed("user certificate-names carl carl.example");
+    let mut carl_as_guest = secure.dialer.connect(Some(&carl)).unwrap();
     secure.node.write("clients.crt", &secure.client_ca.store.cert);
-    wait_until("the node trusts carl", || secure.writable_keys(Some(&carl)).is_empty());
+    carl_as_guest.expect_close();
+    assert!(secure.writable_keys(Some(&carl)).is_empty());
     secure.succeed("user delete carl");
     assert_eq!(secure.writable_keys(Some(&carl)), ["/guest"], "as the manual warns");
     assert!(secure.dialer.connect(Some(&secure.user("unknown"))).is_none());
