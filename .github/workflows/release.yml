@@ -22,7 +22,10 @@ jobs:
       - name: Build the image
         run: docker build -f contrib/Containerfile -t zabkeeper --build-arg "ZABKEEPER_COMMIT=${GITHUB_SHA::10}" .
       - name: Copy the program from the image, so that all files contain the same one
-        run: docker cp "$(docker create zabkeeper):/usr/local/bin/zabkeeper" zabkeeper
+        run: |
+          container=$(docker create zabkeeper)
+          docker cp "$container:/usr/local/bin/zabkeeper" zabkeeper
+          docker cp "$container:/usr/share/doc/zabkeeper/third-party" third-party
       - name: Compare the tag with the version
         if: github.ref_type == 'tag'
         run: ./zabkeeper --version | grep -F "zabkeeper ${GITHUB_REF_NAME#v} "
@@ -34,8 +37,9 @@ jobs:
         run: |
           read -r _ version _ < <(./zabkeeper --version)
           mkdir dist
-          tar --create --gzip --owner 0 --group 0 --file "dist/zabkeeper-$version-x86_64-linux.tar.gz" zabkeeper LICENSE
-          contrib/debian/build ./zabkeeper "dist/zabkeeper_${version}_amd64.deb"
+          tar --create --gzip --owner 0 --group 0 --file "dist/zabkeeper-$version-x86_64-linux.tar.gz" \
+            zabkeeper LICENSE third-party
+          contrib/debian/build ./zabkeeper "dist/zabkeeper_${version}_amd64.deb" third-party
           docker tag zabkeeper "zabkeeper:$version"
           docker save "zabkeeper:$version" | gzip >"dist/zabkeeper-$version-image.tar.gz"
           cd dist
