@@ -31,6 +31,7 @@ pub(crate) struct ConnectOptions {
     /// The time limit for each request: from the command line, the environment variable or the
     /// default, in this order.
     pub(crate) timeout: Duration,
+    pub(crate) has_explicit_timeout: bool,
     pub(crate) output: OutputFormat,
 }
 
@@ -71,12 +72,13 @@ impl FromArgMatches for ConnectOptions {
         // Clap must not parse the environment variable: if its value were invalid, the error
         // message would name the option, not the variable.
         let timeout = match timeout {
-            Some(timeout) => timeout,
+            Some(timeout) => Some(timeout),
             None => env::parse_var(TIMEOUT_ENV_VAR, duration::parse_timeout)
-                .map_err(|reason| Error::raw(ErrorKind::ValueValidation, reason))?
-                .unwrap_or(DEFAULT_TIMEOUT),
+                .map_err(|reason| Error::raw(ErrorKind::ValueValidation, reason))?,
         };
-        Ok(Self { endpoints, config, tls, timeout, output })
+        let has_explicit_timeout = timeout.is_some();
+        let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
+        Ok(Self { endpoints, config, tls, timeout, has_explicit_timeout, output })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

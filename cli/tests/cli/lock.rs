@@ -1,7 +1,7 @@
 //! Tests `zabkeeper lock`, `elect` and `register`, which run a command while they own a key.
 
 use crate::cli_support::{
-    DevEnsemble, TEST_TIMEOUT, TestProcess, wait_until, wrap_command, zabkeeper_command,
+    DevEnsemble, TEST_TIMEOUT, TestProcess, run, wait_until, wrap_command, zabkeeper_command,
 };
 use std::process::{Command, Stdio};
 use std::sync::mpsc::RecvTimeoutError;
@@ -291,4 +291,11 @@ fn lock_failures_are_explained() {
         assert_eq!(output.exit_code, 3, "{output:#?}");
         assert!(started_at.elapsed() < Duration::from_secs(8), "{:?}", started_at.elapsed());
     }
+}
+
+#[test]
+fn single_attempt_gets_an_explicit_timeout() {
+    let args = "lock b --wait 0 --timeout 2s --endpoints 127.0.0.1:1 -- true";
+    let output = run(&args.split(' ').collect::<Vec<_>>());
+    assert!(output.exit_code == 3 && output.stderr.contains("within 2s"), "{output:#?}");
 }

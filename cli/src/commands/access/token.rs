@@ -214,6 +214,7 @@ mod tests {
             config: None,
             tls: TlsArgs { dir: Some(base.to_owned()), server_name: None },
             timeout: DEFAULT_TIMEOUT,
+            has_explicit_timeout: false,
             output: OutputFormat::Text,
         };
         let target = TokenOutput { out: Some(base.join("out")), force: true };

@@ -57,10 +57,14 @@ impl KeyOwner {
             Some(value) => value.as_bytes().to_vec(),
             None => default_holder_name().into_bytes(),
         };
-        // If `--wait` limits the time to wait for the key, each attempt to reach the ensemble gets
-        // only a part of this time, so that a failed attempt can be repeated.
-        let wait_share = args.wait.map(|wait| (wait / 4).max(Duration::from_secs(1)));
-        Self::for_key(&args.key, value, &args.program, wait_share.unwrap_or(Duration::MAX))
+        let max_probe_timeout = match args.wait {
+            None => Duration::MAX,
+            Some(Duration::ZERO) if args.program.connect.has_explicit_timeout => Duration::MAX,
+            // Each attempt to reach the ensemble gets only a part of the time, so that a failed
+            // attempt can be repeated.
+            Some(wait) => (wait / 4).max(Duration::from_secs(1)),
+        };
+        Self::for_key(&args.key, value, &args.program, max_probe_timeout)
     }
 
     pub(super) fn for_key(
