@@ -67,6 +67,7 @@ pub mod parts {
     pub use crate::net::connector::{Connector, DialedConn, is_misconfiguration};
     pub use crate::net::lookup::{canonical_addr, resolve_blocking, resolve_with_timeout};
     pub use crate::net::name_cache::{NameCache, ResolveFn};
+    pub use crate::operations::ttl::{expect_unchanged, ttl_steps};
 
     /// Certificates, keys, tokens and the settings of rustls.
     #[cfg(feature = "tls")]

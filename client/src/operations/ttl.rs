@@ -51,7 +51,8 @@ impl<'a> TtlWrite<'a> {
             let checks = self.expected.iter().chain([&unchanged_check]).cloned();
             let checks =
                 checks.map(|expected| Check { path: self.path.clone(), expected }).collect();
-            let then = self.write_steps(current.as_ref());
+            let then =
+                ttl_steps(self.path.clone(), current.as_ref(), self.value.clone(), self.ttl_millis);
             let otherwise = vec![Step::Get(self.path.clone())];
             let txn = Op::Write(Command::Txn(Txn { checks, then, otherwise }));
             let (revision, txn_result) = execute(txn).await.and_then(decode_txn_result)?;
@@ -77,28 +78,27 @@ impl<'a> TtlWrite<'a> {
             }
         }
     }
+}
 
-    fn write_steps(&self, current: Option<&KeyValue>) -> Vec<Step> {
-        let path = self.path.clone();
-        let value = self.value.clone();
-        let parents = ParentPolicy::Make;
-        let mode = CreateMode::TtlMillis(self.ttl_millis);
-        match current.map(|key_value| key_value.stat.owner) {
-            Some(Owner::TimeToLive(existing_ttl)) if existing_ttl == self.ttl_millis => {
-                vec![Step::Set { path, value, parents }]
-            }
-            None => vec![Step::Add { path, value, parents, mode }],
-            Some(_) => {
-                let delete = Step::Delete { path: path.clone(), recursive: false };
-                vec![delete, Step::Add { path, value, parents, mode }]
-            }
+/// The steps that give a key the value and the time to live, if it is still as in `current`.
+pub fn ttl_steps(path: Path, current: Option<&KeyValue>, value: Payload, millis: u64) -> Vec<Step> {
+    let parents = ParentPolicy::Make;
+    let mode = CreateMode::TtlMillis(millis);
+    match current.map(|key_value| key_value.stat.owner) {
+        Some(Owner::TimeToLive(existing_ttl)) if existing_ttl == millis => {
+            vec![Step::Set { path, value, parents }]
+        }
+        None => vec![Step::Add { path, value, parents, mode }],
+        Some(_) => {
+            let delete = Step::Delete { path: path.clone(), recursive: false };
+            vec![delete, Step::Add { path, value, parents, mode }]
         }
     }
 }
 
 /// The condition that a key has not changed since it was read. A key that was deleted and created
 /// again has changed.
-fn expect_unchanged(current: Option<&KeyValue>) -> ExpectedState {
+pub fn expect_unchanged(current: Option<&KeyValue>) -> ExpectedState {
     current
         .map_or(ExpectedState::Absent, |key_value| ExpectedState::Revision(key_value.stat.modified))
 }

@@ -12,10 +12,10 @@ use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, IF_NONE_MATCH};
 use std::time::Instant;
+use zabkeeper_client::parts::{expect_unchanged, ttl_steps};
 use zabkeeper_client::{Completion, Written};
 use zabkeeper_core::api::{
-    Check, Command, CreateMode, ExpectedState, Op, Owner, ParentPolicy, Path, Refusal, Response,
-    Stat, Step, StepResult, Txn,
+    Check, Command, ExpectedState, Op, ParentPolicy, Path, Refusal, Response, Step, StepResult, Txn,
 };
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Payload;
@@ -144,13 +144,13 @@ async fn set_with_ttl(
 ) -> Result<Written, HttpError> {
     let started_at = Instant::now();
     loop {
-        let current = read_key(connection, path).await?.answer.map(|entry| entry.stat);
-        if expected.as_ref().is_some_and(|it| !conditions::is_met(it, current.as_ref())) {
+        let current = read_key(connection, path).await?.answer;
+        let stat = current.as_ref().map(|entry| &entry.stat);
+        if expected.as_ref().is_some_and(|it| !conditions::is_met(it, stat)) {
             return Err(errors::precondition_failed(path));
         }
-        let unchanged =
-            current.map_or(ExpectedState::Absent, |stat| ExpectedState::Revision(stat.modified));
-        let steps = ttl_steps(path, current, value, ttl_millis);
+        let unchanged = expect_unchanged(current.as_ref());
+        let steps = ttl_steps(path.clone(), current.as_ref(), value.clone(), ttl_millis);
         let remedy = "its time to live cannot change, so leave out ttl";
         let written = write_if(connection, path, unchanged, steps).await;
         if let Some(written) = written.map_err(|error| explain_children(error, remedy))? {
@@ -159,19 +159,5 @@ async fn set_with_ttl(
         if started_at.elapsed() >= RETRY_PERIOD {
             return Err(errors::refusal(Refusal::Busy));
         }
-    }
-}
-
-/// The time to live of a key is fixed, so a key with another one is created again.
-fn ttl_steps(path: &Path, current: Option<Stat>, value: &Payload, ttl_millis: u64) -> Vec<Step> {
-    let parents = ParentPolicy::Make;
-    let mode = CreateMode::TtlMillis(ttl_millis);
-    let add = Step::Add { path: path.clone(), value: value.clone(), parents, mode };
-    match current {
-        None => vec![add],
-        Some(stat) if stat.owner == Owner::TimeToLive(ttl_millis) => {
-            vec![Step::Set { path: path.clone(), value: value.clone(), parents }]
-        }
-        Some(_) => vec![Step::Delete { path: path.clone(), recursive: false }, add],
     }
 }
