@@ -53,6 +53,12 @@ impl CertificateChecker {
         if certificate.expires_at < unix_time() {
             return Err("its certificate has expired; renew it");
         }
+        if *identity != VerifiedIdentity::Anonymous {
+            return Err(
+                "the reloaded CA or names give its certificate another identity, which it \
+                        gets when it connects again",
+            );
+        }
         Err("the reloaded CA or names no longer accept its certificate; issue a new one")
     }
 }

@@ -130,6 +130,7 @@ fn certificate_names_a_user_only_if_the_node_trusts_it() {
     let mut carl_as_guest = secure.dialer.connect(Some(&carl)).unwrap();
     secure.node.write("clients.crt", &secure.client_ca.store.cert);
     carl_as_guest.expect_close();
+    secure.node.wait_for_log(&["audit: disconnected the client", "another identity"]);
     assert!(secure.writable_keys(Some(&carl)).is_empty());
     secure.succeed("user delete carl");
     assert_eq!(secure.writable_keys(Some(&carl)), ["/guest"], "as the manual warns");
