@@ -48,6 +48,27 @@ fn get_json(address: &str, path: &str) -> Value {
     serde_json::from_str(&body).unwrap()
 }
 
+/// Checks that a node is ready. If its event loop stalls for half a second, the port reports this
+/// instead, and the check is repeated.
+pub(crate) fn expect_ready(address: &str) {
+    wait_until("the node answers", || {
+        let (status, reasons) = http_get(address, "/readyz");
+        assert!(status == 200 || reasons.contains("has not answered"), "{status}: {reasons}");
+        status == 200
+    });
+}
+
+/// The status of all nodes, once the event loop of this node answers.
+fn wait_for_status(address: &str) -> Value {
+    let mut reply = (0, String::new());
+    wait_until("the node answers", || {
+        reply = http_get(address, "/v1/status");
+        reply.0 != 503
+    });
+    assert_eq!(reply.0, 200, "{}", reply.1);
+    serde_json::from_str(&reply.1).unwrap()
+}
+
 /// Starts a node with this configuration. Returns the node and the address of its admin port.
 fn start_node(dir: &Path, host: &Value, peers: &Value) -> (TestProcess, String) {
     let address = format!("127.0.0.1:{}", free_port());
@@ -332,20 +353,20 @@ fn health_checks_show_a_lost_leader_and_a_lost_majority() {
     let dev = DevEnsemble::start(&[]);
     let is_ready = |index: &usize| http_get(dev.admin_addr(*index), "/readyz").0 == 200;
     wait_until("all nodes are ready", || (0..3).all(|index| is_ready(&index)));
-    let status = get_json(dev.admin_addr(0), "/v1/status");
+    let status = wait_for_status(dev.admin_addr(0));
     let leader = (0..3).find(|index| status["leader"] == format!("n{}", index + 1)).unwrap();
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     let address = dev.admin_addr(others[0]).to_owned();
     assert_eq!(status["quorum"]["size"], 2, "{status}");
     wait_until("all nodes report their free disk space", || {
-        let nodes = get_json(&address, "/v1/status")["nodes"].take();
+        let nodes = wait_for_status(&address)["nodes"].take();
         (0..3).all(|index| nodes[index]["storage"]["disk_free_bytes"].as_u64() > Some(0))
     });
     let metrics = http_get(&address, "/metrics").1;
     assert!(metrics.contains("\nzabkeeper_client_read_seconds_count 0\n"), "status is no read");
     send_signal(dev.pids()[leader], "KILL");
     wait_until("the others are ready with a new leader", || {
-        let status = get_json(&address, "/v1/status");
+        let status = wait_for_status(&address);
         let is_replaced = status["leader"] != format!("n{}", leader + 1);
         is_replaced && others.iter().all(is_ready)
     });

@@ -2,7 +2,7 @@
 
 use super::event_reader::{Event, EventReader};
 use super::failover::{FailoverEnsemble, NODE_COUNT, StopOnDrop, new_agent};
-use crate::admin_port::http_get;
+use crate::admin_port::{expect_ready, http_get};
 use crate::backup::write_node_config;
 use crate::cli_support::{DevEnsemble, TestProcess, free_port, wait_until, zabkeeper_command};
 use crate::security::SecureEnsemble;
@@ -37,10 +37,11 @@ fn set_all(addr: &str, keys: &[&str], value: &str) -> Option<u64> {
     result["revision"].as_u64()
 }
 
-fn watch_count(addr: &str) -> usize {
+/// `None` if the event loop has not answered in time.
+fn watch_count(addr: &str) -> Option<usize> {
     let metrics = http_get(addr, "/metrics").1;
     let count = metrics.lines().find_map(|line| line.strip_prefix("zabkeeper_client_watches "));
-    count.unwrap().parse().unwrap()
+    count.map(|count| count.parse().unwrap())
 }
 
 #[test]
@@ -156,11 +157,12 @@ fn streams_are_limited_and_do_not_disturb_other_requests() {
         put(addr, "large", vec![b'x'; 1 << 20]);
     }
     let flood: Vec<_> = (0..FLOOD_CONNECTIONS).map(|_| TcpStream::connect(addr).unwrap()).collect();
-    for path in ["/livez", "/readyz"] {
-        let started_at = Instant::now();
-        assert_eq!(http_get(addr, path).0, 200);
-        assert!(started_at.elapsed() < PROMPT_RESPONSE_TIMEOUT, "{path}");
-    }
+    let started_at = Instant::now();
+    assert_eq!(http_get(addr, "/livez").0, 200);
+    assert!(started_at.elapsed() < PROMPT_RESPONSE_TIMEOUT, "/livez");
+    let started_at = Instant::now();
+    expect_ready(addr);
+    assert!(started_at.elapsed() < PROMPT_RESPONSE_TIMEOUT, "/readyz");
     drop(flood);
     put(addr, "idle", "1");
     for stream in &mut idle {
@@ -168,7 +170,7 @@ fn streams_are_limited_and_do_not_disturb_other_requests() {
     }
 
     drop((idle, stalled));
-    wait_until("the watches of closed streams are removed", || watch_count(addr) == 0);
+    wait_until("the watches of closed streams are removed", || watch_count(addr) == Some(0));
     put(addr, "large", "small");
     let mut stream = EventReader::open(addr, "large?watch", old_id.as_deref());
     stream.expect(&["lost", "present /large small", "whole"]);
@@ -189,8 +191,8 @@ fn write_until_stopped(addrs: &[String], acknowledged: &Mutex<Vec<u64>>, is_stop
 fn stream_resumes_across_leader_kills_without_gap_or_repeat() {
     let mut ensemble = FailoverEnsemble::start();
     let addrs = ensemble.admin_addrs();
-    set_all(&addrs[0], &LOG_KEYS, "x").unwrap();
     let mut leader = ensemble.wait_for_leader();
+    set_all(&addrs[leader], &LOG_KEYS, "x").unwrap();
     let mut stream = EventReader::open(&addrs[leader], "log?watch", None);
     let mut events = Vec::new();
     let acknowledged = Mutex::default();

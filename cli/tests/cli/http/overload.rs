@@ -1,6 +1,7 @@
 //! The limits of the node apply to HTTP, and slow clients delay only large requests.
 
 use super::support::Http;
+use crate::admin_port::expect_ready;
 use crate::cli_support::wait_until;
 use crate::security::https::AdminNode;
 use serde_json::json;
@@ -99,7 +100,7 @@ fn stalled_clients_delay_only_large_requests() {
     uploads.iter_mut().for_each(|upload| drop(upload.read_head().unwrap().expect(100)));
     let refused_upload = start_upload();
 
-    http.get("/readyz").expect(200);
+    expect_ready(&node.admin_addr);
     http.put("/v1/kv/small", "x").expect(201);
     http.get("/v1/kv/small?meta").expect(200);
     for refused in [refused_txn, refused_upload] {

@@ -26,11 +26,16 @@ fn start_node(ca: &SelfSigned, trusted: &str, client_auth: &str) -> (TestNode, D
     (node, dialer)
 }
 
+/// Waits for the event loop, because the gauges are missing if it does not answer in time.
 fn metric(node: &TestNode, name: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(node.addr(ADMIN_PORT)).unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
     let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
+    wait_until("the node answers", || {
+        let mut stream = TcpStream::connect(node.addr(ADMIN_PORT)).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+        text.clear();
+        stream.read_to_string(&mut text).unwrap();
+        text.lines().any(|line| line == "zabkeeper_up 1")
+    });
     text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
 }
 
