@@ -46,7 +46,8 @@ impl Console {
 #[test]
 #[ignore = "needs chromium"]
 fn an_operator_uses_the_console() {
-    let dev = DevEnsemble::start(&[]);
+    // The browser competes with the nodes for the processors, which must not cause an election.
+    let dev = DevEnsemble::start(&["--set", "Timeouts.SyncMs=5000"]);
     let proxy = PrefixProxy::start(dev.admin_addr(0));
     let console = Console { browser: Browser::open(&proxy.url), proxy, dev };
     shows_a_healthy_ensemble(&console);

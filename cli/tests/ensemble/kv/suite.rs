@@ -73,7 +73,8 @@ fn each_refused_request_is_an_error_and_changes_nothing() {
 
 #[test]
 fn concurrent_updates_and_numbered_keys_at_different_nodes_lose_nothing() {
-    let ensemble = Ensemble::start("");
+    // An election would make the outcome of some writes unknown.
+    let ensemble = Ensemble::start(r#""Timeouts": {"SyncMs": 10000}"#);
     let clients = [0, 1, 2].map(|node| connect(&ensemble, &[node]));
     let increment = |before: Option<&Entry>| {
         let count = before.and_then(|entry| entry.text()?.parse::<u32>().ok());
