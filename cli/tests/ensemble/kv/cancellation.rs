@@ -153,8 +153,11 @@ fn dropped_guards_and_releases_delete_their_keys_and_end_their_threads() {
     let registration = block_on(client.register("guards/service", "")).unwrap();
     let unpolled_release = block_on(client.lock("guards/unpolled")).unwrap().release();
     let mut release = Box::pin(block_on(client.lock("guards/polled")).unwrap().release());
+    // Without a holder, the future's thread could acquire the key during the first poll.
+    let holder = other.lock("guards/unclaimed").unwrap();
     let mut unclaimed = Box::pin(client.elect("guards/unclaimed", ""));
     assert!(poll_once(unclaimed.as_mut()).is_pending());
+    holder.release().unwrap();
     wait_until("all keys exist", || other.list("guards").unwrap().count() == 5);
     let _ = poll_once(release.as_mut());
     drop((lock, registration, unpolled_release, release, unclaimed));
