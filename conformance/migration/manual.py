@@ -41,6 +41,8 @@ PATHS = {
 }
 REHEARSAL_PORTS = ("2182", "2183", "6001", "6002", "6003")
 END_OF_OUTPUT = "exit code of the command: "
+# `compare` prints this line if it takes longer than two seconds.
+PROGRESS_LINE = re.compile(r"^zabkeeper: so far .*\n", re.MULTILINE)
 SHELL_SETUP = """
 scp() { cp "$@"; }
 chown() { test -d "${@: -1}"; }
@@ -194,7 +196,7 @@ class Machines:
         status, output = send(self.shells[node], text)
         print(f"zk{node}$ {command.text}\n{output}", end="")
         expect_equal("the exit code", status, 0)
-        if not command.matches(output):
+        if not command.matches(PROGRESS_LINE.sub("", output)):
             raise Difference(f"the page shows this output: {command.output}")
         if "zookeeper config" in text:
             self.localize_configuration(node)

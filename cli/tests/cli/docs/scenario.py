@@ -13,7 +13,11 @@ from page import Block, Command, Markers, PageError, Scenario, output_matches
 from shell import Shell, ShellError
 
 # Any command may print these lines when the machine is busy.
-DELAY_NOTICE = re.compile(r"^zabkeeper: (no answer yet |waiting: ).*\n", re.MULTILINE)
+DELAY_NOTICE = re.compile(
+    r"^(zabkeeper: (no answer yet |waiting for an answer |waiting: |still trying: )"
+    r"|n\d+: its event loop was blocked ).*\n",
+    re.MULTILINE,
+)
 
 
 class Outcome(Enum):
