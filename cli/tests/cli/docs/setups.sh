@@ -1,8 +1,20 @@
 # The setups, and functions for `prepare` markers. The shell of each scenario reads this file in its sandbox.
 
+# With the default, a short stall of a busy machine would cause an election, which the pages do not show.
+sync_millis=3000
+
 # eventually COMMAND...: repeats the command until it succeeds. The runner ends the wait.
 eventually() {
     until "$@" >/dev/null 2>&1; do sleep 0.1; done
+}
+
+three_nodes_serve() {
+    zabkeeper status --output json | jq -e '.nodes | map(select(.serving)) | length == 3'
+}
+
+# is_up_to_date NODE
+is_up_to_date() {
+    zabkeeper member list | grep "^$1 .* up to date "
 }
 
 # The machines 2 and 3 have network namespaces of their own, so that each node can listen on 0.0.0.0. All other
@@ -36,6 +48,7 @@ node_config() {
     {"ElectionAddr": "10.0.0.3:5001", "MessageAddr": "10.0.0.3:5002"}
   ],
   "DataDir": "$data_dir", ${2:+$2,} $zookeeper_addr
+  "Timeouts": {"SyncMs": $sync_millis},
   "AdminAddr": "0.0.0.0:5004"
 }
 CONFIG
@@ -101,9 +114,9 @@ write_gometa_configs() {
         node_config 5 | jq "{Host, Peer: [$n1]}" >watcher.json
 }
 
-# start_dev [OPTION...]
+# start_dev [OPTION...]: returns when a majority serves.
 start_dev() {
-    zabkeeper dev --data-dir /run/dev --output json "$@" &>/run/dev.log &
+    zabkeeper dev --data-dir /run/dev --output json --set Timeouts.SyncMs=$sync_millis "$@" &>/run/dev.log &
     until grep -qs '"ready"' /run/dev.log; do
         kill -0 $! || return
         sleep 0.1
@@ -116,13 +129,13 @@ setup_none() {
 }
 
 setup_dev() {
-    create_network && start_dev
+    create_network && start_dev && eventually three_nodes_serve
 }
 
 # The shell is `admin`, and finds the CA where `zabkeeper certs` looks for it.
 setup_dev_tls() {
     create_network && start_dev --tls && ln -s /run/dev/authority /run/dev/certs . &&
-        export ZABKEEPER_TLS=$PWD/certs/admin
+        export ZABKEEPER_TLS=$PWD/certs/admin && eventually three_nodes_serve
 }
 
 setup_machines() {
