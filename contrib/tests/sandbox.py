@@ -6,6 +6,7 @@ everything that is created here.
 
 import itertools
 import os
+import queue
 import shutil
 import signal
 import subprocess
@@ -41,7 +42,7 @@ class Machine:
         self.serials = itertools.count(2)
         self.next_addresses: list[str] = []
         self.records: dict[str, list[str]] = {}
-        self.records_lock = threading.Lock()
+        self.changes: queue.Queue[tuple[float, dict[str, list[str]]]] = queue.Queue()
         self.programs = directory / "bin"
         self.programs.mkdir()
         (self.programs / "zabkeeper").touch()
@@ -54,6 +55,7 @@ class Machine:
         (self.etc / "nsswitch.conf").write_text("hosts: files\n")
         (self.etc / "host.conf").write_text("multi on\n")
         self._set_records({})
+        threading.Thread(target=self._apply_changes).start()
         run("mount", "-t", "tmpfs", "tmpfs", "/run")
         run("ip", "link", "set", "lo", "up")
         run("ip", "link", "add", "bridge0", "up", "type", "bridge")
@@ -69,16 +71,20 @@ class Machine:
     def publish(self, names: list[str], addresses: list[str]) -> None:
         """Changes DNS records. Until the delay has passed, lookups get the old answer."""
         records = dict.fromkeys(names, addresses)
-        threading.Timer(DNS_DELAY_SECONDS, self._set_records, [records]).start()
+        self.changes.put((time.monotonic() + DNS_DELAY_SECONDS, records))
+
+    def _apply_changes(self) -> None:
+        """One thread applies all changes, so that an older one cannot come last."""
+        while True:
+            due_at, records = self.changes.get()
+            time.sleep(max(0.0, due_at - time.monotonic()))
+            self._set_records(records)
 
     def _set_records(self, records: dict[str, list[str]]) -> None:
-        with self.records_lock:
-            self.records.update(records)
-            lines = [
-                f"{ip} {name}\n" for name, ips in self.records.items() for ip in ips
-            ]
-            (self.etc / "hosts.new").write_text("".join(lines))
-            (self.etc / "hosts.new").replace(self.etc / "hosts")
+        self.records.update(records)
+        lines = [f"{ip} {name}\n" for name, ips in self.records.items() for ip in ips]
+        (self.etc / "hosts.new").write_text("".join(lines))
+        (self.etc / "hosts.new").replace(self.etc / "hosts")
 
 
 class Container:

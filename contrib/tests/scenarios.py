@@ -192,7 +192,10 @@ def lost_majority(machine: Machine) -> None:
 
     # The writes after the backup are lost.
     writer.acknowledged = keys
-    manual.follow("Restoring a backup")
+    commands = manual.commands("Restoring a backup")
+    manual.run(*commands[:2])
+    assert_waiting(cluster, *cluster.pods)
+    manual.run(*commands[2:])
     writer.check(cluster.pods.values(), voters=3)
 
 
