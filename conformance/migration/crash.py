@@ -139,7 +139,9 @@ def run(program: Path, directory: Path, seed: int, writes: int) -> Counter[str]:
         tree = read_tree(client, EXPIRING)
         expect_same_tree(tree, expected)
         load.expect_acknowledged_writes(tree)
-        victim = random.Random(seed).choice(sorted(tree))
+        # A later check reads the contenders of the lock from the data of its nodes.
+        paths = [it for it in sorted(tree) if not it.startswith("/survivor/lock/")]
+        victim = random.Random(seed).choice(paths)
         expect_compare_agrees(successor, reference, client, victim)
         expect_same_sequence_numbers(client, oracle, tree)
         expect_expiry(client, oracle)
