@@ -42,8 +42,13 @@ pub(crate) fn http_get(address: &str, path: &str) -> (u16, String) {
     http_call(address, "GET", path)
 }
 
+/// Repeats the request while the node's event loop stalls.
 fn get_json(address: &str, path: &str) -> Value {
-    let (status, body) = http_get(address, path);
+    let (mut status, mut body) = (0, String::new());
+    wait_until("the node answers", || {
+        (status, body) = http_get(address, path);
+        status != 503
+    });
     assert_eq!(status, 200, "{path}: {body}");
     serde_json::from_str(&body).unwrap()
 }
@@ -56,17 +61,6 @@ pub(crate) fn expect_ready(address: &str) {
         assert!(status == 200 || reasons.contains("has not answered"), "{status}: {reasons}");
         status == 200
     });
-}
-
-/// The status of all nodes, once the event loop of this node answers.
-fn wait_for_status(address: &str) -> Value {
-    let mut reply = (0, String::new());
-    wait_until("the node answers", || {
-        reply = http_get(address, "/v1/status");
-        reply.0 != 503
-    });
-    assert_eq!(reply.0, 200, "{}", reply.1);
-    serde_json::from_str(&reply.1).unwrap()
 }
 
 /// Starts a node with this configuration. Returns the node and the address of its admin port.
@@ -261,8 +255,28 @@ fn the_api_works_on_a_node_that_cannot_reach_its_configured_address() {
 }
 
 #[test]
+fn a_scrape_includes_the_write_before_it() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let key_count = || {
+        let mut count = None;
+        wait_until("the node answers", || {
+            let metrics = http_get(dev.admin_addr(0), "/metrics").1;
+            let line = metrics.lines().find_map(|it| it.strip_prefix("zabkeeper_state_keys "));
+            count = line.map(|it| it.parse::<u64>().unwrap());
+            count.is_some()
+        });
+        count.unwrap()
+    };
+    for key in ["a", "b", "c"] {
+        let before = key_count();
+        dev.succeed(&["set", key, "1"]);
+        assert_eq!(key_count(), before + 1);
+    }
+}
+
+#[test]
 fn api_responses_match_the_openapi_spec() {
-    let dev = DevEnsemble::start(&[]);
+    let dev = DevEnsemble::start(&["--set", "Timeouts.SyncMs=5000"]);
     let address = dev.admin_addr(1).to_owned();
     let spec = get_json(&address, "/v1/openapi.json");
     let mut checked = 0;
@@ -353,20 +367,20 @@ fn health_checks_show_a_lost_leader_and_a_lost_majority() {
     let dev = DevEnsemble::start(&[]);
     let is_ready = |index: &usize| http_get(dev.admin_addr(*index), "/readyz").0 == 200;
     wait_until("all nodes are ready", || (0..3).all(|index| is_ready(&index)));
-    let status = wait_for_status(dev.admin_addr(0));
+    let status = get_json(dev.admin_addr(0), "/v1/status");
     let leader = (0..3).find(|index| status["leader"] == format!("n{}", index + 1)).unwrap();
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     let address = dev.admin_addr(others[0]).to_owned();
     assert_eq!(status["quorum"]["size"], 2, "{status}");
     wait_until("all nodes report their free disk space", || {
-        let nodes = wait_for_status(&address)["nodes"].take();
+        let nodes = get_json(&address, "/v1/status")["nodes"].take();
         (0..3).all(|index| nodes[index]["storage"]["disk_free_bytes"].as_u64() > Some(0))
     });
     let metrics = http_get(&address, "/metrics").1;
     assert!(metrics.contains("\nzabkeeper_client_read_seconds_count 0\n"), "status is no read");
     send_signal(dev.pids()[leader], "KILL");
     wait_until("the others are ready with a new leader", || {
-        let status = wait_for_status(&address);
+        let status = get_json(&address, "/v1/status");
         let is_replaced = status["leader"] != format!("n{}", leader + 1);
         is_replaced && others.iter().all(is_ready)
     });

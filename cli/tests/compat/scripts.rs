@@ -5,7 +5,7 @@ use crate::cli_support::{run_with_input, to_run_output, wait_until};
 use crate::data::fixtures;
 use crate::nodes::{Addresses, BUILT, Ensemble, released, spare_host};
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
@@ -16,6 +16,9 @@ const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
 /// ensemble that release 0.2.0 has formed.
 const LEVEL_3_SCRIPT: &str = "0.2.0/members.sh";
 const LEVEL_3_DATA: &str = "0.2.0/3a04788/one-n1.data";
+
+/// This script reads the metrics right after `zabkeeper set`.
+const METRICS_SCRIPT: &str = "0.2.0/admin_port.py";
 
 /// Held while a script runs, because all scripts use the same addresses.
 static ADDRESSES: Mutex<()> = Mutex::new(());
@@ -41,8 +44,11 @@ fn run(interpreter: &str, script: &Path, program: &Path) {
     for made in [&bin, &work] {
         fs::create_dir(made).expect("a directory");
     }
-    for name in ["zabkeeper", "gometa"] {
-        symlink(program, bin.join(name)).expect("a link to the program");
+    symlink(program, bin.join("gometa")).expect("a link to the program");
+    if script.ends_with(METRICS_SCRIPT) && program != Path::new(BUILT) {
+        write_metrics_wrapper(&bin.join("zabkeeper"), program);
+    } else {
+        symlink(program, bin.join("zabkeeper")).expect("a link to the program");
     }
     let path = std::env::var("PATH").expect("a PATH");
     let mut command = Command::new(interpreter);
@@ -55,6 +61,14 @@ fn run(interpreter: &str, script: &Path, program: &Path) {
     let ran = to_run_output(&run_with_input(&mut command, b""));
     assert_eq!(ran.exit_code, 0, "{}:\n{}", script.display(), ran.stderr);
     ensemble.stop_all();
+}
+
+/// Release 0.2.0 serves gauges from a cache for 250 ms. The wrapper lets that time pass after `set`.
+fn write_metrics_wrapper(path: &Path, program: &Path) {
+    let call = format!("'{}' \"$@\"", program.display());
+    let text = format!("#!/bin/sh\n[ \"$1\" = set ] || exec {call}\n{call} && sleep 0.25\n");
+    fs::write(path, text).expect("a script");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("its permissions");
 }
 
 fn run_all(release: &str, program: &Path) {

@@ -45,6 +45,7 @@ impl AttachedNode {
 /// The last attempt to observe the node.
 #[derive(Debug)]
 struct ObserveAttempt {
+    requested_at: Instant,
     attempted_at: Instant,
     /// The time at which the node answered. If it did not answer, the time at which its silence
     /// began.
@@ -53,6 +54,15 @@ struct ObserveAttempt {
     /// attempt.
     loop_iterations: u64,
     observation: Option<Arc<Observation>>,
+}
+
+impl ObserveAttempt {
+    /// A failed attempt is always reused for a while, because another one would delay the probes.
+    fn is_outdated(&self, not_before: Option<Instant>) -> bool {
+        let is_too_early = not_before.is_some_and(|time| self.requested_at < time);
+        self.attempted_at.elapsed() >= OBSERVATION_CACHE_TTL
+            || (is_too_early && self.observation.is_some())
+    }
 }
 
 /// The state of the node.
@@ -85,12 +95,21 @@ impl NodeMonitor {
 
     /// The state of the node. Simultaneous calls share one observation.
     pub(super) async fn current_state(&self) -> NodeState {
+        self.state_after(None).await
+    }
+
+    /// Like [`Self::current_state`], but includes all that the node has done before the call.
+    pub(super) async fn uncached_state(&self) -> NodeState {
+        self.state_after(Some(Instant::now())).await
+    }
+
+    async fn state_after(&self, not_before: Option<Instant>) -> NodeState {
         let Some(running) = self.attached_node() else { return NodeState::Starting };
         if let Some(reason) = running.handle.exit_reason() {
             return NodeState::Exited(reason);
         }
         let mut last = Arc::clone(&self.last_attempt).lock_owned().await;
-        if last.as_ref().is_none_or(|last| last.attempted_at.elapsed() >= OBSERVATION_CACHE_TTL) {
+        if last.as_ref().is_none_or(|last| last.is_outdated(not_before)) {
             let handle = running.handle.clone();
             // The thread continues if the request is dropped, so it must hold the lock itself.
             let refresh = spawn_blocking(move || {
@@ -126,6 +145,7 @@ fn observe(handle: &Handle, previous: Option<&ObserveAttempt>) -> ObserveAttempt
     let stuck_since = still_stuck.map_or(requested_at, |last| last.last_responsive_at);
     let responsive_at = if observation.is_some() { now } else { stuck_since };
     ObserveAttempt {
+        requested_at,
         attempted_at: now,
         last_responsive_at: responsive_at,
         loop_iterations,

@@ -93,7 +93,7 @@ pub(super) async fn route_request(
         "/" => console::get_page(),
         "/metrics" => match node.attached_node() {
             Some(running) => {
-                let node_state = node.current_state().await;
+                let node_state = node.uncached_state().await;
                 response::metrics(prometheus::render(&node_state, &running.handle.metrics()))
             }
             None => response::metrics(prometheus::render_starting()),
