@@ -27,6 +27,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 /// Minimum time of undisturbed writes before the leader fails. A random delay is added, so that the
 /// failures occur at different times between two heartbeats.
 const MIN_TIME_BEFORE_FAILURE: Duration = Duration::from_millis(250);
+/// On a busy machine, a node can miss a status request before the leader is made to fail.
+const MAX_WARM_UPS: usize = 5;
 /// Time for which writes are measured after a leader was asked to stop.
 const SHUTDOWN_WINDOW: Duration = Duration::from_secs(1);
 /// Interval at which the nodes are asked for their status.
@@ -112,17 +114,7 @@ impl FailoverBench<'_> {
     /// Makes the leader fail once, and brings it back. Returns `None` if the user has stopped the
     /// command.
     fn run_round(&mut self) -> Result<Option<FailoverRound>, Failure> {
-        self.wait_until_all_serve()?;
-        self.engine.run_for(
-            MIN_TIME_BEFORE_FAILURE + MIN_TIME_BEFORE_FAILURE.mul_f64(rand::rng().random()),
-        )?;
-        let index = stable_leader(&self.fetch_statuses());
-        if self.engine.is_stopped() {
-            return Ok(None);
-        }
-        let index = index.ok_or_else(|| {
-            Failure::new(NOT_EXECUTED, "the ensemble lost a node or its leader by itself")
-        })?;
+        let Some(index) = self.warm_up()? else { return Ok(None) };
         let Self { args, engine, ensemble } = self;
         let write_gap = measure_write_gap(args, engine, || fail_node(args.how, ensemble, index));
         let restarted_at = Instant::now();
@@ -147,6 +139,27 @@ impl FailoverBench<'_> {
             write_gap,
             recovery_time: restarted_at.elapsed(),
         }))
+    }
+
+    /// Writes for a while, and returns the leader. Returns `None` if the user has stopped the
+    /// command.
+    fn warm_up(&mut self) -> Result<Option<usize>, Failure> {
+        for _ in 0..MAX_WARM_UPS {
+            self.wait_until_all_serve()?;
+            self.engine.run_for(
+                MIN_TIME_BEFORE_FAILURE + MIN_TIME_BEFORE_FAILURE.mul_f64(rand::rng().random()),
+            )?;
+            let leader = stable_leader(&self.fetch_statuses());
+            if self.engine.is_stopped() {
+                return Ok(None);
+            }
+            if leader.is_some() {
+                return Ok(leader);
+            }
+            print_stderr(format_args!("The ensemble lost a node or its leader by itself."));
+        }
+        let text = "the ensemble is not stable; stop other programs, or raise Timeouts.SyncMs";
+        Err(Failure::new(NOT_EXECUTED, text))
     }
 
     fn restore_node(&mut self, index: usize) -> Result<(), Failure> {
