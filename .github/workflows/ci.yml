@@ -48,8 +48,6 @@ jobs:
           oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$oldest" --profile minimal --no-self-update
           cargo +"$oldest" check --locked --workspace
-          cargo +"$oldest" check --locked --manifest-path fuzz/Cargo.toml
-          cargo +"$oldest" check --locked --manifest-path peers/Cargo.toml
 
   dependencies:
     # Checks the security advisories, licences and sources of all dependencies.
@@ -58,8 +56,6 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo install cargo-deny --locked
       - run: cargo deny --config .ci/deny.toml check
-      - run: cargo deny --manifest-path fuzz/Cargo.toml --config .ci/deny.toml check
-      - run: cargo deny --manifest-path peers/Cargo.toml --config .ci/deny.toml check
 
   container:
     # Builds the image, and starts the Compose file. The scenarios of .ci/deploy need root, so they run here too.

@@ -124,7 +124,7 @@ fn save_crash(name: &str, args: &Args, run: u64, input: &[u8]) {
     println!("{name}: input {run} of seed {} breaks it", args.seed);
     match std::fs::write(&file, input) {
         Ok(()) => println!(
-            "repeat: cargo run --release --manifest-path fuzz/Cargo.toml -- --target {name} --replay {}\n\
+            "repeat: cargo run --profile fuzz -p zabkeeper-fuzz -- --target {name} --replay {}\n\
              once it is fixed, keep it: move the file to fuzz/corpus/{name}/",
             file.display()
         ),
