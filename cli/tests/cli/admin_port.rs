@@ -269,7 +269,7 @@ fn a_scrape_includes_the_write_before_it() {
     };
     for key in ["a", "b", "c"] {
         let before = key_count();
-        dev.succeed(&["set", key, "1"]);
+        assert_eq!(dev.run(&["set", key, "1"]).exit_code, 0);
         assert_eq!(key_count(), before + 1);
     }
 }
