@@ -296,6 +296,8 @@ fn lock_failures_are_explained() {
 #[test]
 fn single_attempt_gets_an_explicit_timeout() {
     let args = "lock b --wait 0 --timeout 2s --endpoints 127.0.0.1:1 -- true";
+    let started_at = Instant::now();
     let output = run(&args.split(' ').collect::<Vec<_>>());
-    assert!(output.exit_code == 3 && output.stderr.contains("within 2s"), "{output:#?}");
+    assert_eq!(output.exit_code, 3, "{output:#?}");
+    assert!(started_at.elapsed() >= Duration::from_secs(2), "{:?}", started_at.elapsed());
 }
