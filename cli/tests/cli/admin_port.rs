@@ -391,9 +391,11 @@ fn health_checks_show_a_lost_leader_and_a_lost_majority() {
             .any(|index| http_get(dev.admin_addr(*index), "/metrics").1.contains(&absent_metric))
     });
     send_signal(dev.pids()[others[1]], "KILL");
-    wait_until("the last node is not ready", || http_get(&address, "/readyz").0 == 503);
-    let (_, reasons) = http_get(&address, "/readyz");
-    assert!(reasons.contains("no leader: waits for"), "{reasons}");
+    // The node may first give another reason, such as catching up with the killed leader.
+    wait_until("the last node reports the lost majority", || {
+        let (status, reasons) = http_get(&address, "/readyz");
+        status == 503 && reasons.contains("no leader: waits for")
+    });
     assert_eq!(http_get(&address, "/livez"), (200, "ok\n".to_owned()));
 }
 
