@@ -47,7 +47,7 @@ fn get_json(address: &str, path: &str) -> Value {
     let (mut status, mut body) = (0, String::new());
     wait_until("the node answers", || {
         (status, body) = http_get(address, path);
-        status != 503
+        status != 503 || !body.contains("has not answered")
     });
     assert_eq!(status, 200, "{path}: {body}");
     serde_json::from_str(&body).unwrap()
