@@ -133,6 +133,13 @@ groups:
         annotations:
           summary: The CA expires within 30 days
           description: Replace it on all nodes and clients, for example with `zabkeeper certs replace-ca`.
+      - alert: ZabkeeperReloadRefused
+        expr: zabkeeper_reload_refused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node refuses changed files, and may not start again
+          description: The command `zabkeeper status` gives the reason. Correct the files before the node restarts.
       - alert: ZabkeeperAdminPortRefuses
         expr: increase(zabkeeper_admin_refused_total[5m]) > 0
         for: 15m

@@ -13,13 +13,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lint, test, sim, package, api]
+        stage: [lint, test, sim, package, full]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt --no-self-update
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: |
             ~/.cargo/registry
@@ -27,6 +27,9 @@ jobs:
           key: ci-${{ matrix.stage }}-${{ runner.os }}-${{ hashFiles('**/Cargo.lock') }}
       # The test of the manual's commands needs user namespaces.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      # The runner lacks valgrind and other tools, and only root can install them.
+      - run: sudo .ci/run tools
+        if: matrix.stage != 'lint' && matrix.stage != 'package'
       - run: .ci/run ${{ matrix.stage }}
 
   zookeeper:
@@ -35,7 +38,7 @@ jobs:
     container: rust:bookworm
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: apt-get update && apt-get install -y python3-pip
       - run: .ci/run zookeeper
 
@@ -43,7 +46,7 @@ jobs:
     # Checks that all crates compile with the oldest supported compiler, `rust-version` in Cargo.toml.
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: |
           oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$oldest" --profile minimal --no-self-update
@@ -53,18 +56,20 @@ jobs:
     # Checks the security advisories, licences and sources of all dependencies.
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: cargo install cargo-deny --locked
       - run: cargo deny --config .ci/deny.toml check
 
   container:
-    # Builds the image, and starts the Compose file. The scenarios of .ci/deploy need root, so they run here too.
+    # Builds the image, and starts the Compose file. .ci/debian and the scenarios of .ci/deploy need root, so they run
+    # here too.
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: docker build -f contrib/Containerfile -t zabkeeper .
       - run: docker run --rm zabkeeper --version
       - run: docker compose -f contrib/compose.yaml up --detach --build --wait
       - run: docker cp "$(docker create zabkeeper):/usr/local/bin/zabkeeper" zabkeeper
       - run: ./zabkeeper set answer 42
+      - run: sudo .ci/debian ./zabkeeper
       - run: sudo .ci/deploy ./zabkeeper

@@ -128,7 +128,7 @@ pub(crate) enum Command {
     Export(ExportArgs),
     /// Set keys from a file with one JSON object per line
     Import(ImportArgs),
-    /// Convert the configuration of a ZooKeeper server
+    /// Move from ZooKeeper: convert its configuration and data, and compare two servers
     #[command(name = "zookeeper")]
     ZooKeeper(ZooKeeperArgs),
     /// Print a script that completes commands and options in your shell

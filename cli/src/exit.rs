@@ -68,6 +68,7 @@ impl From<ClientError> for Failure {
             ClientError::Rejected(_)
             | ClientError::Session(_)
             | ClientError::PermissionDenied
+            | ClientError::HasAcl
             | ClientError::Access(_) => REFUSED,
             ClientError::Options(_)
             | ClientError::TooLarge { .. }
@@ -75,7 +76,7 @@ impl From<ClientError> for Failure {
             ClientError::Unreachable(_) | ClientError::Refused(_) | ClientError::Timeout(..) => {
                 NOT_EXECUTED
             }
-            ClientError::Unknown => OUTCOME_UNKNOWN,
+            ClientError::Unknown | ClientError::AclRemoved => OUTCOME_UNKNOWN,
             // Unlike the causes of `NOT_EXECUTED`, these do not pass by themselves.
             ClientError::AuthenticationRequired
             | ClientError::TlsRequired

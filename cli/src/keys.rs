@@ -4,7 +4,8 @@ use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OUTCOME_UNKNOWN, REFUSED,
 use crate::options::ConnectOptions;
 use crate::output::{self, printable};
 use zabkeeper_core::api::{Path, RejectReason};
-use zabkeeper_runtime_mio::client::{ClientError, Written};
+use zabkeeper_core::types::ReadLevel;
+use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations, Written};
 pub(super) use zabkeeper_runtime_mio::formats::parse_key;
 
 /// Parses the key of a listing. A `/` at its end is ignored, because some users type it to mean
@@ -46,9 +47,34 @@ pub(super) fn report_write(
 /// contains the key.
 pub(super) fn key_failure(path: &Path, error: ClientError) -> Failure {
     match error {
-        ClientError::Rejected(_) | ClientError::PermissionDenied => failure_with_key(path, error),
+        ClientError::Rejected(_)
+        | ClientError::PermissionDenied
+        | ClientError::HasAcl
+        | ClientError::AclRemoved => failure_with_key(path, error),
         _ => error.into(),
     }
+}
+
+/// Like [`key_failure`], but for a read. If it was refused, asks whether an ACL is the reason.
+pub(super) fn read_failure(
+    client: &mut Client,
+    path: &Path,
+    level: ReadLevel,
+    error: ClientError,
+) -> Failure {
+    if error == ClientError::PermissionDenied {
+        let listing = Listing { limit: 1, ..Listing::below(path.clone()) };
+        let first = client.list_iter(listing, level).partial().next();
+        if matches!(first, Some(Ok(entry)) if entry.path == *path) {
+            return protected_failure(path);
+        }
+    }
+    key_failure(path, error)
+}
+
+pub(super) fn protected_failure(path: &Path) -> Failure {
+    let reason = "permission denied: the ZooKeeper ACL of this key, not a role, forbids reading it";
+    Failure::new(REFUSED, format_args!("{}: {reason}", printable_path(path)))
 }
 
 /// Like [`key_failure`], but for commands whose outcome cannot be determined by reading the key.

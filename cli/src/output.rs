@@ -7,10 +7,12 @@ use std::time::Duration;
 use zabkeeper_core::api::{Permissions, Stat};
 use zabkeeper_core::types::Revision;
 pub(crate) use zabkeeper_runtime_mio::formats::escape::{
-    escape_controls, escape_for_terminal, excerpt, printable, shorten,
+    escape_controls, escape_for_terminal, escape_json, excerpt, printable, shorten,
 };
 use zabkeeper_runtime_mio::formats::json::write_json;
-pub(crate) use zabkeeper_runtime_mio::formats::json::{insert_value, key_json};
+pub(crate) use zabkeeper_runtime_mio::formats::json::{
+    insert_has_acl, insert_value, key_json, listed_key_json,
+};
 
 /// Interval between progress reports.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,14 +49,21 @@ pub(crate) fn print_write_result(
     match output {
         // In the text format, a successful write prints nothing.
         OutputFormat::Text => Ok(()),
-        OutputFormat::Json => writeln!(out, "{}", write_json(path, revision, new_stat)),
+        OutputFormat::Json => print_json(&mut out, write_json(path, revision, new_stat)),
     }
 }
 
-/// Prints a line on stderr. Ignores errors, because the exit code also shows the result.
+/// Prints JSON, followed by a line break.
+pub(crate) fn print_json(out: &mut impl Write, json: impl ToString) -> io::Result<()> {
+    writeln!(out, "{}", escape_json(json))
+}
+
+/// Prints a line on stderr, with its control characters escaped. Ignores errors, because the exit
+/// code also shows the result.
 pub(crate) fn print_stderr(line: fmt::Arguments<'_>) {
+    let line = escape_for_terminal(format!("{line}\n").as_bytes());
     // The line is written by a single call, so that the lines of several processes do not mix.
-    let _ = io::stderr().lock().write_all(format!("{line}\n").as_bytes());
+    let _ = io::stderr().lock().write_all(line.as_bytes());
 }
 
 /// A number with a noun whose plural ends in "s": `1 key`, `2 keys`.

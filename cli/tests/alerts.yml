@@ -131,6 +131,21 @@ tests:
             exp_annotations:
               summary: The CA expires within 30 days
               description: Replace it on all nodes and clients, for example with `zabkeeper certs replace-ca`.
+  # n1 has a wrong setting. n2 has read its key before the new certificate was copied too.
+  - interval: 1m
+    input_series:
+      - series: 'zabkeeper_reload_refused{instance="n1"}'
+        values: '0 1+0x10'
+      - series: 'zabkeeper_reload_refused{instance="n2"}'
+        values: '0+0x6 1 0+0x3'
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: ZabkeeperReloadRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: A node refuses changed files, and may not start again
+              description: The command `zabkeeper status` gives the reason. Correct the files before the node restarts.
   # A program keeps sending a revoked token to n1. Somebody opened the console of n2, which then asked for a token.
   - interval: 1m
     input_series:

@@ -85,7 +85,7 @@ def check_keys():
     assert call("PUT", "/v1/kv/app/b?ttl=1h", 201, b"")["owner"]
     assert call("GET", "/v1/kv/held?meta=true", 200)["owner"]
     page = call("GET", "/v1/kv/app?list&limit=1", 200)
-    assert call("GET", f"/v1/kv/app?list&recursive&values&after={page['next']}", 200)["keys"]
+    assert call("GET", f"/v1/kv/app?list&recursive&values&partial&after={page['next']}", 200)["keys"]
     for method in ("GET", "PUT", "DELETE"):
         call(method, "/v1/kv/app/a", 412, headers={"If-Match": old})
     for method in ("GET", "HEAD", "DELETE"):

@@ -33,14 +33,19 @@ LONG = 60
 description = None
 
 
-def free_ports(count):
-    sockets = [socket.socket() for _ in range(count)]
-    for each in sockets:
-        each.bind(("127.0.0.1", 0))
-    ports = [each.getsockname()[1] for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
+def free_port():
+    """Returns a port that is free for TCP and UDP, and that the system gives to nobody else for a minute."""
+    while True:
+        with socket.create_server(("127.0.0.1", 0)) as listener, socket.socket(type=socket.SOCK_DGRAM) as datagrams:
+            address = listener.getsockname()
+            try:
+                datagrams.bind(address)
+            except OSError:
+                continue
+            # The side that closes first keeps its port in TIME_WAIT, in which only SO_REUSEADDR can bind it.
+            with socket.create_connection(address):
+                listener.accept()[0].close()
+            return address[1]
 
 
 class Node:
@@ -48,7 +53,7 @@ class Node:
 
     def __init__(self, directory, number):
         self.name = f"node {number}"
-        self.ports = free_ports(4)
+        self.ports = [free_port() for _ in range(4)]
         self.directory = os.path.join(directory, str(number))
         os.mkdir(self.directory)
         self.token = os.path.join(self.directory, "token")

@@ -160,7 +160,7 @@ fn show_pipeline(client: &Client) -> ExampleResult {
     Ok(())
 }
 
-/// The example of `docs/sessions.md`.
+/// The example of `docs/data-model.md`.
 fn show_session(nodes: &str) -> ExampleResult {
     let session = SessionOptions::new(Duration::from_secs(10));
     let mut worker = SharedClient::open(Options::new(nodes)?.session(session))?;

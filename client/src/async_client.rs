@@ -191,6 +191,8 @@ struct QueueState {
     waker: Option<Waker>,
     /// See [`WatchStream::failure`].
     failure: Option<ClientError>,
+    /// See [`WatchStream::protected_keys`].
+    protected_keys: Vec<Path>,
 }
 
 #[derive(Debug)]
@@ -285,6 +287,9 @@ impl AsyncWatchStream {
             while let Some(event) = stream.next_with_observer(publish_failure) {
                 let has_failed = event.is_err();
                 publish_failure(&stream);
+                if matches!(event, Ok(WatchEvent::Whole)) {
+                    queue.lock().protected_keys = stream.protected_keys();
+                }
                 if !queue.push(event, stream.position()) {
                     break;
                 }
@@ -306,6 +311,10 @@ impl AsyncWatchStream {
     /// returned future is dropped, no event is lost.
     pub async fn next(&mut self) -> Option<Result<WatchEvent, ClientError>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+
+    pub(crate) fn protected_keys(&self) -> Vec<Path> {
+        self.queue.lock().protected_keys.clone()
     }
 
     pub(crate) fn failure(&self) -> Option<ClientError> {

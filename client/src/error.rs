@@ -62,6 +62,12 @@ pub enum ClientError {
     Tls(FailedEndpoints),
     /// A request about users or roles has failed for this reason, and had no effect.
     Access(AccessError),
+    /// The write was not executed, because it would remove the key's ACL: a key gets another time
+    /// to live only by being deleted and created again.
+    HasAcl,
+    /// The write **was executed**, and has removed an ACL. A ZooKeeper client set that ACL during
+    /// the call, after the check for [`ClientError::HasAcl`].
+    AclRemoved,
 }
 
 impl From<CommandError> for ClientError {
@@ -168,6 +174,14 @@ impl fmt::Display for ClientError {
             Self::TlsRequired => write!(f, "certainly not done: {TLS_REQUIRED_MESSAGE}"),
             Self::Tls(failed) => write!(f, "certainly not done: no TLS connection ({failed})"),
             Self::Access(reason) => write!(f, "{reason}"),
+            Self::HasAcl => f.write_str(
+                "the key has a ZooKeeper ACL, which another time to live would remove; set the \
+                 value without a time to live, or delete the key first",
+            ),
+            Self::AclRemoved => f.write_str(
+                "the key was written, but has lost the ACL that a ZooKeeper client set at the same \
+                 moment; everybody can read and change it until the ACL is set again",
+            ),
             Self::EnsembleReplaced => write!(
                 f,
                 "certainly not done: the ensemble was set up again, so earlier revisions and \

@@ -62,12 +62,15 @@ pub use crate::v0_1::aliases::root::*;
 #[doc(hidden)]
 pub mod parts {
     pub use crate::net::blocking::BlockingConn;
+    pub use crate::net::client_port::StatusError;
     pub use crate::net::clock::Clock;
     pub use crate::net::conn::{Conn, ReadStatus};
     pub use crate::net::connector::{Connector, DialedConn, is_misconfiguration};
     pub use crate::net::lookup::{canonical_addr, resolve_blocking, resolve_with_timeout};
     pub use crate::net::name_cache::{NameCache, ResolveFn};
-    pub use crate::operations::ttl::{expect_unchanged, ttl_steps};
+    pub use crate::operations::ttl::{
+        expect_unchanged, has_removed_acl, ttl_steps, would_remove_acl,
+    };
 
     /// Certificates, keys, tokens and the settings of rustls.
     #[cfg(feature = "tls")]
@@ -80,6 +83,7 @@ pub mod parts {
         pub use crate::net::tls::failure::{TlsFailure, describe_error};
         pub use crate::net::tls::file_error::TlsFileError;
         pub use crate::net::tls::files::{Identity, Roots, TlsFile, read_identity, read_roots};
+        pub use crate::net::tls::key::load_key;
         pub use crate::net::tls::settings::DialConfig;
         pub use crate::net::tls::token::{
             TOKEN_PREFIX, digest_token, format_token, generate_token, parse_token,

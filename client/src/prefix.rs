@@ -29,7 +29,9 @@ impl Prefix {
             Op::Write(command) => self.add_to_command(command),
             Op::Read { query, .. } => match query {
                 Query::Get { path } => self.add_to_path(path),
-                Query::List { path, after, .. } => {
+                Query::List { path, after, .. }
+                | Query::PartialList { path, after, .. }
+                | Query::SessionKeys { path, after, .. } => {
                     self.add_to_path(path)?;
                     after.iter_mut().try_for_each(|after| self.add_to_path(after))
                 }
@@ -150,7 +152,7 @@ impl Prefix {
 
     /// Removes the prefix from a key. Every key in a response has the prefix, because the client
     /// only requests such keys.
-    fn strip_from_path(&self, path: &mut Path) {
+    pub(super) fn strip_from_path(&self, path: &mut Path) {
         let rest = path.as_str().strip_prefix(self.0.as_str());
         if let Some(Ok(rest)) = rest.map(Path::parse) {
             *path = rest;

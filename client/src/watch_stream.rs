@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant as StdInstant};
-use zabkeeper_core::api::{Op, Refusal, RequestResult, Response, Watch};
+use zabkeeper_core::api::{Op, Path, Refusal, RequestResult, Response, Watch};
 use zabkeeper_core::client::{Action, Event, Position, WatchEvent, Watcher};
 use zabkeeper_core::types::{ClusterId, Instant, Micros, Revision};
 
@@ -193,6 +193,14 @@ impl WatchStream {
     /// The ensemble that is watched. `None` until a node has identified it.
     pub const fn ensemble(&self) -> Option<ClusterId> {
         self.watcher.ensemble()
+    }
+
+    /// The first 100 keys that the latest current state has omitted, with the keys below them,
+    /// because an ACL forbids the client to read them. Complete at [`WatchEvent::Whole`].
+    pub fn protected_keys(&self) -> Vec<Path> {
+        let mut keys = self.watcher.protected_keys().to_vec();
+        keys.iter_mut().for_each(|key| self.prefix.strip_from_path(key));
+        keys
     }
 
     /// Waits up to `timeout` for the next event. Returns `None` if there is none in this time.

@@ -20,7 +20,8 @@ def lint(cache: Path) -> bool:
         [*mypy, "."],
         [sys.executable, "-B", "-m", "unittest", "--quiet", "recipes.test_history"],
     ]
-    environment = dict(os.environ, PYTHONPATH=str(linters))
+    page_reader = FOLDER.parent / "cli/tests/cli/docs"
+    environment = dict(os.environ, PYTHONPATH=str(linters), MYPYPATH=str(page_reader))
     results = [
         subprocess.run(command, cwd=FOLDER, env=environment, check=False)
         for command in commands

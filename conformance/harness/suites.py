@@ -141,6 +141,12 @@ ROLES = Suite(
     TLS.cached_packages,
     TLS.debian_packages,
 )
+NESTED_GRANT = Suite(
+    "tls/recipes",
+    (sys.executable, "-m", "security.nested_grant", "{zabkeeper}"),
+    (packages.KAZOO,),
+    (*CURATOR, "libzookeeper-java"),
+)
 
 PROTOCOL_SUITES = [
     KAZOO,
@@ -161,6 +167,7 @@ PROTOCOL_SUITES = [
     SASL,
     TLS,
     ROLES,
+    NESTED_GRANT,
     differential("differential/seeds", "--seeds", "200"),
     differential("differential/self-test", "--self-test"),
     Suite(
@@ -177,6 +184,7 @@ PROTOCOL_SUITES = [
     ),
     migration("migration", "crash"),
     migration("manual", "manual"),
+    migration("secured", "secured"),
 ]
 
 KAFKA_SUITES = application("kafka", (packages.SOLR, packages.KAFKA_CLIENT), (JRE,))

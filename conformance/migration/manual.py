@@ -14,12 +14,12 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
 from connection import Connection, ConnectionClosed, Session
 from kazoo.security import make_digest_acl
+from page import Command, output_matches, read_sections
 
 from harness import wire
 from harness.ensemble import SMALL_JVM, Ensemble, ZooKeeper
@@ -39,56 +39,16 @@ PATHS = {
     "/etc/zabkeeper/": "",
     "/var/lib/zabkeeper": "zabkeeper",
 }
+PROMPTS = {"zk1": [1], "zk2": [2], "zk3": [3], "all": [1, 2, 3]}
 REHEARSAL_PORTS = ("2182", "2183", "6001", "6002", "6003")
 END_OF_OUTPUT = "exit code of the command: "
 # `compare` prints this line if it takes longer than two seconds.
 PROGRESS_LINE = re.compile(r"^zabkeeper: so far .*\n", re.MULTILINE)
 SHELL_SETUP = """
 scp() { cp "$@"; }
+runuser() { "${@:4}"; }
 chown() { test -d "${@: -1}"; }
 """
-
-
-@dataclass
-class Command:
-    """In `output`, "..." matches any text on a line, or as a whole line any lines."""
-
-    machines: list[int]
-    text: str
-    output: list[str] = field(default_factory=list)
-
-    def matches(self, output: str) -> bool:
-        patterns = (
-            r"(.*\n)*"
-            if line == "..."
-            else ".*".join(map(re.escape, line.split("..."))) + r"\n"
-            for line in self.output
-        )
-        return re.fullmatch("".join(patterns), output) is not None
-
-
-def parse_commands(section: str) -> list[Command]:
-    commands: list[Command] = []
-    for block in re.findall(
-        r"^```console\n(.*?)^```", section, re.DOTALL | re.MULTILINE
-    ):
-        for line in block.splitlines():
-            if prompt := re.match(r"(?:all|zk(\d))\$ (.*)", line):
-                everywhere = list(range(1, ENSEMBLE_SIZE + 1))
-                machines = [int(prompt[1])] if prompt[1] else everywhere
-                commands.append(Command(machines, prompt[2]))
-            elif line.startswith("> "):
-                commands[-1].text += "\n" + line[2:]
-            else:
-                commands[-1].output.append(line)
-    return commands
-
-
-def parse_sections(page: str) -> dict[str, list[Command]]:
-    """The commands of each section that has any, by its title."""
-    sections = (text.partition("\n") for text in page.split("\n## "))
-    parsed = ((title, parse_commands(body)) for title, _, body in sections)
-    return {title: commands for title, commands in parsed if commands}
 
 
 class Service(Successor):
@@ -116,7 +76,7 @@ class Machines:
         self.shells = {
             node: stack.enter_context(self.shell(node)) for node in self.zookeeper.nodes
         }
-        self.sections = parse_sections(PAGE.read_text())
+        self.sections = read_sections(PAGE, run_by="conformance/migration/manual.py")
         self.executed = 0
 
     @contextmanager
@@ -169,13 +129,14 @@ class Machines:
             lambda match: f':{self.zookeeper.port(int(match[1]) + 1, "request")}"',
             path.read_text(),
         )
-        path.write_text(text)
+        # The last ports of the block belong to no node.
+        path.write_text(re.sub(r':50\d4"', f':{self.zookeeper.ports[-node]}"', text))
 
-    def systemctl(self, command: Command) -> None:
+    def systemctl(self, command: Command, nodes: list[int]) -> None:
         *options, unit = command.text.split()[1:]
         units = {"zookeeper": self.zookeeper, "zabkeeper": self.zabkeeper}
         ensemble: Ensemble = units[unit]
-        for node in command.machines:
+        for node in nodes:
             match options:
                 case ["enable", "--now"]:
                     ensemble.start(node)
@@ -184,19 +145,19 @@ class Machines:
                 case _:
                     raise Difference(f"this test cannot run {command.text}")
         if ensemble is self.zabkeeper and "enable" in options:
-            for node in command.machines:
+            for node in nodes:
                 self.zabkeeper.wait_until_listening(node)
 
     def execute(self, command: Command, node: int) -> None:
         text = self.localize(command.text, node)
-        if "zookeeper compare" in text:
-            # The page tells its reader to wait for the servers.
+        if "zookeeper compare" in text and "--digest-file" in text:
+            # In the rehearsal, the page tells its reader to wait for the servers.
             for address in re.findall(r"127\.0\.0\.1:\d+", text):
                 wait_until_serving(address)
         status, output = send(self.shells[node], text)
         print(f"zk{node}$ {command.text}\n{output}", end="")
         expect_equal("the exit code", status, 0)
-        if not command.matches(PROGRESS_LINE.sub("", output)):
+        if not output_matches(command.output or [], PROGRESS_LINE.sub("", output)):
             raise Difference(f"the page shows this output: {command.output}")
         if "zookeeper config" in text:
             self.localize_configuration(node)
@@ -204,10 +165,11 @@ class Machines:
     def follow(self, title: str) -> None:
         for command in self.sections.pop(title):
             self.executed += 1
+            nodes = PROMPTS[command.machine]
             if command.text.startswith("systemctl "):
-                self.systemctl(command)
+                self.systemctl(command, nodes)
                 continue
-            for node in command.machines:
+            for node in nodes:
                 self.execute(command, node)
 
 

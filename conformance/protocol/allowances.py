@@ -55,6 +55,8 @@ class Allowance(Enum):
     NO_RECONFIG = "reconfig is always disabled"
     LONE_CHECK = "check outside a multi gets -6 before the connection closes, as in 3.9"
     NEW_WATCH_TYPES = "checkWatches and removeWatches know types 4 and 5, as in 3.9"
+    # `scenario.py` applies this one.
+    CREATE2_IN_MULTI = "the result of a create2 in a multi has a Stat, as in 3.9"
     # `pause_between` applies these.
     PIPELINED_SET_ACL = (
         "a new ACL applies to the writes that are pipelined behind its setACL"

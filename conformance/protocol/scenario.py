@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from itertools import zip_longest
 
-from allowances import pause_between, substitution
+from allowances import Allowance, pause_between, substitution
 from comparison import Comparison, Difference, require_equal
 from connection import Connection, Session, connect
 from generator import Generator
@@ -278,8 +278,31 @@ class Scenario:
             expected, actual = sort_events(expected), sort_events(actual)
         for wanted, got in zip_longest(observed, modelled):
             require_equal("the model does not match the reference", wanted, got)
+        if not self.subject.is_zookeeper:
+            remaining = iter(requests)
+            actual = [
+                self._without_new_stats(next(remaining, SYNC), it)
+                if isinstance(it, Result)
+                else it
+                for it in actual
+            ]
         self.comparison.compare(session, expected, actual)
         self._count(requests, actual)
+
+    def _without_new_stats(self, request: Request, reply: Result) -> Result:
+        """Checks the Stats of create2 in a multi, and removes them, because 3.8.0 sends none."""
+        results = list(reply.results)
+        for index, (op, result) in enumerate(zip(request.ops, reply.results)):
+            if op.op == Op.CREATE2 and op.flags < Flags.CONTAINER and result.path:
+                stat = result.stat
+                require_equal(
+                    f"czxid and length of {result}",
+                    (reply.zxid, len(op.data or b"")),
+                    stat and (stat.czxid, stat.data_length),
+                )
+                results[index] = replace(result, op=Op.CREATE, stat=None)
+                self.subject_model.applied[Allowance.CREATE2_IN_MULTI] += 1
+        return replace(reply, results=tuple(results))
 
     def _count(self, requests: list[Request], packets: list[Packet]) -> None:
         for event in packets:

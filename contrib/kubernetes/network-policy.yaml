@@ -20,8 +20,14 @@ spec:
             matchLabels:
               zabkeeper-client: "true"
       ports:
-        - port: client
         - port: zookeeper
+    # The native port also ends sessions and changes the members, whatever the ACLs say.
+    - from:
+        - podSelector:
+            matchLabels:
+              zabkeeper-native-client: "true"
+      ports:
+        - port: client
     - from:
         - namespaceSelector:
             matchLabels:

@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/name: zabkeeper
 spec:
   clusterIP: None
-  # The nodes must find each other before any of them is ready.
+  # The nodes must find each other, and clients must resume their sessions, before any pod is ready.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: zabkeeper

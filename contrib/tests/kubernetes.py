@@ -53,6 +53,19 @@ class Cluster:
             for port in service["ports"]:
                 assert self._port(port["targetPort"]) == port["port"], port
         assert self.services[self.spec["serviceName"]]["clusterIP"] == "None"
+        [policy] = [m["spec"] for m in manifests if m["kind"] == "NetworkPolicy"]
+        for rule in policy["ingress"]:
+            if rule["from"] != [{"podSelector": {"matchLabels": labels}}]:
+                assert len(rule["ports"]) == 1, f"more than one port: {rule}"
+
+    def check_session_addresses(self, page: str) -> None:
+        """Clients must reach a restarted node while their sessions still exist."""
+        addresses = re.findall(r"([\w.-]+):(2181|5003)[,`]", page)
+        assert addresses
+        for host, port in addresses:
+            service = self.services[host.rpartition(".")[2]]
+            assert service.get("publishNotReadyAddresses"), host
+            assert int(port) in [entry["port"] for entry in service["ports"]], host
 
     def _port(self, name: str) -> int:
         ports = self.container_spec["ports"]

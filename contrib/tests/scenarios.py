@@ -7,7 +7,6 @@ import http.client
 import itertools
 import json
 import os
-import re
 import shlex
 import sys
 import threading
@@ -20,6 +19,10 @@ from compose import Project
 from kubernetes import Cluster
 from sandbox import POLL_SECONDS, REPOSITORY, Container, Machine, wait_until
 
+sys.path.append(str(REPOSITORY / "cli/tests/cli/docs"))
+
+from page import read_sections
+
 REMOVED = 8
 LOST_DATA = 9
 
@@ -29,15 +32,12 @@ class Manual:
 
     def __init__(self, page: str, program: Callable[[list[str], bytes], bytes]) -> None:
         self.text = (REPOSITORY / page).read_text()
+        self.sections = read_sections(REPOSITORY / page, run_by=".ci/deploy")
         self.program = program
         self.files: dict[str, bytes] = {}
 
     def commands(self, heading: str) -> list[str]:
-        section = self.text.split(f"# {heading}\n")[1].split("\n#")[0]
-        pattern = r"run by \.ci/deploy -->\n```sh\n(.*?)```"
-        lines = "".join(re.findall(pattern, section, re.DOTALL)).splitlines()
-        assert lines, f"{heading} has no commands"
-        return lines
+        return [command.text for command in self.sections[heading]]
 
     def follow(self, heading: str) -> None:
         self.run(*self.commands(heading))
@@ -45,7 +45,9 @@ class Manual:
     def run(self, *commands: str) -> None:
         for command in commands:
             print(time.strftime("%T"), command, flush=True)
-            match shlex.split(command, comments=True)[1:]:
+            name, *words = shlex.split(command, comments=True)
+            assert name == self.program.__name__, f"unknown program: {name}"
+            match words:
                 case [*arguments, ">", file]:
                     self.files[file] = self.program(arguments, b"")
                 case [*arguments, "<", file]:
@@ -129,6 +131,7 @@ def assert_halted(container: Container, code: int) -> None:
 def first_start(machine: Machine) -> tuple[Cluster, Manual, Writer]:
     cluster = Cluster(machine)
     manual = Manual("docs/kubernetes.md", cluster.kubectl)
+    cluster.check_session_addresses(manual.text)
     apply, *form = manual.commands("First start")
     manual.run(apply)
     assert_waiting(cluster, *cluster.pods)

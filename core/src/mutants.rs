@@ -396,4 +396,10 @@ pub enum Mutant {
     SnapshotOmitsPermissions,
     /// M222: the mode `log-only` refuses requests.
     LogOnlyModeRefuses,
+    /// M223: a node that has not caught up since its start answers with the permissions of the past.
+    ServeWhileReplaying,
+    /// M224: a watch reports past changes of a key that an ACL has protected since.
+    HistoryIgnoresLaterAcl,
+    /// M225: after a restore, a client is told that its session has expired while its nodes exist.
+    ExpireWithoutEnd,
 }

@@ -231,8 +231,8 @@ impl Transport for MemoryTransport {
         self.replica.status()
     }
 
-    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
-        ZkNodeState::of(&self.replica)
+    fn replica(&self) -> Option<&Replica<Store>> {
+        Some(&self.replica)
     }
 
     fn is_out_of_time(&mut self) -> bool {

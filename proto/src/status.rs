@@ -41,6 +41,9 @@ impl From<&Status> for wire::Status {
             tls: None,
             access_mode: 0,
             storage: None,
+            refused_reloads: Vec::new(),
+            expiry_warnings: Vec::new(),
+            zookeeper_clients_without_user: 0,
         }
     }
 }

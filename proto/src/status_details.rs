@@ -70,6 +70,8 @@ pub struct TlsStatus {
     pub plain_text_clients: u64,
     /// Some of the IP addresses of these connections.
     pub plain_text_client_addrs: Vec<String>,
+    /// How many of these connections are on the ZooKeeper port. 0 before 0.4.0.
+    pub plain_text_zookeeper_clients: u64,
 }
 
 /// The size of a node's data, and the space that is left for it.
@@ -102,6 +104,13 @@ pub struct StatusDetails {
     pub tls: Option<TlsStatus>,
     /// `None` before 0.3.0.
     pub storage: Option<StorageStatus>,
+    /// Why the node keeps the previous contents of files that it reads again. Empty before 0.4.0.
+    pub refused_reloads: Vec<String>,
+    /// The certificates that expire soon, other than those in [`Self::tls`]. Empty before 0.4.0.
+    pub expiry_warnings: Vec<String>,
+    /// The number of open connections on the ZooKeeper port that have no user. 0 without TLS, and
+    /// before 0.4.0.
+    pub zookeeper_clients_without_user: u64,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -110,6 +119,9 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.release.clone_from(&details.release);
     status.tls = details.tls.as_ref().map(tls_to_wire);
     status.storage = details.storage.map(storage_to_wire);
+    status.refused_reloads.clone_from(&details.refused_reloads);
+    status.expiry_warnings.clone_from(&details.expiry_warnings);
+    status.zookeeper_clients_without_user = details.zookeeper_clients_without_user;
     if details.access_mode != AccessMode::Off {
         status.access_mode = mode_to_wire(details.access_mode);
     }
@@ -128,7 +140,15 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
     };
     let tls = status.tls.map(tls_from_wire);
     let storage = status.storage.map(storage_from_wire);
-    let details = StatusDetails { release: status.release, access_mode, tls, storage };
+    let details = StatusDetails {
+        release: status.release,
+        access_mode,
+        tls,
+        storage,
+        refused_reloads: status.refused_reloads,
+        expiry_warnings: status.expiry_warnings,
+        zookeeper_clients_without_user: status.zookeeper_clients_without_user,
+    };
     Some((Incarnation::new(status.incarnation), details))
 }
 
@@ -168,6 +188,7 @@ fn tls_to_wire(tls: &TlsStatus) -> wire::TlsStatus {
         plain_text_members: tls.plain_text_members.iter().map(|node| node.get()).collect(),
         plain_text_clients: tls.plain_text_clients,
         plain_text_client_addrs: tls.plain_text_client_addrs.clone(),
+        plain_text_zookeeper_clients: tls.plain_text_zookeeper_clients,
     }
 }
 
@@ -185,6 +206,7 @@ fn tls_from_wire(tls: wire::TlsStatus) -> TlsStatus {
         plain_text_members: tls.plain_text_members.into_iter().map(NodeId::new).collect(),
         plain_text_clients: tls.plain_text_clients,
         plain_text_client_addrs: tls.plain_text_client_addrs,
+        plain_text_zookeeper_clients: tls.plain_text_zookeeper_clients,
     }
 }
 
@@ -217,6 +239,7 @@ mod tests {
                 plain_text_members: vec![NodeId::new(3)],
                 plain_text_clients: 4,
                 plain_text_client_addrs: vec!["10.0.0.5".to_owned()],
+                plain_text_zookeeper_clients: 3,
             };
             let storage = Some(StorageStatus {
                 keys: 5,
@@ -226,8 +249,15 @@ mod tests {
                 disk_free_bytes: Some(0),
                 disk_size_bytes: Some(9),
             });
-            let details =
-                StatusDetails { release: "1.2.3".to_owned(), access_mode, tls: Some(tls), storage };
+            let details = StatusDetails {
+                release: "1.2.3".to_owned(),
+                access_mode,
+                tls: Some(tls),
+                storage,
+                refused_reloads: vec!["reload".to_owned()],
+                expiry_warnings: vec!["expiry".to_owned()],
+                zookeeper_clients_without_user: 10,
+            };
             let mut bytes = Vec::new();
             encode_status(1, &status(), &details, &mut bytes);
             let frame = frame::parse(&bytes, Kind::Reply, bytes.len()).unwrap().unwrap();

@@ -28,6 +28,7 @@ pub mod exit_code;
 pub mod formats;
 pub mod metrics;
 mod net;
+mod reload;
 pub mod server;
 pub mod storage;
 pub mod text;

@@ -396,8 +396,9 @@ fn a_subtree_too_large_for_one_command_is_deleted_in_parts() {
 }
 
 /// Run this test with `FLOOD_CLIENTS=1000 FLOOD_SECONDS=20` to repeat the measurement in
-/// `docs/performance.md`.
+/// `docs/internals/benchmarks.md`.
 #[test]
+#[ignore = "needs an idle machine"]
 fn a_flood_of_requests_causes_no_election_and_delays_no_client() {
     let env_number = |name: &str, default| {
         std::env::var(name).map_or(default, |text| text.parse::<u64>().expect("a number"))

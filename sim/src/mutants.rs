@@ -3,8 +3,9 @@
 
 use zabkeeper_core::mutants::Mutant;
 
-/// All mutants that the simulator must find, each with its number in `core/src/mutants.rs`. M211 and
-/// M212 need grants that few runs have, and are left to the store's property test.
+/// All mutants that the simulator must find, each with its number in `core/src/mutants.rs`. M211, M212
+/// and M224 need grants or ACLs that few runs have, and are left to the store's property test. M225
+/// needs a restored backup, and is left to the service's tests.
 pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::AckAtAppend, "M1"),
     (Mutant::AckHistoryUnflushed, "M2"),
@@ -164,6 +165,7 @@ pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::RecreatedUserInheritsSessions, "M220"),
     (Mutant::SnapshotOmitsPermissions, "M221"),
     (Mutant::LogOnlyModeRefuses, "M222"),
+    (Mutant::ServeWhileReplaying, "M223"),
 ];
 
 /// Returns the mutant with this name.

@@ -34,7 +34,7 @@ impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Self {
         let code = match error {
             AdminError::Refused(_) | AdminError::PermissionDenied(_) => REFUSED,
-            AdminError::NoLeader(_) => NOT_EXECUTED,
+            AdminError::NoLeader(_) | AdminError::Unreachable(_) => NOT_EXECUTED,
             AdminError::Unknown(_) => OUTCOME_UNKNOWN,
             _ => INCOMPATIBLE,
         };

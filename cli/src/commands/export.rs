@@ -17,9 +17,9 @@ Examples:
   zabkeeper export > keys.json
   zabkeeper export app/config --endpoints 10.0.0.1:5003
 
-Ephemeral keys are left out, since their sessions cannot be moved, and so are ZooKeeper's ACLs. The
-export fails at a key that world:anyone cannot read. For all keys of a single moment, use
-`zabkeeper inspect BACKUP --values --output json`.")]
+Ephemeral keys are left out, since their sessions cannot be moved. So are ZooKeeper's ACLs, but the
+line of such a key has \"has_acl\". If an ACL forbids reading a key, the export names it and fails.
+For all keys of a single moment, use `zabkeeper inspect BACKUP --values --output json`.")]
 pub(crate) struct ExportArgs {
     /// Export only this key and the keys below it
     #[arg(default_value = "/")]
@@ -39,6 +39,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
     let mut acl_count = 0_u64;
     let mut print = |entry: &KeyValue| {
         let owner = match entry.stat.owner {
+            _ if entry.is_protected() => return Ok(()),
             Owner::Session(_) => {
                 ephemeral_count += 1;
                 return Ok(());
@@ -53,14 +54,17 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
         if let Some(owner) = owner {
             fields.insert("owner".to_owned(), owner);
         }
-        writeln!(out, "{}", Value::Object(fields))
+        output::insert_has_acl(&mut fields, &entry.stat);
+        output::print_json(&mut out, Value::Object(fields))
     };
     // A listing contains only the keys below its path.
-    let top = client.get(&listing.path, ReadLevel::Linearizable)?.answer;
-    if let Some(top) = top.filter(|top| !is_created_implicitly_by_import(top)) {
+    let level = ReadLevel::Linearizable;
+    let top = client.get(&listing.path, level);
+    let top = top.map_err(|error| keys::read_failure(&mut client, &listing.path, level, error))?;
+    if let Some(top) = top.answer.filter(|top| !is_created_implicitly_by_import(top)) {
         print(&top)?;
     }
-    let revisions = list::for_each_key(&mut client, listing, ReadLevel::Linearizable, print)?;
+    let revisions = list::for_each_key(&mut client, listing, level, print)?;
     out.flush()?;
     revisions.warn_if_inconsistent();
     if ephemeral_count > 0 {
@@ -71,8 +75,8 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
     }
     if acl_count > 0 {
         output::print_stderr(format_args!(
-            "zabkeeper: left out the ACL of {}; an import lets everybody change them, but \
-             `zabkeeper backup` keeps ACLs",
+            "zabkeeper: left out the ACL of {}; `zabkeeper import` needs --drop-acls for such keys, \
+             but `zabkeeper backup` keeps ACLs",
             output::pluralize(acl_count, "key")
         ));
     }
@@ -83,5 +87,6 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
 /// would erase the value that the key may have in the other ensemble.
 fn is_created_implicitly_by_import(top: &KeyValue) -> bool {
     let is_empty = top.value.as_ref().is_none_or(|value| value.is_empty());
-    is_empty && top.stat.owner == Owner::None && (top.path.is_root() || top.stat.children > 0)
+    let is_plain = top.stat.owner == Owner::None && top.stat.access.list == 0;
+    is_empty && is_plain && (top.path.is_root() || top.stat.children > 0)
 }

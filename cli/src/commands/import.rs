@@ -8,9 +8,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::{
@@ -24,6 +25,7 @@ use zabkeeper_runtime_mio::text;
 
 /// The largest key and value fit with their metadata, even if each byte is written like `\u0000`.
 const MAX_LINE_BYTES: usize = 6 * (MAX_PATH_BYTES + MAX_VALUE_BYTES) + 4096;
+const SEQUENCE_NUMBER_DIGITS: usize = 10;
 const MAX_BATCH_KEYS: usize = 100;
 /// Approximate limit for the size of a transaction.
 const MAX_BATCH_BYTES: usize = 256 << 10;
@@ -35,10 +37,18 @@ Examples:
   zabkeeper import keys.json --endpoints 10.0.0.1:5003
 
 Each line is a JSON object with \"key\", and \"value\" or \"value_base64\". Existing keys get the
-new value. Keys with a time to live keep it, and containers remain containers.")]
+new value. Keys with a time to live keep it, and containers remain containers.
+
+An import cannot set ZooKeeper's ACLs, so it stops at a line with \"acl\" or \"has_acl\". Nor does it
+restore the counters of sequential keys, whose numbers may therefore be issued again. `zabkeeper
+restore` keeps both.")]
 pub(crate) struct ImportArgs {
     /// The file with the keys; - for stdin
     file: PathBuf,
+    /// Also import keys that had an ACL. Everybody can then read and change them, unless they
+    /// already exist with an ACL
+    #[arg(long)]
+    drop_acls: bool,
     #[command(flatten)]
     connect: ConnectOptions,
 }
@@ -50,6 +60,12 @@ struct ImportLine {
     value: Option<String>,
     value_base64: Option<String>,
     owner: Option<LineOwner>,
+    /// From `inspect`.
+    acl: Option<IgnoredAny>,
+    has_acl: Option<bool>,
+    protected: Option<bool>,
+    children: Option<u64>,
+    children_version: Option<u64>,
 }
 
 /// The field `owner` of a line, which determines when the key is deleted.
@@ -98,6 +114,16 @@ impl ImportLine {
         })
     }
 
+    fn has_acl(&self) -> bool {
+        self.acl.is_some() || self.has_acl == Some(true)
+    }
+
+    /// True if the key looks sequential, or has lost children, whose numbers the import forgets.
+    fn may_need_sequence_counter(&self) -> bool {
+        let digits = self.key.bytes().rev().take_while(u8::is_ascii_digit).count();
+        digits >= SEQUENCE_NUMBER_DIGITS || self.children_version > self.children
+    }
+
     fn into_step(self) -> Result<Step, String> {
         let path = keys::parse_key(&self.key)
             .map_err(|error| format!("the key '{}': {error}", excerpt(&self.key)))?;
@@ -105,6 +131,9 @@ impl ImportLine {
             (Some(text), None) => text.into_bytes(),
             (None, Some(text)) => {
                 STANDARD.decode(text).map_err(|error| format!("value_base64: {error}"))?
+            }
+            (None, None) if self.protected == Some(true) => {
+                return Err(format!("{path}: an ACL hid the value when this line was written"));
             }
             (None, None) => {
                 return Err("\"value\" is missing; list the keys with --values".to_owned());
@@ -126,7 +155,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let mut batch = BatchWriter::new(args.connect.client()?);
     let mut input = BufReader::new(text::Utf8Reader::new(input));
     let mut last_report_at = Instant::now();
-    let mut ephemeral_count = 0_u64;
+    let mut omissions = Omissions::default();
     let mut line = Vec::new();
     for number in 1_u64.. {
         let line_error = |reason: String| {
@@ -142,11 +171,22 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         }
         let Some(parsed) = ImportLine::parse(&line).map_err(line_error)? else { continue };
         let owner = parsed.owner;
+        let is_ephemeral = owner.is_some_and(|owner| owner.session.is_some());
+        let has_acl = parsed.has_acl() && !is_ephemeral;
+        omissions.has_sequence_counters |= parsed.may_need_sequence_counter();
         let step = parsed.into_step().map_err(line_error)?;
+        if has_acl && !args.drop_acls {
+            return Err(line_error(format!(
+                "{} has a ZooKeeper ACL, which an import cannot set, so everybody could read and \
+                 change the key; accept that with --drop-acls, or use `zabkeeper restore`",
+                keys::printable_path(step.path())
+            )));
+        }
+        omissions.acl_count += u64::from(has_acl);
         match owner {
             // Skip ephemeral keys. Their sessions exist only in the exported ensemble, so nothing
             // would ever delete the imported keys.
-            Some(LineOwner { session: Some(_), .. }) => ephemeral_count += 1,
+            _ if is_ephemeral => omissions.ephemeral_count += 1,
             Some(LineOwner { time_to_live_ms: Some(millis), .. }) => {
                 batch.write_with_ttl(step, Duration::from_millis(millis))?;
             }
@@ -162,24 +202,42 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         }
     }
     batch.flush()?;
-    print_summary(&batch, ephemeral_count, args.connect.output)
+    omissions.report();
+    print_summary(&batch, args.connect.output)
 }
 
-fn print_summary(
-    batch: &BatchWriter,
+/// What the input had, but the import has left out.
+#[derive(Default)]
+struct Omissions {
     ephemeral_count: u64,
-    format: OutputFormat,
-) -> Result<(), Failure> {
-    if ephemeral_count > 0 {
-        output::print_stderr(format_args!(
-            "zabkeeper: left out {}",
-            pluralize(ephemeral_count, "ephemeral key")
-        ));
+    acl_count: u64,
+    has_sequence_counters: bool,
+}
+
+impl Omissions {
+    fn report(&self) {
+        if self.ephemeral_count > 0 {
+            let keys = pluralize(self.ephemeral_count, "ephemeral key");
+            output::print_stderr(format_args!("zabkeeper: left out {keys}"));
+        }
+        if self.acl_count > 0 {
+            let keys = pluralize(self.acl_count, "key");
+            output::print_stderr(format_args!("zabkeeper: dropped the ACL of {keys}"));
+        }
+        if self.has_sequence_counters {
+            output::print_stderr(format_args!(
+                "zabkeeper: sequence counters are not imported, so a new sequential key may get a \
+                 number that was issued before; `zabkeeper restore` keeps them"
+            ));
+        }
     }
+}
+
+fn print_summary(batch: &BatchWriter, format: OutputFormat) -> Result<(), Failure> {
     if batch.ttl_failure_count > 0 {
         let keys = pluralize(batch.ttl_failure_count, "existing key");
         output::print_stderr(format_args!(
-            "zabkeeper: {keys} with children did not get a time to live"
+            "zabkeeper: {keys} with children or an ACL did not get a time to live"
         ));
     }
     if batch.still_expiring_key_count > 0 {
@@ -193,7 +251,9 @@ fn print_summary(
             "zabkeeper: imported {}",
             pluralize(written_keys, "key")
         )),
-        OutputFormat::Json => writeln!(io::stdout().lock(), "{}", json!({"keys": written_keys}))?,
+        OutputFormat::Json => {
+            output::print_json(&mut io::stdout().lock(), json!({"keys": written_keys}))?
+        }
     }
     Ok(())
 }
@@ -241,9 +301,9 @@ impl BatchWriter {
         if let Step::Set { path, value, .. } = step {
             let written = self.client.set_with_ttl(&path, value.clone(), time_to_live);
             let written = match written {
-                // Only a new key can get a time to live. This key has children, so it cannot be
-                // deleted and created again: only set its value.
-                Err(ClientError::Rejected(RejectReason::HasChildren)) => {
+                // Only a new key can get a time to live. This key has children or an ACL, so it
+                // cannot be deleted and created again: only set its value.
+                Err(ClientError::Rejected(RejectReason::HasChildren) | ClientError::HasAcl) => {
                     self.ttl_failure_count += 1;
                     self.client.set(&path, value)
                 }

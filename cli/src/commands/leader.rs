@@ -3,7 +3,7 @@
 use super::admin::{POLL_INTERVAL, admin_client, allow_already_done, parse_node_id};
 use crate::exit::{Failure, NOT_EXECUTED, OUTCOME_UNKNOWN};
 use crate::options::ConnectOptions;
-use crate::output::OutputFormat;
+use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io::{self, Write};
@@ -56,7 +56,9 @@ pub(crate) fn run(args: &LeaderArgs) -> Result<(), Failure> {
             let mut out = io::stdout().lock();
             match connect.output {
                 OutputFormat::Text => writeln!(out, "{leader} leads")?,
-                OutputFormat::Json => writeln!(out, "{}", json!({"leader": leader.to_string()}))?,
+                OutputFormat::Json => {
+                    output::print_json(&mut out, json!({"leader": leader.to_string()}))?
+                }
             }
             return Ok(());
         }

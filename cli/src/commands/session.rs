@@ -83,7 +83,9 @@ fn list(connect: &ConnectOptions) -> Result<(), Failure> {
             OutputFormat::Text => rows.extend(sessions.iter().map(table_row)),
             OutputFormat::Json => {
                 let mut out = io::stdout().lock();
-                sessions.iter().try_for_each(|info| writeln!(out, "{}", session_json(info)))?;
+                sessions
+                    .iter()
+                    .try_for_each(|info| output::print_json(&mut out, session_json(info)))?;
             }
         }
         if !has_more {
@@ -128,12 +130,22 @@ fn no_such_session(id: u64) -> Failure {
 fn show(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
     let mut client = connect.client()?;
     let info = find_session(&mut client, id)?.ok_or_else(|| no_such_session(id))?;
-    let keys = ephemeral_keys(&mut client, info.attachment.session)?;
+    let keys = match ephemeral_keys(&mut client, info.attachment.session) {
+        Err(ClientError::Invalid(_)) => scan_for_keys(&mut client, info.attachment.session)?,
+        keys => keys?,
+    };
+    if (keys.len() as u64) < info.keys {
+        output::print_stderr(format_args!(
+            "zabkeeper: {} not shown: deleted just now, or hidden by your roles or an ACL; an \
+             admin sees all keys, and so does the four-letter word `dump`",
+            output::pluralize(info.keys - keys.len() as u64, "key")
+        ));
+    }
     let mut out = io::stdout().lock();
     if connect.output == OutputFormat::Json {
         let mut fields = session_json(&info);
         fields["owned"] = keys.iter().map(|path| Value::from(path.to_string())).collect();
-        return Ok(writeln!(out, "{fields}")?);
+        return Ok(output::print_json(&mut out, fields)?);
     }
     output::print_table(&mut out, &[table_header(), table_row(&info)])?;
     keys.iter().try_for_each(|path| writeln!(out, "{}", printable_path(path)))?;
@@ -141,15 +153,23 @@ fn show(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
 }
 
 /// The keys that are deleted when a session ends.
-fn ephemeral_keys(client: &mut Client, session: SessionId) -> Result<Vec<Path>, Failure> {
+fn ephemeral_keys(client: &mut Client, session: SessionId) -> Result<Vec<Path>, ClientError> {
+    let mut keys: Vec<Path> = Vec::new();
+    while let Some(page) = client.session_keys(session, keys.last().cloned())?.answer {
+        keys.extend(page.nodes.into_iter().map(|entry| entry.path));
+        if !page.more {
+            break;
+        }
+    }
+    Ok(keys)
+}
+
+/// Like [`ephemeral_keys`], for nodes before release 0.4.0. Ends at the first refusal.
+fn scan_for_keys(client: &mut Client, session: SessionId) -> Result<Vec<Path>, ClientError> {
     let listing = Listing { recursive: true, ..Listing::below(Path::root()) };
     let mut keys = Vec::new();
     for entry in client.list_iter(listing, ReadLevel::Linearizable) {
         if entry == Err(ClientError::PermissionDenied) {
-            output::print_stderr(format_args!(
-                "zabkeeper: keys may be missing, because your roles or ACLs hide a part of the \
-                 tree; an admin sees all keys, and so does the four-letter word `dump`"
-            ));
             break;
         }
         let entry = entry?;

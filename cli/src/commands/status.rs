@@ -44,7 +44,7 @@ pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
     }
     match cluster.leader() {
         Some(_) => Ok(()),
-        None => Err(Failure::new(NOT_EXECUTED, cluster.no_leader_reason())),
+        None => Err(Failure::new(NOT_EXECUTED, cluster.describe_missing_leader())),
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn print(
             print_access_mode(cluster, out)?;
             print_warnings(cluster, out)
         }
-        OutputFormat::Json => writeln!(out, "{}", cluster.to_json()),
+        OutputFormat::Json => output::print_json(out, cluster.to_json()),
     }
 }
 
@@ -178,7 +178,7 @@ fn print_warnings(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<(
                 cluster_status::describe_issue(issue, &status.membership)
             )?;
         }
-        for problem in cluster.tls_warnings(status) {
+        for problem in cluster.warnings(status).into_iter().chain(cluster.tls_warnings(status)) {
             writeln!(out, "{}: {}", status.node, output::escape_controls(&problem))?;
         }
         if status.longest_turn >= LOOP_STALL_THRESHOLD {

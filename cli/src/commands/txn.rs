@@ -3,7 +3,7 @@
 use crate::exit::{Failure, REFUSED, ignore_broken_pipe};
 use crate::keys::printable_path;
 use crate::options::ConnectOptions;
-use crate::output::{OutputFormat, printable};
+use crate::output::{self, OutputFormat, printable};
 use crate::value::{self, InputSource};
 use clap::Args;
 use std::io::{self, Write};
@@ -94,7 +94,7 @@ fn print_result(
 ) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     if output == OutputFormat::Json {
-        return Ok(writeln!(out, "{}", txn_json(revision, result))?);
+        return Ok(output::print_json(&mut out, txn_json(revision, result))?);
     }
     for (step, step_result) in steps.iter().zip(result.steps.iter().flatten()) {
         if let StepResult::CreatedSequential(path, _) = step_result {

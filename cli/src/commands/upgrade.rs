@@ -3,7 +3,7 @@
 use super::admin::{POLL_INTERVAL, admin_client, allow_already_done};
 use crate::exit::{Failure, OUTCOME_UNKNOWN, REFUSED};
 use crate::options::ConnectOptions;
-use crate::output::OutputFormat;
+use crate::output::{self, OutputFormat};
 use clap::Args;
 use serde_json::json;
 use std::io::{self, Write};
@@ -79,7 +79,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
         }
         OutputFormat::Json => {
             let json = json!({"feature_level": level.get(), "newest": newest.get()});
-            writeln!(out, "{json}")?;
+            output::print_json(&mut out, json)?;
         }
     }
     Ok(())

@@ -1,14 +1,10 @@
 //! Tests the admin port as an HTTP server: tokens, limits, and clients that misbehave.
 
-use crate::admin_port::{http_get, http_request};
-use crate::cli_support::{
-    DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, send_signal, wait_until, zabkeeper_command,
-};
+use crate::cli_support::{DevEnsemble, TEST_TIMEOUT, send_signal, wait_until};
+use crate::support::{Connection, Http, Port, TestNode, http_get, unused_addr};
 use serde_json::json;
-use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// More connections than the port serves at a time.
@@ -20,36 +16,28 @@ const PROMPT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const CHANGE_REQUEST_HEAD: &str =
     "POST /v1/changes HTTP/1.1\r\nHost: node\r\nAuthorization: Bearer secret\r\n";
 
-/// Starts a single node whose token is in the file `token`. Returns its admin address.
-fn start_with_token(dir: &Path) -> (TestProcess, String) {
-    let [election, message, client, address] =
-        [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
-    let config = json!({
-        "Host": {"ElectionAddr": election, "MessageAddr": message, "RequestAddr": client},
-        "Peer": [],
-        "AdminAddr": address,
-        "AdminTokenFile": "token",
-    });
-    fs::write(dir.join("token"), "secret\n").unwrap();
-    fs::write(dir.join("node.json"), config.to_string()).unwrap();
-    let node =
-        TestProcess::start(zabkeeper_command(&["server", "--config"]).arg(dir.join("node.json")));
-    node.wait_for_line(|line| line.starts_with("ready "));
-    wait_until("the node is ready", || http_get(&address, "/readyz").0 == 200);
-    (node, address)
+/// Starts a single node whose token is in the file `token`. Also returns its admin address.
+fn start_with_token() -> (TestNode, String) {
+    let node = TestNode::new().with_port(Port::Admin).with(json!({"AdminTokenFile": "token"}));
+    node.write("token", "secret\n");
+    let address = node.admin_addr.clone();
+    (node.start(), address)
 }
 
-fn send_request(address: &str, text: &str) -> TcpStream {
+fn send_request(address: &str, text: &str) -> Connection {
+    Http::new(address).send_text(text)
+}
+
+fn send_and_half_close(address: &str, text: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream.write_all(text.as_bytes()).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
     stream
 }
 
-fn read_status_code(stream: &TcpStream) -> u16 {
-    let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line).unwrap();
-    line.split(' ').nth(1).expect("a response").parse().unwrap()
+fn status_of(address: &str, text: &str) -> u16 {
+    send_request(address, text).read_head().unwrap().status
 }
 
 fn assert_prompt_response(address: &str, path: &str, status: u16) {
@@ -60,8 +48,7 @@ fn assert_prompt_response(address: &str, path: &str, status: u16) {
 
 #[test]
 fn probes_are_answered_during_a_connection_flood() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_node, address) = start_with_token(dir.path());
+    let (_node, address) = start_with_token();
     let topology: serde_json::Value =
         serde_json::from_str(&http_get(&address, "/v1/topology").1).unwrap();
     let rev = topology["rev"].as_str().unwrap();
@@ -93,13 +80,12 @@ fn new_connections_do_not_interrupt_a_backup() {
     }
     let head = "GET /v1/backup HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     let mut backup = send_request(&address, head);
-    assert_eq!(read_status_code(&backup), 200);
+    backup.read_head().unwrap().expect(200);
     let _flood: Vec<_> =
         (0..KEY_API_FLOOD_CONNECTIONS).map(|_| send_request(&address, "")).collect();
     assert_prompt_response(&address, "/livez", 200);
-    let mut rest = Vec::new();
-    backup.read_to_end(&mut rest).unwrap();
-    assert!(rest.len() > 11 << 20 && rest.ends_with(b"\r\n0\r\n\r\n"), "{} bytes", rest.len());
+    let length = backup.read_chunks().unwrap().len();
+    assert!(length > 11 << 20, "{length} bytes");
 }
 
 #[test]
@@ -112,7 +98,7 @@ fn requests_that_need_a_leader_do_not_delay_the_status() {
     let tasks = "GET /v1/tasks HTTP/1.1\r\nHost: node\r\n\r\n";
     let pending: Vec<_> = (0..40).map(|_| send_request(&address, tasks)).collect();
     assert_prompt_response(&address, "/v1/status", 200);
-    assert!(pending.iter().all(|stream| read_status_code(stream) == 503));
+    assert!(pending.into_iter().all(|connection| connection.finish().unwrap().status == 503));
     let (status, body) = http_get(&address, "/v1/tasks");
     assert!(status == 503 && body.contains("this node knows no leader"), "{body}");
     assert!(http_get(&address, "/v1/topology").1.contains("\"confirmed\":false"));
@@ -122,12 +108,12 @@ fn requests_that_need_a_leader_do_not_delay_the_status() {
 fn health_checks_of_common_tools_are_answered() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let address = dev.admin_addr(0).to_owned();
-    assert_eq!(http_request(&address, "OPTIONS /livez HTTP/1.0\r\n\r\n").0, 200);
-    assert_eq!(http_request(&address, "OPTIONS /v1/backup HTTP/1.0\r\n\r\n").0, 405);
+    assert_eq!(status_of(&address, "OPTIONS /livez HTTP/1.0\r\n\r\n"), 200);
+    assert_eq!(status_of(&address, "OPTIONS /v1/backup HTTP/1.0\r\n\r\n"), 405);
     for path in ["/livez", "/v1/status"] {
-        let stream = send_request(&address, &format!("GET {path} HTTP/1.0\r\n\r\n"));
-        stream.shutdown(Shutdown::Write).unwrap();
-        assert_eq!(read_status_code(&stream), 200, "{path} after a half-close");
+        let stream = send_and_half_close(&address, &format!("GET {path} HTTP/1.0\r\n\r\n"));
+        let reply = Connection::over(stream).read_head().unwrap();
+        assert_eq!(reply.status, 200, "{path} after a half-close");
     }
 }
 
@@ -138,53 +124,46 @@ fn proxied_requests_get_the_status_page_but_no_backup() {
     let page = http_get(&address, "/").1;
     assert!(page.contains("\"v1/status\"") && !page.contains("\"/v1/"));
     let head = "GET /v1/backup HTTP/1.0\r\nHost: 127.0.0.1:5004\r\n";
-    assert_eq!(
-        read_status_code(&send_request(&address, &format!("{head}Connection: close\r\n\r\n"))),
-        403
-    );
-    assert_eq!(read_status_code(&send_request(&address, &format!("{head}\r\n"))), 200);
+    assert_eq!(status_of(&address, &format!("{head}Connection: close\r\n\r\n")), 403);
+    assert_eq!(status_of(&address, &format!("{head}\r\n")), 200);
 }
 
 #[test]
 fn the_token_is_accepted_in_each_usual_form() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_node, address) = start_with_token(dir.path());
+    let (node, address) = start_with_token();
     let status = |credentials: &str| {
         let head = format!("DELETE /v1/tasks/1 HTTP/1.0\r\nAuthorization: {credentials}\r\n\r\n");
-        http_request(&address, &head).0
+        status_of(&address, &head)
     };
     // There is no such task, so 404 means that the token was accepted.
     assert_eq!([status("bearer secret"), status("BEARER  secret")], [404; 2]);
     assert_eq!([status("Bearer SECRET"), status("Basic secret"), status("Bearer")], [401; 3]);
-    fs::write(dir.path().join("token"), "\u{feff}other\r\n").unwrap();
+    node.write("token", "\u{feff}other\r\n");
     assert_eq!([status("Bearer other"), status("Bearer secret")], [404, 401]);
-    fs::write(dir.path().join("token"), "\u{feff}\n").unwrap();
+    node.write("token", "\u{feff}\n");
     assert_eq!(status("Bearer "), 403);
 }
 
 #[test]
 fn a_large_body_is_refused_before_it_is_sent() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_node, address) = start_with_token(dir.path());
+    let (_node, address) = start_with_token();
     let head =
         format!("{CHANGE_REQUEST_HEAD}Content-Length: 1000000000\r\nExpect: 100-continue\r\n\r\n");
-    assert_eq!(read_status_code(&send_request(&address, &head)), 413);
+    assert_eq!(status_of(&address, &head), 413);
 }
 
 #[test]
 fn a_change_is_abandoned_when_its_client_disconnects() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_node, address) = start_with_token(dir.path());
+    let (_node, address) = start_with_token();
     let topology: serde_json::Value =
         serde_json::from_str(&http_get(&address, "/v1/topology").1).unwrap();
     // No node runs at the new address, so the request waits for one.
-    let new_node = format!("127.0.0.1:{}", free_port());
+    let new_node = unused_addr();
     let body = json!({"id": 1, "base_rev": topology["rev"], "keep": ["n1", new_node]}).to_string();
-    let mut stream = send_request(
+    let mut stream = send_and_half_close(
         &address,
         &format!("{CHANGE_REQUEST_HEAD}Content-Length: {}\r\n\r\n{body}", body.len()),
     );
-    stream.shutdown(Shutdown::Write).unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     assert_eq!(response, "");

@@ -1,15 +1,13 @@
 //! Tests the admin port of running nodes: metrics, health checks and the API.
 
-use crate::cli_support::{
-    DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, run, send_signal, wait_until,
-    zabkeeper_command,
-};
-use crate::security::https::all_metrics;
+use crate::cli_support::{DevEnsemble, run, send_signal, wait_until, zabkeeper_command};
+use crate::security::certificates::Certificates;
+use crate::support::{Addresses, Http, Port, TestNode, http_get};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
+use std::io;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
@@ -18,28 +16,6 @@ use zabkeeper_runtime_mio::metrics::Counter;
 
 fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-/// Sends a request. Returns the status code, the head and the body of the response.
-pub(crate) fn http_request(address: &str, text: &str) -> (u16, String, String) {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
-    stream.write_all(text.as_bytes()).unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
-    let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or(0);
-    (status, head.to_owned(), body.to_owned())
-}
-
-fn http_call(address: &str, method: &str, path: &str) -> (u16, String) {
-    let head = format!("{method} {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
-    let (status, _, body) = http_request(address, &head);
-    (status, body)
-}
-
-pub(crate) fn http_get(address: &str, path: &str) -> (u16, String) {
-    http_call(address, "GET", path)
 }
 
 /// Repeats the request while the node's event loop stalls.
@@ -63,16 +39,11 @@ pub(crate) fn expect_ready(address: &str) {
     });
 }
 
-/// Starts a node with this configuration. Returns the node and the address of its admin port.
-fn start_node(dir: &Path, host: &Value, peers: &Value) -> (TestProcess, String) {
-    let address = format!("127.0.0.1:{}", free_port());
-    let config = json!({"Host": host, "Peer": peers, "DataDir": "data", "AdminAddr": address});
-    fs::create_dir(dir).unwrap();
-    let file = dir.join("zabkeeper.json");
-    fs::write(&file, config.to_string()).unwrap();
-    let node = TestProcess::start(zabkeeper_command(&["server", "--config"]).arg(file));
-    node.wait_for_line(|line| line.starts_with("ready "));
-    (node, address)
+/// The metrics of a node with a certificate, because some exist only then.
+fn all_metrics() -> String {
+    let certs = Certificates::new();
+    let node = certs.node("allow").start();
+    http_get(&node.admin_addr, "/metrics").1
 }
 
 /// The names of all metrics that occur in a text, without the suffixes of histograms.
@@ -168,20 +139,13 @@ fn promtool_accepts_the_metrics_and_the_alerts() {
 
 #[test]
 fn epoch_metric_is_absent_before_the_first_epoch() {
-    let dir = tempfile::tempdir().unwrap();
     // The second member never replies, so the ensemble does not form.
-    let votes = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let messages = TcpListener::bind("127.0.0.1:0").unwrap();
-    let silent_peers = json!([{
-        "ElectionAddr": votes.local_addr().unwrap(),
-        "MessageAddr": messages.local_addr().unwrap(),
-    }]);
-    let [election, message, request] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let host = json!({"ElectionAddr": election, "MessageAddr": message, "RequestAddr": request});
-    let (_node, address) = start_node(&dir.path().join("1"), &host, &silent_peers);
+    let absent = Addresses::reserve();
+    let mut node = TestNode::new().with_port(Port::Admin).with(json!({"Peer": [absent.peer()]}));
+    node.restart();
     let mut text = String::new();
     wait_until("the node reports its state", || {
-        text = http_get(&address, "/metrics").1;
+        text = http_get(&node.admin_addr, "/metrics").1;
         text.contains("\nzabkeeper_role{")
     });
     assert!(text.contains("\nzabkeeper_serving 0\n"), "{text}");
@@ -207,26 +171,21 @@ fn run_round_robin_proxy(listener: TcpListener, nodes: Vec<String>) {
 
 #[test]
 fn the_leader_is_found_behind_an_address_that_all_nodes_share() {
-    let dir = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let shared_addr = listener.local_addr().unwrap();
     let ips = ["127.0.0.2", "127.0.0.3", "127.0.0.4"];
     run_round_robin_proxy(listener, ips.map(|ip| format!("{ip}:{}", shared_addr.port())).to_vec());
-    let peers = ips.map(|ip| {
-        let [election, message] = [(); 2].map(|()| format!("{ip}:{}", free_port()));
-        json!({"ElectionAddr": election, "MessageAddr": message})
+    let mut nodes = ips.map(|ip| {
+        let node = TestNode::at(Addresses::reserve().on(ip)).with_port(Port::Admin);
+        node.with(json!({"Host": {"RequestAddr": shared_addr, "ListenIp": ip}}))
     });
-    let all_peers = json!(peers);
-    let start_on_ip = |(ip, mut host): (&str, Value)| {
-        host["RequestAddr"] = json!(shared_addr);
-        host["ListenIp"] = json!(ip);
-        start_node(&dir.path().join(ip), &host, &all_peers)
-    };
-    let nodes: Vec<_> = ips.into_iter().zip(peers).map(start_on_ip).collect();
-    wait_until("all nodes are ready", || {
-        nodes.iter().all(|(_, address)| http_get(address, "/readyz").0 == 200)
-    });
-    for (_, address) in &nodes {
+    let peers = nodes.each_ref().map(|node| node.addresses.peer());
+    for node in &mut nodes {
+        node.configure(json!({"Peer": peers}));
+        node.restart();
+    }
+    nodes.iter().for_each(TestNode::wait_until_serving);
+    for address in nodes.iter().map(|node| &node.admin_addr) {
         assert!(get_json(address, "/v1/status")["leader"].is_string());
         // To answer `safe-to-stop`, a node needs the status of the leader.
         let response = get_json(address, "/v1/safe-to-stop?nodes=n9");
@@ -238,20 +197,17 @@ fn the_leader_is_found_behind_an_address_that_all_nodes_share() {
 
 #[test]
 fn the_api_works_on_a_node_that_cannot_reach_its_configured_address() {
-    let dir = tempfile::tempdir().unwrap();
     // The node listens on another address than the configured one, as behind address translation.
-    let addr = || format!("127.0.0.2:{}", free_port());
-    let host = json!({
-        "ElectionAddr": addr(), "MessageAddr": addr(), "RequestAddr": addr(),
-        "ListenIp": "127.0.0.1",
-    });
-    let (_node, address) = start_node(&dir.path().join("n1"), &host, &json!([]));
+    let mut node = TestNode::at(Addresses::reserve().on("127.0.0.2")).with_port(Port::Admin);
+    node.configure(json!({"Host": {"ListenIp": "127.0.0.1"}}));
+    node.restart();
+    let address = node.admin_addr.clone();
     assert_eq!(get_json(&address, "/v1/tasks")["tasks"], json!([]));
     assert_eq!(get_json(&address, "/v1/topology")["confirmed"], true);
     let status = get_json(&address, "/v1/status");
     assert_eq!(status["leader"], "n1", "{status}");
     assert_eq!(status["nodes"].as_array().unwrap().len(), 1, "{status}");
-    assert_eq!(status["nodes"][0]["address"], host["RequestAddr"]);
+    assert_eq!(status["nodes"][0]["address"], node.endpoint);
 }
 
 #[test]
@@ -288,7 +244,7 @@ fn api_responses_match_the_openapi_spec() {
         else {
             // Without a token file, the admin port refuses all changes.
             let method = if methods.get("post").is_some() { "POST" } else { "DELETE" };
-            assert_eq!(http_call(&address, method, &path.replace("{id}", "1")).0, 403, "{path}");
+            Http::new(&address).request(method, &path.replace("{id}", "1"), b"").expect(403);
             assert_eq!(http_get(&address, &path.replace("{id}", "1")).0, 405, "{path}");
             continue;
         };
@@ -335,17 +291,9 @@ fn long_poll_returns_at_its_timeout() {
 #[test]
 fn backup_is_refused_for_a_foreign_host_header() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let address = dev.admin_addr(0).to_owned();
-    let status_line_for = |host: &str| {
-        let head = format!("GET /v1/backup HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        let mut stream = TcpStream::connect(&address).unwrap();
-        stream.write_all(head.as_bytes()).unwrap();
-        let mut response = Vec::new();
-        stream.read_to_end(&mut response).unwrap();
-        String::from_utf8_lossy(&response[..12]).into_owned()
-    };
-    assert_eq!(status_line_for("localhost:5004"), "HTTP/1.1 200");
-    assert_eq!(status_line_for("evil.example"), "HTTP/1.1 403");
+    let http = Http::new(dev.admin_addr(0));
+    http.with("Host", "localhost:5004").get("/v1/backup").expect(200);
+    http.with("Host", "evil.example").get("/v1/backup").expect(403);
 }
 
 #[test]
@@ -353,11 +301,12 @@ fn broken_and_slow_requests_do_not_disturb_others() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let address = dev.admin_addr(0).to_owned();
     let idle: Vec<_> = (0..40).map(|_| TcpStream::connect(&address).unwrap()).collect();
+    let status = |text: &str| Http::new(&address).send_text(text).finish().unwrap().status;
     for text in ["\0\0\0\r\n\r\n", "GET\r\n\r\n", "GET / HTTP/9.9\r\n\r\n"] {
-        assert_eq!(http_request(&address, text).0, 400, "{text:?}");
+        assert_eq!(status(text), 400, "{text:?}");
     }
     let long = format!("GET /{} HTTP/1.1\r\n\r\n", "x".repeat(20_000));
-    assert!((400..500).contains(&http_request(&address, &long).0));
+    assert!((400..500).contains(&status(&long)));
     assert_eq!(http_get(&address, "/livez"), (200, "ok\n".to_owned()));
     drop(idle);
 }

@@ -1,9 +1,10 @@
 //! Tests `backup`, `restore` and `inspect` with running nodes.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, closed_pipe, free_port, open_pty, run, run_with_input, to_run_output,
+    DevEnsemble, TestProcess, closed_pipe, open_pty, run, run_with_input, to_run_output,
     wait_until, zabkeeper_command,
 };
+use crate::support::{Addresses, Port, TestNode};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,20 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use zabkeeper_core::types::Digest;
 use zabkeeper_runtime_mio::backup::FILE_MAGIC;
-use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
-
-/// Writes the configuration of a new node with free ports. Returns the file and the node's client
-/// address.
-pub(crate) fn write_node_config(dir: &Path, extra_fields: Value) -> (String, String) {
-    let [election, message, request] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let host = json!({"ElectionAddr": election, "MessageAddr": message, "RequestAddr": request});
-    let mut config = json!({"Host": host, "DataDir": "data"});
-    config.as_object_mut().unwrap().extend(extra_fields.as_object().unwrap().clone());
-    fs::create_dir_all(dir).unwrap();
-    let file = dir.join("zabkeeper.json");
-    fs::write(&file, config.to_string()).unwrap();
-    (file.to_str().unwrap().to_owned(), request)
-}
+use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations, kv};
 
 pub(crate) fn make_fifo(file: &Path) {
     assert!(Command::new("mkfifo").arg(file).status().unwrap().success());
@@ -46,8 +34,9 @@ fn a_backup_under_load_is_restored_in_a_new_ensemble() {
     let dev = DevEnsemble::start(&[]);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup").to_str().unwrap().to_owned();
+    let client = kv::Client::connect(dev.endpoints()).unwrap();
     for number in 0..200 {
-        dev.run(&["set", &format!("app/{number}"), &format!("value {number}")]);
+        client.set(&format!("app/{number}"), format!("value {number}")).unwrap();
         if number % 50 == 0 {
             assert_eq!(dev.run(&["set", "unicode/ä", "ö"]).exit_code, 0);
         }
@@ -85,37 +74,34 @@ fn a_backup_under_load_is_restored_in_a_new_ensemble() {
     let inspected_json = run(&["inspect", &file, "--output", "json"]);
     let inspected_json: Value = serde_json::from_str(&inspected_json.stdout).unwrap();
 
-    let (config_file, request) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
-    let restored = run(&["restore", &file, "--config", &config_file]);
-    assert_eq!(restored.exit_code, 0, "{restored:?}");
-    let again = run(&["restore", &file, "--config", &config_file]);
+    let mut node = TestNode::new();
+    let request = node.endpoint.clone();
+    node.restore(&file);
+    let again = run(&["restore", &file, "--config", &node.config_file]);
     assert!(
         again.exit_code == 2 && again.stderr.contains("contains the data of a node"),
         "{again:?}"
     );
 
-    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
-    node.wait_for_line(|line| line.starts_with("ready "));
-    let endpoint = ["--endpoints", &request];
+    node.restart();
     let list = ["list", "--recursive", "--values", "--output", "json"];
-    let restored_keys = run(&[&list[..], &endpoint].concat());
+    let restored_keys = node.run(&list);
     assert_eq!(restored_keys.stdout, listed.stdout);
-    let pair = ["pair/a", "pair/b"].map(|key| run(&["get", key, endpoint[0], endpoint[1]]).stdout);
+    let pair = ["pair/a", "pair/b"].map(|key| node.run(&["get", key]).stdout);
     assert!(pair[0] == pair[1] && !pair[0].is_empty(), "{pair:?}");
     let new_status = status_json(&request);
     let old = &inspected_json["head"];
     let new = &new_status["nodes"][0];
     assert_ne!(old["cluster"], new["cluster"]);
     assert!(new["revision"].as_u64() > old["revision"].as_u64().map(|it| it + 1_000_000));
-    assert_eq!(run(&["set", "app/new", "1", endpoint[0], endpoint[1]]).exit_code, 0);
+    node.succeed(&["set", "app/new", "1"]);
 
     // Another node joins the new ensemble, and receives the restored state.
-    let (config_file, joined) =
-        write_node_config(&dir.path().join("second"), json!({"Join": [request]}));
-    let second = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
-    assert_eq!(run(&["member", "add", &joined, endpoint[0], endpoint[1]]).exit_code, 0);
-    second.wait_for_line(|line| line.starts_with("ready "));
-    assert_eq!(run(&["get", "app/7", "--endpoints", &joined]).stdout, "value 7\n");
+    let mut second = TestNode::new().with(json!({"Join": [request]}));
+    second.spawn();
+    node.succeed(&["member", "add", &second.endpoint]);
+    second.wait_until_ready();
+    assert_eq!(second.succeed(&["get", "app/7"]), "value 7\n");
     wait_until("both nodes have the same state", || {
         status_json(&request)["nodes"].as_array().unwrap().iter().all(|node| node["same"] == true)
     });
@@ -166,10 +152,10 @@ fn a_backup_under_load_has_the_digest_of_the_other_nodes() {
         }
     }
     let (file, digest) = compared.expect("another node had the same revision");
-    let (config_file, request) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
-    assert_eq!(run(&["restore", &file, "--config", &config_file]).exit_code, 0);
-    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
-    node.wait_for_line(|line| line.starts_with("ready "));
+    let mut node = TestNode::new();
+    let request = node.endpoint.clone();
+    node.restore(&file);
+    node.restart();
     assert_eq!(status_json(&request)["nodes"][0]["digest"], digest);
 }
 
@@ -210,14 +196,14 @@ fn a_damaged_backup_is_refused_and_creates_nothing() {
     assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
     assert_eq!(run(&["backup", name, "--admin", dev.admin_addr(0)]).exit_code, 0);
     let intact = fs::read(&file).unwrap();
-    let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
+    let node = TestNode::new();
     for length in [0, 10, intact.len() / 2, intact.len() - 1] {
         fs::write(&file, &intact[..length]).unwrap();
-        let refused = run(&["restore", name, "--config", &config_file]);
+        let refused = run(&["restore", name, "--config", &node.config_file]);
         let has_message = refused.stderr.contains(name) && refused.stderr.contains("at byte");
         assert!(refused.exit_code != 0 && has_message, "{refused:?}");
     }
-    assert!(!dir.path().join("new/data").exists());
+    assert!(!node.data_dir().exists());
     // A failed backup must not replace an older one.
     fs::write(&file, "old").unwrap();
     let failed = run(&["backup", name, "--admin", "127.0.0.1:1"]);
@@ -362,19 +348,18 @@ fn a_backup_is_not_written_to_a_terminal() {
 
 #[test]
 fn the_admin_port_is_found_by_url_port_list_or_configuration() {
-    let dir = tempfile::tempdir().unwrap();
-    let port = free_port().to_string();
-    let settings = json!({"Peer": [], "AdminAddr": port, "AdminTokenFile": "token"});
-    let (config_file, request) = write_node_config(dir.path(), settings);
-    let [token, file] = ["token", "backup"].map(|name| format!("{}/{name}", dir.path().display()));
-    fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();
-    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
-    node.wait_for_line(|line| line.starts_with("ready "));
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &request]).exit_code, 0);
+    let addresses = Addresses::reserve().on("127.0.0.1");
+    let port = addresses.port(Port::Admin).to_string();
+    let node = TestNode::at(addresses).with(json!({"AdminAddr": port, "AdminTokenFile": "token"}));
+    let [token, file] = ["token", "backup"].map(|name| node.path(name).display().to_string());
+    node.write("token", "0123456789abcdef0123456789abcdef\n");
+    let node = node.start();
+    let request = &node.endpoint;
+    node.succeed(&["set", "a", "1"]);
     let url = format!("http://127.0.0.1:{port}/");
     let list = format!("{request},{port}");
     for options in [
-        &["--config", &config_file][..],
+        &["--config", &node.config_file][..],
         &["--token-file", &token, "--admin", &port],
         &["--token-file", &token, "--admin", &url],
         &["--token-file", &token, "--admin", &list],
@@ -387,7 +372,9 @@ fn the_admin_port_is_found_by_url_port_list_or_configuration() {
             "{options:?}: {saved:?}"
         );
     }
-    let refused = run(&["backup", &file, "--admin", &request]);
+    let refused = run(&["backup", &file, "--admin", &port]);
+    assert!(refused.exit_code == 3 && refused.stderr.contains("--token-file"), "{refused:?}");
+    let refused = run(&["backup", &file, "--admin", request]);
     assert!(refused.exit_code == 3 && refused.stderr.contains("the admin port"), "{refused:?}");
 }
 
@@ -397,10 +384,10 @@ fn a_restore_names_the_chosen_directory_and_refuses_a_pipe() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
     let [file, pipe, data] = ["backup", "pipe", "chosen"].map(|name| dir.path().join(name));
-    let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
+    let node = TestNode::new();
     let restore = |file: &Path| {
         let data = data.to_str().unwrap();
-        run(&["restore", file.to_str().unwrap(), "--config", &config_file, "--data-dir", data])
+        run(&["restore", file.to_str().unwrap(), "--config", &node.config_file, "--data-dir", data])
     };
     make_fifo(&pipe);
     let refused = restore(&pipe);
@@ -409,7 +396,8 @@ fn a_restore_names_the_chosen_directory_and_refuses_a_pipe() {
 
     assert_eq!(run(&["backup", file.to_str().unwrap(), "--admin", dev.admin_addr(0)]).exit_code, 0);
     let restored = restore(&file);
-    let start = format!("`zabkeeper server --config {config_file} --data-dir {}`", data.display());
+    let start =
+        format!("`zabkeeper server --config {} --data-dir {}`", node.config_file, data.display());
     assert!(restored.exit_code == 0 && restored.stderr.contains(&start), "{restored:?}");
 }
 
@@ -426,7 +414,7 @@ fn all_commands_count_the_same_keys() {
     assert!(saved.exit_code == 0 && saved.stderr.contains(": 3 keys, "), "{saved:?}");
     let inspected = run(&["inspect", &file]);
     assert!(inspected.stdout.contains(", 3 keys\n"), "{inspected:?}");
-    let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
-    let restored = run(&["restore", &file, "--config", &config_file]);
+    let node = TestNode::new();
+    let restored = run(&["restore", &file, "--config", &node.config_file]);
     assert!(restored.exit_code == 0 && restored.stderr.contains(" has 3 keys, "), "{restored:?}");
 }

@@ -1,9 +1,10 @@
 //! Runs `zabkeeper bench` with real nodes, and checks its output.
 
 use crate::cli_support::{
-    DevEnsemble, ReservedPorts, TestProcess, free_port, is_alive, run, run_with_input,
-    to_run_output, wait_until, zabkeeper_command,
+    DevEnsemble, TestProcess, is_alive, run, run_with_input, to_run_output, wait_until,
+    zabkeeper_command,
 };
+use crate::support::{Addresses, unused_addr};
 use serde_json::Value;
 
 /// Runs `bench`, and returns its exit code and its output, which must be one JSON object.
@@ -108,12 +109,13 @@ fn open_loop_keeps_its_rate_and_reads_plus_writes_add_up() {
 #[test]
 fn local_ensemble_is_measured_and_stopped() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let ports = ReservedPorts::new();
+    let ports = Addresses::reserve();
+    let base_port = ports.base_port.to_string();
     let (code, json) = run_bench(&[
         "--local",
         "3",
         "--base-port",
-        &ports.base,
+        &base_port,
         "--data-dir",
         dir.path().to_str().expect("UTF-8"),
         "--keys",
@@ -141,8 +143,9 @@ fn local_ensemble_is_measured_and_stopped() {
 fn zookeeper_ports_of_a_local_ensemble_are_measured() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let data_dir = dir.path().to_str().expect("UTF-8");
-    let ports = ReservedPorts::new();
-    let local = ["--zookeeper", "--local", "3", "--data-dir", data_dir, "--base-port", &ports.base];
+    let ports = Addresses::reserve();
+    let base_port = ports.base_port.to_string();
+    let local = ["--zookeeper", "--local", "3", "--data-dir", data_dir, "--base-port", &base_port];
     let short_run = ["--keys", "50", "--warmup", "50ms", "--duration", "500ms"];
     // The second run finds the keys of the first one, whose values have another size.
     for load in [
@@ -161,7 +164,7 @@ fn zookeeper_ports_of_a_local_ensemble_are_measured() {
 
 #[test]
 fn wrong_zookeeper_hosts_are_explained() {
-    let closed_port = format!("127.0.0.1:{}", free_port());
+    let closed_port = unused_addr();
     let cases: [(&[&str], i32, &str); 4] = [
         (&["--zookeeper"], 2, "or --local 3"),
         (&["--zookeeper", &closed_port, "--local", "1"], 2, "omit the hosts"),

@@ -2,8 +2,9 @@
 //! nodes cannot misbehave on request.
 
 use crate::cli_support::{
-    RunOutput, TestProcess, free_port, run, run_with_input, to_run_output, zabkeeper_command,
+    RunOutput, TestProcess, run, run_with_input, to_run_output, zabkeeper_command,
 };
+use crate::support::unused_addr;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,8 +13,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 use zabkeeper_core::api::{
-    Attachment, Command, KeyValue, Op, Path, Query, Refusal, RequestResult, Response, SessionError,
-    SessionInfo, Stat, StepResult, TxnResult,
+    Attachment, Command, KeyValue, Op, Owner, Page, Path, Query, Refusal, RequestResult, Response,
+    SessionError, SessionInfo, Stat, StepResult, TxnResult,
 };
 use zabkeeper_core::types::{
     ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId, Txid, Version, WallTime,
@@ -182,6 +183,28 @@ fn reply_with_session(request: &ClientRequest, write_result: Option<Response>) -
 }
 
 #[test]
+fn session_show_searches_the_tree_of_an_older_node() {
+    let node = MockNode::on_request(|request| match &request.op {
+        Op::Read { query: Query::SessionKeys { .. }, .. } => {
+            reply(request, RequestResult::Invalid("read.query is missing".to_owned()))
+        }
+        Op::Read { query: Query::List { .. }, .. } => {
+            let owned_by = |session| KeyValue {
+                path: Path::parse(&format!("lock-{session}")).unwrap(),
+                value: None,
+                stat: Stat { owner: Owner::Session(SessionId::new(session)), ..Stat::default() },
+            };
+            let response =
+                Response::List(Some(Page { nodes: [4, 5].map(owned_by).into(), more: false }));
+            reply(request, RequestResult::Done { revision: Revision::new(9), response })
+        }
+        _ => reply_with_session(request, None),
+    });
+    let output = run(&["session", "show", "5", "--output", "json", "--endpoints", &node.addr]);
+    assert!(output.stdout.contains(r#""owned":["/lock-5"]"#), "{output:#?}");
+}
+
+#[test]
 fn unanswered_session_kill_has_an_unknown_result() {
     let node = MockNode::on_request(|request| reply_with_session(request, None));
     let output = run_against(&[&node.addr], &["session", "kill", "5"]);
@@ -215,7 +238,7 @@ fn read_with_a_lost_reply_is_retried_on_another_node() {
 fn refused_write_is_retried_on_another_node() {
     let refusing = MockNode::on_request(refuse_no_leader);
     let healthy = MockNode::on_request(reply_ok);
-    let dead_addr = format!("127.0.0.1:{}", free_port());
+    let dead_addr = unused_addr();
     let output =
         run_against(&[&dead_addr, &refusing.addr, &healthy.addr], &["set", "key", "value"]);
     assert_eq!(output.exit_code, 0, "{output:#?}");
@@ -262,7 +285,7 @@ fn unsent_write_is_reported_as_not_done() {
 
 #[test]
 fn a_waiting_client_names_the_reason_and_the_missing_nodes() {
-    let dead_addr = format!("127.0.0.1:{}", free_port());
+    let dead_addr = unused_addr();
     let output = run_against(&[&dead_addr], &["get", "key"]);
     let lines: Vec<_> = output.stderr.lines().collect();
     assert_eq!((output.exit_code, lines.len()), (3, 2), "{output:#?}");

@@ -1,9 +1,9 @@
 //! Runs `zabkeeper dev` with real processes, which are started, used, killed and stopped.
 
 use crate::cli_support::{
-    DevEnsemble, ReservedPorts, TestProcess, is_alive, run, send_signal, wait_until,
-    zabkeeper_command,
+    DevEnsemble, TestProcess, is_alive, run, send_signal, wait_until, zabkeeper_command,
 };
+use crate::support::{Addresses, unused_addr};
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -185,8 +185,9 @@ fn without_a_majority_only_local_reads_work() {
 fn reused_data_dir_keeps_data_and_ports() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().to_str().unwrap();
-    let ports = ReservedPorts::new();
-    let dev = DevEnsemble::start(&["--nodes", "1", "--data-dir", dir, "--base-port", &ports.base]);
+    let ports = Addresses::reserve();
+    let base_port = ports.base_port.to_string();
+    let dev = DevEnsemble::start(&["--nodes", "1", "--data-dir", dir, "--base-port", &base_port]);
     let endpoints = dev.endpoints().to_owned();
     assert_eq!(dev.run(&["set", "kept", "yes"]).exit_code, 0);
     let second = run(&["dev", "--data-dir", dir]);
@@ -221,11 +222,12 @@ fn moved_or_copied_data_dir_is_used_at_its_new_path() {
     let first = path_of(b"first");
     let moved = path_of(b"od\xff");
     let copy = path_of(b"copy");
-    let ports = ReservedPorts::new();
+    let ports = Addresses::reserve();
+    let base_port = ports.base_port.to_string();
     let start = |data: &Path| {
         let mut command =
             zabkeeper_command(&["dev", "--output", "json", "--nodes", "1", "--data-dir"]);
-        DevEnsemble::from_command(command.arg(data).args(["--base-port", &ports.base]))
+        DevEnsemble::from_command(command.arg(data).args(["--base-port", &base_port]))
     };
     let dev = start(&first);
     assert_eq!(dev.run(&["set", "who", "original"]).exit_code, 0);
@@ -305,7 +307,7 @@ fn the_interactive_client_works_through_a_pipe() {
 #[test]
 fn interactive_client_selects_a_host_by_index() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let dead = format!("127.0.0.1:{}", crate::cli_support::free_port());
+    let dead = unused_addr();
     let both = format!("{dead},{}", dev.endpoints());
     let client = ["client", "--endpoints", &both, "--timeout", "1s"];
     let chosen = dev.run_with_input(&client, b"1\nSet a 1\nGet a\nquit\nGet b\n");

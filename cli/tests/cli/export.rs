@@ -1,6 +1,7 @@
 //! Tests which keys `export` and `import` transfer, and what a failed `import` reports.
 
 use crate::cli_support::{DevEnsemble, run};
+use crate::support::Http;
 use serde_json::json;
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 
@@ -13,6 +14,26 @@ fn export_and_import_round_trip() {
     subtree_export_includes_its_root(&dev);
     import_rejects_other_formats_with_a_hint(&dev);
     import_limits_the_line_length(&dev);
+    json_has_no_control_characters(&dev);
+}
+
+fn json_has_no_control_characters(dev: &DevEnsemble) {
+    const TEXT: &str = "a\u{7f}\u{9b}31m";
+    let key = format!("controls/{TEXT}");
+    let http = Http::new(dev.admin_addr(0));
+    let json = |args: &[&str]| dev.run(&[args, &["--output", "json"]].concat()).stdout;
+    for output in [
+        json(&["set", &key, TEXT]),
+        json(&["get", &key]),
+        json(&["cas", &key, "x", "--absent"]),
+        json(&["list", "controls", "--values"]),
+        json(&["watch", "controls", "--initial", "--count", "0"]),
+        dev.run(&["export", "controls"]).stdout,
+        http.get("/v1/kv/controls?list&values").expect(200).text(),
+        http.get("/v1/kv/a%7F%C2%9B31m").expect(404).text(),
+    ] {
+        assert!(output.contains(r"a\u007f\u009b31m") && output.is_ascii(), "{output:?}");
+    }
 }
 
 fn subtree_export_includes_its_root(dev: &DevEnsemble) {
@@ -44,7 +65,9 @@ fn import_rejects_other_formats_with_a_hint(dev: &DevEnsemble) {
 fn import_limits_the_line_length(dev: &DevEnsemble) {
     let longest = json!({"key": "zeros", "value": "\0".repeat(MAX_VALUE_BYTES)}).to_string();
     let imported = dev.run_with_input(&["import", "-"], longest.as_bytes());
-    assert_eq!((imported.exit_code, imported.stderr.as_str()), (0, "zabkeeper: imported 1 key\n"));
+    // On a busy machine, a line of progress comes first.
+    let summary = imported.stderr.lines().find(|line| *line != "zabkeeper: 0 keys");
+    assert_eq!((imported.exit_code, summary), (0, Some("zabkeeper: imported 1 key")));
     let refused = dev.run_with_input(&["import", "-"], &vec![b'x'; 7 * MAX_VALUE_BYTES]);
     assert!(
         refused.exit_code == 2 && refused.stderr.contains("line 1: the line is longer"),

@@ -58,7 +58,8 @@ fn habits_work_or_get_a_hint_and_change_nothing() {
     assert_eq!(run_in_client("set -s value").exit_code, 0);
     assert_eq!(dev.run(&["get", "/-s"]).stdout, "value\n");
 
-    let at_admin_port = dev.run(&["get", "apple", "--endpoints", dev.admin_addr(0)]);
+    let at_admin_port =
+        dev.run(&["get", "apple", "--timeout=3s", "--endpoints", dev.admin_addr(0)]);
     assert!(at_admin_port.stderr.contains("another protocol"), "{at_admin_port:#?}");
 }
 

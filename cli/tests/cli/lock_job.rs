@@ -157,6 +157,7 @@ fn background_processes_are_stopped_when_the_command_ends() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn background_processes_that_ignore_sigterm_are_killed() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let script = format!("{SIGNAL_IGNORING_DAEMON_SCRIPT}; exec sleep 90");

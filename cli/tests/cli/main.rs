@@ -23,6 +23,8 @@ mod recover;
 mod script;
 mod security;
 mod server;
+#[path = "../support/mod.rs"]
+mod support;
 mod usage;
 mod watch;
 mod zookeeper;

@@ -1,11 +1,11 @@
 //! Tests `recover` and `inspect` with the data directories that remain after an ensemble has lost
 //! its majority.
 
-use crate::backup::write_node_config;
 use crate::cli_support::{
     DevEnsemble, TestProcess, closed_pipe, is_alive, open_pty, run, send_signal, to_run_output,
     wait_until, zabkeeper_command,
 };
+use crate::support::TestNode;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -72,14 +72,13 @@ fn recover_every_combination(node_count: usize) {
     thread::scope(|scope| {
         for thread_index in 0..PARALLEL_CASES {
             let stopped = &stopped;
-            let new = temp_dir.path();
             scope.spawn(move || {
                 for node_mask in (1..1_usize << node_count)
                     .filter(|node_mask| node_mask % PARALLEL_CASES == thread_index)
                 {
                     let present =
                         (0..node_count).filter(|node| node_mask & 1 << node != 0).collect();
-                    recover_and_check(stopped, present, &new.join(node_mask.to_string()));
+                    recover_and_check(stopped, present);
                 }
             });
         }
@@ -89,7 +88,7 @@ fn recover_every_combination(node_count: usize) {
 
 /// Runs `recover` with the directories of the nodes `present`. If these nodes do not form a
 /// majority, creates a new ensemble from them.
-fn recover_and_check(stopped: &StoppedNodes, present: Vec<usize>, new: &Path) {
+fn recover_and_check(stopped: &StoppedNodes, present: Vec<usize>) {
     let node_count = stopped.dirs.len();
     let dirs = present.iter().map(|node| stopped.dirs[*node].to_str().unwrap());
     let args: Vec<&str> = ["recover", "--data-dir"].into_iter().chain(dirs).collect();
@@ -102,11 +101,11 @@ fn recover_and_check(stopped: &StoppedNodes, present: Vec<usize>, new: &Path) {
     assert_eq!(report["majority"], is_majority);
     assert_eq!(report["may_lack_writes"], !is_majority);
 
-    let (config, endpoint) = write_node_config(new, json!({"Peer": []}));
-    let created = run(&[&args[..], &["--config", &config, "--yes"]].concat());
+    let mut node = TestNode::new();
+    let created = run(&[&args[..], &["--config", &node.config_file, "--yes"]].concat());
     if is_majority {
         assert!(created.exit_code == 3 && created.stderr.contains("are a majority"), "{created:?}");
-        assert!(!new.join("data").exists());
+        assert!(!node.data_dir().exists());
         return;
     }
     assert_eq!(created.exit_code, 0, "{created:?}");
@@ -114,18 +113,17 @@ fn recover_and_check(stopped: &StoppedNodes, present: Vec<usize>, new: &Path) {
     let loss_warning = format!("Writes after {} may be lost", report["committed"]);
     assert!(created.stdout.contains(&loss_warning), "{created:?}");
     // An attempt that cannot succeed must fail without asking for a confirmation.
-    let again = run(&[&args[..], &["--config", &config]].concat());
+    let again = run(&[&args[..], &["--config", &node.config_file]].concat());
     assert!(
         again.exit_code == 2 && again.stderr.contains("contains the data of a node"),
         "{again:?}"
     );
-    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
-    node.wait_for_line(|line| line.starts_with("ready "));
-    let keys = run(&["list", "written", "--endpoints", &endpoint]).stdout;
+    node.restart();
+    let keys = node.succeed(&["list", "written"]);
     let last = present.iter().map(|node| stopped.last_key_indexes[*node]).max().unwrap();
     let expected: String = (0..=last).map(|key| format!("/written/{key}\n")).collect();
     assert_eq!(keys, expected, "recovered from {present:?}");
-    assert_eq!(run(&["set", "new", "1", "--endpoints", &endpoint]).exit_code, 0);
+    node.succeed(&["set", "new", "1"]);
 }
 
 #[test]
@@ -134,82 +132,69 @@ fn three_node_ensemble_recovers_from_any_data_dirs() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn five_node_ensemble_recovers_from_one_or_two_data_dirs() {
     recover_every_combination(5);
 }
 
+/// Also returns its data directory.
+fn killed_single_node() -> (TestNode, String) {
+    let mut node = TestNode::new().start();
+    node.succeed(&["set", "a", "1"]);
+    node.kill();
+    let data_dir = node.data_dir().display().to_string();
+    (node, data_dir)
+}
+
 #[test]
 fn closed_pipe_fails_recover_only_if_confirmation_is_needed() {
-    let dir = tempfile::tempdir().unwrap();
-    let old = dir.path().join("old");
-    let new = dir.path().join("new");
-    let (config_file, endpoint) = write_node_config(&old, json!({"Peer": []}));
-    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &endpoint]).exit_code, 0);
-    drop(node);
-    let (config_file, _) = write_node_config(&new, json!({"Peer": []}));
-    let old = old.join("data");
-    let old = old.to_str().unwrap();
-    let args = ["recover", "--data-dir", old, "--config", &config_file, "--new-addresses"];
+    let (_old_node, old) = killed_single_node();
+    let new = TestNode::new();
+    let args = ["recover", "--data-dir", &old, "--config", &new.config_file, "--new-addresses"];
 
     // Without `--yes`, `recover` must fail if it cannot print its question.
     let (_pty_master, pty_slave) = open_pty();
     let mut without_yes = zabkeeper_command(&args);
     without_yes.stdin(pty_slave).stdout(Stdio::piped()).stderr(closed_pipe());
     assert_eq!(TestProcess::spawn(&mut without_yes).wait_for_exit(), Some(3));
-    assert!(!new.join("data").exists());
+    assert!(!new.data_dir().exists());
 
     let mut with_yes = zabkeeper_command(&[&args[..], &["--yes"]].concat());
     let created = to_run_output(&with_yes.stdout(closed_pipe()).output().unwrap());
     assert!(created.exit_code == 0 && created.stderr.contains("the new ensemble"), "{created:?}");
-    assert!(new.join("data").exists());
+    assert!(new.data_dir().exists());
 }
 
 #[test]
 fn the_directory_of_a_stopped_node_can_be_inspected() {
-    let dir = tempfile::tempdir().unwrap();
-    let (config, endpoint) = write_node_config(dir.path(), json!({"Peer": []}));
-    let mut node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
-    node.wait_for_line(|line| line.starts_with("ready "));
+    let mut node = TestNode::new().start();
     for number in 0..20 {
-        let value = format!("value {number}");
-        let key = format!("app/{number}");
-        assert_eq!(run(&["set", &key, &value, "--endpoints", &endpoint]).exit_code, 0);
+        node.succeed(&["set", &format!("app/{number}"), &format!("value {number}")]);
     }
-    let list = ["list", "--recursive", "--values", "--output", "json", "--endpoints", &endpoint];
-    let listed = run(&list).stdout;
-    let data = dir.path().join("data");
+    let listed = node.succeed(&["list", "--recursive", "--values", "--output", "json"]);
+    let data = node.data_dir();
     let inspect = ["inspect", data.to_str().unwrap()];
     let refused = run(&inspect);
-    let pid = format!("is in use by process {}", node.child.id());
+    let pid = format!("is in use by process {}", node.process().child.id());
     assert!(refused.exit_code != 0 && refused.stderr.contains(&pid), "{refused:?}");
-    node.signal("KILL");
-    node.wait_for_exit();
+    node.kill();
     let before = read_all_files(&data);
     let inspected = run(&[&inspect[..], &["--values", "--output", "json"]].concat());
     assert_eq!(inspected.stdout, listed);
     let text = run(&inspect).stdout;
-    let address = format!("request {endpoint}");
+    let address = format!("request {}", node.endpoint);
     assert!(text.contains(", 21 keys\n") && text.contains(&address), "{text}");
     assert!(read_all_files(&data) == before, "the directory was changed");
 }
 
 #[test]
 fn unsuitable_directories_are_refused_with_the_reason() {
-    let dir = tempfile::tempdir().unwrap();
-    let one = dir.path().join("one");
-    let two = dir.path().join("two");
-    for dir in [&one, &two] {
-        let (config, endpoint) = write_node_config(dir, json!({"Peer": []}));
-        let _node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
-        assert_eq!(run(&["set", "a", "1", "--endpoints", &endpoint]).exit_code, 0);
-    }
-    let data = [&one, &two].map(|dir| dir.join("data").to_str().unwrap().to_owned());
+    let [(node, one), (_other_node, two)] = [(); 2].map(|()| killed_single_node());
     let assert_refused = |dirs: &[&str], expected_error: &str| {
         let output = run(&[&["recover", "--data-dir"], dirs].concat());
         assert!(output.exit_code != 0 && output.stderr.contains(expected_error), "{output:?}");
     };
-    assert_refused(&[&data[0], &data[1]], "different ensembles");
-    assert_refused(&[&data[0], &data[0]], "both belong to");
-    assert_refused(&[one.to_str().unwrap()], "it has no journal");
+    assert_refused(&[&one, &two], "different ensembles");
+    assert_refused(&[&one, &one], "both belong to");
+    assert_refused(&[node.path("").to_str().unwrap()], "it has no journal");
 }

@@ -1,59 +1,49 @@
 //! Tests `zabkeeper server` under a supervisor: the ready line, clean stops and exit codes.
 
+mod check;
+
 use crate::cli_support::{
-    TEST_TIMEOUT, TestProcess, free_port, open_pty, run, run_with_input, to_run_output,
-    wrap_command, zabkeeper_command,
+    TEST_TIMEOUT, TestProcess, open_pty, run, run_with_input, to_run_output, wrap_command,
+    zabkeeper_command,
 };
+use crate::support::{Addresses, Port, TestEnsemble, TestNode, unused_addr};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use serde_json::json;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Writes the configuration of a single node. Returns the file and the node's client address.
-fn write_single_node_config(dir: &Path) -> (String, String) {
-    let [election, message, request_addr] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let config = json!({
-        "Host": {"ElectionAddr": election, "MessageAddr": message, "RequestAddr": request_addr},
-        "Peer": [],
-    });
-    let file = dir.join("node.json");
-    fs::write(&file, config.to_string()).unwrap();
-    (file.to_str().unwrap().to_owned(), request_addr)
-}
-
-fn start_node(dir: &Path, extra_args: &[&str]) -> (TestProcess, String) {
-    let (file, request_addr) = write_single_node_config(dir);
-    let data = dir.join("data");
-    let args = ["server", "--config", &file, "--data-dir", data.to_str().unwrap()];
-    let process = TestProcess::start(zabkeeper_command(&args).args(extra_args));
+/// Starts a node as a supervisor would, which needs neither `--watch-stdin` nor a log file.
+fn start_process(node: &TestNode, extra_args: &[&str]) -> TestProcess {
+    let mut server = zabkeeper_command(&["server", "--config", &node.config_file]);
+    let process = TestProcess::start(server.args(extra_args));
     let ready = process.wait_for_line(|_| true);
-    assert!(ready.starts_with("ready node=n1 election=127.0.0.1:"), "{ready}");
-    assert!(ready.ends_with(&format!(" request={request_addr}")), "{ready}");
-    (process, request_addr)
+    let start = format!("ready node=n1 election={} ", node.addr(Port::Election));
+    assert!(ready.starts_with(&start), "{ready}");
+    assert!(ready.ends_with(&format!(" request={}", node.endpoint)), "{ready}");
+    process
 }
 
 #[test]
 fn sigterm_and_sigint_stop_the_server_cleanly() {
     for name in ["TERM", "INT"] {
-        let dir = tempfile::tempdir().unwrap();
-        let (mut process, request_addr) = start_node(dir.path(), &[]);
-        assert_eq!(run(&["set", "a", "1", "--endpoints", &request_addr]).exit_code, 0);
+        let node = TestNode::new();
+        let mut process = start_process(&node, &[]);
+        node.succeed(&["set", "a", "1"]);
         process.signal(name);
         assert_eq!(process.wait_for_exit(), Some(0));
         assert!(process.lines.try_recv().is_err(), "one line, no more");
-        assert!(dir.path().join("data").is_dir());
+        assert!(node.data_dir().is_dir());
     }
 }
 
 #[test]
 fn watch_stdin_stops_the_server_on_a_line_or_eof() {
     for sends_line in [false, true] {
-        let dir = tempfile::tempdir().unwrap();
-        let (mut process, _) = start_node(dir.path(), &["--watch-stdin"]);
+        let node = TestNode::new();
+        let mut process = start_process(&node, &["--watch-stdin"]);
         let mut stdin = process.child.stdin.take().unwrap();
         if sends_line {
             stdin.write_all(b"\n").unwrap();
@@ -67,8 +57,8 @@ fn watch_stdin_stops_the_server_on_a_line_or_eof() {
 
 #[test]
 fn systemd_is_notified_of_start_and_stop() {
-    let dir = tempfile::tempdir().unwrap();
-    let name = dir.path().join("systemd");
+    let node = TestNode::new();
+    let name = node.path("systemd");
     let socket = UnixDatagram::bind(&name).unwrap();
     socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let receive = || {
@@ -76,8 +66,7 @@ fn systemd_is_notified_of_start_and_stop() {
         let count = socket.recv(&mut bytes).unwrap();
         String::from_utf8_lossy(&bytes[..count]).into_owned()
     };
-    let (file, _) = write_single_node_config(dir.path());
-    let mut server = zabkeeper_command(&["server", "--config", &file]);
+    let mut server = zabkeeper_command(&["server", "--config", &node.config_file]);
     let mut process = TestProcess::start(server.env("NOTIFY_SOCKET", &name));
     assert!(receive().starts_with("READY=1\n"));
     process.signal("TERM");
@@ -87,12 +76,11 @@ fn systemd_is_notified_of_start_and_stop() {
 
 #[test]
 fn a_running_node_sends_keepalives_to_the_watchdog_of_systemd() {
-    let dir = tempfile::tempdir().unwrap();
-    let name = dir.path().join("systemd");
+    let node = TestNode::new();
+    let name = node.path("systemd");
     let socket = UnixDatagram::bind(&name).unwrap();
     socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
-    let (file, _) = write_single_node_config(dir.path());
-    let mut server = zabkeeper_command(&["server", "--config", &file]);
+    let mut server = zabkeeper_command(&["server", "--config", &node.config_file]);
     let _process =
         TestProcess::start(server.env("NOTIFY_SOCKET", &name).env("WATCHDOG_USEC", "80000"));
     let messages = std::iter::repeat_with(|| {
@@ -134,34 +122,21 @@ fn config_check_warns_of_likely_mistakes() {
 
 #[test]
 fn server_ignores_stdin_without_watch_stdin() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut process, request_addr) = start_node(dir.path(), &[]);
+    let node = TestNode::new();
+    let mut process = start_process(&node, &[]);
     drop(process.child.stdin.take());
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &request_addr]).exit_code, 0);
+    node.succeed(&["set", "a", "1"]);
     process.signal("TERM");
     assert_eq!(process.wait_for_exit(), Some(0));
 }
 
 #[test]
 fn data_survives_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut process, request_addr) = start_node(dir.path(), &[]);
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &request_addr]).exit_code, 0);
-    process.signal("KILL");
-    process.wait_for_exit();
-    let (_process, request_addr) = restart_node(dir.path(), &request_addr);
-    let read = run(&["get", "a", "--endpoints", &request_addr]);
-    assert_eq!((read.exit_code, read.stdout.as_str()), (0, "1\n"));
-}
-
-/// Starts a stopped node with its existing configuration and data.
-fn restart_node(dir: &Path, request_addr: &str) -> (TestProcess, String) {
-    let file = dir.join("node.json");
-    let data = dir.join("data");
-    let args = ["--data-dir", data.to_str().unwrap(), "--config", file.to_str().unwrap()];
-    let process = TestProcess::start(zabkeeper_command(&["server"]).args(args));
-    process.wait_for_line(|line| line.starts_with("ready "));
-    (process, request_addr.to_owned())
+    let mut node = TestNode::new().start();
+    node.succeed(&["set", "a", "1"]);
+    node.kill();
+    node.restart();
+    assert_eq!(node.succeed(&["get", "a"]), "1\n");
 }
 
 #[test]
@@ -181,9 +156,8 @@ fn invalid_configuration_exits_with_2_and_names_the_field() {
 
 #[test]
 fn an_invalid_log_filter_is_reported_and_ignored() {
-    let dir = tempfile::tempdir().unwrap();
-    let (file, _) = write_single_node_config(dir.path());
-    let mut command = zabkeeper_command(&["server", "--check", "--config", &file]);
+    let node = TestNode::new();
+    let mut command = zabkeeper_command(&["server", "--check", "--config", &node.config_file]);
     let output = to_run_output(&run_with_input(command.env("RUST_LOG", "info,=?/["), b""));
     assert_eq!(output.exit_code, 0, "{output:#?}");
     assert!(output.stderr.contains("the variable RUST_LOG: 'info,=?/['"), "{}", output.stderr);
@@ -191,19 +165,23 @@ fn an_invalid_log_filter_is_reported_and_ignored() {
 
 #[test]
 fn config_check_has_no_side_effects() {
-    let dir = tempfile::tempdir().unwrap();
-    let (file, request_addr) = write_single_node_config(dir.path());
-    let output = run(&["server", "--check", "--config", &file]);
+    let node = TestNode::new().with(json!({"DataDir": null}));
+    let output = run(&["server", "--check", "--config", &node.config_file]);
     assert_eq!((output.exit_code, output.stderr.as_str()), (0, ""), "{output:#?}");
-    let data = dir.path().join("zabkeeper-data/1");
-    assert!(output.stdout.contains("node n1: election 127.0.0.1:"), "{}", output.stdout);
-    assert!(output.stdout.contains(&format!("requests {request_addr}\n")), "{}", output.stdout);
+    let data = node.path("zabkeeper-data/1");
+    let election = format!("node n1: election {},", node.addr(Port::Election));
+    assert!(output.stdout.contains(&election), "{}", output.stdout);
+    assert!(output.stdout.contains(&format!("requests {}\n", node.endpoint)), "{}", output.stdout);
     assert!(output.stdout.contains(&format!("data directory {} (not there", data.display())));
-    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "the file, and nothing more");
-    fs::write(&file, "{}").unwrap();
-    let output = run(&["server", "--check", "--config", &file]);
+    assert_eq!(fs::read_dir(node.path("")).unwrap().count(), 1, "the file, and nothing more");
+    node.write("node.json", "{}");
+    let output = run(&["server", "--check", "--config", &node.config_file]);
     assert_eq!((output.exit_code, output.stdout.as_str()), (2, ""), "{output:#?}");
-    assert!(output.stderr.contains("Host") && output.stderr.contains(&file), "{}", output.stderr);
+    assert!(
+        output.stderr.contains("Host") && output.stderr.contains(&node.config_file),
+        "{}",
+        output.stderr
+    );
 }
 
 #[test]
@@ -215,7 +193,6 @@ fn config_check_shows_ensemble_size_and_data_dir_problems() {
     let config = json!({
         "Host": {"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"},
         "Peer": [{"ElectionAddr": "b:1", "MessageAddr": "b:2"}],
-        "DataDir": blocking_file.join("data"),
     });
     fs::write(&file, config.to_string()).unwrap();
     let output = run(&["server", "--check", "--config", file.to_str().unwrap()]);
@@ -225,54 +202,56 @@ fn config_check_shows_ensemble_size_and_data_dir_problems() {
         "{}",
         output.stdout
     );
-    let expected = format!("cannot be created in {}: not a directory", blocking_file.display());
-    assert!(output.stdout.contains(&expected), "{}", output.stdout);
+    for data_dir in [blocking_file.join("data"), blocking_file] {
+        let args = ["--config", file.to_str().unwrap(), "--data-dir", data_dir.to_str().unwrap()];
+        let output = run(&[&["server", "--check"], &args[..]].concat());
+        assert!(output.exit_code == 2 && output.stderr.contains("Not a directory"), "{output:#?}");
+    }
 }
 
 #[test]
 fn blocked_log_output_does_not_block_serving_or_shutdown() {
-    let dir = tempfile::tempdir().unwrap();
-    let (file, request_addr) = write_single_node_config(dir.path());
+    let node = TestNode::new();
     // The node's stderr is a pipe that is already full, so every write to it blocks.
     let (_reader, mut writer) = std::io::pipe().unwrap();
     let blocking = fcntl_getfl(&writer).unwrap();
     fcntl_setfl(&writer, blocking | OFlags::NONBLOCK).unwrap();
     while writer.write(&[b'.'; 4096]).is_ok() {}
     fcntl_setfl(&writer, blocking).unwrap();
-    let mut command = zabkeeper_command(&["server", "--log", "trace", "--config", &file]);
+    let mut command =
+        zabkeeper_command(&["server", "--log", "trace", "--config", &node.config_file]);
     let mut process = TestProcess::start(command.stderr(writer));
     process.wait_for_line(|line| line.starts_with("ready "));
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &request_addr]).exit_code, 0);
+    node.succeed(&["set", "a", "1"]);
     process.signal("TERM");
     assert_eq!(process.wait_for_exit(), Some(0));
 }
 
 #[test]
 fn signals_that_were_ignored_when_it_started_stay_ignored() {
-    let dir = tempfile::tempdir().unwrap();
-    let (file, request_addr) = write_single_node_config(dir.path());
-    let server = format!("exec {} server --config {file}", env!("CARGO_BIN_EXE_zabkeeper"));
+    let node = TestNode::new();
+    let server =
+        format!("exec {} server --config {}", env!("CARGO_BIN_EXE_zabkeeper"), node.config_file);
     let mut shell = Command::new("sh");
     shell.stderr(Stdio::piped());
     let mut process = TestProcess::start(shell.args(["-c", &format!("trap '' HUP INT; {server}")]));
     process.wait_for_line(|line| line.starts_with("ready "));
     process.signal("HUP");
     process.signal("INT");
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &request_addr]).exit_code, 0);
+    node.succeed(&["set", "a", "1"]);
     process.signal("TERM");
     assert_eq!(process.wait_for_exit(), Some(0));
 }
 
 #[test]
 fn sighup_stops_a_node_only_if_it_was_started_from_a_terminal() {
-    let dir = tempfile::tempdir().unwrap();
-    let (file, request_addr) = write_single_node_config(dir.path());
-    let server = zabkeeper_command(&["server", "--config", &file]);
+    let node = TestNode::new();
+    let server = zabkeeper_command(&["server", "--config", &node.config_file]);
     let mut daemon = TestProcess::start_reading_stderr(&mut wrap_command(&["setsid"], &server));
     daemon.wait_for_line(|line| line.contains("listens on"));
     daemon.signal("HUP");
     daemon.wait_for_line(|line| line.contains("SIGHUP ignored"));
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &request_addr]).exit_code, 0);
+    node.succeed(&["set", "a", "1"]);
     daemon.signal("TERM");
     assert_eq!(daemon.wait_for_exit(), Some(0));
 
@@ -288,12 +267,10 @@ fn sighup_stops_a_node_only_if_it_was_started_from_a_terminal() {
 #[test]
 fn a_node_waits_for_its_own_address_and_can_be_stopped() {
     for stops_by_stdin in [false, true] {
-        let dir = tempfile::tempdir().unwrap();
-        let (file, _) = write_single_node_config(dir.path());
         // 192.0.2.7 is reserved for documentation, so no machine has this address.
-        let text = fs::read_to_string(&file).unwrap().replace("127.0.0.1", "192.0.2.7");
-        fs::write(&file, text).unwrap();
-        let command = &mut zabkeeper_command(&["server", "--watch-stdin", "--config", &file]);
+        let node = TestNode::at(Addresses::reserve().on("192.0.2.7"));
+        let command =
+            &mut zabkeeper_command(&["server", "--watch-stdin", "--config", &node.config_file]);
         let mut process = TestProcess::start_reading_stderr(command);
         let line = process.wait_for_line(|line| line.contains("192.0.2.7"));
         assert!(line.contains("ElectionAddr") && line.contains("ListenIp"), "{line}");
@@ -323,27 +300,17 @@ fn a_new_node_waits_until_it_can_find_its_address() {
 
 #[test]
 fn missing_nodes_are_named_at_the_first_start() {
-    let dir = tempfile::tempdir().unwrap();
-    let addrs = [0; 3].map(|_| [(); 3].map(|()| format!("127.0.0.1:{}", free_port())));
-    let node = |index: usize, with_request_addr: bool| {
-        let [election, message, client] = &addrs[index];
-        let mut node = json!({"Id": index + 1, "ElectionAddr": election, "MessageAddr": message});
-        if with_request_addr {
-            node["RequestAddr"] = client.as_str().into();
-        }
-        node
-    };
-    let file = dir.path().join("n1.json");
-    let config = json!({"Host": node(0, true), "Peer": [node(1, false), node(2, false)]});
-    fs::write(&file, config.to_string()).unwrap();
-    let mut command = zabkeeper_command(&["server", "--config", file.to_str().unwrap()]);
+    let ensemble = TestEnsemble::builder().build();
+    let node = &ensemble[0];
+    let mut command = zabkeeper_command(&["server", "--config", &node.config_file]);
     let process = TestProcess::start_reading_stderr(&mut command);
-    let missing = format!("n2 ({}), n3 ({})", addrs[1][0], addrs[2][0]);
+    let [first, second, third] = [0, 1, 2].map(|node| ensemble[node].addr(Port::Election));
+    let missing = format!("n2 ({second}), n3 ({third})");
     let line = process.wait_for_line(|line| line.contains("listens on"));
-    assert!(line.contains(&addrs[0][0]), "{line}");
+    assert!(line.contains(&first), "{line}");
     let line = process.wait_for_line(|line| line.contains("has not formed yet"));
     assert!(line.contains(&format!("waiting for {missing}")), "{line}");
-    let status = run(&["status", "--endpoints", &addrs[0][2]]);
+    let status = run(&["status", "--endpoints", &node.endpoint]);
     assert_eq!(status.exit_code, 3, "{status:#?}");
     assert!(
         status.stdout.contains(&format!("n1: forming: waits for {missing}\n")),
@@ -351,31 +318,27 @@ fn missing_nodes_are_named_at_the_first_start() {
         status.stdout
     );
     assert!(status.stderr.contains("not formed"), "{}", status.stderr);
-    let status = run(&["status", "--endpoints", &addrs[0][2], "--output", "json"]);
+    let status = run(&["status", "--endpoints", &node.endpoint, "--output", "json"]);
     let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap();
     let issue = &status["nodes"][0]["obstacles"][0];
     assert_eq!(issue["kind"], "forming");
     assert_eq!(issue["missing"], json!(["n2", "n3"]));
     // A liveness probe must succeed while the node waits for the other nodes. Otherwise, the
     // supervisor would restart the node.
-    let probe = run(&["get", "/", "--local", "--endpoints", &addrs[0][2]]);
+    let probe = run(&["get", "/", "--local", "--endpoints", &node.endpoint]);
     assert_eq!(probe.exit_code, 0, "{probe:#?}");
 }
 
 #[test]
 fn default_data_dir_is_private_and_next_to_the_config() {
-    let dir = tempfile::tempdir().unwrap();
+    let node = TestNode::new().with(json!({"DataDir": null}));
     let elsewhere = tempfile::tempdir().unwrap();
-    let (file, request_addr) = write_single_node_config(dir.path());
-    let mut command = zabkeeper_command(&["server", "--config", &file]);
+    let mut command = zabkeeper_command(&["server", "--config", &node.config_file]);
     let mut process = TestProcess::start_reading_stderr(command.current_dir(elsewhere.path()));
-    let data = dir.path().join("zabkeeper-data/1");
+    let data = node.path("zabkeeper-data/1");
     let line = process.wait_for_line(|line| line.contains("initialised the empty data directory"));
     assert!(line.contains("WARN") && line.contains(data.to_str().unwrap()), "{line}");
-    assert_eq!(
-        run(&["set", "a", "1", "--endpoints", &request_addr, "--timeout", "30s"]).exit_code,
-        0
-    );
+    node.succeed(&["set", "a", "1"]);
     process.signal("TERM");
     assert_eq!(process.wait_for_exit(), Some(0));
     assert_eq!(fs::read_dir(elsewhere.path()).unwrap().count(), 0);
@@ -392,23 +355,16 @@ fn default_data_dir_is_private_and_next_to_the_config() {
 #[test]
 #[ignore = "needs strace"]
 fn parents_of_new_directories_are_fsynced() {
-    Command::new("strace").arg("-V").output().expect("strace is installed");
-    let dir = tempfile::tempdir().unwrap();
-    let (file, _) = write_single_node_config(dir.path());
-    let trace = dir.path().join("trace");
-    let data = dir.path().join("new/and/new");
-    let mut command = Command::new("strace");
-    command.stderr(Stdio::piped());
-    command.args(["-f", "-y", "-e", "trace=fsync", "-o"]).arg(&trace);
-    let data_dir = data.to_str().unwrap();
-    let args = ["server", "--config", &file, "--data-dir", data_dir, "--watch-stdin"];
-    let node = zabkeeper_command(&args);
-    let mut process = TestProcess::start(command.arg(node.get_program()).args(node.get_args()));
-    process.wait_for_line(|line| line.contains("ready"));
-    drop(process.child.stdin.take());
-    assert_eq!(process.wait_for_exit(), Some(0));
+    let mut node = TestNode::new();
+    let trace = node.path("trace");
+    let data = node.path("new/and/new");
+    let strace = ["strace", "-f", "-y", "-e", "trace=fsync", "-o", trace.to_str().unwrap()];
+    let args = ["--config", &node.config_file, "--data-dir", data.to_str().unwrap()];
+    node.spawn_command(wrap_command(&strace, &node.server_command(&args)));
+    node.wait_until_ready();
+    node.stop();
     let trace = fs::read_to_string(trace).unwrap();
-    for created in [data.as_path(), &dir.path().join("new/and"), &dir.path().join("new")] {
+    for created in [data.as_path(), &node.path("new/and"), &node.path("new")] {
         let parent = format!("<{}>", created.parent().unwrap().display());
         assert!(trace.contains(&parent), "{parent} is not flushed:\n{trace}");
     }
@@ -416,76 +372,53 @@ fn parents_of_new_directories_are_fsynced() {
 
 #[test]
 fn data_of_another_ensemble_exits_with_3() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut process, request_addr) = start_node(dir.path(), &[]);
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &request_addr]).exit_code, 0);
-    process.signal("TERM");
-    assert_eq!(process.wait_for_exit(), Some(0));
+    let mut node = TestNode::new().start();
+    node.succeed(&["set", "a", "1"]);
+    node.stop();
     // The configuration contains new addresses and an unknown peer, so it contradicts the ensemble
     // in the data directory. Without the peer, the node would start, because its own addresses may
     // change.
-    let (file, _) = write_single_node_config(dir.path());
-    let mut config: serde_json::Value =
-        serde_json::from_str(&fs::read_to_string(&file).unwrap()).unwrap();
-    let peer = json!({"ElectionAddr": "127.0.0.1:1", "MessageAddr": "127.0.0.1:2"});
-    config["Peer"] = json!([peer]);
-    fs::write(&file, config.to_string()).unwrap();
-    let data = dir.path().join("data");
-    let output = run(&["server", "--config", &file, "--data-dir", data.to_str().unwrap()]);
+    node.move_to(Addresses::reserve());
+    node.configure(json!({"Peer": [Addresses::reserve().peer()]}));
+    let output = node.run_until_exit();
     assert_eq!(output.exit_code, 3, "{output:#?}");
     assert_eq!(output.stdout, "", "no ready line");
 }
 
-/// Starts a node, and restarts it with another client address. Returns the process, the new address
-/// and the old address.
-fn restart_on_new_address(dir: &Path) -> (TestProcess, String, String) {
-    let (mut process, old) = start_node(dir, &[]);
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &old]).exit_code, 0);
-    process.signal("TERM");
-    assert_eq!(process.wait_for_exit(), Some(0));
-    let file = dir.join("node.json");
-    let new = format!("127.0.0.1:{}", free_port());
-    let config = fs::read_to_string(&file).unwrap().replace(&old, &new);
-    fs::write(&file, config).unwrap();
-    let (process, new) = restart_node(dir, &new);
-    (process, new, old)
+/// Starts a node, and restarts it with another client address. Also returns the old address.
+fn restart_on_new_address() -> (TestNode, String) {
+    let mut node = TestNode::new().start();
+    node.succeed(&["set", "a", "1"]);
+    let old = std::mem::replace(&mut node.endpoint, unused_addr());
+    node.configure(json!({"Host": {"RequestAddr": node.endpoint}}));
+    node.restart();
+    (node, old)
+}
+
+fn status_after_write(node: &TestNode) -> serde_json::Value {
+    node.succeed(&["set", "a", "2"]);
+    serde_json::from_str(&node.run(&["status", "--output", "json"]).stdout).unwrap()
 }
 
 #[test]
 fn status_lists_a_moved_node_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_process, new, _) = restart_on_new_address(dir.path());
-    assert_eq!(run(&["set", "a", "2", "--endpoints", &new]).exit_code, 0);
-    let status = run(&["status", "--endpoints", &new, "--output", "json"]);
-    let report: serde_json::Value = serde_json::from_str(&status.stdout).unwrap();
+    let report = status_after_write(&restart_on_new_address().0);
     let nodes = report["nodes"].as_array().unwrap();
     assert_eq!(nodes.len(), 1, "one node, and it is up: {report:#}");
 }
 
 #[test]
 fn status_checks_which_node_answers_at_an_address() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_process, new, old) = restart_on_new_address(dir.path());
+    let (node, old) = restart_on_new_address();
 
     // Another ensemble takes over the old address. Its only node has the id 2, and reaches a higher
     // epoch through restarts.
-    let other = tempfile::tempdir().unwrap();
-    let [election, message] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-    let config = json!({
-        "Host": {"Id": 2, "ElectionAddr": election, "MessageAddr": message, "RequestAddr": old},
-        "Peer": [],
-    });
-    fs::write(other.path().join("node.json"), config.to_string()).unwrap();
-    for _ in 0..4 {
-        let (mut process, _) = restart_node(other.path(), &old);
-        assert_eq!(run(&["set", "b", "1", "--endpoints", &old]).exit_code, 0);
-        process.signal("TERM");
-        process.wait_for_exit();
+    let mut other = TestNode::new().with(json!({"Host": {"Id": 2, "RequestAddr": old}}));
+    other.endpoint = old;
+    for _ in 0..5 {
+        other.restart();
+        other.succeed(&["set", "b", "1"]);
     }
-    let (_foreign, _) = restart_node(other.path(), &old);
-    assert_eq!(run(&["set", "b", "1", "--endpoints", &old]).exit_code, 0);
-    assert_eq!(run(&["set", "a", "2", "--endpoints", &new]).exit_code, 0);
-    let status = run(&["status", "--endpoints", &new, "--output", "json"]);
-    let report: serde_json::Value = serde_json::from_str(&status.stdout).unwrap();
+    let report = status_after_write(&node);
     assert_eq!(report["leader"], "n1", "{report:#}");
 }

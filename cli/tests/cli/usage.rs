@@ -1,6 +1,7 @@
 //! Tests help texts, exit codes, and error messages for mistakes on the command line.
 
-use crate::cli_support::{closed_pipe, free_port, run, run_with_input, zabkeeper_command};
+use crate::cli_support::{closed_pipe, run, run_with_input, zabkeeper_command};
+use crate::support::unused_addr;
 use std::fs::File;
 use std::io::Write;
 use std::net::TcpListener;
@@ -84,7 +85,7 @@ fn invalid_member_address_is_explained_and_exits_with_2() {
 
 #[test]
 fn unreachable_ensemble_exits_with_3() {
-    let endpoint = format!("127.0.0.1:{}", free_port());
+    let endpoint = unused_addr();
     for args in [
         &["set", "key", "value"][..],
         &["get", "key"][..],
@@ -115,7 +116,7 @@ fn exit_code_of(args: &[&str], out: Stdio, err: Stdio) -> Option<i32> {
 
 #[test]
 fn exit_codes_do_not_depend_on_a_reader_of_stderr() {
-    let dead_addr = format!("127.0.0.1:{}", free_port());
+    let dead_addr = unused_addr();
     for (args, expected_code) in [
         (&["get", "key", "--timeout", "1200ms", "--endpoints", &dead_addr][..], 3),
         (&["status", "--endpoints", &dead_addr][..], 3),

@@ -129,8 +129,18 @@ fn check_initial_watch_during_writes(dev: &DevEnsemble) {
 
 #[test]
 fn stopping_a_watch_stops_its_exec_command() {
+    stop_watch_with(&[("TERM", 15)]);
+}
+
+#[test]
+#[ignore = "needs time"]
+fn other_signals_stop_the_exec_command_of_a_watch_too() {
+    stop_watch_with(&[("INT", 2), ("HUP", 1), ("USR1", 10)]);
+}
+
+fn stop_watch_with(signals: &[(&str, i32)]) {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    for (signal, number) in [("TERM", 15), ("INT", 2), ("HUP", 1), ("USR1", 10)] {
+    for &(signal, number) in signals {
         let start_revision = dev.run_json(&["set", "conf", "old"])["revision"].to_string();
         // The shell's child process ignores the signals that end the shell, so it ends a little
         // later than the shell.

@@ -6,16 +6,17 @@ use rustix::fs::{Mode, OFlags};
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 use serde_json::Value;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, UdpSocket};
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Once};
 use std::thread;
 use std::time::{Duration, Instant};
+
+pub(crate) const BUILT: &str = env!("CARGO_BIN_EXE_zabkeeper");
 
 /// Time limit for each wait in a test. It is long enough for a slow machine.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,8 +38,13 @@ fn reset_signals() {
 }
 
 pub(crate) fn zabkeeper_command(args: &[&str]) -> Command {
+    program_command(Path::new(BUILT), args)
+}
+
+/// Like [`zabkeeper_command`], for the program of any release.
+pub(crate) fn program_command(program: &Path, args: &[&str]) -> Command {
     reset_signals();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_zabkeeper"));
+    let mut command = Command::new(program);
     command
         .args(args)
         .env_remove("ZABKEEPER_ENDPOINTS")
@@ -326,40 +332,6 @@ impl Drop for DevEnsemble {
             while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
                 thread::sleep(Duration::from_millis(10));
             }
-        }
-    }
-}
-
-/// A block of ports for an ensemble that a test stops and starts again. Without `--base-port`, the
-/// ensemble would get the first free block, which another test may take in between.
-pub(crate) struct ReservedPorts {
-    /// The value for `--base-port`.
-    pub(crate) base: String,
-    /// `dev` locks the TCP port with this number, but only while it runs.
-    _lock: UdpSocket,
-}
-
-impl ReservedPorts {
-    pub(crate) fn new() -> Self {
-        // Far above the blocks that `dev` chooses, and below the ports that the system assigns.
-        let mut bases = (20_000..25_000_u16).step_by(100);
-        let reserved = bases.find_map(|base| {
-            let lock = UdpSocket::bind(("127.0.0.1", base)).ok()?;
-            Some(Self { base: base.to_string(), _lock: lock })
-        });
-        reserved.expect("a free block of ports")
-    }
-}
-
-/// Returns a port that is not in use at the moment, and that no earlier call has returned. A port
-/// stays free until its node starts, so the system may offer it again.
-pub(crate) fn free_port() -> u16 {
-    static RETURNED_PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let port = listener.local_addr().expect("its address").port();
-        if RETURNED_PORTS.lock().expect("no panic").insert(port) {
-            return port;
         }
     }
 }

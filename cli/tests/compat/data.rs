@@ -2,12 +2,14 @@
 //! written.
 
 use crate::archive;
+use crate::cli_support::BUILT;
 use crate::layouts::Layout;
-use crate::nodes::{Addresses, BUILT, Ensemble, released};
+use crate::releases::released;
 use crate::report::{assert_same, report};
+use crate::secured;
+use crate::support::TestEnsemble;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use zabkeeper_core::store;
 use zabkeeper_runtime_mio::client::Calls;
 
@@ -16,14 +18,16 @@ struct Recording {
     dir: &'static str,
     /// The release that must still open the data after this build has written to it.
     release: &'static str,
+    feature_level: u8,
     layouts: &'static [Layout],
     has_backup: bool,
 }
 
-const RECORDINGS: [Recording; 3] = [
+const RECORDINGS: [Recording; 4] = [
     Recording {
         dir: "0.1.0",
         release: "0.1.0",
+        feature_level: 1,
         layouts: &[Layout::One, Layout::Three],
         has_backup: false,
     },
@@ -31,54 +35,75 @@ const RECORDINGS: [Recording; 3] = [
     Recording {
         dir: "0.2.0",
         release: "0.2.0",
+        feature_level: 3,
         layouts: &[Layout::One, Layout::Three],
         has_backup: false,
     },
     Recording {
         dir: "0.2.0/3a04788",
         release: "0.2.0",
+        feature_level: 3,
         layouts: &[Layout::One, Layout::Three, Layout::Changed, Layout::Grown, Layout::Restored],
         has_backup: true,
     },
+    Recording {
+        dir: "0.3.0",
+        release: "0.3.0",
+        feature_level: 4,
+        layouts: &[
+            Layout::One,
+            Layout::Three,
+            Layout::Changed,
+            Layout::Grown,
+            Layout::Restored,
+            Layout::Secured,
+        ],
+        has_backup: true,
+    },
 ];
-
-/// Held while a test uses the addresses of [`Layout::One`], which have no other lock.
-static SINGLE_NODE: Mutex<()> = Mutex::new(());
 
 pub(crate) fn fixtures() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/compat")
 }
 
 impl Recording {
-    fn file(&self, name: &str) -> PathBuf {
-        fixtures().join(self.dir).join(name)
+    fn path(&self) -> PathBuf {
+        fixtures().join(self.dir)
     }
 
-    fn report(&self, layout: Layout) -> Vec<String> {
-        let text = fs::read_to_string(self.file(&format!("{}.txt", layout.name())));
+    fn file(&self, name: &str) -> PathBuf {
+        self.path().join(name)
+    }
+
+    fn report(&self, name: &str) -> Vec<String> {
+        let text = fs::read_to_string(self.file(&format!("{name}.txt")));
         text.expect("a report").lines().map(str::to_owned).collect()
     }
 
     /// Checks that nodes of this build can read the data directories, and can continue to write to
     /// them. Returns the stopped ensemble and its report.
-    fn open(&self, layout: Layout) -> (Ensemble, Vec<String>) {
+    fn open(&self, layout: Layout) -> (TestEnsemble, Vec<String>) {
         println!("{layout:?} of {}", self.dir);
-        let mut ensemble = layout.ensemble(Path::new(BUILT));
+        let mut ensemble = layout.ensemble(Path::new(BUILT), &self.path());
         for node in 0..ensemble.count() {
             let packed = fs::read(self.file(&format!("{}-n{}.data", layout.name(), node + 1)));
-            archive::unpack(&packed.expect("an archive"), &ensemble.data(node));
+            archive::unpack(&packed.expect("an archive"), &ensemble[node].data_dir());
         }
-        let recorded = self.report(layout);
+        let recorded = self.report(layout.name());
 
         ensemble.start_all();
         assert_same(&recorded, &report(&ensemble));
         // These nodes start at the addresses in their logs, so they must not report new ones.
         for node in ensemble.members().into_iter().filter(|_| layout != Layout::One) {
-            let log = ensemble.log(node);
+            let log = ensemble[node].log();
             assert!(!log.contains("addresses have changed"), "{log}");
         }
         if layout == Layout::Changed {
-            assert_changed_members(&ensemble);
+            assert_changed_members(&ensemble, self.feature_level);
+        }
+        if layout == Layout::Secured {
+            secured::check_sessions(&ensemble, &self.path());
+            secured::check_permissions(&ensemble, &self.path());
         }
 
         let mut client = ensemble.client();
@@ -88,7 +113,7 @@ impl Recording {
         client.delete(&key("app/jobs"), true).expect("keys of the release");
         let written = report(&ensemble);
         assert_ne!(written, recorded);
-        (0..ensemble.count()).for_each(|node| ensemble.kill(node));
+        ensemble.kill_all();
         ensemble.start_all();
         assert_same(&written, &report(&ensemble));
         ensemble.stop_all();
@@ -96,20 +121,16 @@ impl Recording {
     }
 }
 
-fn assert_changed_members(ensemble: &Ensemble) {
-    let list = &ensemble.json(&ensemble.endpoints(), &["member", "list"])[0];
-    assert_eq!(list["feature_level"], 3);
+fn assert_changed_members(ensemble: &TestEnsemble, feature_level: u8) {
+    let list = &ensemble.json(&["member", "list"])[0];
+    assert_eq!(list["feature_level"], feature_level);
     let members = list["members"].as_array().expect("members");
     let roles: Vec<_> =
         members.iter().map(|it| (it["node"].as_str(), it["role"].as_str())).collect();
     let expected = [("n2", "voter"), ("n3", "voter"), ("n4", "voter"), ("n5", "learner")];
     assert_eq!(roles, expected.map(|(node, role)| (Some(node), Some(role))));
-    assert_eq!(
-        ensemble.launch(0).wait_for_exit(),
-        Some(8),
-        "n1 stays removed: {}",
-        ensemble.log(0)
-    );
+    let removed = ensemble[0].run_until_exit();
+    assert_eq!(removed.exit_code, 8, "n1 stays removed: {removed:#?}");
 }
 
 fn open_all(layout: Layout) {
@@ -120,23 +141,22 @@ fn open_all(layout: Layout) {
 
 /// Starts the older release with data that this build has written: first on all nodes, then only on
 /// some of them.
-fn go_back(ensemble: &mut Ensemble, program: &Path, written: &[String]) {
+fn go_back(ensemble: &mut TestEnsemble, program: &Path, written: &[String]) {
     for mixed in [false, true] {
         for node in ensemble.members() {
             let newer = mixed && node % 2 == 0;
             ensemble.change_program(if newer { Path::new(BUILT) } else { program });
-            ensemble.start(node);
+            ensemble.restart(node);
         }
         // The client commands run the released program, even if some nodes are newer.
         ensemble.change_program(program);
-        assert_same(written, &report(ensemble));
+        assert_same(&report(ensemble), written);
         ensemble.stop_all();
     }
 }
 
 #[test]
 fn a_node_opens_what_releases_have_written() {
-    let _addresses = SINGLE_NODE.lock().unwrap_or_else(PoisonError::into_inner);
     open_all(Layout::One);
 }
 
@@ -161,17 +181,54 @@ fn an_ensemble_that_a_release_has_restored_continues() {
 }
 
 #[test]
+fn an_ensemble_that_a_release_has_secured_continues() {
+    open_all(Layout::Secured);
+}
+
+/// Compares reports without the lines of some kinds. A restore begins a new history, so at least
+/// the digests differ.
+fn assert_same_except(kinds: &[&str], mut recorded: Vec<String>, mut restored: Vec<String>) {
+    for lines in [&mut recorded, &mut restored] {
+        lines.retain(|line| !kinds.iter().any(|kind| line.starts_with(kind)));
+    }
+    assert_same(&recorded, &restored);
+}
+
+#[test]
 fn backups_of_releases_can_be_restored() {
-    // A restore begins a new history, so the digests differ.
-    let content = |mut lines: Vec<String>| {
-        lines.retain(|line| !line.starts_with("digest "));
-        lines
-    };
     for recording in RECORDINGS.iter().filter(|it| it.has_backup) {
-        let mut ensemble = Ensemble::new(BUILT, Addresses::of_one(5));
-        ensemble.restore(0, &recording.file("backup.zkb"));
+        let mut ensemble = TestEnsemble::builder().nodes(1).build();
+        ensemble[0].restore(recording.file("backup.zkb"));
         ensemble.start_all();
-        assert_same(&content(recording.report(Layout::Restored)), &content(report(&ensemble)));
+        let recorded = recording.report(Layout::Restored.name());
+        assert_same_except(&["digest"], recorded, report(&ensemble));
+        ensemble.stop_all();
+    }
+}
+
+#[test]
+fn backups_of_releases_keep_their_users_and_acls() {
+    for recording in RECORDINGS.iter().filter(|it| it.layouts.contains(&Layout::Secured)) {
+        let dir = recording.path();
+        let mut ensemble = secured::restore(Path::new(BUILT), &dir, "secured.zkb");
+        assert_same_except(&["digest"], recording.report("secured-backup"), report(&ensemble));
+        secured::check_permissions(&ensemble, &dir);
+        ensemble.stop_all();
+    }
+}
+
+#[test]
+fn backups_that_releases_have_converted_from_zookeeper_can_be_restored() {
+    for recording in RECORDINGS.iter().filter(|it| it.layouts.contains(&Layout::Secured)) {
+        let dir = recording.path();
+        let mut ensemble = secured::restore(Path::new(BUILT), &dir, "converted.zkb");
+        secured::check_converted(&ensemble);
+        // The check has resumed the session, at a revision that differs between runs.
+        assert_same_except(
+            &["digest", "session"],
+            recording.report("converted"),
+            report(&ensemble),
+        );
         ensemble.stop_all();
     }
 }
@@ -179,7 +236,6 @@ fn backups_of_releases_can_be_restored() {
 #[test]
 #[ignore = "needs the released programs"]
 fn releases_open_their_data_after_this_build_has_written_to_it() {
-    let _addresses = SINGLE_NODE.lock().unwrap_or_else(PoisonError::into_inner);
     for recording in &RECORDINGS {
         let program = released(recording.release);
         for layout in recording.layouts {

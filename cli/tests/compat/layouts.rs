@@ -1,7 +1,6 @@
 //! The ensembles whose data directories are recorded for each release.
 
-use crate::nodes::Bootstrap::{Join, Learner, Peers};
-use crate::nodes::{Addresses, Ensemble};
+use crate::support::TestEnsemble;
 use std::path::Path;
 
 /// The addresses and configurations of a recorded ensemble. The recorded data depends on them, so
@@ -18,6 +17,8 @@ pub(crate) enum Layout {
     Grown,
     /// Restored on n1, whose configuration lists three nodes. Then n2 and n3 have joined.
     Restored,
+    /// Three nodes that require TLS, with users, ACLs and sessions of ZooKeeper's clients.
+    Secured,
 }
 
 impl Layout {
@@ -29,24 +30,31 @@ impl Layout {
             Self::Changed => "changed",
             Self::Grown => "grown",
             Self::Restored => "restored",
+            Self::Secured => "secured",
         }
     }
 
-    /// Prepares the ensemble, without data.
-    pub(crate) fn ensemble(self, program: &Path) -> Ensemble {
-        let (addresses, bootstraps) = match self {
-            Self::One => (Addresses::of_one(1), &[Peers(1)][..]),
-            Self::Three => (Addresses::fixed(0, 3), &[Peers(3); 3][..]),
-            Self::Changed => {
-                (Addresses::fixed(1, 5), &[Peers(3), Peers(3), Peers(3), Join, Learner][..])
-            }
-            Self::Grown => (Addresses::fixed(2, 3), &[Peers(1), Join, Join][..]),
-            Self::Restored => (Addresses::fixed(3, 3), &[Peers(3), Join, Join][..]),
+    /// Prepares the ensemble, without data. `recording` is the directory of the recorded files.
+    pub(crate) fn ensemble(self, program: &Path, recording: &Path) -> TestEnsemble {
+        let builder = TestEnsemble::builder().program(program);
+        // A single node can start at another address than the one in its recorded log.
+        let (builder, peer_count, joined) = match self {
+            Self::One => (builder.nodes(1), 1, 0..0),
+            Self::Three => (builder.recorded_nodes(0, 3), 3, 0..0),
+            Self::Changed => (builder.recorded_nodes(1, 5), 3, 3..5),
+            Self::Grown => (builder.recorded_nodes(2, 3), 1, 1..3),
+            Self::Restored => (builder.recorded_nodes(3, 3), 3, 1..3),
+            Self::Secured => (builder.recorded_nodes(4, 3), 3, 0..0),
         };
-        let mut ensemble = Ensemble::new(program, addresses);
-        ensemble.set_bootstraps(bootstraps);
+        let mut ensemble = builder.build();
+        (0..peer_count).for_each(|node| ensemble.set_peers(node, peer_count));
+        joined.for_each(|node| ensemble.set_join(node));
         if self == Self::Changed {
-            ensemble.set_members(&[1, 2, 3, 4]);
+            ensemble[4].add_options(&["--learner"]);
+            ensemble.members.remove(&0);
+        }
+        if self == Self::Secured {
+            ensemble.require_tls(recording);
         }
         ensemble
     }

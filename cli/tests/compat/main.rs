@@ -5,12 +5,17 @@ mod archive;
 #[path = "../cli_support/mod.rs"]
 mod cli_support;
 mod data;
+mod examples;
 mod layouts;
-mod nodes;
 mod programs;
 mod record;
+mod releases;
 mod report;
 mod scripts;
+mod secured;
+#[path = "../support/mod.rs"]
+mod support;
+mod tls_client;
 mod upgrades;
 #[path = "../../../runtime-mio/tests/server/zookeeper_client.rs"]
 mod zookeeper_client;
@@ -44,8 +49,20 @@ mod v0_1_0 {
 )]
 #[path = "0.2.0"]
 mod v0_2_0 {
-    // `sim/tests/simulated/cluster.rs` runs `simulation.rs`, so that this crate does not depend on
-    // the simulator.
+    // `sim/tests/simulated/cluster.rs` runs `simulation.rs`.
+    #[rustfmt::skip]
+    pub(super) mod client;
+}
+
+#[allow(
+    warnings,
+    clippy::all,
+    clippy::use_self,
+    clippy::manual_let_else,
+    reason = "these files are never changed, whatever lints want by now"
+)]
+#[path = "0.3.0"]
+mod v0_3_0 {
     #[rustfmt::skip]
     pub(super) mod client;
 }

@@ -1,12 +1,13 @@
 //! Checks that programs written for the Rust API of earlier releases still compile and run.
 
-use crate::nodes::{Addresses, BUILT, Ensemble};
-use crate::{v0_1_0, v0_2_0};
+use crate::data::fixtures;
+use crate::support::TestEnsemble;
+use crate::{examples, v0_1_0, v0_2_0, v0_3_0};
 
 #[test]
 fn a_client_written_for_0_1_0_works() {
     v0_1_0::values::main();
-    let mut ensemble = Ensemble::new(BUILT, Addresses::of_one(2));
+    let mut ensemble = TestEnsemble::builder().nodes(1).build();
     ensemble.start_all();
     v0_1_0::client::run(&ensemble.endpoints()).expect("every step works");
     ensemble.stop_all();
@@ -21,8 +22,20 @@ fn nodes_embedded_as_in_0_1_0_work() {
 
 #[test]
 fn a_client_written_for_0_2_0_works() {
-    let mut ensemble = Ensemble::new(BUILT, Addresses::of_one(4));
+    let mut ensemble = TestEnsemble::builder().nodes(1).build();
     ensemble.start_all();
     v0_2_0::client::run(&ensemble.endpoints()).expect("every step works");
+    ensemble.stop_all();
+}
+
+#[test]
+fn a_client_written_for_0_3_0_works() {
+    let mut ensemble = TestEnsemble::builder().nodes(1).build();
+    ensemble.require_tls(&fixtures().join("0.3.0"));
+    ensemble.start_all();
+    ensemble.settled();
+    let admin = ensemble.certificate("admin").expect("the nodes require TLS");
+    v0_3_0::client::run(&ensemble.endpoints(), &admin).expect("every step works");
+    examples::v0_3_0::access::run(&ensemble.endpoints(), &admin).expect("the example works");
     ensemble.stop_all();
 }

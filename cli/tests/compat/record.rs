@@ -3,8 +3,10 @@
 
 use crate::archive;
 use crate::layouts::Layout;
-use crate::nodes::{Ensemble, newest_segment};
+use crate::releases::DAY_MILLIS;
 use crate::report::report;
+use crate::secured;
+use crate::support::{Port, TestEnsemble};
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,7 +20,6 @@ use zabkeeper_runtime_mio::client::{Calls, Client, ClientError};
 /// A time to live in milliseconds. It is so long that the keys still exist when future tests use
 /// the data.
 const CENTURY: u64 = 100 * 365 * 24 * 3_600_000;
-const DAY: u64 = 24 * 3_600_000;
 
 #[test]
 #[ignore = "writes files: run tests/compat/record"]
@@ -27,7 +28,7 @@ fn record() {
     let to: PathBuf = std::env::var_os("ZABKEEPER_RECORD").expect("a directory").into();
     fs::create_dir_all(&to).expect("the directory can be made");
 
-    let mut one = Layout::One.ensemble(&program);
+    let mut one = Layout::One.ensemble(&program, &to);
     one.limit("CheckpointBytes", 4096);
     one.start_all();
     write_tables(&mut one.client());
@@ -43,14 +44,15 @@ fn record() {
     // A clean stop would mark the last record as flushed, so a torn record would count as damage.
     // After a kill, a torn record looks like the result of a power cut.
     one.kill(0);
-    tear(&newest_segment(&one.data(0)));
+    tear(&one[0].newest_segment());
     save(one, &to, Layout::One);
 
-    let mut three = Layout::Three.ensemble(&program);
+    let mut three = Layout::Three.ensemble(&program, &to);
     for (name, value) in [("CheckpointBytes", 4096), ("RetainBytes", 4096), ("JournalBytes", 0)] {
         three.limit(name, value);
     }
     three.start_all();
+    three.settled();
     change_members(&three);
     install_a_snapshot(&mut three);
     cut_a_log(&mut three);
@@ -61,14 +63,47 @@ fn record() {
     record_changed(&program, &to);
     record_grown(&program, &to);
     record_restored(&program, &to);
+    record_secured(&program, &to);
+
+    let mut restored = secured::restore(&program, &to, "secured.zkb");
+    save_report(&mut restored, &to.join("secured-backup.txt"));
+    let mut converted = secured::restore(&program, &to, "converted.zkb");
+    secured::check_converted(&converted);
+    save_report(&mut converted, &to.join("converted.txt"));
+}
+
+/// Also records a backup with users, ACLs and sessions.
+fn record_secured(program: &std::path::Path, to: &std::path::Path) {
+    let mut ensemble = Layout::Secured.ensemble(program, to);
+    ensemble.limit("CheckpointBytes", 4096);
+    ensemble.open_port(Port::Admin);
+    ensemble.start_all();
+    ensemble.settled();
+    // The first user ends up in checkpoints. The second one is only in the journal.
+    secured::write(&ensemble, to, secured::USERS[0]);
+    write_tables(&mut ensemble.client());
+    ensemble.json(&["delete", "app/tables", "--recursive"]);
+    ensemble.stop_all();
+    ensemble.limit("CheckpointBytes", 16 << 20);
+    ensemble.start_all();
+    ensemble.settled();
+    secured::write(&ensemble, to, secured::USERS[1]);
+    let mut client = ensemble.client();
+    write_every_command(&mut client);
+    let session = open(&mut client, b"0123456789abcdef", true);
+    write_in_session(&mut client, session);
+    ensemble.settled();
+    ensemble.backup(0, &to.join("secured.zkb"));
+    ensemble.stop_all();
+    save(ensemble, to, Layout::Secured);
 }
 
 /// Also records the backup.
 fn record_changed(program: &std::path::Path, to: &std::path::Path) {
-    let mut ensemble = Layout::Changed.ensemble(program);
+    let mut ensemble = Layout::Changed.ensemble(program, to);
     ensemble.limit("CheckpointBytes", 4096);
-    ensemble.enable_admin_ports();
-    ensemble.set_members(&[0, 1, 2]);
+    ensemble.open_port(Port::Admin);
+    ensemble.members = [0, 1, 2].into();
     ensemble.start_all();
     write_every_command(&mut ensemble.client());
     ensemble.join(3, program, &["member", "replace", "n1"]);
@@ -80,7 +115,7 @@ fn record_changed(program: &std::path::Path, to: &std::path::Path) {
     ensemble.start_all();
     ensemble.join(4, program, &[]);
     for change in ["promote", "demote"] {
-        ensemble.json(&ensemble.endpoints(), &["member", change, "n5"]);
+        ensemble.json(&["member", change, "n5"]);
     }
     let mut client = ensemble.client();
     let session = open(&mut client, b"0123456789abcdef", true);
@@ -92,7 +127,7 @@ fn record_changed(program: &std::path::Path, to: &std::path::Path) {
 }
 
 fn record_grown(program: &std::path::Path, to: &std::path::Path) {
-    let mut ensemble = Layout::Grown.ensemble(program);
+    let mut ensemble = Layout::Grown.ensemble(program, to);
     grow(&mut ensemble, program);
     write_every_command(&mut ensemble.client());
     ensemble.settled();
@@ -101,8 +136,8 @@ fn record_grown(program: &std::path::Path, to: &std::path::Path) {
 }
 
 fn record_restored(program: &std::path::Path, to: &std::path::Path) {
-    let mut ensemble = Layout::Restored.ensemble(program);
-    ensemble.restore(0, &to.join("backup.zkb"));
+    let mut ensemble = Layout::Restored.ensemble(program, to);
+    ensemble[0].restore(to.join("backup.zkb"));
     grow(&mut ensemble, program);
     ensemble.settled();
     ensemble.stop_all();
@@ -110,8 +145,8 @@ fn record_restored(program: &std::path::Path, to: &std::path::Path) {
 }
 
 /// Starts the first node, and adds the two others.
-fn grow(ensemble: &mut Ensemble, program: &std::path::Path) {
-    ensemble.set_members(&[0]);
+fn grow(ensemble: &mut TestEnsemble, program: &std::path::Path) {
+    ensemble.members = [0].into();
     ensemble.start_all();
     ensemble.settled();
     for node in [1, 2] {
@@ -120,16 +155,20 @@ fn grow(ensemble: &mut Ensemble, program: &std::path::Path) {
 }
 
 /// Stores the data directories, and then a report of their contents.
-fn save(mut ensemble: Ensemble, to: &std::path::Path, layout: Layout) {
+fn save(mut ensemble: TestEnsemble, to: &std::path::Path, layout: Layout) {
     let name = layout.name();
     for node in 0..ensemble.count() {
-        let packed = archive::pack(&ensemble.data(node));
+        let packed = archive::pack(&ensemble[node].data_dir());
         fs::write(to.join(format!("{name}-n{}.data", node + 1)), packed).expect("it is written");
     }
     ensemble.start_all();
-    let mut lines = report(&ensemble).join("\n");
+    save_report(&mut ensemble, &to.join(format!("{name}.txt")));
+}
+
+fn save_report(ensemble: &mut TestEnsemble, file: &std::path::Path) {
+    let mut lines = report(ensemble).join("\n");
     lines.push('\n');
-    fs::write(to.join(format!("{name}.txt")), lines).expect("it is written");
+    fs::write(file, lines).expect("it is written");
     ensemble.stop_all();
 }
 
@@ -206,7 +245,7 @@ fn write_tables(client: &mut Client) {
 
 fn open(client: &mut Client, secret: &[u8; 16], keeps: bool) -> SessionInfo {
     let secret = Secret::new(*secret);
-    let open = SessionCommand::Open { secret, timeout: DAY, keeps };
+    let open = SessionCommand::Open { secret, timeout: DAY_MILLIS, keeps };
     match write(client, Command::Session(open)) {
         Answer::Session(Ok(info)) => info,
         other => panic!("{other:?}"),
@@ -223,7 +262,7 @@ fn write_in_session(client: &mut Client, opened: SessionInfo) {
     let attach = SessionCommand::Attach {
         session,
         secret: Secret::new(*b"0123456789abcdef"),
-        timeout: DAY,
+        timeout: DAY_MILLIS,
         upto: Revision::new(u64::MAX >> 2),
     };
     let Answer::Session(Ok(info)) = write(client, Command::Session(attach)) else {
@@ -261,38 +300,38 @@ fn tear(segment: &std::path::Path) {
 }
 
 /// Demotes a voter to a learner and promotes it again.
-fn change_members(three: &Ensemble) {
-    let endpoints = three.endpoints();
+fn change_members(three: &TestEnsemble) {
     let node = format!("n{}", (three.leader() + 1) % 3 + 1);
-    three.json(&endpoints, &["member", "demote", &node]);
-    three.json(&endpoints, &["member", "promote", &node]);
+    three.json(&["member", "demote", &node]);
+    three.json(&["member", "promote", &node]);
 }
 
 /// Stops a follower for so long that it needs a snapshot to catch up.
-fn install_a_snapshot(three: &mut Ensemble) {
+fn install_a_snapshot(three: &mut TestEnsemble) {
     let mut client = three.client();
     write_every_command(&mut client);
     let away = (three.leader() + 1) % 3;
     three.kill(away);
     (0..3).for_each(|_| write_tables(&mut client));
-    three.start(away);
+    three.restart(away);
     three.settled();
-    assert!(three.log(away).contains("installed the leader's snapshot"), "{}", three.log(away));
+    assert!(three[away].log().contains("installed the leader's snapshot"), "{}", three[away].log());
 }
 
 /// Sends a write to the leader while the followers are paused, so that only the leader logs it.
 /// When the old leader rejoins the ensemble, it must truncate its log.
-fn cut_a_log(three: &mut Ensemble) {
+fn cut_a_log(three: &mut TestEnsemble) {
+    three.settled();
     let leader = three.leader();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
-    others.into_iter().for_each(|node| three.pause(node));
-    let mut client = three.client_of(&three.endpoint(leader), Duration::from_millis(500));
+    others.into_iter().for_each(|node| three[node].pause());
+    let mut client = three.client_with_timeout(&[leader], Duration::from_millis(500));
     let lost = client.set(&path("app/lost"), b"v".to_vec().into());
     assert_eq!(lost.err(), Some(ClientError::Unknown));
-    (0..3).for_each(|node| three.kill(node));
-    others.into_iter().for_each(|node| three.start(node));
+    three.kill_all();
+    others.into_iter().for_each(|node| three.restart(node));
     set(&mut three.client(), "app/kept", b"v".to_vec());
-    three.start(leader);
+    three.restart(leader);
     three.settled();
-    assert!(three.log(leader).contains("truncated the log from"), "{}", three.log(leader));
+    assert!(three[leader].log().contains("truncated the log from"), "{}", three[leader].log());
 }

@@ -1,38 +1,46 @@
 //! Reports the contents of an ensemble in a format that all releases can produce. Each line
 //! consists of a kind and a JSON value.
 
-use crate::nodes::Ensemble;
+use crate::releases::parse_json_lines;
+use crate::support::TestEnsemble;
 use serde_json::{Value, json};
 use zabkeeper_core::store::{Answer, Attachment, Command, Number, Op, Txn};
 use zabkeeper_core::words::{Revision, SessionId};
 use zabkeeper_runtime_mio::client::{Calls, Done};
 
 /// Reports the digests of the nodes, all keys, all sessions, and the stored results of the
-/// sessions' commands. Also checks that all nodes have the same keys.
-pub(crate) fn report(ensemble: &Ensemble) -> Vec<String> {
+/// sessions' commands, and with TLS the users and roles. Also checks that all nodes have the same
+/// keys.
+pub(crate) fn report(ensemble: &TestEnsemble) -> Vec<String> {
     let mut lines = Vec::new();
     let mut add = |kind: &str, value: &Value| lines.push(format!("{kind} {value}"));
     for node in ensemble.settled() {
         add("digest", &node["digest"]);
     }
-    let list = ["list", "--recursive", "--values", "--local"];
+    let list = ["list", "--recursive", "--values", "--local", "--output", "json"];
+    let keys_of = |node: usize| parse_json_lines(&ensemble[node].succeed(&list));
     let members = ensemble.members();
-    let keys = ensemble.json(&ensemble.endpoint(members[0]), &list);
+    let keys = keys_of(members[0]);
     for &node in &members[1..] {
-        assert_eq!(ensemble.json(&ensemble.endpoint(node), &list), keys, "of node {node}");
+        assert_eq!(keys_of(node), keys, "of node {node}");
     }
     keys.iter().for_each(|key| add("key", key));
-    for session in ensemble.json(&ensemble.endpoints(), &["session", "list"]) {
+    for session in ensemble.json(&["session", "list"]) {
         add("session", &session);
         for answer in answers(ensemble, &session) {
             add("answer", &answer);
+        }
+    }
+    if ensemble.certificate("admin").is_some() {
+        for command in [&["access"][..], &["user", "list"], &["role", "list"]] {
+            ensemble.json(command).iter().for_each(|it| add(command[0], it));
         }
     }
     lines
 }
 
 /// Repeats the commands of a session, and returns their stored results.
-fn answers(ensemble: &Ensemble, session: &Value) -> Vec<Value> {
+fn answers(ensemble: &TestEnsemble, session: &Value) -> Vec<Value> {
     let number = |name: &str| session[name].as_u64().expect("a number");
     let (session, since) = (SessionId::new(number("session")), Revision::new(number("attached")));
     let mut client = ensemble.client();
@@ -59,7 +67,7 @@ fn answers(ensemble: &Ensemble, session: &Value) -> Vec<Value> {
     (1..=number("commands")).map(answer).collect()
 }
 
-/// Compares two reports. The later report may have additional fields.
+/// Compares two reports. The second may come from a newer program, and so have additional fields.
 pub(crate) fn assert_same(before: &[String], after: &[String]) {
     for (before, after) in before.iter().zip(after) {
         let ((kind, before), (same, after)) = (parse(before), parse(after));

@@ -1,16 +1,17 @@
 //! Checks that scripts for the command line and the admin port of earlier releases still work.
 
 use crate::archive;
-use crate::cli_support::{run_with_input, to_run_output, wait_until};
+use crate::cli_support::{BUILT, run_with_input, to_run_output, wait_until};
 use crate::data::fixtures;
-use crate::nodes::{Addresses, BUILT, Ensemble, released, spare_host};
+use crate::releases::released;
+use crate::support::{TestEnsemble, spare_host};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+pub(crate) const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
 
 /// This script expects feature level 3, but a new ensemble forms at the newest level. So it gets an
 /// ensemble that release 0.2.0 has formed.
@@ -26,17 +27,17 @@ static ADDRESSES: Mutex<()> = Mutex::new(());
 /// Runs a script with its own node, in the environment that `lib.sh` requires.
 fn run(interpreter: &str, script: &Path, program: &Path) {
     let _addresses = ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut ensemble = Ensemble::new(program, Addresses::of_one(3));
+    let mut ensemble = TestEnsemble::builder().nodes(1).program(program).build();
     if script.ends_with(LEVEL_3_SCRIPT) {
         let packed = fs::read(fixtures().join(LEVEL_3_DATA)).expect("an archive");
-        archive::unpack(&packed, &ensemble.data(0));
+        archive::unpack(&packed, &ensemble[0].data_dir());
     }
     ensemble.start_all();
     ensemble.settled();
     if script.ends_with(LEVEL_3_SCRIPT) {
         let endpoint = ensemble.endpoint(0);
         wait_until("the node has replaced the address in the archive with its own", || {
-            ensemble.run(&endpoint, &["member", "list"]).stdout.contains(&endpoint)
+            ensemble.run(&["member", "list"]).stdout.contains(&endpoint)
         });
     }
     let dir = tempfile::tempdir().expect("a temporary directory");

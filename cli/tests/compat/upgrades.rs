@@ -1,22 +1,37 @@
 //! Upgrades a running ensemble from a release to this build and back, one node at a time.
 
-use crate::cli_support::TestProcess;
-use crate::nodes::Bootstrap::{Join, Peers};
-use crate::nodes::{Addresses, BUILT, Ensemble, released};
+use crate::cli_support::{BUILT, TestProcess};
+use crate::data::fixtures;
+use crate::releases::released;
+use crate::support::{Port, TestEnsemble, TestNode};
+use crate::tls_client::TlsClient;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use zabkeeper_core::store;
 use zabkeeper_core::words::ReadLevel;
 use zabkeeper_runtime_mio::client::{Calls, Client};
+use zabkeeper_zookeeper::client::CreateFlags;
 
 /// A client that stays connected. Each check writes a key, and verifies that no earlier write was
 /// lost.
 struct Writer {
     client: Client,
     written: u32,
+    /// ZooKeeper's clients. Each has an ephemeral node, and watches the key of the next check.
+    watchers: Vec<TlsClient>,
 }
 
 impl Writer {
+    fn new(ensemble: &TestEnsemble) -> Self {
+        Self { client: ensemble.client(), written: 0, watchers: Vec::new() }
+    }
+
+    fn add_watcher(&mut self, mut watcher: TlsClient) {
+        watcher.create(&format!("/billing/{}", self.watchers.len()), CreateFlags::Ephemeral);
+        watcher.watch_creation(&format!("/written/{}", self.written));
+        self.watchers.push(watcher);
+    }
+
     fn check(&mut self) {
         let key = |number| store::Path::parse(&format!("written/{number}")).expect("a key");
         self.client.add(&key(self.written), b"".as_slice().into()).expect("a write works");
@@ -25,27 +40,32 @@ impl Writer {
             let read = self.client.get(&key(number), ReadLevel::Linearizable);
             assert!(read.expect("a read works").answer.is_some(), "write {number} is lost");
         }
+        for (number, watcher) in self.watchers.iter_mut().enumerate() {
+            watcher.expect_creation();
+            watcher.assert_owns(&format!("/billing/{number}"));
+            watcher.watch_creation(&format!("/written/{}", self.written));
+        }
     }
 }
 
 /// Restarts the nodes one after another with `program`, while the client keeps writing.
-fn roll(ensemble: &mut Ensemble, order: &[usize], program: &Path, writer: &mut Writer) {
+fn roll(ensemble: &mut TestEnsemble, order: &[usize], program: &Path, writer: &mut Writer) {
     for &node in order {
-        ensemble.stop(node);
+        ensemble[node].stop();
         writer.check();
         ensemble.change_program(program);
-        ensemble.start(node);
+        ensemble.restart(node);
         ensemble.settled();
         writer.check();
     }
 }
 
 /// Starts three nodes of a release, and upgrades, downgrades and upgrades them in this order.
-fn upgrade(release: &Path, addresses: Addresses, order: [usize; 3]) -> (Ensemble, Writer) {
-    let mut ensemble = Ensemble::new(release, addresses);
+fn upgrade(release: &Path, order: [usize; 3]) -> (TestEnsemble, Writer) {
+    let mut ensemble = TestEnsemble::builder().program(release).build();
     ensemble.start_all();
     ensemble.settled();
-    let mut writer = Writer { client: ensemble.client(), written: 0 };
+    let mut writer = Writer::new(&ensemble);
     for program in [Path::new(BUILT), release, Path::new(BUILT)] {
         roll(&mut ensemble, &order, program, &mut writer);
     }
@@ -62,15 +82,15 @@ const ORDERS: [[usize; 3]; 3] = [[0, 1, 2], [2, 1, 0], [1, 2, 0]];
 fn an_ensemble_of_0_1_0_changes_its_release_node_by_node() {
     let release = released("0.1.0");
     for order in ORDERS {
-        let (mut ensemble, mut writer) = upgrade(&release, Addresses::private(0, 3), order);
+        let (mut ensemble, mut writer) = upgrade(&release, order);
         ensemble.change_program(BUILT);
-        ensemble.json(&ensemble.endpoints(), &["upgrade", "--raise"]);
+        ensemble.json(&["upgrade", "--raise"]);
         writer.check();
-        ensemble.stop(order[0]);
+        ensemble[order[0]].stop();
         ensemble.change_program(&release);
-        assert_eq!(ensemble.launch(order[0]).wait_for_exit(), Some(7), "it refuses the newer data");
+        assert_eq!(ensemble[order[0]].run_until_exit().exit_code, 7, "it refuses the newer data");
         ensemble.change_program(BUILT);
-        ensemble.start(order[0]);
+        ensemble.restart(order[0]);
         ensemble.settled();
         writer.check();
         ensemble.stop_all();
@@ -81,34 +101,70 @@ fn an_ensemble_of_0_1_0_changes_its_release_node_by_node() {
 #[ignore = "needs the released programs"]
 fn an_ensemble_of_0_2_0_changes_its_release_node_by_node() {
     for order in ORDERS {
-        let (mut ensemble, _) = upgrade(&released("0.2.0"), Addresses::private(1, 3), order);
+        let (mut ensemble, _) = upgrade(&released("0.2.0"), order);
         ensemble.stop_all();
     }
 }
 
-fn start_client(program: &Path, ensemble: &Ensemble, args: &[&str]) -> TestProcess {
+#[test]
+#[ignore = "needs the released programs"]
+fn sessions_of_zookeeper_clients_survive_an_upgrade_from_0_3_0_with_tls() {
+    let (old, new) = (&released("0.3.0"), Path::new(BUILT));
+    for order in ORDERS {
+        let mut ensemble = TestEnsemble::builder().program(old).build();
+        ensemble.require_tls(&fixtures().join("0.3.0"));
+        ensemble.start_all();
+        ensemble.settled();
+        for command in [
+            &["role", "add", "billing", "read,write,watch:/billing", "read,watch:/written"][..],
+            &["user", "add", "billing", "--role", "billing", "--no-token"],
+            &["set", "billing", ""],
+            &["access", "on"],
+        ] {
+            ensemble.json(command);
+        }
+        let mut writer = Writer::new(&ensemble);
+        for program in [new, old, new] {
+            // Clients leave a node that restarts, so each round needs new ones on every node.
+            ensemble.settled();
+            (0..3).for_each(|node| writer.add_watcher(TlsClient::open(&ensemble, node, "billing")));
+            roll(&mut ensemble, &order, program, &mut writer);
+        }
+        ensemble.change_program(old);
+        assert_eq!(ensemble.settled().len(), 3, "an old client still works");
+        ensemble.stop_all();
+    }
+}
+
+fn start_client(program: &Path, ensemble: &TestEnsemble, args: &[&str]) -> TestProcess {
     let mut command = Command::new(program);
     command.args(args).env("ZABKEEPER_ENDPOINTS", ensemble.endpoints()).stderr(Stdio::null());
     TestProcess::start(&mut command)
 }
 
-fn move_leader(ensemble: &Ensemble, node: usize) {
+fn move_leader(ensemble: &TestEnsemble, node: usize) {
     ensemble.settled();
-    ensemble.json(&ensemble.endpoints(), &["leader", "move", &format!("n{}", node + 1)]);
+    ensemble.json(&["leader", "move", &format!("n{}", node + 1)]);
+    ensemble.settled();
     assert_eq!(ensemble.leader(), node);
 }
 
 #[test]
 #[ignore = "needs the released programs"]
-fn members_change_and_clients_of_0_2_0_continue_while_the_releases_are_mixed() {
-    let (old, new) = (&released("0.2.0"), Path::new(BUILT));
-    let mut ensemble = Ensemble::new(old, Addresses::private(2, 6));
-    ensemble.set_bootstraps(&[Peers(3), Peers(3), Peers(3), Join, Join, Join]);
-    ensemble.set_members(&[0, 1, 2]);
-    ensemble.enable_admin_ports();
+fn members_change_and_old_clients_continue_while_the_releases_are_mixed() {
+    for release in ["0.2.0", "0.3.0"] {
+        change_members_of_mixed_releases(&released(release), Path::new(BUILT));
+    }
+}
+
+fn change_members_of_mixed_releases(old: &Path, new: &Path) {
+    let mut ensemble = TestEnsemble::builder().program(old).port(Port::Admin).build();
+    for _ in 0..3 {
+        ensemble.add_node();
+    }
     ensemble.start_all();
     ensemble.settled();
-    let mut writer = Writer { client: ensemble.client(), written: 0 };
+    let mut writer = Writer::new(&ensemble);
     let watch = start_client(old, &ensemble, &["watch", "written", "--from", "0"]);
     let job = ["lock", "job", "--session", "60s", "--", "sh", "-c", "echo held; exec cat"];
     let mut lock = start_client(old, &ensemble, &job);
@@ -136,12 +192,12 @@ fn members_change_and_clients_of_0_2_0_continue_while_the_releases_are_mixed() {
 
     // Each release saves a backup from a node of the other, which this build can restore.
     let dir = tempfile::tempdir().expect("a temporary directory");
-    for (program, node) in [(old.as_path(), 2), (new, 4)] {
+    for (program, node) in [(old, 2), (new, 4)] {
         let file = dir.path().join("backup.zkb");
         ensemble.settled();
         ensemble.change_program(program);
         ensemble.backup(node, &file);
-        Ensemble::new(new, Addresses::private(3, 1)).restore(0, &file);
+        TestNode::new().restore(&file);
     }
 
     roll(&mut ensemble, &[4], new, &mut writer);
@@ -149,7 +205,7 @@ fn members_change_and_clients_of_0_2_0_continue_while_the_releases_are_mixed() {
         watch.wait_for_line(|line| line.contains(&format!("created /written/{number}")));
     }
     ensemble.change_program(old);
-    ensemble.json(&ensemble.endpoints(), &["get", "job"]);
+    ensemble.json(&["get", "job"]);
     drop(lock.child.stdin.take());
     assert_eq!(lock.wait_for_exit(), Some(0), "the job kept its lock");
     ensemble.stop_all();
@@ -159,21 +215,25 @@ fn members_change_and_clients_of_0_2_0_continue_while_the_releases_are_mixed() {
 #[ignore = "needs the released programs"]
 fn nodes_that_allow_tls_work_beside_nodes_of_0_2_0() {
     let (old, new) = (&released("0.2.0"), Path::new(BUILT));
-    let mut ensemble = Ensemble::new(old, Addresses::private(7, 5));
-    ensemble.set_bootstraps(&[Peers(3), Peers(3), Peers(3), Join, Join]);
-    ensemble.set_members(&[0, 1, 2]);
-    ensemble.allow_tls();
+    let mut ensemble = TestEnsemble::builder().program(old).build();
+    for _ in 0..2 {
+        ensemble.add_node();
+    }
     ensemble.start_all();
     ensemble.settled();
-    let mut writer = Writer { client: ensemble.client(), written: 0 };
+    let mut writer = Writer::new(&ensemble);
 
     // A node with TLS joins nodes without it. Then it leads, and adds an old node.
+    ensemble.set_tls_mode(3, "allow");
     ensemble.join(3, new, &["member", "add"]);
     move_leader(&ensemble, 3);
     ensemble.join(4, old, &["member", "add"]);
     writer.check();
 
-    roll(&mut ensemble, &[0, 1, 2, 4], new, &mut writer);
+    for node in [0, 1, 2, 4] {
+        ensemble.set_tls_mode(node, "allow");
+        roll(&mut ensemble, &[node], new, &mut writer);
+    }
     ensemble.change_program(old);
     assert_eq!(ensemble.settled().len(), 5, "an old client still works");
     ensemble.stop_all();

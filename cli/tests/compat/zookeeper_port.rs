@@ -1,34 +1,33 @@
 //! ZooKeeper's clients during an upgrade, and after a restore.
 
-use crate::cli_support::wait_until;
-use crate::nodes::{Addresses, BUILT, Ensemble, released};
+use crate::cli_support::BUILT;
+use crate::releases::released;
+use crate::support::{Port, TestEnsemble};
 use crate::zookeeper_client::{ZkClient, send_word};
 use zabkeeper_zookeeper::client::CreateFlags;
 
 #[test]
 #[ignore = "needs the released programs"]
 fn port_serves_an_ensemble_of_0_2_0_only_after_its_level_is_raised() {
-    let mut ensemble = Ensemble::new(released("0.2.0"), Addresses::private(4, 3));
+    let mut ensemble = TestEnsemble::builder().program(released("0.2.0")).build();
     ensemble.start_all();
-    ensemble.json(&ensemble.endpoints(), &["set", "old", "value"]);
+    ensemble.json(&["set", "old", "value"]);
     ensemble.change_program(BUILT);
-    ensemble.enable_zookeeper_ports();
+    ensemble.open_port(Port::ZooKeeper);
     for node in 0..3 {
-        ensemble.stop(node);
-        ensemble.start(node);
+        ensemble.restart(node);
         ensemble.settled();
-        let addr = ensemble.zookeeper_addr(node);
+        let addr = ensemble[node].addr(Port::ZooKeeper);
         assert!(ZkClient::try_connect(&addr).is_none());
         assert_eq!(send_word(&addr, "ruok"), "imok");
         assert!(send_word(&addr, "srvr").contains("not currently serving"));
     }
-    let reminder_count = || ensemble.log(0).matches("`zabkeeper upgrade --raise`").count();
-    wait_until("the log names the remedy", || reminder_count() > 0);
+    ensemble[0].wait_for_log(&["`zabkeeper upgrade --raise`"]);
 
-    ensemble.json(&ensemble.endpoints(), &["upgrade", "--raise"]);
+    ensemble.json(&["upgrade", "--raise"]);
     ensemble.settled();
     for node in 0..3 {
-        let mut client = ZkClient::connect(ensemble.zookeeper_addr(node));
+        let mut client = ZkClient::connect(ensemble[node].addr(Port::ZooKeeper));
         assert_eq!(client.get_and_watch("/old"), b"value");
         client.create(&format!("/old/{node}"), b"", CreateFlags::Ephemeral);
     }
@@ -37,16 +36,12 @@ fn port_serves_an_ensemble_of_0_2_0_only_after_its_level_is_raised() {
 
 #[test]
 fn restore_keeps_the_nodes_but_expires_the_sessions() {
-    let new_ensemble = |test| {
-        let mut ensemble = Ensemble::new(BUILT, Addresses::private(test, 1));
-        ensemble.enable_admin_ports();
-        ensemble.enable_zookeeper_ports();
-        ensemble
-    };
-    let mut original = new_ensemble(5);
+    let new_ensemble =
+        || TestEnsemble::builder().nodes(1).port(Port::Admin).port(Port::ZooKeeper).build();
+    let mut original = new_ensemble();
     original.start_all();
     original.settled();
-    let mut client = ZkClient::connect(original.zookeeper_addr(0));
+    let mut client = ZkClient::connect(original[0].addr(Port::ZooKeeper));
     client.create("/saved", b"value", CreateFlags::Persistent);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("backup.zkb");
@@ -54,11 +49,11 @@ fn restore_keeps_the_nodes_but_expires_the_sessions() {
     client.create("/lock", b"", CreateFlags::Ephemeral);
     original.stop_all();
 
-    let mut restored = new_ensemble(6);
-    restored.restore(0, &file);
+    let mut restored = new_ensemble();
+    restored[0].restore(file);
     restored.start_all();
     restored.settled();
-    let addr = restored.zookeeper_addr(0);
+    let addr = restored[0].addr(Port::ZooKeeper);
     let resumed = client.resume_at(&addr).expect("the node is ahead of the client's zxid");
     assert_eq!(resumed.session.session_id, 0, "the client learns that its lock is gone");
     assert_eq!(ZkClient::connect(&addr).get_and_watch("/saved"), b"value");

@@ -1,7 +1,7 @@
 //! Tests the client library with three real nodes: choosing a node, paging, and progress reports.
 
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
-use crate::ensemble_support::{Ensemble, key};
+use crate::support::{TestEnsemble, key, unused_addr};
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::sync::{Arc, Mutex};
@@ -19,14 +19,14 @@ use zabkeeper_runtime_mio::client::{
 
 const LINEARIZABLE: ReadLevel = ReadLevel::Linearizable;
 
-fn client_options(ensemble: &Ensemble) -> ClientOptions {
+fn client_options(ensemble: &TestEnsemble) -> ClientOptions {
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
     ClientOptions { timeout: TEST_TIMEOUT, ..ClientOptions::new(endpoints) }
 }
 
 #[test]
 fn a_client_with_a_prefix_sees_only_that_part_of_the_tree() {
-    let ensemble = Ensemble::start("");
+    let ensemble = TestEnsemble::start();
     let mut unprefixed = Client::connect(client_options(&ensemble)).unwrap();
     let prefixed_options = ClientOptions { prefix: key("apps/one"), ..client_options(&ensemble) };
     let mut prefixed = Client::connect(prefixed_options.clone()).unwrap();
@@ -94,7 +94,7 @@ fn oversized_value_is_not_sent() {
 
 #[test]
 fn list_iterator_returns_every_key_once_for_any_page_size() {
-    let ensemble = Ensemble::start("");
+    let ensemble = TestEnsemble::start();
     let mut client = Client::connect(client_options(&ensemble)).unwrap();
     // A page has at most a megabyte, so this listing needs several pages.
     let value = vec![b'x'; 300_000];
@@ -117,7 +117,7 @@ fn list_iterator_returns_every_key_once_for_any_page_size() {
 
 #[test]
 fn clients_spread_over_the_nodes_unless_they_prefer_the_first() {
-    let ensemble = Ensemble::start("");
+    let ensemble = TestEnsemble::start();
     let connected_node = |shuffle| {
         let options = ClientOptions { shuffle, ..client_options(&ensemble) };
         Client::connect(options).unwrap().status().unwrap().node
@@ -131,7 +131,7 @@ fn clients_spread_over_the_nodes_unless_they_prefer_the_first() {
 
 #[test]
 fn other_threads_can_observe_a_waiting_client() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::builder().default_timeouts().start();
     let steps = Arc::new(Mutex::new(Vec::new()));
     let recorded = Arc::clone(&steps);
     let hook = Hook::from_fn(move |step| {
@@ -159,7 +159,7 @@ fn other_threads_can_observe_a_waiting_client() {
     let pending = client.send(Op::Read { query, level: LINEARIZABLE });
     wait_until("the read is sent again", || counters.retries.get() > 0);
     assert_eq!((counters.begun.get(), counters.ended.get()), (2, 1), "{counters:?}");
-    ensemble.spawn(1);
+    ensemble.restart(1);
     pending.wait().unwrap();
     assert_eq!((counters.ended.get(), counters.failed.get()), (2, 0), "{counters:?}");
     assert!(counters.connections.get() >= 2, "{counters:?}");
@@ -174,7 +174,7 @@ fn other_threads_can_observe_a_waiting_client() {
 
 #[test]
 fn each_client_clone_has_its_own_timeout() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::start();
     let long_timeout = SharedClient::start(client_options(&ensemble)).unwrap();
     let mut short_timeout = long_timeout.clone();
     let timeout = Duration::from_millis(300);
@@ -193,10 +193,7 @@ fn each_client_clone_has_its_own_timeout() {
 
 #[test]
 fn failed_call_leaves_no_result_to_collect() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let dead_endpoint = vec![listener.local_addr().unwrap().to_string()];
-    drop(listener);
-    let timeout = Duration::from_millis(500);
+    let (dead_endpoint, timeout) = (vec![unused_addr()], TEST_TIMEOUT);
     let options = ClientOptions { fail_fast: true, timeout, ..ClientOptions::new(dead_endpoint) };
     let mut client = Client::connect(options).unwrap();
     let started_at = Instant::now();

@@ -5,13 +5,12 @@
 #[path = "../../../client/examples/tour.rs"]
 mod tour;
 
-use crate::ensemble_support::Ensemble;
+use crate::support::TestEnsemble;
 
 #[test]
 fn the_tour_of_the_client_library_works() {
-    let ensemble = Ensemble::start("");
-    let nodes: Vec<_> = (0..3).map(|node| ensemble.endpoint(node)).collect();
-    tour::run(&nodes.join(",")).expect("every step works");
+    let ensemble = TestEnsemble::start();
+    tour::run(&ensemble.endpoints()).expect("every step works");
 }
 
 #[test]
@@ -22,7 +21,7 @@ fn every_example_of_the_documents_is_a_part_of_the_tour() {
     ));
     for (name, text, min_examples) in [
         ("client.md", include_str!("../../../docs/client.md"), 10),
-        ("sessions.md", include_str!("../../../docs/sessions.md"), 1),
+        ("data-model.md", include_str!("../../../docs/data-model.md"), 1),
     ] {
         let blocks = text.split("```rust\n").skip(1);
         let blocks: Vec<_> = blocks.filter_map(|rest| rest.split("```").next()).collect();

@@ -2,8 +2,8 @@
 //! nodes.
 
 use crate::cli_support::{TEST_TIMEOUT, TestProcess, run, wait_until, zabkeeper_command};
-use crate::ensemble_support::{Ensemble, key};
-use crate::machine::{TestMachine, run_admin, run_admin_ok};
+use crate::operator::{run_admin, run_admin_ok};
+use crate::support::{TestEnsemble, TestNode, key};
 use std::process::Stdio;
 use std::time::Duration;
 use zabkeeper_client::{Client, ClientOptions, Operations, kv};
@@ -11,7 +11,7 @@ use zabkeeper_core::types::ReadLevel;
 
 #[test]
 fn commands_refuse_endpoints_of_different_ensembles() {
-    let ensembles = [Ensemble::start(""), Ensemble::start("")];
+    let ensembles = [TestEnsemble::start(), TestEnsemble::start()];
     let [first, second] = ensembles.each_ref().map(|ensemble| ensemble.endpoint(0));
     let both = format!("{first},{second}");
     for command in [
@@ -33,10 +33,10 @@ fn commands_refuse_endpoints_of_different_ensembles() {
 
 #[test]
 fn running_programs_follow_a_quick_replacement_of_all_nodes() {
-    let mut old = Ensemble::start("");
+    let mut old = TestEnsemble::start();
     let endpoint = old.endpoint(0);
-    let mut new = TestMachine::new();
-    new.start_joining(&endpoint);
+    let mut new = TestNode::new();
+    new.spawn_joining(&endpoint);
     let options =
         ClientOptions { timeout: TEST_TIMEOUT, ..ClientOptions::new(vec![endpoint.clone()]) };
     // This client has no thread, so it reads nothing from its connection during the replacement.
@@ -51,10 +51,10 @@ fn running_programs_follow_a_quick_replacement_of_all_nodes() {
     let candidate = TestProcess::start(zabkeeper_command(&elect).stderr(Stdio::null()));
     candidate.wait_for_line(|line| line == endpoint);
 
-    run_admin_ok(&endpoint, &["member", "add", &new.address]);
+    run_admin_ok(&endpoint, &["member", "add", &new.endpoint]);
     run_admin_ok(&endpoint, &["member", "remove", "n1", "n2", "n3"]);
     for node in 0..3 {
-        assert_eq!(old.wait_for_exit(node), Some(8));
+        assert_eq!(old[node].wait_for_exit(), Some(8));
     }
     assert!(idle.get(&key("app"), ReadLevel::Linearizable).unwrap().answer.is_some());
     kv_client.set("app", "new").unwrap();
@@ -63,5 +63,5 @@ fn running_programs_follow_a_quick_replacement_of_all_nodes() {
     assert!(kv_client.try_lock("lock", Duration::ZERO).unwrap().is_some());
     // To be elected again, the command needs new connections.
     wait_until("the key is deleted", || kv_client.delete("leader").is_ok());
-    candidate.wait_for_line(|line| line == format!("{endpoint},{}", new.address));
+    candidate.wait_for_line(|line| line == format!("{endpoint},{}", new.endpoint));
 }

@@ -1,6 +1,8 @@
 //! Tests the guarantees of an ensemble of three real processes when nodes are killed or paused.
 
-use crate::ensemble_support::{Ensemble, is_installed, key, newest_file, timed};
+use crate::cli_support::wrap_command;
+use crate::support::{TestEnsemble, key, timed};
+use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -86,100 +88,119 @@ fn assert_keys_exist(client: &mut Client, acked: &[u32]) {
 
 #[test]
 fn writes_through_every_node_are_read_through_every_other() {
-    let ensemble = Ensemble::start("");
+    let ensemble = TestEnsemble::start();
     for writer in 0..3 {
         let name = key(&format!("from/{writer}"));
         let value = format!("value {writer}");
-        let mut client = ensemble.client(&[writer]);
+        let mut client = ensemble.client_of(&[writer]);
         client.set(&name, value.as_bytes().into()).expect("a write works");
         for reader in 0..3 {
-            let read = ensemble.client(&[reader]).get(&name, ReadLevel::Linearizable);
+            let read = ensemble.client_of(&[reader]).get(&name, ReadLevel::Linearizable);
             let entry = read.expect("a read works").answer.expect("the key is there");
             assert_eq!(entry.value.expect("a value").as_slice(), value.as_bytes());
         }
     }
-    ensemble.wait_until_converged(&[0, 1, 2]);
+    ensemble.wait_until_converged();
 }
 
 #[test]
 fn a_client_gets_correct_results_when_the_leader_is_killed() {
-    let mut ensemble = Ensemble::start("");
-    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
-    let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    // This is longer than the test waits, so the others must notice the closed connections.
+    let timeouts = json!({"Timeouts": {"SyncMs": 600_000}});
+    kill_leader_under_load(TestEnsemble::builder().config(timeouts).start());
+}
+
+#[test]
+#[ignore = "needs an idle machine"]
+fn a_killed_leader_is_replaced_within_two_seconds() {
+    let gap = kill_leader_under_load(TestEnsemble::builder().default_timeouts().start());
+    assert!(gap < Duration::from_secs(2), "{gap:?} from the kill to the next write");
+}
+
+/// Returns the time from the kill to the next acknowledged write.
+fn kill_leader_under_load(mut ensemble: TestEnsemble) -> Duration {
+    let leader = ensemble.leader();
+    let others = ensemble.others(leader);
     // The client prefers the leader, so killing the leader also breaks the client's connection.
-    let writer = BackgroundWriter::start(ensemble.client(&[leader, others[0], others[1]]));
+    let writer = BackgroundWriter::start(ensemble.client_of(&[leader, others[0], others[1]]));
     let mut acked = writer.wait_for_acks(50);
     ensemble.kill(leader);
     let killed_at = Instant::now();
     let (number, gap) = writer.first_ack_after(killed_at);
-    println!("{gap:?} from the kill of the leader to the next acknowledged write");
-    assert!(gap < Duration::from_secs(2), "{gap:?} from the kill to the next write");
     acked.push(number);
     acked.extend(writer.wait_for_acks(50));
-    ensemble.spawn(leader);
+    ensemble.restart(leader);
     acked.extend(writer.wait_for_acks(50));
     acked.extend(writer.stop_and_collect_acks());
     for node in 0..3 {
-        assert_keys_exist(&mut ensemble.client(&[node]), &acked);
+        assert_keys_exist(&mut ensemble.client_of(&[node]), &acked);
     }
-    ensemble.wait_until_converged(&[0, 1, 2]);
+    ensemble.wait_until_converged();
+    gap
 }
 
 #[test]
 fn killing_all_nodes_loses_no_acknowledged_write() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::start();
     for round in 0..3 {
         let writer = BackgroundWriter::start(
-            ensemble.client_with_timeout(&[0, 1, 2], Duration::from_secs(2)),
+            ensemble.client_with_timeout(&[0, 1, 2], Duration::from_millis(500)),
         );
         let mut acked = writer.wait_for_acks(60 + 20 * round);
-        for node in 0..3 {
-            ensemble.kill(node);
-        }
+        ensemble.kill_all();
         acked.extend(writer.stop_and_collect_acks());
-        for node in 0..3 {
-            ensemble.spawn(node);
-        }
-        assert_keys_exist(&mut ensemble.client(&[0, 1, 2]), &acked);
-        ensemble.wait_until_converged(&[0, 1, 2]);
+        ensemble.start_all();
+        assert_keys_exist(&mut ensemble.client(), &acked);
+        ensemble.wait_until_converged();
         // The next round uses the same keys.
-        ensemble.client(&[0]).delete(&key("w"), true).expect("the keys are deleted");
+        ensemble.client_of(&[0]).delete(&key("w"), true).expect("the keys are deleted");
     }
 }
 
 #[test]
 fn a_paused_leader_is_replaced_and_serves_no_stale_read() {
-    let ensemble = Ensemble::start("");
-    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
-    let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    pause_leader();
+}
+
+#[test]
+#[ignore = "needs an idle machine"]
+fn a_paused_leader_is_replaced_within_five_seconds() {
+    let elapsed = pause_leader();
+    assert!(elapsed < Duration::from_secs(5), "{elapsed:?} until the others went on");
+}
+
+/// Returns the time from the pause to the next acknowledged write.
+fn pause_leader() -> Duration {
+    let ensemble = TestEnsemble::builder().default_timeouts().start();
+    let leader = ensemble.leader();
+    let others = ensemble.others(leader);
     let name = key("k");
-    ensemble.client(&[leader]).set(&name, b"old".as_slice().into()).expect("a write works");
-    ensemble.pause(leader);
+    ensemble.client_of(&[leader]).set(&name, b"old".as_slice().into()).expect("a write works");
+    ensemble[leader].pause();
     let (written, elapsed) = timed(|| {
         ensemble
-            .client(&others)
+            .client_of(&others)
             .set(&name, b"new".as_slice().into())
             .expect("the other nodes accept writes")
     });
-    println!("{elapsed:?} from the stop of the leader to the next acknowledged write");
-    assert!(elapsed < Duration::from_secs(5), "{elapsed:?} until the others went on");
     // The paused leader receives the read only after it has resumed.
-    let mut client = ensemble.client(&[leader]);
+    let mut client = ensemble.client_of(&[leader]);
     let reader = thread::spawn(move || client.get(&key("k"), ReadLevel::Linearizable));
     thread::sleep(Duration::from_millis(100));
-    ensemble.resume(leader);
+    ensemble[leader].resume();
     let read = reader.join().expect("no panic").expect("the woken node answers");
     assert!(read.revision >= written.revision);
     assert_eq!(read.answer.and_then(|entry| entry.value).expect("a value").as_slice(), b"new");
-    ensemble.wait_until_converged(&[0, 1, 2]);
+    ensemble.wait_until_converged();
+    elapsed
 }
 
 #[test]
 fn an_isolated_node_refuses_writes_with_a_clear_error() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::builder().default_timeouts().start();
     let name = key("k");
-    ensemble.client(&[0]).set(&name, b"v".as_slice().into()).expect("a write works");
-    ensemble.wait_until_converged(&[0, 1, 2]);
+    ensemble.client_of(&[0]).set(&name, b"v".as_slice().into()).expect("a write works");
+    ensemble.wait_until_converged();
     ensemble.kill(1);
     ensemble.kill(2);
     let mut client = ensemble.client_with_timeout(&[0], Duration::from_secs(3));
@@ -204,14 +225,14 @@ fn an_isolated_node_refuses_writes_with_a_clear_error() {
 
 #[test]
 fn far_behind_follower_gets_a_snapshot() {
-    let limits = r#"{"RetainBytes": 65536, "CheckpointBytes": 1048576, "JournalBytes": 0}"#;
-    let mut ensemble = Ensemble::start(&format!(r#""Limits": {limits}"#));
-    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
+    let limits = json!({"RetainBytes": 65536, "CheckpointBytes": 1_048_576, "JournalBytes": 0});
+    let mut ensemble = TestEnsemble::builder().config(json!({"Limits": limits})).start();
+    let leader = ensemble.leader();
     let follower = (leader + 1) % 3;
-    let mut client = ensemble.client(&[leader]);
+    let mut client = ensemble.client_of(&[leader]);
     client.set(&key("gone"), b"x".as_slice().into()).expect("a write works");
-    ensemble.wait_until_converged(&[0, 1, 2]);
-    let last_before_kill = ensemble.status(follower).expect("it runs").last;
+    ensemble.wait_until_converged();
+    let last_before_kill = ensemble[follower].status().last;
     ensemble.kill(follower);
     client.delete(&key("gone"), false).expect("a write works");
     // The writes fill three segments of the journal, so that the first segment is deleted.
@@ -219,29 +240,30 @@ fn far_behind_follower_gets_a_snapshot() {
         let value = vec![b'x'; 100_000];
         client.set(&key(&format!("big/{}", number % 10)), value.into()).expect("a write works");
     }
-    ensemble.spawn(follower);
-    ensemble.wait_until_converged(&[0, 1, 2]);
-    let status = ensemble.status(follower).expect("it runs");
+    ensemble.restart(follower);
+    ensemble.wait_until_converged();
+    let status = ensemble[follower].status();
     assert!(status.base > last_before_kill, "its log is complete, so it got no snapshot");
-    let log = ensemble.log(leader);
+    let log = ensemble[leader].log();
     assert!(log.contains("it needs a snapshot"), "{log}");
     let deleted_key_read =
-        ensemble.client(&[follower]).get(&key("gone"), ReadLevel::Local(Revision::ZERO));
+        ensemble.client_of(&[follower]).get(&key("gone"), ReadLevel::Local(Revision::ZERO));
     assert_eq!(deleted_key_read.expect("a read works").answer, None);
     // The installed snapshot must survive a restart.
     ensemble.kill(follower);
-    ensemble.spawn(follower);
-    ensemble.wait_until_converged(&[0, 1, 2]);
+    ensemble.restart(follower);
+    ensemble.wait_until_converged();
 }
 
-fn cpu_time(ensemble: &Ensemble, node: usize) -> Duration {
-    zabkeeper_load::process_cpu_time(ensemble.pid(node)).expect("it runs")
+fn cpu_time(ensemble: &TestEnsemble, node: usize) -> Duration {
+    zabkeeper_load::process_cpu_time(ensemble[node].process().child.id()).expect("it runs")
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn an_idle_ensemble_uses_next_to_no_cpu() {
-    let ensemble = Ensemble::start("");
-    ensemble.wait_until_converged(&[0, 1, 2]);
+    let ensemble = TestEnsemble::builder().default_timeouts().start();
+    ensemble.wait_until_converged();
     const IDLE_DURATION: Duration = Duration::from_secs(4);
     let before: Vec<Duration> = (0..3).map(|node| cpu_time(&ensemble, node)).collect();
     thread::sleep(IDLE_DURATION);
@@ -274,25 +296,29 @@ fn unix_seconds() -> f64 {
 #[test]
 #[ignore = "needs strace"]
 fn writes_are_flushed_on_a_quorum_before_the_response() {
-    assert!(is_installed("strace"), "strace is not installed");
-    let mut ensemble = Ensemble::start_traced();
-    ensemble.wait_until_converged(&[0, 1, 2]);
-    let mut client = ensemble.client(&[0, 1, 2]);
+    let mut ensemble = TestEnsemble::builder().build();
+    for node in ensemble.nodes_mut() {
+        let output = format!("--output={}", node.path("trace").display());
+        let strace = ["strace", "-fTttt", "--trace=fdatasync,fsync,sync_file_range", &output];
+        let server = node.server_command(&["--config", &node.config_file]);
+        node.spawn_command(wrap_command(&strace, &server));
+    }
+    ensemble.wait_until_serving();
+    ensemble.wait_until_converged();
+    let mut client = ensemble.client();
     let mut write_spans = Vec::new();
     for number in 0..20 {
         let start = unix_seconds();
         client.set(&key(&format!("f/{number}")), b"v".as_slice().into()).expect("a write works");
         write_spans.push((start, unix_seconds()));
     }
-    ensemble.wait_until_converged(&[0, 1, 2]);
+    ensemble.wait_until_converged();
     let burst_ended = unix_seconds();
     thread::sleep(Duration::from_secs(3));
     let idle_to = unix_seconds();
-    for node in 0..3 {
-        ensemble.stop(node);
-    }
+    ensemble.stop_all();
     let flushes_by_node: Vec<Vec<f64>> =
-        (0..3).map(|node| flush_times(&ensemble.trace_path(node))).collect();
+        (0..3).map(|node| flush_times(&ensemble[node].path("trace"))).collect();
     for (start, end) in write_spans {
         let has_flush_in_span =
             |times: &&Vec<f64>| times.iter().any(|at| *at >= start && *at <= end);
@@ -312,20 +338,19 @@ fn writes_are_flushed_on_a_quorum_before_the_response() {
 
 #[test]
 fn a_damaged_journal_stops_only_its_own_node() {
-    let mut ensemble = Ensemble::start("");
-    let mut client = ensemble.client(&[0]);
+    let mut ensemble = TestEnsemble::start();
+    let mut client = ensemble.client_of(&[0]);
     for number in 0..50 {
         client.set(&key(&format!("k/{number}")), vec![b'v'; 100].into()).expect("a write works");
     }
-    ensemble.wait_until_converged(&[0, 1, 2]);
+    ensemble.wait_until_converged();
     ensemble.kill(2);
-    let file = newest_file(&ensemble.data_path(2), "journal-");
+    let file = ensemble[2].newest_segment();
     let mut bytes = std::fs::read(&file).expect("the journal can be read");
     bytes[3000] ^= 0x10;
     std::fs::write(&file, &bytes).expect("the journal can be written");
-    let (code, stderr) = ensemble.run_until_exit(2);
-    assert_eq!(code, Some(3), "{stderr}");
-    assert!(stderr.contains("journal-"), "it names the file: {stderr}");
+    let output = ensemble[2].run_until_exit();
+    assert!(output.exit_code == 3 && output.stderr.contains("journal-"), "{output:#?}");
     let damaged = std::fs::read(&file).expect("the journal can be read");
     assert_eq!(damaged, bytes, "a damaged store is left as it is");
     client.set(&key("after"), b"v".as_slice().into()).expect("the other nodes accept writes");

@@ -3,8 +3,8 @@
 
 #[path = "../cli_support/mod.rs"]
 mod cli_support;
-#[path = "../ensemble_support/mod.rs"]
-mod ensemble_support;
+#[path = "../support/mod.rs"]
+mod support;
 
 mod client;
 mod client_tour;
@@ -12,8 +12,8 @@ mod endpoints;
 mod failover;
 mod joining;
 mod kv;
-mod machine;
 mod members;
+mod operator;
 mod reachability;
 mod recreated;
 mod removals;

@@ -2,7 +2,7 @@
 //! addresses.
 
 use crate::cli_support::TEST_TIMEOUT;
-use crate::ensemble_support::{Ensemble, key};
+use crate::support::{TestEnsemble, key};
 use std::time::Duration;
 use zabkeeper_client::kv;
 use zabkeeper_core::api::{CreateMode, SessionError, Watch, WatchScope};
@@ -14,7 +14,7 @@ use zabkeeper_runtime_mio::client::{
 
 #[test]
 fn running_clients_notice_a_recreated_ensemble() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::start();
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
     let options = ClientOptions { timeout: TEST_TIMEOUT, ..ClientOptions::new(endpoints) };
     let session = Some(SessionOptions::new(Duration::from_secs(600)));
@@ -51,16 +51,12 @@ fn running_clients_notice_a_recreated_ensemble() {
     };
     assert!(!wait_for_value("old49"));
 
+    ensemble.kill_all();
     for node in 0..3 {
-        ensemble.kill(node);
+        std::fs::remove_dir_all(ensemble[node].data_dir()).unwrap();
     }
-    for node in 0..3 {
-        std::fs::remove_dir_all(ensemble.data_path(node)).unwrap();
-    }
-    for node in 0..3 {
-        ensemble.spawn(node);
-    }
-    ensemble.client(&[0]).set(&key("a"), b"new".as_slice().into()).unwrap();
+    ensemble.start_all();
+    ensemble.client_of(&[0]).set(&key("a"), b"new".as_slice().into()).unwrap();
 
     assert!(wait_for_value("new"), "the watch says that changes are missing");
     assert!(sessionless.get(&key("a"), ReadLevel::Linearizable).unwrap().answer.is_some());

@@ -1,49 +1,47 @@
 //! Tests that removed nodes exit, even if they or the leader were down during the change.
 
 use crate::cli_support::wait_until;
-use crate::ensemble_support::Ensemble;
-use crate::machine::{CountingWriter, TestMachine, member_names, run_admin, run_admin_ok};
+use crate::operator::{CountingWriter, member_names, run_admin, run_admin_ok};
+use crate::support::{TestEnsemble, TestNode};
 use std::time::Duration;
 use std::{fs, thread};
 
 /// Runs a command that changes the members, and kills the leader after `delay_ms` milliseconds.
 /// Restarts the leader once the command has succeeded.
-fn kill_leader_during_change(ensemble: &mut Ensemble, command: &[&str], delay_ms: u64) {
-    let endpoints = [0, 1, 2].map(|node| ensemble.endpoint(node)).join(",");
-    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
+fn kill_leader_during_change(ensemble: &mut TestEnsemble, command: &[&str], delay_ms: u64) {
+    let endpoints = ensemble.endpoints();
+    let leader = ensemble.leader();
     thread::scope(|scope| {
         scope.spawn(|| run_admin_ok(&endpoints, command));
         thread::sleep(Duration::from_millis(delay_ms));
         ensemble.kill(leader);
     });
-    ensemble.spawn(leader);
+    ensemble.restart(leader);
 }
 
 #[test]
 fn killing_the_leader_during_a_change_loses_nothing() {
-    let mut ensemble = Ensemble::start("");
-    let endpoints = [0, 1, 2].map(|node| ensemble.endpoint(node)).join(",");
+    let mut ensemble = TestEnsemble::start();
+    let endpoints = ensemble.endpoints();
     // For a longer test, `ZABKEEPER_KILLS` sets a number of additional rounds with random delays.
     let rounds = std::env::var("ZABKEEPER_KILLS").map_or(0, |rounds| rounds.parse().unwrap());
     let random_delays = (0..rounds).map(|_| rand::random::<u64>() % 200);
     for delay_ms in [0, 5, 20, 60].into_iter().chain(random_delays) {
-        let writer = CountingWriter::start(ensemble.client(&[0, 1, 2]));
-        let mut new = [TestMachine::new(), TestMachine::new()];
+        let writer = CountingWriter::start(ensemble.client());
+        let mut new = [TestNode::new(), TestNode::new()];
         for node in &mut new {
-            node.start_joining(&endpoints);
+            node.spawn_joining(&endpoints);
         }
         kill_leader_during_change(
             &mut ensemble,
-            &["member", "add", &new[0].address, &new[1].address],
+            &["member", "add", &new[0].endpoint, &new[1].endpoint],
             delay_ms,
         );
         let all_members = member_names(&endpoints);
         assert_eq!(all_members.len(), 5);
         // One of the new nodes may have become the leader. The move fails until n1 has caught up.
         wait_until("n1 leads", || run_admin(&endpoints, &["leader", "move", "n1"]).exit_code == 0);
-        wait_until("all old nodes serve", || {
-            (0..3).all(|node| ensemble.status(node).is_some_and(|it| it.role.is_serving()))
-        });
+        ensemble.wait_until_serving();
         let added =
             all_members.iter().map(String::as_str).filter(|it| !["n1", "n2", "n3"].contains(it));
         let remove: Vec<&str> = ["member", "remove"].into_iter().chain(added).collect();
@@ -52,40 +50,40 @@ fn killing_the_leader_during_a_change_loses_nothing() {
             assert_eq!(node.wait_for_exit(), Some(8), "after a kill at {delay_ms} ms");
         }
         assert_eq!(member_names(&endpoints), ["n1", "n2", "n3"]);
-        writer.stop_and_verify(ensemble.client(&[0, 1, 2]));
+        writer.stop_and_verify(ensemble.client());
         run_admin_ok(&endpoints, &["delete", "count", "--recursive"]);
     }
 }
 
 #[test]
 fn a_removed_node_exits_although_its_old_majority_is_gone() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::start();
     let endpoints = ensemble.endpoint(0);
     ensemble.kill(2);
-    let mut new = [TestMachine::new(), TestMachine::new()];
+    let mut new = [TestNode::new(), TestNode::new()];
     for node in &mut new {
-        node.start_joining(&endpoints);
+        node.spawn_joining(&endpoints);
     }
-    run_admin_ok(&endpoints, &["member", "add", &new[0].address, &new[1].address]);
+    run_admin_ok(&endpoints, &["member", "add", &new[0].endpoint, &new[1].endpoint]);
     run_admin_ok(&endpoints, &["member", "remove", "n2", "n3"]);
-    assert_eq!(ensemble.wait_for_exit(1), Some(8));
+    assert_eq!(ensemble[1].wait_for_exit(), Some(8));
     // Of the members that n3 knows, only n1 still runs.
-    let (code, log) = ensemble.run_until_exit(2);
-    assert_eq!(code, Some(8), "{log}");
-    for log in [ensemble.log(1), log] {
+    let output = ensemble[2].run_until_exit();
+    assert_eq!(output.exit_code, 8, "{output:#?}");
+    for log in [ensemble[1].log(), output.stderr] {
         assert!(!log.contains("ERROR"), "a planned removal is logged as an error: {log}");
     }
 }
 
 #[test]
 fn a_replaced_node_exits_although_it_lost_its_disk() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::start();
     let endpoints = ensemble.endpoint(0);
     ensemble.kill(2);
-    fs::remove_dir_all(ensemble.data_path(2)).unwrap();
-    let mut new = TestMachine::new();
-    new.start_joining(&endpoints);
-    run_admin_ok(&endpoints, &["member", "replace", "n3", &new.address]);
-    let (code, log) = ensemble.run_until_exit(2);
-    assert_eq!(code, Some(8), "{log}");
+    fs::remove_dir_all(ensemble[2].data_dir()).unwrap();
+    let mut new = TestNode::new();
+    new.spawn_joining(&endpoints);
+    run_admin_ok(&endpoints, &["member", "replace", "n3", &new.endpoint]);
+    let output = ensemble[2].run_until_exit();
+    assert_eq!(output.exit_code, 8, "{output:#?}");
 }

@@ -2,7 +2,8 @@
 //! are deleted with their session.
 
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
-use crate::ensemble_support::{Ensemble, key};
+use crate::support::{TestEnsemble, key};
+use serde_json::json;
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::{
     Command, CreateMode, Op, ParentPolicy, Response, SessionError, Step, StepResult, Txn, TxnResult,
@@ -14,7 +15,7 @@ use zabkeeper_runtime_mio::client::{
 };
 
 fn start_session_client(
-    ensemble: &Ensemble,
+    ensemble: &TestEnsemble,
     nodes: &[usize],
     timeout: Duration,
 ) -> (SharedClient, SessionOptions) {
@@ -40,11 +41,11 @@ fn sequential_create_op(number: usize) -> Op {
 
 #[test]
 fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::start();
     let (client, _) = start_session_client(&ensemble, &[0, 1, 2], Duration::from_secs(30));
     let mut pending = Vec::new();
     for _ in 0..5 {
-        let leader = ensemble.wait_for_leader(&[0, 1, 2]);
+        let leader = ensemble.leader();
         let first = pending.len();
         pending
             .extend((first..first + 300).map(|number| client.send(sequential_create_op(number))));
@@ -52,7 +53,7 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
         let first = pending.len();
         pending
             .extend((first..first + 300).map(|number| client.send(sequential_create_op(number))));
-        ensemble.spawn(leader);
+        ensemble.restart(leader);
     }
     for (number, reply) in pending.into_iter().enumerate() {
         let completion = reply.wait().expect("a session knows what became of its writes");
@@ -67,7 +68,7 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
         assert_eq!(path.name(), format!("n-{number:010}"));
     }
     let listing = Listing { values: true, ..Listing::below(key("q")) };
-    let read = ensemble.client(&[0, 1, 2]).list(&listing, ReadLevel::Linearizable);
+    let read = ensemble.client().list(&listing, ReadLevel::Linearizable);
     let page = read.expect("a read works").answer.expect("the key is there");
     assert_eq!(page.nodes.len(), 3_000);
     for (number, entry) in page.nodes.iter().enumerate() {
@@ -78,20 +79,21 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
 #[test]
 fn retried_session_open_leaves_only_one_session() {
     // With this timeout, the leader keeps leading while its followers are paused.
-    let ensemble = Ensemble::start(r#""Timeouts": {"SyncMs": 60000, "InitMs": 60000}"#);
-    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
-    let mut observer = ensemble.client(&[leader]);
-    let last_counter = || ensemble.status(leader).expect("the leader runs").last.counter();
+    let timeouts = json!({"SyncMs": 60_000, "InitMs": 60_000});
+    let ensemble = TestEnsemble::builder().config(json!({"Timeouts": timeouts})).start();
+    let leader = ensemble.leader();
+    let mut observer = ensemble.client_of(&[leader]);
+    let last_counter = || ensemble[leader].status().last.counter();
     let before = last_counter();
-    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let followers = ensemble.others(leader);
     for node in &followers {
-        ensemble.pause(*node);
+        ensemble[*node].pause();
     }
     let (client, _) = start_session_client(&ensemble, &[leader], 10 * TEST_TIMEOUT);
     let write = client.send(sequential_create_op(0));
     wait_until("the client has tried again", || last_counter() >= before + 2);
     for node in &followers {
-        ensemble.resume(*node);
+        ensemble[*node].resume();
     }
     write.wait().expect("the session opens");
     wait_until("only one session is left", || observer.sessions(None).unwrap().0.len() == 1);
@@ -99,10 +101,22 @@ fn retried_session_open_leaves_only_one_session() {
 
 #[test]
 fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
-    let ensemble = Ensemble::start("");
-    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
-    let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
-    let timeout = Duration::from_secs(2);
+    isolate_client(Duration::from_secs(2));
+}
+
+#[test]
+#[ignore = "needs an idle machine"]
+fn keys_of_an_isolated_client_disappear_soon_after_its_timeout() {
+    let (timeout, tick) = (Duration::from_secs(2), Duration::from_secs(2));
+    let elapsed = isolate_client(timeout);
+    assert!(timeout / 2 < elapsed && elapsed < 2 * timeout + tick, "it took {elapsed:?}");
+}
+
+/// Returns the time from the isolation until the client's key is gone.
+fn isolate_client(timeout: Duration) -> Duration {
+    let ensemble = TestEnsemble::start();
+    let leader = ensemble.leader();
+    let others = ensemble.others(leader);
     let (mut isolated, _) = start_session_client(&ensemble, &[others[0]], timeout);
     let (mut other, _) = start_session_client(&ensemble, &[leader], timeout);
     let value = || b"here".as_slice().into();
@@ -111,7 +125,7 @@ fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
         .expect("a write works");
     other.create_with_mode(&key("w/other"), value(), CreateMode::Ephemeral).expect("a write works");
     assert!(matches!(isolated.session(), Some(SessionState::Open(..))));
-    let mut reader = ensemble.client(&[leader]);
+    let mut reader = ensemble.client_of(&[leader]);
     let mut exists = |name| {
         let read = reader.get(&key(name), ReadLevel::Linearizable);
         read.expect("a read works").answer.is_some()
@@ -120,14 +134,12 @@ fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
     // sessions alive.
     std::thread::sleep(2 * timeout);
     assert!(exists("w/mine") && exists("w/other"), "a client that lives keeps its session");
-    ensemble.pause(others[0]);
+    ensemble[others[0]].pause();
     let paused_at = Instant::now();
     wait_until("the key of the client behind a node that is cut off is gone", || !exists("w/mine"));
     let elapsed = paused_at.elapsed();
-    let tick = Duration::from_secs(2);
-    assert!(timeout / 2 < elapsed && elapsed < 2 * timeout + tick, "it took {elapsed:?}");
     assert!(exists("w/other"));
-    ensemble.resume(others[0]);
+    ensemble[others[0]].resume();
     // The session of this client has expired. The client receives an error, and does not open a new
     // session automatically.
     let result = isolated.set(&key("w/late"), value());
@@ -143,11 +155,12 @@ fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
             Err(ClientError::Session(SessionError::Gone))
         );
     }
+    elapsed
 }
 
 #[test]
 fn a_session_moves_to_another_process() {
-    let ensemble = Ensemble::start("");
+    let ensemble = TestEnsemble::start();
     let (mut first, session) = start_session_client(&ensemble, &[0], Duration::from_secs(10));
     first
         .create_with_mode(&key("mine"), b"1".as_slice().into(), CreateMode::Ephemeral)
@@ -172,6 +185,6 @@ fn a_session_moves_to_another_process() {
     let result = wrong_secret.set(&key("mine"), b"3".as_slice().into());
     assert_eq!(result, Err(ClientError::Session(SessionError::Denied)));
     let entry =
-        ensemble.client(&[2]).get(&key("mine"), ReadLevel::Linearizable).expect("a read works");
+        ensemble.client_of(&[2]).get(&key("mine"), ReadLevel::Linearizable).expect("a read works");
     assert_eq!(entry.answer.and_then(|it| it.value).as_deref(), Some(b"2".as_slice()));
 }

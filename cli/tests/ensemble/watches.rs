@@ -1,7 +1,7 @@
 //! Tests that a watch on three real nodes receives every change, even if nodes are killed.
 
 use crate::cli_support::TEST_TIMEOUT;
-use crate::ensemble_support::{Ensemble, key};
+use crate::support::{TestEnsemble, key};
 use std::time::Duration;
 use zabkeeper_core::api::{Watch, WatchScope};
 use zabkeeper_core::client::WatchEvent;
@@ -10,7 +10,7 @@ use zabkeeper_runtime_mio::client::{
     ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,
 };
 
-fn start_watch(ensemble: &Ensemble, path: &str, after: Option<u64>) -> WatchStream {
+fn start_watch(ensemble: &TestEnsemble, path: &str, after: Option<u64>) -> WatchStream {
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
     let watch = Watch { path: key(path), reach: WatchScope::Subtree, values: true };
     WatchStream::new(ClientOptions::new(endpoints), watch, after.map(Revision::new)).unwrap()
@@ -35,7 +35,7 @@ fn receive_numbers(stream: &mut WatchStream, count: usize) -> Vec<usize> {
 
 #[test]
 fn a_watch_reports_every_change_in_order_while_nodes_are_killed() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::start();
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
     let session = Some(SessionOptions::new(Duration::from_secs(30)));
     let options = ClientOptions { timeout: TEST_TIMEOUT, session, ..ClientOptions::new(endpoints) };
@@ -53,7 +53,7 @@ fn a_watch_reports_every_change_in_order_while_nodes_are_killed() {
         let expected: Vec<usize> =
             (round * WRITES_PER_ROUND..(round + 1) * WRITES_PER_ROUND).collect();
         assert_eq!(receive_numbers(&mut stream, WRITES_PER_ROUND), expected);
-        ensemble.spawn(node);
+        ensemble.restart(node);
     }
     // The nodes may have discarded old changes when they restarted. In that case, a watch that
     // starts at revision 0 receives the current state first.

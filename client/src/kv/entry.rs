@@ -11,11 +11,12 @@ pub struct Entry {
     /// `None` if the key has no value.
     value: Option<Payload>,
     revision: Revision,
+    is_protected: bool,
 }
 
 impl Entry {
     pub(super) const fn new(key: String, value: Option<Payload>, revision: Revision) -> Self {
-        Self { key, value, revision }
+        Self { key, value, revision, is_protected: false }
     }
 
     /// The key, without a leading `/`.
@@ -42,17 +43,27 @@ impl Entry {
     pub const fn revision(&self) -> Revision {
         self.revision
     }
+
+    /// True if an ACL forbids the client to read the key, so that the value and the revision are
+    /// unknown. Only a [partial](super::Entries::partial) listing returns such entries.
+    pub const fn is_protected(&self) -> bool {
+        self.is_protected
+    }
 }
 
 impl From<KeyValue> for Entry {
     fn from(key_value: KeyValue) -> Self {
+        let is_protected = key_value.is_protected();
         let KeyValue { path, value, stat } = key_value;
-        Self::new(path.as_str().to_owned(), value, stat.modified)
+        Self { is_protected, ..Self::new(path.as_str().to_owned(), value, stat.modified) }
     }
 }
 
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_protected {
+            return write!(f, "{} (protected)", self.key);
+        }
         write!(f, "{} = \"{}\" at {}", self.key, self.value().escape_ascii(), self.revision)
     }
 }

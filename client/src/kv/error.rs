@@ -7,8 +7,8 @@ use std::fmt;
 use zabkeeper_core::api::{CommandError, PathError, RejectReason};
 use zabkeeper_core::types::RefuseReason;
 
-/// The reason why a request failed. Only [`Error::Unknown`] means that the request may have been
-/// executed.
+/// The reason why a request failed. Only [`Error::Unknown`] and [`Error::AclRemoved`] mean that the
+/// request may have been executed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -33,6 +33,9 @@ pub enum Error {
     /// The client and the nodes do not accept each other's certificates, token or TLS settings.
     /// Contains the cause and the remedy.
     Authentication(String),
+    /// A write with a time to live **was executed**, and has removed the ACL that a ZooKeeper
+    /// client set at the same moment.
+    AclRemoved,
 }
 
 impl fmt::Display for Error {
@@ -46,6 +49,7 @@ impl fmt::Display for Error {
                 f.write_str(reason)
             }
             Self::Unknown => ClientError::Unknown.fmt(f),
+            Self::AclRemoved => ClientError::AclRemoved.fmt(f),
             Self::PermissionDenied => ClientError::PermissionDenied.fmt(f),
         }
     }
@@ -77,6 +81,7 @@ impl From<ClientError> for Error {
         match error {
             ClientError::Rejected(reason) => reason.into(),
             ClientError::Unknown => Self::Unknown,
+            ClientError::AclRemoved => Self::AclRemoved,
             ClientError::PermissionDenied => Self::PermissionDenied,
             ClientError::AuthenticationRequired
             | ClientError::TlsRequired
@@ -95,6 +100,7 @@ impl From<ClientError> for Error {
             | ClientError::TooLarge { .. }
             | ClientError::Invalid(_)
             | ClientError::Access(_)
+            | ClientError::HasAcl
             | ClientError::MixedEnsembles(_) => Self::Invalid(error.to_string()),
         }
     }

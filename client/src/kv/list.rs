@@ -20,6 +20,16 @@ use zabkeeper_core::types::ReadLevel;
 #[derive(Debug)]
 pub struct Entries(pub(super) AsyncEntries);
 
+impl Entries {
+    /// Continues past the keys that an ACL forbids the client to read, instead of failing. They are
+    /// returned as [protected](Entry::is_protected), and the keys below them are left out. If the
+    /// listed key itself is such a key, it is the only entry. Needs nodes of release 0.4.0.
+    #[must_use]
+    pub fn partial(self) -> Self {
+        Self(self.0.partial())
+    }
+}
+
 impl Iterator for Entries {
     type Item = Result<Entry, Error>;
 
@@ -36,11 +46,18 @@ pub struct AsyncEntries {
     pages: PageCursor,
     /// The request for the next page. It outlives a dropped call of `next`.
     pending_page: Option<Reply<Read<Page>>>,
+    is_partial: bool,
 }
 
 impl AsyncEntries {
     pub(super) fn new(client: SharedClient, listing: Listing) -> Self {
-        Self { client, pages: PageCursor::new(listing), pending_page: None }
+        Self { client, pages: PageCursor::new(listing), pending_page: None, is_partial: false }
+    }
+
+    /// See [`Entries::partial`].
+    pub fn partial(mut self) -> Self {
+        self.is_partial = true;
+        self
     }
 
     /// The next entry, or `None` at the end. If the future is dropped, no entry is lost.
@@ -53,9 +70,10 @@ impl Stream for AsyncEntries {
     type Item = Result<Entry, Error>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { client, pages, pending_page } = self.get_mut();
+        let Self { client, pages, pending_page, is_partial } = self.get_mut();
+        let list = if *is_partial { TypedOp::partial_list } else { TypedOp::list };
         let key_value = ready!(pages.poll_next(|listing| {
-            let request = || client.submit(TypedOp::list(listing, ReadLevel::Linearizable));
+            let request = || client.submit(list(listing, ReadLevel::Linearizable));
             let page = ready!(Pin::new(pending_page.get_or_insert_with(request)).poll(cx));
             *pending_page = None;
             Poll::Ready(page)

@@ -35,7 +35,8 @@ pub enum Event {
 }
 
 /// Reports the current value of each watched key, and then each change in order. If a key changes
-/// before [`Event::Complete`], its new value may be reported twice.
+/// before [`Event::Complete`], its new value may be reported twice. Keys that the client may not
+/// read are left out.
 ///
 /// If the connection is lost, the watch continues at another node.
 ///
@@ -91,6 +92,12 @@ impl Watch {
         self.stream.failure().map(Error::from)
     }
 
+    /// The first 100 keys that the current values have omitted, with the keys below them, because
+    /// an ACL forbids the client to read them. Call this after [`Event::Complete`].
+    pub fn protected_keys(&self) -> Vec<String> {
+        self.stream.protected_keys().iter().map(|key| key.as_str().to_owned()).collect()
+    }
+
     /// Returns a handle with which another thread can end this watch.
     pub fn canceller(&self) -> Canceller {
         self.stream.canceller()
@@ -143,6 +150,11 @@ impl AsyncWatch {
     /// The reason why the watch cannot report anything. See [`Watch::failure`].
     pub fn failure(&self) -> Option<Error> {
         self.stream.failure().map(Error::from)
+    }
+
+    /// The keys that the current values have omitted. See [`Watch::protected_keys`].
+    pub fn protected_keys(&self) -> Vec<String> {
+        self.stream.protected_keys().iter().map(|key| key.as_str().to_owned()).collect()
     }
 
     /// Returns a handle with which another task or thread can end this watch.

@@ -182,12 +182,16 @@ impl SendBuffer {
                 Err(error) => return Err(error),
             }
         }
+        self.clear();
+        Ok(())
+    }
+
+    pub(super) fn clear(&mut self) {
         self.unsent_offset = 0;
         self.bytes.clear();
         if self.bytes.capacity() > MAX_IDLE_BUFFER_BYTES {
             self.bytes = Vec::new();
         }
-        Ok(())
     }
 
     /// Removes the sent data from the buffer if this data occupies more than half of the buffer.

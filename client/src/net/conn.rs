@@ -98,6 +98,16 @@ impl Conn {
         self.tls = Some(Box::new(TlsLayer::new(connection)));
     }
 
+    /// Ends a TLS record after each packet, which must begin with its length in four bytes,
+    /// big-endian. Kazoo reads one packet and then waits for its socket, so it would not notice a
+    /// second packet in the same record.
+    #[cfg(feature = "tls")]
+    pub fn end_records_with_packets(&mut self) {
+        if let Some(tls) = &mut self.tls {
+            tls.end_records_with_packets();
+        }
+    }
+
     /// The state of TLS. `None` for a connection in plain text.
     #[cfg(feature = "tls")]
     pub fn tls(&self) -> Option<&rustls::Connection> {
@@ -214,6 +224,11 @@ impl Conn {
     /// The send buffer, to which callers append.
     pub fn output(&mut self) -> &mut Vec<u8> {
         &mut self.output.bytes
+    }
+
+    /// Empties the send buffer, when the other side can no longer receive it.
+    pub fn discard_output(&mut self) {
+        self.output.clear();
     }
 
     /// Number of bytes in the send buffer that the socket has not accepted yet. At least one

@@ -54,9 +54,12 @@ impl Connector {
     }
 
     /// True if [`Connector::connect`] would fall back to plain text for a node without TLS.
-    #[cfg(feature = "tls")]
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
     pub fn allows_plain_text(&self, endpoint: &str) -> bool {
-        self.dial_config.as_ref().is_some_and(|dial_config| dial_config(endpoint).allows_plain_text)
+        #[cfg(feature = "tls")]
+        return self.dial_config.as_ref().is_some_and(|config| config(endpoint).allows_plain_text);
+        #[cfg(not(feature = "tls"))]
+        false
     }
 
     /// Starts to connect to `addr`, which is an address of `endpoint`, like [`Conn::dial`].

@@ -2,7 +2,7 @@
 
 pub(crate) mod blocking;
 mod buffers;
-mod client_port;
+pub(crate) mod client_port;
 pub(crate) mod clock;
 pub(crate) mod conn;
 pub(crate) mod connector;

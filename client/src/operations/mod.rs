@@ -47,7 +47,7 @@ pub trait Operations {
     ///
     /// An existing key with a different time to live, or without one, is deleted and created again.
     /// Its `version` then restarts at 0. If such a key has children, the call is rejected with
-    /// [`RejectReason::HasChildren`].
+    /// [`RejectReason::HasChildren`], and if it has a ZooKeeper ACL, with [`ClientError::HasAcl`].
     fn set_with_ttl(
         &mut self,
         path: &Path,
@@ -144,7 +144,7 @@ pub trait Operations {
     where
         Self: Sized,
     {
-        ListIter { client: self, level, pages: PageCursor::new(listing) }
+        ListIter { client: self, level, pages: PageCursor::new(listing), is_partial: false }
     }
 
     /// Returns the status of the node that answers the request.
@@ -191,6 +191,17 @@ pub trait Operations {
         run_typed(self, TypedOp::sessions(after))
     }
 
+    /// Reads one page of the ephemeral keys of a session, beginning after the key `after`. Leaves
+    /// out those whose parent the client may not list. The answer is `None` if the session has
+    /// ended. Nodes before release 0.4.0 fail with [`ClientError::Invalid`].
+    fn session_keys(
+        &mut self,
+        session: SessionId,
+        after: Option<Path>,
+    ) -> Result<Read<Page>, ClientError> {
+        run_typed(self, TypedOp::session_keys(session, after))
+    }
+
     #[doc(hidden)]
     fn write(&mut self, command: Command) -> Result<Written, ClientError> {
         run_typed(self, TypedOp::write(command))
@@ -205,9 +216,19 @@ pub struct ListIter<'a, C> {
     client: &'a mut C,
     level: ReadLevel,
     pages: PageCursor,
+    is_partial: bool,
 }
 
 impl<'a, C: Operations> ListIter<'a, C> {
+    /// Continues past the keys that an ACL forbids the client to read, instead of failing. They are
+    /// returned as [protected](KeyValue::is_protected), and the keys below them are left out. If
+    /// [`Listing::path`] is such a key, it is the only result. Needs nodes of release 0.4.0.
+    #[must_use]
+    pub fn partial(mut self) -> Self {
+        self.is_partial = true;
+        self
+    }
+
     /// The revisions of the first and the latest page that were read. `None` before the first page.
     pub fn revisions(&self) -> Option<(Revision, Revision)> {
         self.pages.revisions
@@ -224,7 +245,13 @@ impl<C: Operations> Iterator for ListIter<'_, C> {
     type Item = Result<KeyValue, ClientError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.pages.next(|listing| self.client.list(listing, self.level))
+        self.pages.next(|listing| {
+            if self.is_partial {
+                run_typed(self.client, TypedOp::partial_list(listing, self.level))
+            } else {
+                self.client.list(listing, self.level)
+            }
+        })
     }
 }
 

@@ -5,8 +5,13 @@
 //! the key and create it again. A transaction cannot test the time to live. So the client first
 //! reads the key, and the transaction requires that the key has not changed since then. If the key
 //! has changed, the transaction returns the current state of the key for the next attempt.
+//!
+//! A new key has the open ACL, so a key with another one is not created again. No transaction can
+//! test an ACL, and setACL changes no revision. If an ACL is set between the read and the write,
+//! the condition fails only for a caller who may no longer read the key. Any other caller learns
+//! from the stat of the deleted key that the ACL is gone.
 
-use super::typed_op::decode_txn_result;
+use super::typed_op::{TypedOp, decode_txn_result};
 use crate::error::ClientError;
 use crate::results::{CasResult, Completion, Read, Written};
 use std::time::Duration;
@@ -46,16 +51,32 @@ impl<'a> TtlWrite<'a> {
         mut current: Option<KeyValue>,
         mut execute: impl FnMut(Op) -> F,
     ) -> Result<CasResult, ClientError> {
+        if needs_new_key(current.as_ref(), self.ttl_millis) {
+            // The condition of the write would not detect that a local read has missed a setACL.
+            let TypedOp { op, decode } = TypedOp::get(self.path, ReadLevel::Linearizable);
+            current = execute(op).await.and_then(decode)?.answer;
+        }
         loop {
             let unchanged_check = expect_unchanged(current.as_ref());
             let checks = self.expected.iter().chain([&unchanged_check]).cloned();
             let checks =
                 checks.map(|expected| Check { path: self.path.clone(), expected }).collect();
-            let then =
-                ttl_steps(self.path.clone(), current.as_ref(), self.value.clone(), self.ttl_millis);
+            // Even then the checks run, because a failed condition takes precedence.
+            let is_refused = would_remove_acl(current.as_ref(), self.ttl_millis);
+            let then = if is_refused {
+                Vec::new()
+            } else {
+                ttl_steps(self.path.clone(), current.as_ref(), self.value.clone(), self.ttl_millis)
+            };
             let otherwise = vec![Step::Get(self.path.clone())];
             let txn = Op::Write(Command::Txn(Txn { checks, then, otherwise }));
             let (revision, txn_result) = execute(txn).await.and_then(decode_txn_result)?;
+            if is_refused && txn_result.checks_passed {
+                return Err(ClientError::HasAcl);
+            }
+            if txn_result.steps.as_deref().is_ok_and(has_removed_acl) {
+                return Err(ClientError::AclRemoved);
+            }
             match txn_result.steps.map(|mut steps| steps.pop()) {
                 Ok(Some(StepResult::Written(stat))) => {
                     return Ok(CasResult::Done(Written { revision, stat }));
@@ -80,7 +101,22 @@ impl<'a> TtlWrite<'a> {
     }
 }
 
-/// The steps that give a key the value and the time to live, if it is still as in `current`.
+fn needs_new_key(current: Option<&KeyValue>, millis: u64) -> bool {
+    current.is_some_and(|key_value| key_value.stat.owner != Owner::TimeToLive(millis))
+}
+
+/// True if [`ttl_steps`] would delete a key that has an ACL.
+pub fn would_remove_acl(current: Option<&KeyValue>, millis: u64) -> bool {
+    needs_new_key(current, millis) && current.is_some_and(|it| it.stat.access.list != 0)
+}
+
+/// True if these results of [`ttl_steps`] show that the deleted key had an ACL.
+pub fn has_removed_acl(results: &[StepResult]) -> bool {
+    matches!(results, [StepResult::Written(deleted), _] if deleted.access.list != 0)
+}
+
+/// The steps that give a key the value and the time to live, if it is still as in `current`. The
+/// caller must check [`would_remove_acl`] before, and [`has_removed_acl`] afterwards.
 pub fn ttl_steps(path: Path, current: Option<&KeyValue>, value: Payload, millis: u64) -> Vec<Step> {
     let parents = ParentPolicy::Make;
     let mode = CreateMode::TtlMillis(millis);
@@ -108,10 +144,13 @@ mod tests {
     use super::*;
     use crate::Operations;
     use std::mem;
-    use zabkeeper_core::api::{Command, Op, RejectReason};
+    use zabkeeper_core::api::{
+        Acl, AclEntry, Permissions, RejectReason, Response, Secret, SessionSeq,
+        ZOOKEEPER_FEATURE_LEVEL, ZkCommand, ZkId, ZkIds, ZkOp,
+    };
     use zabkeeper_core::replica::application::Application;
     use zabkeeper_core::store::Store;
-    use zabkeeper_core::types::{EntryMeta, WallTime};
+    use zabkeeper_core::types::{ClusterId, EntryMeta, WallTime};
 
     const TTL: Duration = Duration::from_secs(30);
     const TTL_OWNER: Owner = Owner::TimeToLive(30_000);
@@ -123,6 +162,8 @@ mod tests {
         /// Commands of other clients, which are executed between a read and the next write of this
         /// client.
         concurrent_commands: Vec<Command>,
+        /// If set, local reads see this earlier state.
+        outdated_store: Option<Store>,
     }
 
     impl InMemoryClient {
@@ -131,6 +172,7 @@ mod tests {
                 store: Store::empty(),
                 revision: Revision::ZERO,
                 concurrent_commands: Vec::new(),
+                outdated_store: None,
             }
         }
 
@@ -147,6 +189,23 @@ mod tests {
             self.set_with_ttl(&path(key), value.as_bytes().into(), TTL)
         }
 
+        /// Opens a session, and returns its command that leaves everybody only `permissions`.
+        fn set_acl_command(&mut self, key: &str, permissions: Permissions) -> Command {
+            self.store.set_feature_level(ZOOKEEPER_FEATURE_LEVEL);
+            let open = ZkCommand::Open {
+                secret: Secret::new([1; 16]),
+                timeout_millis: 4_000,
+                cluster: ClusterId::new(1),
+            };
+            let opened = self.apply(&Command::ZooKeeper(open)).response;
+            let Response::Session(Ok(info)) = opened else { panic!("{opened:?}") };
+            let acl = Acl::new(vec![AclEntry { permissions, id: ZkId::anyone() }]);
+            let ops = vec![ZkOp::SetAcl { path: path(key), acl, version: -1 }];
+            let write = Command::ZooKeeper(ZkCommand::Write { ids: ZkIds::default(), ops });
+            let seq = SessionSeq { attachment: info.attachment, sequence: 1, first_unacked: 1 };
+            Command::Sequenced(seq, Box::new(write))
+        }
+
         fn read_key(&mut self, key: &str) -> Option<KeyValue> {
             self.get(&path(key), ReadLevel::Linearizable).unwrap().answer
         }
@@ -161,8 +220,11 @@ mod tests {
                     }
                     Ok(self.apply(&command))
                 }
-                Op::Read { query, .. } => {
-                    Ok(Completion { revision: self.revision, response: self.store.query(&query) })
+                Op::Read { query, level } => {
+                    let is_local = matches!(level, ReadLevel::Local(_));
+                    let outdated = self.outdated_store.as_ref().filter(|_| is_local);
+                    let response = outdated.unwrap_or(&self.store).query(&query);
+                    Ok(Completion { revision: self.revision, response })
                 }
                 _ => Err(ClientError::Unknown),
             }
@@ -207,6 +269,47 @@ mod tests {
         let refused = client.set_key_with_ttl("a", "b").unwrap_err();
         assert_eq!(refused, ClientError::Rejected(RejectReason::HasChildren));
         assert_eq!(client.read_key("a"), before);
+    }
+
+    #[test]
+    fn a_key_with_an_acl_is_not_recreated_even_if_the_local_read_misses_the_acl() {
+        for is_outdated in [false, true] {
+            let mut client = InMemoryClient::new();
+            client.apply(&set_command("a"));
+            client.outdated_store = is_outdated.then(|| client.store.clone());
+            let set_acl = client.set_acl_command("a", Permissions::READ);
+            client.apply(&set_acl);
+            let before = client.read_key("a");
+            assert_eq!(client.set_key_with_ttl("a", "b"), Err(ClientError::HasAcl));
+            let value = b"b".as_slice().into();
+            let cas =
+                client.compare_and_set_with_ttl(&path("a"), ExpectedState::Absent, value, TTL);
+            assert!(matches!(cas, Ok(CasResult::Differs(_))), "{cas:?}");
+            assert_eq!(client.read_key("a"), before);
+        }
+    }
+
+    #[test]
+    fn a_renewal_keeps_the_acl() {
+        let mut client = InMemoryClient::new();
+        client.set_key_with_ttl("a", "b").unwrap();
+        let set_acl = client.set_acl_command("a", Permissions::READ | Permissions::WRITE);
+        client.apply(&set_acl);
+        let stat = client.set_key_with_ttl("a", "c").unwrap().stat;
+        assert!(stat.version == 1 && stat.access.list != 0, "{stat:?}");
+    }
+
+    #[test]
+    fn an_acl_that_is_set_just_before_the_write_is_kept_or_its_loss_is_reported() {
+        for (permissions, error) in [
+            (Permissions::WRITE, ClientError::PermissionDenied),
+            (Permissions::READ, ClientError::AclRemoved),
+        ] {
+            let mut client = InMemoryClient::new();
+            client.apply(&set_command("a"));
+            client.concurrent_commands = vec![client.set_acl_command("a", permissions)];
+            assert_eq!(client.set_key_with_ttl("a", "b"), Err(error));
+        }
     }
 
     #[test]

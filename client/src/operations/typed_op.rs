@@ -58,7 +58,20 @@ impl TypedOp<Read<KeyValue>> {
 impl TypedOp<Read<Page>> {
     pub(crate) fn list(listing: &Listing, level: ReadLevel) -> Self {
         let Listing { path, recursive, after, limit, values } = listing.clone();
-        let query = Query::List { path, recursive, after, limit, with_values: values };
+        Self::page(Query::List { path, recursive, after, limit, with_values: values }, level)
+    }
+
+    pub(crate) fn partial_list(listing: &Listing, level: ReadLevel) -> Self {
+        let Listing { path, recursive, after, limit, values } = listing.clone();
+        Self::page(Query::PartialList { path, recursive, after, limit, with_values: values }, level)
+    }
+
+    pub(crate) fn session_keys(session: SessionId, after: Option<Path>) -> Self {
+        let query = Query::SessionKeys { session, path: Path::root(), after, limit: u32::MAX };
+        Self::page(query, ReadLevel::Linearizable)
+    }
+
+    fn page(query: Query, level: ReadLevel) -> Self {
         let decode = |completion| match completion {
             Completion { revision, response: Response::List(answer) } => {
                 Ok(Read { revision, answer })

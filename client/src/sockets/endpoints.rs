@@ -74,6 +74,8 @@ pub(crate) enum EndpointFailure {
     Connect(String),
     /// The node closed or rejected the connection.
     Lost(String),
+    /// The node has refused the handshake, for a reason that may pass.
+    Refused(Refusal),
     /// The node sent invalid data.
     Invalid(String),
     /// The node has refused the client's credentials, or their absence.
@@ -95,7 +97,7 @@ impl EndpointFailure {
             None if reason == Refusal::Unsupported => {
                 Self::Denied(reason, USERS_UNSUPPORTED_MESSAGE)
             }
-            None => Self::Lost(describe_refusal(reason.into()).to_owned()),
+            None => Self::Refused(reason),
         }
     }
 
@@ -106,6 +108,7 @@ impl EndpointFailure {
             | Self::Invalid(reason)
             | Self::Tls(reason) => reason,
             Self::Denied(_, reason) => reason,
+            Self::Refused(reason) => describe_refusal((*reason).into()),
         }
     }
 
@@ -114,7 +117,7 @@ impl EndpointFailure {
         match self {
             Self::Denied(reason, _) => Some(*reason),
             Self::Tls(_) => Some(Refusal::AuthenticationRequired),
-            Self::Connect(_) | Self::Lost(_) | Self::Invalid(_) => None,
+            Self::Connect(_) | Self::Lost(_) | Self::Refused(_) | Self::Invalid(_) => None,
         }
     }
 }
@@ -252,6 +255,14 @@ impl Endpoints {
         })
     }
 
+    /// The reason why the first endpoint has refused the last handshake, unless it is a denial.
+    pub(crate) fn handshake_refusal(&self) -> Option<Refusal> {
+        match self.list.first()?.last_failure {
+            Some(EndpointFailure::Refused(reason)) => Some(reason),
+            _ => None,
+        }
+    }
+
     /// If the last attempt at every endpoint has failed, returns the error to report without
     /// waiting for the time limit. Otherwise, returns `None`.
     pub(crate) fn fail_fast_error(&self) -> Option<ClientError> {
@@ -291,7 +302,9 @@ impl Endpoints {
         if all_invalid && let Some(Some(failure)) = failures().next_back() {
             return ClientError::Invalid(failure.reason().to_owned());
         }
-        let any_reached = failures().any(|it| matches!(it, None | Some(EndpointFailure::Lost(_))));
+        let any_reached = failures().any(|it| {
+            matches!(it, None | Some(EndpointFailure::Lost(_) | EndpointFailure::Refused(_)))
+        });
         if any_reached {
             ClientError::Timeout(timeout, self.failed_endpoints())
         } else {

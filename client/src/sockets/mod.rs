@@ -30,6 +30,7 @@ use std::time::Duration;
 use zabkeeper_core::api::{Op, Refusal, Response};
 use zabkeeper_core::client::{Event as MachineEvent, NodeEnsemble};
 use zabkeeper_core::types::{ConnId, Micros, RequestId};
+use zabkeeper_proto::StatusDetails;
 use zabkeeper_proto::client::{ClientRequest, encode_request};
 
 type Event = MachineEvent<Op, Response>;
@@ -84,6 +85,8 @@ pub(super) struct SocketSet {
     /// True while connection failures are not reported, because the client only looks for new
     /// members and no caller waits.
     pub(super) suppress_failure_reports: bool,
+    /// What accompanied the last status that a caller has requested.
+    pub(super) status_details: StatusDetails,
 }
 
 impl SocketSet {
@@ -126,6 +129,7 @@ impl SocketSet {
             tracer,
             owner_pid: std::process::id(),
             suppress_failure_reports: false,
+            status_details: StatusDetails::default(),
         })
     }
 

@@ -114,7 +114,7 @@ impl ProbeWorker {
     }
 
     fn probe_and_report(&self, endpoint: &str, addr: SocketAddr) {
-        if let Some(status) = self.connector.request_status(endpoint, addr, self.deadline)
+        if let Some(status) = self.connector.probe(endpoint, addr, self.deadline)
             && let Some(report) = NodeReport::new(node_label(endpoint, addr), &status)
         {
             // The client may have stopped waiting.

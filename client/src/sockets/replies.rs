@@ -7,6 +7,7 @@ use super::node_socket::{HANDSHAKE_ID, MEMBERS_NOTIFICATION_ID};
 use super::probe::node_label;
 use super::{Event, SocketEvent, SocketSet};
 use crate::member_cache::NodeReport;
+use crate::net::client_port::decode_details;
 use crate::trace::TraceEvent;
 use std::iter;
 use zabkeeper_core::api::{RequestResult, Response};
@@ -41,6 +42,11 @@ impl SocketSet {
         let reply =
             decode_reply(&frame).map_err(|error| EndpointFailure::Invalid(error.to_string()));
         let ClientReply { id, result } = reply?;
+        if !matches!(id, HANDSHAKE_ID | MEMBERS_NOTIFICATION_ID)
+            && matches!(result, RequestResult::Done { response: Response::Status(_), .. })
+        {
+            self.status_details = decode_details(&frame);
+        }
         let size = frame.encoded_len();
         socket.conn.consume(size);
         self.tracer.counters.bytes_received.add(size);

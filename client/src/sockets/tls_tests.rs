@@ -128,7 +128,7 @@ fn the_token_precedes_all_requests_and_is_not_displayed() {
     let connector = Connector::from(dir.tls());
     connector.request_once(&endpoint, Op::Status, TIMEOUT).unwrap();
     assert_eq!(received.try_iter().collect::<Vec<_>>(), expected);
-    connector.request_status(&endpoint, endpoint.parse().unwrap(), Instant::now() + TIMEOUT);
+    connector.probe(&endpoint, endpoint.parse().unwrap(), Instant::now() + TIMEOUT);
     assert_eq!(received.try_iter().collect::<Vec<_>>(), expected);
 }
 

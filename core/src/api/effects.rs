@@ -20,7 +20,7 @@ pub struct Effect {
     pub access: u32,
     /// The new value, if one was set.
     pub value: Option<Payload>,
-    /// `None` if everybody may read the key and its parent.
+    /// `None` if everybody may read the key and its ancestors.
     pub(crate) acls: Option<Arc<EffectAcls>>,
 }
 
@@ -30,6 +30,8 @@ pub(crate) struct EffectAcls {
     pub(crate) node: Acl,
     /// Open if only the value was set, since the children of the parent are then the same.
     pub(crate) parent: Acl,
+    /// Length of the key of the closest ancestor that `world:anyone` may not read.
+    pub(crate) protected_ancestor_len: Option<usize>,
 }
 
 /// Ignores the ACLs, which neither the history nor a client gets.
@@ -66,9 +68,16 @@ impl Effect {
         Self { key: self.key.clone(), value, acls: self.acls.clone(), ..*self }
     }
 
-    /// True if `world:anyone` may read the changed key. Native watches report only such changes.
-    pub(crate) const fn is_public(&self) -> bool {
-        Permissions::of_anyone(self.access).intersects(Permissions::READ)
+    /// True if `world:anyone` may read the changed key, and could find it by listing the watched
+    /// key, which is the same key or an ancestor.
+    pub(crate) fn is_public_in(&self, watched: &Path) -> bool {
+        let is_above_watch = |len| len < watched.as_str().len();
+        Permissions::is_public(self.access)
+            && self.protected_ancestor_len().is_none_or(is_above_watch)
+    }
+
+    pub(crate) fn protected_ancestor_len(&self) -> Option<usize> {
+        self.acls.as_ref()?.protected_ancestor_len
     }
 
     /// Path of the changed key.

@@ -20,7 +20,7 @@ mod txn;
 mod watch;
 mod zookeeper;
 
-pub use access::audit::AccessDenial;
+pub use access::audit::{AccessDenial, AclDenial};
 pub use access::identity::{
     CallerId, Credential, TOKEN_BYTES, Token, TokenDigest, UserId, VerifiedIdentity,
 };

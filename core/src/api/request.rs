@@ -148,6 +148,26 @@ pub enum Query {
     AsCaller(CallerId, Box<Self>),
     /// A query with its sender's credential, like [`Command::WithCredential`].
     WithCredential(Credential, Box<Self>),
+    /// Like [`Query::List`], but an ACL does not make it fail. A key that the caller may not read
+    /// is listed as [protected](super::KeyValue::is_protected), and the keys below it are left out.
+    /// If that key is `path`, it is the only one in the page.
+    ///
+    /// Nodes before release 0.4.0 answer as they do for [`Query::List`].
+    PartialList { path: Path, recursive: bool, after: Option<Path>, limit: u32, with_values: bool },
+    /// Lists the ephemeral keys of a session, in order and without their values. Leaves out those
+    /// whose parent the caller may not list. The response is a page, or `None` if
+    /// [`Query::Sessions`] would not list the session.
+    ///
+    /// Nodes before release 0.4.0 reply that the request is invalid.
+    SessionKeys {
+        session: SessionId,
+        /// Only the keys below this path are listed.
+        path: Path,
+        /// Last path of the previous page. The listing continues after it.
+        after: Option<Path>,
+        /// Maximum number of keys in the response.
+        limit: u32,
+    },
 }
 
 impl Query {
@@ -171,7 +191,13 @@ impl Query {
 
     /// True if the response is a page of keys or changes, which may be large.
     pub(crate) fn is_paged(&self) -> bool {
-        matches!(self.split_caller().1, Self::List { .. } | Self::Watch { after: Some(_), .. })
+        matches!(
+            self.split_caller().1,
+            Self::List { .. }
+                | Self::PartialList { .. }
+                | Self::SessionKeys { .. }
+                | Self::Watch { after: Some(_), .. }
+        )
     }
 
     /// The read level that this query needs if the client asks for `level`. For a resumed watch,
@@ -245,7 +271,9 @@ impl Operation for Op {
             }
             Self::Write(Command::Txn(txn)) => txn.has_revision_check(),
             Self::Write(command) => matches!(command, Command::Sequenced(..)),
-            Self::Read { query, .. } => matches!(query, Query::Session(_)),
+            Self::Read { query, .. } => {
+                matches!(query, Query::Session(_) | Query::SessionKeys { .. })
+            }
             Self::ZooKeeper(_) => true,
             Self::Status | Self::Operator(_) | Self::Authenticate(_) => false,
         }

@@ -1,6 +1,6 @@
 //! The responses to requests that were executed.
 
-use super::access::audit::AccessDenial;
+use super::access::audit::{AccessDenial, AclDenial};
 use super::access::response::AccessResponse;
 use super::effects::total_effect_bytes;
 use super::error::{CommandError, WriteResult};
@@ -24,7 +24,7 @@ pub enum Response {
     Txn(TxnResult),
     /// Response to [`Query::Get`](super::Query::Get). `None` if the key does not exist.
     KeyValue(Option<KeyValue>),
-    /// Response to [`Query::List`](super::Query::List). `None` if the parent does not exist.
+    /// Response to a listing of keys. `None` if their parent or their session does not exist.
     List(Option<Page>),
     /// Status of the replica that received the request.
     Status(Box<Status>),
@@ -55,6 +55,9 @@ pub enum Response {
     /// The response to a request that lacked a permission of a role. The service logs the denial,
     /// and sends only the inner response.
     Audited(Box<(AccessDenial, Self)>),
+    /// Like [`Self::Audited`], for a request that an ACL has refused. Only a replica returns this, and
+    /// only after [`Replica::audit_refusals`](crate::replica::Replica::audit_refusals).
+    AuditedAcl(Box<(AclDenial, Self)>),
 }
 
 impl Response {
@@ -89,6 +92,7 @@ impl Response {
             Self::ZooKeeper(response) => response.memory_bytes(element_bytes),
             Self::Access(response) => response.memory_bytes(element_bytes),
             Self::Audited(audited) => audited.1.memory_bytes(element_bytes),
+            Self::AuditedAcl(audited) => audited.1.memory_bytes(element_bytes),
             _ => 0,
         }
     }

@@ -72,3 +72,11 @@ pub struct KeyValue {
     pub value: Option<Payload>,
     pub stat: Stat,
 }
+
+impl KeyValue {
+    /// True for a listed key that an ACL forbids the caller to read. Only its path is known: it has
+    /// no value, and its stat is empty.
+    pub fn is_protected(&self) -> bool {
+        self.value.is_none() && self.stat == Stat::default()
+    }
+}

@@ -79,8 +79,9 @@ impl Watch {
     /// unless the watch asks for them.
     pub fn filter_effects(&self, effects: &Arc<[Effect]>) -> Arc<[Effect]> {
         let watched_key = self.path.to_key();
-        let is_covered =
-            |effect: &Effect| effect.is_public() && self.reach.covers(&watched_key, &effect.key);
+        let is_covered = |effect: &Effect| {
+            self.reach.covers(&watched_key, &effect.key) && effect.is_public_in(&self.path)
+        };
         let covers_all = effects.iter().all(is_covered);
         if covers_all && (self.values || effects.iter().all(|effect| effect.value.is_none())) {
             return effects.clone();

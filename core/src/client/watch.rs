@@ -28,6 +28,9 @@ const MAX_TIMEOUT_DOUBLINGS: usize = 6;
 /// Maximum number of keys in one page when the watch reads the current state.
 const MAX_KEYS_PER_PAGE: u32 = 1000;
 
+/// Maximum length of [`Watcher::protected_keys`].
+const MAX_PROTECTED_KEYS: usize = 100;
+
 /// What a watch reports to its caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WatchEvent {
@@ -40,7 +43,8 @@ pub enum WatchEvent {
     Lost(Revision),
     /// A part of the current state. Changes may be reported between the parts. A part omits the
     /// keys for which a newer change was already reported, so the latest report of a key is always
-    /// the valid one.
+    /// the valid one. It also omits the keys that the caller may not read: see
+    /// [`Watcher::protected_keys`].
     State(Vec<KeyValue>),
     /// All parts of the current state were reported.
     Whole,
@@ -98,6 +102,7 @@ pub struct Watcher {
     /// Changes that were reported since the read in progress was sent: the keys, and the revisions
     /// of their last changes. The response to the read may be older than these changes.
     keys_changed_during_read: BTreeMap<Path, Revision>,
+    protected_keys: Vec<Path>,
     /// The last reason why a node refused the watch. `None` once a node accepts it.
     last_refusal: Option<RequestResult<Response>>,
 }
@@ -133,6 +138,7 @@ impl Watcher {
             needs_resync: false,
             superseding_state_read: None,
             keys_changed_during_read: BTreeMap::new(),
+            protected_keys: Vec::new(),
             last_refusal: None,
         }
     }
@@ -170,6 +176,12 @@ impl Watcher {
     /// The last reason why a node refused the watch. `None` once a node accepts it.
     pub const fn last_refusal(&self) -> Option<&RequestResult<Response>> {
         self.last_refusal.as_ref()
+    }
+
+    /// The first 100 keys that the latest current state has omitted, with the keys below them,
+    /// because an ACL forbids the caller to read them. Complete at [`WatchEvent::Whole`].
+    pub fn protected_keys(&self) -> &[Path] {
+        &self.protected_keys
     }
 
     /// Time at which the runtime must pass the next [`Event::Tick`], unless another event comes
@@ -389,6 +401,10 @@ impl Watcher {
             Response::List(page) => {
                 let Page { nodes, more } = page.unwrap_or(Page { nodes: Vec::new(), more: false });
                 let last = nodes.last().map(|key_value| key_value.path.clone()).filter(|_| more);
+                let (protected, nodes): (Vec<_>, _) =
+                    nodes.into_iter().partition(KeyValue::is_protected);
+                self.protected_keys.extend(protected.into_iter().map(|it| it.path));
+                self.protected_keys.truncate(MAX_PROTECTED_KEYS);
                 events.push(WatchEvent::State(self.without_outdated_keys(revision, nodes)));
                 self.read_next_state_part(
                     last.map(|last| StateRead::KeysBelow(Some(last))),
@@ -477,6 +493,7 @@ impl Watcher {
         events: &mut Vec<WatchEvent>,
     ) {
         self.needs_resync = false;
+        self.protected_keys.clear();
         events.push(WatchEvent::Lost(self.last_revision.unwrap_or_default()));
         // If a read is in progress, the watch waits for its response before it sends the next read.
         self.superseding_state_read =
@@ -502,7 +519,7 @@ impl Watcher {
                 None
             }
             Some(StateRead::WatchedKey) => Some(Query::Get { path }),
-            Some(StateRead::KeysBelow(after)) => Some(Query::List {
+            Some(StateRead::KeysBelow(after)) => Some(Query::PartialList {
                 path,
                 recursive: self.watch.reach == WatchScope::Subtree,
                 after,

@@ -82,6 +82,17 @@ pub trait Application: Clone + fmt::Debug {
     /// replica.
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Self::Response;
 
+    /// Like [`Application::apply`], but may add to the response why the command was refused. Used
+    /// after [`Replica::audit_refusals`](super::Replica::audit_refusals).
+    fn apply_audited(&mut self, meta: EntryMeta, command: &Payload) -> Self::Response {
+        self.apply(meta, command)
+    }
+
+    /// The same for [`Application::query`].
+    fn query_audited(&self, query: &Self::Query) -> Self::Response {
+        self.query(query)
+    }
+
     /// Removes and returns the changes that the last command made, in an order in which a client
     /// can apply them to its own copy of the state.
     fn drain_effects(&mut self) -> impl Iterator<Item = Self::Effect> {

@@ -69,6 +69,7 @@ pub struct Replica<A: Application> {
     budget: StepBudget,
     /// True if inputs with the same timestamp share the limits. See [`Replica::share_step_limits`].
     shares_step_limits: bool,
+    audits_refusals: bool,
     /// The application state that is being built from an arriving snapshot.
     incoming_snapshot: Option<IncomingSnapshot<A>>,
     /// Data that the application keeps while this node leads.
@@ -79,6 +80,8 @@ pub struct Replica<A: Application> {
     /// entries. Until then, the application proposes nothing and starts no timers, because its
     /// state is too old.
     is_caught_up: bool,
+    /// The last entry that the replica knew to be committed when it started.
+    recovered_commit: Txid,
     /// The keepalives from this node's clients.
     keepalives: A::Keepalives,
     /// The connection on which all keepalives were last reported to a leader.
@@ -131,6 +134,7 @@ impl<A: Application> Replica<A> {
         let config = Config { knows: CommandFilter(A::supports), ..config };
         let node = Node::restore(config, recovered, seed, now, &mut actions)?;
         let mut replica = Self {
+            recovered_commit: node.status().committed,
             node,
             app,
             applied_position: applied,
@@ -141,6 +145,7 @@ impl<A: Application> Replica<A> {
             deferred_reads: VecDeque::new(),
             budget: StepBudget::default(),
             shares_step_limits: false,
+            audits_refusals: false,
             incoming_snapshot: None,
             leader_state: None,
             next_leader_step_at: None,
@@ -218,6 +223,26 @@ impl<A: Application> Replica<A> {
     /// runtime must pass it at [`Replica::deadline`].
     pub fn share_step_limits(&mut self) {
         self.shares_step_limits = true;
+    }
+
+    /// Lets the application add to its responses why it has refused a request. The runtime must log
+    /// and remove these additions.
+    pub const fn audit_refusals(&mut self) {
+        self.audits_refusals = true;
+    }
+
+    /// True if the application's state has been up to date at some time since the start.
+    pub(crate) const fn has_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
+    /// True if the replica has replayed the committed entries of its own log, and no others.
+    pub(crate) fn is_at_recovered_commit(&self) -> bool {
+        self.applied_position.txid == self.recovered_commit
+    }
+
+    pub(crate) fn has_applied_whole_log(&self) -> bool {
+        self.applied_position.txid == self.node.log().last().txid
     }
 
     /// Reports the members that can reach each other at the addresses in the membership `version`.

@@ -229,7 +229,11 @@ impl<A: Application> Replica<A> {
             }
             EntryBody::Lives(_) => return,
         };
-        let response = self.app.apply(position.meta(), &command);
+        let response = if self.audits_refusals && request_id.is_some() {
+            self.app.apply_audited(position.meta(), &command)
+        } else {
+            self.app.apply(position.meta(), &command)
+        };
         let first_effect = out.effects.len();
         out.effects.extend(self.app.drain_effects());
         if out.effects.len() > first_effect {
@@ -277,7 +281,11 @@ impl<A: Application> Replica<A> {
             {
                 self.state_fresh_as_of = Some(received);
             }
-            let response = self.app.query(&query);
+            let response = if self.audits_refusals {
+                self.app.query_audited(&query)
+            } else {
+                self.app.query(&query)
+            };
             self.budget.read_cost =
                 self.budget.read_cost.saturating_sub(A::response_cost(&response));
             out.reply(

@@ -7,10 +7,11 @@ use super::access::requests::is_checked_by_store;
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{
     BlockedOn, Conn, MAX_UNTHROTTLED_TXN_STEPS, MemoryGrantOrder, PendingRequest, ReceivedRequest,
-    ServiceLevel,
+    ServiceLevel, UnansweredTotals,
 };
-use super::limits::NodeBacklog;
-use super::transport::Transport;
+use super::limits::{MAX_LISTS_BEHIND_WRITES, NodeBacklog};
+use super::resuming::is_resume;
+use super::transport::{Freshness, Transport};
 use super::zookeeper::requests::ZkInterruption;
 use crate::api::{CallerId, Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
 use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
@@ -34,8 +35,10 @@ struct RequestCost {
     implicit_key_count: usize,
     /// True if memory is reserved for the reply.
     has_paged_reply: bool,
-    /// Estimated size of a list that is too small for a reservation.
+    is_list: bool,
+    /// Size of a list that is too small for a reservation.
     list_bytes: usize,
+    is_bulk_write: bool,
 }
 
 impl Service {
@@ -46,7 +49,7 @@ impl Service {
         mut request: ReceivedRequest,
         transport: &mut impl Transport,
     ) -> RequestStartOutcome {
-        let is_zookeeper = self.conns.get(conn_id).is_some_and(|conn| conn.zookeeper.is_some());
+        let is_zookeeper = self.conns.get(conn_id).is_some_and(|conn| conn.protocol.is_zookeeper());
         if is_zookeeper {
             match self.translate_zookeeper_request(conn_id, &mut request, transport) {
                 Ok(()) => {}
@@ -70,7 +73,8 @@ impl Service {
         transport: &mut impl Transport,
     ) -> RequestStartOutcome {
         let Some(conn) = self.conns.get(conn_id) else { return RequestStartOutcome::Blocked };
-        if !is_checked_by_store(conn, request.inbound.op.as_ref().ok())
+        let is_caught_up = self.access.freshness == Freshness::CaughtUp;
+        if !(is_caught_up && is_checked_by_store(conn, request.inbound.op.as_ref().ok()))
             && let Err(reason) = self.check_access(conn_id, &mut request, transport)
         {
             self.block_conn(conn_id, reason, Some(request));
@@ -89,9 +93,11 @@ impl Service {
         if !op.is_some_and(Op::is_about_node) {
             self.try_upgrade_status_only(conn_id);
         }
+        let lost_session =
+            op.filter(|op| is_resume(op)).and_then(|op| self.on_resume(conn_id, op, transport));
         let Some(conn) = self.conns.get_mut(conn_id) else { return RequestStartOutcome::Blocked };
         let session = op.and_then(Op::session);
-        let caller = conn.access.caller();
+        let mut caller = conn.access.caller();
         if let Some(session) = session {
             if conn.session != Some(session) && transport.access().may_use_session(caller, session)
             {
@@ -114,6 +120,14 @@ impl Service {
         };
         // This sends the connection to the end of the queue, so that costly clients alternate.
         self.work_units_done += cost.implicit_key_count;
+        if cost.is_list {
+            self.work_units_done += self.limits.list_work_units();
+        }
+        if let Some(attachment) = lost_session
+            && let Ok(op) = &mut request.inbound.op
+        {
+            (caller, *op) = self.end_instead_of_resume(conn_id, attachment);
+        }
 
         let mut pending = PendingRequest {
             wire_id: request.inbound.id,
@@ -123,6 +137,7 @@ impl Service {
             has_paged_reply: cost.has_paged_reply,
             txn_steps: cost.txn_steps,
             implicit_key_count: cost.implicit_key_count,
+            is_list: cost.is_list,
             ..PendingRequest::default()
         };
         self.dispatch(conn_id, caller, request, &mut pending, transport);
@@ -130,10 +145,10 @@ impl Service {
             self.queue_for_writing(conn_id);
         }
         match self.conns.get_mut(conn_id) {
-            Some(conn) if conn.zookeeper.is_none() => conn.add_request(pending),
+            Some(conn) if !conn.protocol.is_zookeeper() => conn.add_request(pending),
             _ => self.add_zookeeper_request(conn_id, pending),
         }
-        if cost.implicit_key_count > 0 {
+        if cost.implicit_key_count > 0 || cost.is_list || cost.is_bulk_write {
             self.update_resource_charge(conn_id);
         }
         RequestStartOutcome::Started
@@ -148,7 +163,7 @@ impl Service {
         }
         if self.slots.try_acquire(conn.client_ip) {
             conn.level = ServiceLevel::Full;
-            self.status_only_conns.retain(|other| *other != conn_id);
+            self.slots.remove_status_only(conn_id);
         }
     }
 
@@ -188,7 +203,9 @@ impl Service {
         transport: &mut impl Transport,
     ) -> Result<RequestCost, BlockedOn> {
         match &request.inbound.op {
-            Ok(Op::Write(command)) => self.admit_write(conn_id, command, transport),
+            Ok(Op::Write(command)) => {
+                self.admit_write(conn_id, command, request.inbound.bytes, transport)
+            }
             Ok(Op::Read { query, level }) if query.is_paged() => {
                 // Reserve memory last, so that none is occupied during the wait for a leader.
                 self.require_fresh_state(conn_id, query.effective_level(*level), request.deadline)?;
@@ -204,7 +221,7 @@ impl Service {
         }
     }
 
-    /// A list cannot be paged, so a large one reserves memory for its whole estimated size. Small
+    /// A list cannot be paged, so a large one reserves memory for its whole size. Small
     /// lists need no reservation, so that a connection can pipeline them. A scan counts as a large
     /// list: committed entries wait behind it, so a connection may have only one in progress.
     fn admit_zookeeper_read(
@@ -215,55 +232,75 @@ impl Service {
         transport: &mut impl Transport,
     ) -> Result<RequestCost, BlockedOn> {
         let is_scan = match read.read {
-            ZkRead::GetChildren(_)
-            | ZkRead::GetEphemerals(_)
-            | ZkRead::GetAcl(_)
-            | ZkRead::Multi(_) => false,
-            ZkRead::GetAllChildrenNumber(_) => true,
+            ZkRead::GetChildren(_) | ZkRead::GetEphemerals(_) | ZkRead::GetAcl(_) => false,
+            ZkRead::GetAllChildrenNumber(_) | ZkRead::Multi(_) => true,
             _ => return Ok(RequestCost::default()),
         };
+        let pending = self.unanswered_totals(conn_id);
+        // A multiRead can repeat what a write adds hundreds of times, so it is sized after the write.
+        let may_follow_writes = !matches!(read.read, ZkRead::Multi(_))
+            && self.budget.total.list_count < MAX_LISTS_BEHIND_WRITES;
+        if pending.write_bytes > 0 && !may_follow_writes {
+            return Err(BlockedOn::UnsentReplies);
+        }
+        let cost = RequestCost { is_list: true, ..RequestCost::default() };
         let list_bytes = self.page_bytes(conn_id, query, transport).min(read.max_reply_bytes);
-        let pending_bytes =
-            self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_request_bytes());
         let large_bytes = self.limits.large_request_bytes();
         if !is_scan
             && list_bytes <= self.budget.buffer_limit_bytes(large_bytes)
-            && pending_bytes < self.limits.max_unsent_bytes
+            && pending.request_bytes < self.limits.max_unsent_bytes
         {
-            return Ok(RequestCost { list_bytes, ..RequestCost::default() });
+            return Ok(RequestCost { list_bytes, ..cost });
         }
         self.reserve_page_memory(conn_id, query, list_bytes, transport)?;
-        Ok(RequestCost { has_paged_reply: true, ..RequestCost::default() })
+        Ok(RequestCost { has_paged_reply: true, ..cost })
+    }
+
+    fn unanswered_totals(&self, conn_id: ConnId) -> UnansweredTotals {
+        self.conns.get(conn_id).map(|conn| *conn.pipeline.unanswered()).unwrap_or_default()
     }
 
     fn admit_write(
         &mut self,
         conn_id: ConnId,
         command: &Command,
+        bytes: usize,
         transport: &mut impl Transport,
     ) -> Result<RequestCost, BlockedOn> {
         if self.limits.is_backlog_too_large(self.backlog) {
             return Err(BlockedOn::Disk);
         }
         let txn_steps = command.txn_element_count();
-        let pending_steps =
-            self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_txn_steps());
-        let is_large_txn = txn_steps > 0 && pending_steps + txn_steps > MAX_UNTHROTTLED_TXN_STEPS;
+        let pending = self.unanswered_totals(conn_id);
+        let is_large_txn =
+            txn_steps > 0 && pending.txn_steps + txn_steps > MAX_UNTHROTTLED_TXN_STEPS;
         mutant!(AdmitAllSteps: is_large_txn = false);
-        if is_large_txn && !self.admits_all_writes(self.backlog) {
+        let is_bulk_write =
+            !is_large_txn && pending.write_bytes + bytes > self.limits.large_request_bytes();
+        let must_wait = if is_large_txn {
+            // A waiting transaction is decoded, and needs many times the memory of a started one.
+            !self.admits_all_writes(self.backlog) && !self.budget.is_under_pressure()
+        } else {
+            is_bulk_write && !self.admits_bulk_writes()
+        };
+        if must_wait {
             return Err(BlockedOn::Disk);
         }
-        let implicit_keys = self.admit_write_keys(conn_id, command, transport)?;
-        Ok(RequestCost { txn_steps, implicit_key_count: implicit_keys, ..RequestCost::default() })
+        let implicit_key_count = self.admit_write_keys(conn_id, command, transport)?;
+        Ok(RequestCost { txn_steps, implicit_key_count, is_bulk_write, ..RequestCost::default() })
+    }
+
+    /// A client gets no reply to its pings while its write waits. So the writes of clients with
+    /// little data overtake those that would fill the replica's queue.
+    const fn admits_bulk_writes(&self) -> bool {
+        self.budget.total.bulk_write_bytes <= self.limits.max_bulk_write_bytes()
     }
 
     /// True if no write must wait. Every node applies writes in the order of the log, so each
     /// transaction in progress delays the writes of all other clients.
-    ///
-    /// Under memory pressure, transactions do not wait for each other: a waiting transaction is
-    /// decoded, and needs many times the memory of one that has started.
+    /// Under memory pressure, transactions do not wait for each other.
     pub(super) const fn admits_all_writes(&self, backlog: NodeBacklog) -> bool {
-        if self.limits.is_backlog_too_large(backlog) {
+        if self.limits.is_backlog_too_large(backlog) || !self.admits_bulk_writes() {
             return false;
         }
         self.budget.total.txn_steps <= self.limits.max_txn_steps()
@@ -338,10 +375,10 @@ impl Service {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         conn.input.block(reason, request);
         match reason {
-            BlockedOn::Disk => self.disk_waiters.push(conn_id),
-            BlockedOn::CostlyWrites => self.throttle.waiters.push(conn_id),
-            BlockedOn::Memory(_) => self.memory_waiters.push_back(conn_id),
-            BlockedOn::Leader => self.leader_waiters.push(conn_id),
+            BlockedOn::Disk => self.throttle.wait_for_disk(conn_id),
+            BlockedOn::CostlyWrites => self.throttle.wait_for_costly_writes(conn_id),
+            BlockedOn::Memory(_) => self.memory_waiters.push(conn_id),
+            BlockedOn::Leader => self.zookeeper_availability.wait_for_leader(conn_id),
             BlockedOn::UnsentReplies
             | BlockedOn::FreshState(_)
             | BlockedOn::UserLookup(_)
@@ -366,6 +403,7 @@ impl Service {
                 // the total size of pending writes has a limit of its own.
                 pending.memory_bytes = 0;
                 pending.is_write = true;
+                pending.write_bytes = request.inbound.bytes;
                 pending.operation = command_name(&command);
                 mutant!(CheckedOnReceipt: caller = super::access::requests::caller_after_check_on_receipt(caller, &command, transport.access()));
                 mutant!(CheckedOnReceipt: credential = self.credential_of(conn_id, caller));
@@ -381,7 +419,8 @@ impl Service {
                 if let Query::Watch { watch, .. } = &query {
                     pending.starts_watch = true;
                     let watcher = WatcherId { conn_id, wire_id: pending.wire_id };
-                    pending.result = self.register_watch(watcher, watch);
+                    let bypasses_acls = transport.access().bypasses_acls(caller);
+                    pending.result = self.register_watch(watcher, watch, bypasses_acls);
                 }
                 if pending.result.is_none() {
                     pending.is_read = true;

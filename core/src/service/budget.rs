@@ -38,6 +38,10 @@ pub(super) struct ResourceCharge {
     pub(super) txn_steps: usize,
     /// Number of keys that unanswered costly writes touch, or 0 if they are few.
     pub(super) costly_write_key_count: usize,
+    /// Size of the unanswered writes, or 0 if they are small.
+    pub(super) bulk_write_bytes: usize,
+    /// Number of unanswered lists of ZooKeeper's clients.
+    pub(super) list_count: usize,
 }
 
 /// The memory budget and its current use, in bytes.
@@ -67,6 +71,9 @@ impl MemoryBudget {
         total.txn_steps = total.txn_steps - old.txn_steps + new.txn_steps;
         total.costly_write_key_count =
             total.costly_write_key_count - old.costly_write_key_count + new.costly_write_key_count;
+        total.bulk_write_bytes =
+            total.bulk_write_bytes - old.bulk_write_bytes + new.bulk_write_bytes;
+        total.list_count = total.list_count - old.list_count + new.list_count;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small

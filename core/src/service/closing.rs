@@ -1,6 +1,7 @@
 //! Decides which connections are closed.
 
 use super::Service;
+use super::limits::Limits;
 use super::transport::{ClientFault, Transport};
 use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::BTreeSet;
@@ -14,6 +15,31 @@ const MAX_EVICTIONS_PER_SWEEP: usize = 8;
 /// Maximum number of requests that the node still answers before it closes a status-only
 /// connection.
 const MAX_REQUESTS_BEFORE_CLOSE: usize = 8;
+
+/// The times that decide when the next sweep is due.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SweepSchedule {
+    next_idle_check_at: Instant,
+    last_sweep_at: Instant,
+    /// Time of the last read or write on any connection. It tells whether deadlines of requests or
+    /// replies must still be checked.
+    last_io_at: Instant,
+}
+
+impl SweepSchedule {
+    pub(super) fn on_first_conn(&mut self, now: Instant, limits: &Limits) {
+        self.next_idle_check_at = now.after(limits.idle_timeout);
+    }
+
+    pub(super) const fn on_io(&mut self, now: Instant) {
+        self.last_io_at = now;
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) const fn last_sweep_at(&self) -> Instant {
+        self.last_sweep_at
+    }
+}
 
 /// The connections that need attention after a sweep has inspected all of them.
 #[derive(Default)]
@@ -39,19 +65,23 @@ impl Service {
         // `limits.stall_timeout` after the last read or write. After that, only idle timeouts are
         // left to check.
         let has_deadlines = earliest
-            <= self.last_io_at.after(self.limits.receive_timeout).after(self.limits.stall_timeout);
+            <= self
+                .sweep_schedule
+                .last_io_at
+                .after(self.limits.receive_timeout)
+                .after(self.limits.stall_timeout);
         let has_waiters = !self.read_queue.is_empty()
-            || !self.disk_waiters.is_empty()
-            || !self.throttle.waiters.is_empty()
+            || !self.throttle.disk_waiters().is_empty()
+            || !self.throttle.costly_waiters().is_empty()
             || !self.access.unauthenticated_conns.is_empty()
             || self.needs_memory();
         // The timeouts of ZooKeeper's clients are short, and their pings keep the node awake anyway.
-        if has_deadlines || has_waiters || self.zookeeper_conn_count > 0 {
+        if has_deadlines || has_waiters || self.zookeeper_availability.conn_count() > 0 {
             Some(earliest)
         } else if self.fanout.watch_count() > 0 {
-            Some(self.next_idle_check_at.min(self.next_heartbeat_at).max(earliest))
+            Some(self.sweep_schedule.next_idle_check_at.min(self.next_heartbeat_at).max(earliest))
         } else {
-            Some(self.next_idle_check_at)
+            Some(self.sweep_schedule.next_idle_check_at)
         }
     }
 
@@ -61,14 +91,14 @@ impl Service {
         self.now = now;
         self.refresh_access(transport);
         self.keep_delayed_sessions_alive();
-        self.last_sweep_at = now;
+        self.sweep_schedule.last_sweep_at = now;
 
         let findings = self.inspect_conns();
         if findings.conn_and_watch_close_count >= MAX_CLOSED_PER_SWEEP {
             // Some connections may not have been checked, so the next sweep must be soon.
-            self.next_idle_check_at = now;
-        } else if self.next_idle_check_at <= now {
-            self.next_idle_check_at =
+            self.sweep_schedule.next_idle_check_at = now;
+        } else if self.sweep_schedule.next_idle_check_at <= now {
+            self.sweep_schedule.next_idle_check_at =
                 now.after(Micros::new(self.limits.idle_timeout.get() / 8 + 1));
         }
         self.resume_timed_out_conns(&findings.timed_out_conns);
@@ -89,13 +119,14 @@ impl Service {
     /// as a keepalive: otherwise, the session could end too early.
     fn keep_delayed_sessions_alive(&mut self) {
         for (_, conn) in self.conns.iter_mut() {
-            let is_delayed = conn.input.may_have_unhandled_data();
+            // A client sends no pings before its handshake is answered.
+            let is_delayed = conn.input.may_have_unhandled_data() || conn.protocol.is_connecting();
             mutant!(EndUnreadSessions: is_delayed = false);
             if !is_delayed {
                 continue;
             }
             // A client that has stopped reading its replies is itself the cause of the delay.
-            if !conn.is_blocked_by_client(self.last_sweep_at) {
+            if !conn.is_blocked_by_client(self.sweep_schedule.last_sweep_at) {
                 self.outbox.keep_alive(conn.session);
             }
             conn.last_keepalive = self.now;
@@ -104,7 +135,7 @@ impl Service {
 
     fn inspect_conns(&mut self) -> SweepFindings {
         let mut findings = SweepFindings::default();
-        let leaderless_for = self.leaderless_since.map(|since| self.now.since(since));
+        let leaderless_for = self.zookeeper_availability.leaderless_for(self.now);
         for (conn_id, conn) in self.conns.iter_mut() {
             if let Some(duration) = leaderless_for
                 && findings.conn_and_watch_close_count < MAX_CLOSED_PER_SWEEP
@@ -117,7 +148,8 @@ impl Service {
             if conn.input.refuse_if_overdue(self.now) {
                 findings.timed_out_conns.push(conn_id);
             }
-            if conn.output.begin_write_probe_if_due(self.now, &self.limits) {
+            let stall_timeout = conn.protocol.stall_limit(self.limits.stall_timeout);
+            if conn.output.begin_write_probe_if_due(self.now, stall_timeout) {
                 findings.conns_to_probe.push(conn_id);
                 continue;
             }
@@ -126,7 +158,7 @@ impl Service {
             if findings.conn_and_watch_close_count < MAX_CLOSED_PER_SWEEP
                 && let Some(fault) = conn.detect_fault(self.now, &self.limits)
             {
-                findings.conn_and_watch_close_count += 1 + conn.watches.len();
+                findings.conn_and_watch_close_count += 1 + conn.protocol.watches().count();
                 findings.faulty_conns.push((conn_id, fault));
             }
         }
@@ -136,9 +168,8 @@ impl Service {
     /// Ends the waits of these connections, so that their refusals are sent.
     fn resume_timed_out_conns(&mut self, conn_ids: &[ConnId]) {
         let timed_out: BTreeSet<ConnId> = conn_ids.iter().copied().collect();
-        self.disk_waiters.retain(|conn_id| !timed_out.contains(conn_id));
-        self.leader_waiters.retain(|conn_id| !timed_out.contains(conn_id));
-        self.throttle.waiters.retain(|conn_id| !timed_out.contains(conn_id));
+        self.throttle.remove_waiters(&timed_out);
+        self.zookeeper_availability.remove_waiters(&timed_out);
         for conn_id in conn_ids {
             self.queue_for_reading(*conn_id);
         }
@@ -156,18 +187,17 @@ impl Service {
     /// it has just made progress.
     fn eviction_candidates(&mut self, transport: &mut impl Transport) -> Vec<ConnId> {
         if !self.needs_memory() {
-            self.memory_pressure_since = None;
+            self.memory_waiters.reset_pressure();
             return Vec::new();
         }
         self.retry_stalled_writes(transport);
-        let pressure_since = *self.memory_pressure_since.get_or_insert(self.now);
-        if self.now.since(pressure_since) <= self.limits.receive_timeout {
+        if self.memory_waiters.note_pressure(self.now) <= self.limits.receive_timeout {
             let min_stall = Micros::new(self.limits.stall_timeout.get() / 10);
             return self.largest_stalled_conns(min_stall, MAX_EVICTIONS_PER_SWEEP);
         }
         let largest = self.largest_stalled_conns(Micros::new(0), 1);
         if !largest.is_empty() {
-            self.memory_pressure_since = None;
+            self.memory_waiters.reset_pressure();
         }
         largest
     }
@@ -202,9 +232,7 @@ impl Service {
 
     /// Closes the oldest status-only connections if there are too many.
     pub(super) fn close_excess_status_only_conns(&mut self, transport: &mut impl Transport) {
-        while self.status_only_conns.len() > self.limits.status_only
-            && let Some(oldest) = self.status_only_conns.front().copied()
-        {
+        while let Some(oldest) = self.slots.excess_status_only(self.limits.status_only) {
             self.close_with_fault(oldest, ClientFault::TooManyStatusOnly, transport);
         }
     }

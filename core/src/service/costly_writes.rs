@@ -5,7 +5,6 @@ use super::conn::BlockedOn;
 use super::transport::Transport;
 use crate::api::{Command, RequestResult, Response};
 use crate::types::ConnId;
-use core::mem;
 
 impl Service {
     pub(super) fn admits_costly_writes(&self) -> bool {
@@ -30,12 +29,12 @@ impl Service {
             if has_capacity { self.limits.max_costly_write_keys() } else { exempt_keys };
         let keys = self.implicit_key_count(conn_id, command, count_limit + 1, transport);
         let pending_keys =
-            self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_implicit_keys());
+            self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered().implicit_keys);
         if keys > 0 && pending_keys + keys > exempt_keys {
             if !has_capacity {
                 return Err(BlockedOn::CostlyWrites);
             }
-            self.throttle.last_start_at = self.now;
+            self.throttle.on_started(self.now);
         }
         Ok(keys)
     }
@@ -51,7 +50,7 @@ impl Service {
     pub(super) fn resume_costly_writes(&mut self) {
         self.throttle.begin_pause(self.now);
         if self.admits_costly_writes() {
-            for conn_id in mem::take(&mut self.throttle.waiters) {
+            for conn_id in self.throttle.take_costly_waiters() {
                 self.queue_for_reading(conn_id);
             }
         }

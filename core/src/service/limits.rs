@@ -1,7 +1,16 @@
 //! Configurable limits for clients. Fixed limits are constants in the modules that use them.
 
-use crate::store::{MAX_PAGE_BYTES, MAX_VALUE_BYTES};
+use crate::replica::Replica;
+use crate::store::{MAX_PAGE_BYTES, MAX_VALUE_BYTES, Store};
 use crate::types::Micros;
+
+/// A list can grow between its admission and its execution, and the node must then keep the whole
+/// reply. So only about this many lists of ZooKeeper's clients are in progress.
+const MAX_UNANSWERED_LISTS: usize = 64;
+
+/// Number of lists in progress from which a list first waits for its connection's writes. Slow
+/// writes thus cannot hold up the lists of other clients.
+pub(super) const MAX_LISTS_BEHIND_WRITES: usize = MAX_UNANSWERED_LISTS / 2;
 
 /// Limits of a [`Service`](super::Service).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,11 +71,39 @@ pub struct NodeBacklog {
     pub is_leaderless: bool,
 }
 
+impl NodeBacklog {
+    /// The backlog of a replica whose disk has `disk_bytes` left to write.
+    pub fn of(replica: &Replica<Store>, disk_bytes: usize) -> Self {
+        let node = replica.node();
+        // The replica also limits the number of writes. Counting each as its share of the bytes
+        // makes small writes wait before they would be refused.
+        let min_write_bytes = node.limits().pending_bytes / node.limits().pending_requests.max(1);
+        let share_bytes = node.pending_write_count().saturating_mul(min_write_bytes);
+        Self {
+            disk_bytes,
+            pending_write_bytes: node.pending_write_bytes().max(share_bytes),
+            deferred_reads: replica.deferred_reads(),
+            is_leaderless: !node.is_serving(),
+        }
+    }
+}
+
 impl Limits {
     /// True if the backlog is so large that new writes must wait.
     pub(super) const fn is_backlog_too_large(&self, backlog: NodeBacklog) -> bool {
         backlog.disk_bytes > self.max_disk_backlog_bytes
             || backlog.pending_write_bytes > self.max_disk_backlog_bytes / 2
+    }
+
+    /// Size of the bulk writes in progress above which further ones must wait. By default, this is
+    /// the replica's flow-control window. More would only queue in front of other clients' writes.
+    pub(super) const fn max_bulk_write_bytes(&self) -> usize {
+        self.max_disk_backlog_bytes / 16
+    }
+
+    /// The work of a ZooKeeper client's list, which counts until the list is answered.
+    pub(super) const fn list_work_units(&self) -> usize {
+        self.work_per_iteration / MAX_UNANSWERED_LISTS
     }
 
     /// Size of the largest request, in bytes, that needs no memory reservation.
@@ -97,9 +134,10 @@ impl Limits {
         self.work_per_iteration / 2
     }
 
-    /// Size of the largest reply to a ZooKeeper client, whose lists cannot be paged.
+    /// Size of the largest reply to a ZooKeeper client, whose lists cannot be paged. It is all the
+    /// memory that reservations may use.
     pub(super) const fn max_zookeeper_reply_bytes(&self) -> usize {
-        self.memory_bytes / 4
+        self.memory_bytes - self.memory_bytes / 4
     }
 
     /// Memory reserved for a full page of a listing, in bytes.

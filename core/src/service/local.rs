@@ -12,6 +12,27 @@ use super::transport::{InboundRequest, status_result};
 use crate::api::{CallerId, Command, Op, Refusal, RequestResult, Response, WatchStatus};
 use crate::types::{Instant, ReadLevel, RequestId, Revision};
 use crate::zab::Status;
+use alloc::collections::{BTreeMap, VecDeque};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LocalRequests {
+    /// The ids that the caller gave its requests, by request id.
+    unanswered: BTreeMap<RequestId, u64>,
+    /// Replies that [`Service::next_local_reply`] has not returned yet.
+    replies: VecDeque<(u64, RequestResult<Response>)>,
+    delayed: DelayedWrites,
+}
+
+impl LocalRequests {
+    pub(super) fn is_drained(&self) -> bool {
+        self.unanswered.is_empty() && self.replies.is_empty() && self.delayed.is_empty()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn caller_id(&self, request_id: RequestId) -> Option<u64> {
+        self.unanswered.get(&request_id).copied()
+    }
+}
 
 impl Service {
     /// Accepts a request of this process itself. [`Service::next_local_reply`] returns the reply.
@@ -26,13 +47,13 @@ impl Service {
         if let Ok(op) = &request.op
             && let Some(refusal) = self.node_refusal(op)
         {
-            self.local_replies.push_back((caller_id, RequestResult::Refused(refusal)));
+            self.local_requests.replies.push_back((caller_id, RequestResult::Refused(refusal)));
             return;
         }
         match request.op {
             Ok(op) if is_forged(&op) || is_zookeeper_command(&op) => {
                 let reason = FORGED_REQUEST_MESSAGE.into();
-                self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
+                self.local_requests.replies.push_back((caller_id, RequestResult::Invalid(reason)));
             }
             Ok(Op::Write(command)) => {
                 self.accept_local_write(LocalWrite { caller_id, deadline, command });
@@ -41,53 +62,57 @@ impl Service {
                 let query = query_as(CallerId::Process, query);
                 let request_id =
                     self.outbox.submit_read(LOCAL_REQUEST_SLOT, deadline, query, level);
-                self.local_requests.insert(request_id, caller_id);
+                self.local_requests.unanswered.insert(request_id, caller_id);
             }
             Ok(Op::Status) => {
-                self.local_replies.push_back((caller_id, status_result(get_status())))
+                self.local_requests.replies.push_back((caller_id, status_result(get_status())))
             }
             Ok(Op::Operator(_) | Op::Authenticate(_)) => {
                 let reason = "send requests of operators to the node's client port".into();
-                self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
+                self.local_requests.replies.push_back((caller_id, RequestResult::Invalid(reason)));
             }
             Ok(Op::ZooKeeper(_)) => {
                 let reason = "send ZooKeeper's requests to the node's ZooKeeper port".into();
-                self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
+                self.local_requests.replies.push_back((caller_id, RequestResult::Invalid(reason)));
             }
-            Err(result) => self.local_replies.push_back((caller_id, *result)),
+            Err(result) => self.local_requests.replies.push_back((caller_id, *result)),
         }
     }
 
     fn accept_local_write(&mut self, write: LocalWrite) {
         let policy = self.access.policy;
         let is_level_doubtful =
-            !policy.supports_users && !self.delayed_local_writes.has_seen_fresh_state;
+            !policy.supports_users && !self.local_requests.delayed.has_seen_fresh_state;
         let needs_level = policy.requires_authentication || write.command.needs_access_level();
         let awaited_read = (is_level_doubtful && needs_level).then(|| {
             let (query, level) = (self.empty_query(), ReadLevel::Linearizable);
             self.outbox.submit_read(LOCAL_REQUEST_SLOT, write.deadline, query, level)
         });
         let delayed = DelayedWrite { awaited_read, refused_request: None, write };
-        if self.delayed_local_writes.is_empty() && self.is_ready(&delayed) {
+        if self.local_requests.delayed.is_empty() && self.is_ready(&delayed) {
             self.submit_local_write(delayed.write);
         } else {
-            self.delayed_local_writes.writes.push_back(delayed);
+            self.local_requests.delayed.writes.push_back(delayed);
         }
     }
 
     fn is_ready(&self, delayed: &DelayedWrite) -> bool {
-        let could_overtake = !self.delayed_local_writes.anonymous.is_empty()
+        let could_overtake = !self.local_requests.delayed.anonymous.is_empty()
             && self.local_caller(&delayed.write.command) != CallerId::Anonymous;
         delayed.awaited_read.is_none() && !could_overtake
     }
 
-    pub(super) fn has_ready_local_write(&self) -> bool {
-        self.delayed_local_writes.writes.front().is_some_and(|delayed| self.is_ready(delayed))
+    pub(super) fn has_local_work(&self) -> bool {
+        !self.local_requests.replies.is_empty() || self.has_ready_local_write()
+    }
+
+    fn has_ready_local_write(&self) -> bool {
+        self.local_requests.delayed.writes.front().is_some_and(|delayed| self.is_ready(delayed))
     }
 
     pub(super) fn submit_delayed_local_writes(&mut self) {
         while self.has_ready_local_write()
-            && let Some(delayed) = self.delayed_local_writes.writes.pop_front()
+            && let Some(delayed) = self.local_requests.delayed.writes.pop_front()
         {
             self.submit_local_write(delayed.write);
         }
@@ -104,39 +129,43 @@ impl Service {
     fn submit_local_write(&mut self, write: LocalWrite) {
         let LocalWrite { caller_id, deadline, ref command } = write;
         if command.needs_access_level() && !self.access.policy.supports_users {
-            self.local_replies.push_back((caller_id, RequestResult::Refused(Refusal::Unsupported)));
+            self.local_requests
+                .replies
+                .push_back((caller_id, RequestResult::Refused(Refusal::Unsupported)));
             return;
         }
         let caller = self.local_caller(command);
         let request_id =
             self.outbox.submit_write(LOCAL_REQUEST_SLOT, deadline, caller, None, command);
-        self.local_requests.insert(request_id, caller_id);
+        self.local_requests.unanswered.insert(request_id, caller_id);
         if let Some(change) = access_command(command) {
             self.audit_local_change(request_id, change);
         }
         if caller == CallerId::Anonymous {
-            self.delayed_local_writes.anonymous.push_back((request_id, write));
+            self.local_requests.delayed.anonymous.push_back((request_id, write));
         }
     }
 
     /// Handles a request that access control has refused, so that it had no effect. Returns false
     /// unless it is a write of this process without a caller.
     pub(super) fn repeat_local_write_with_caller(&mut self, request_id: RequestId) -> bool {
-        let Some(write) = self.delayed_local_writes.take_anonymous(request_id) else {
+        let Some(write) = self.local_requests.delayed.take_anonymous(request_id) else {
             return false;
         };
-        self.local_requests.remove(&request_id);
-        self.delayed_local_writes.requeue(request_id, write);
+        self.local_requests.unanswered.remove(&request_id);
+        self.local_requests.delayed.requeue(request_id, write);
         true
     }
 
     fn on_awaited_read_result(&mut self, read_id: RequestId, result: RequestResult<Response>) {
-        let DelayedWrites { writes, has_seen_fresh_state, .. } = &mut self.delayed_local_writes;
+        let DelayedWrites { writes, has_seen_fresh_state, .. } = &mut self.local_requests.delayed;
         let Some(index) = writes.iter().position(|it| it.awaited_read == Some(read_id)) else {
             return;
         };
         if !matches!(result, RequestResult::Done { .. }) {
-            self.local_replies.extend(writes.remove(index).map(|it| (it.write.caller_id, result)));
+            self.local_requests
+                .replies
+                .extend(writes.remove(index).map(|it| (it.write.caller_id, result)));
         } else if let Some(write) = writes.get_mut(index) {
             write.awaited_read = None;
             *has_seen_fresh_state = true;
@@ -145,8 +174,8 @@ impl Service {
 
     /// Cancels a request of this process itself.
     pub fn cancel_local(&mut self, request_id: RequestId) {
-        if self.local_requests.remove(&request_id).is_some() {
-            self.delayed_local_writes.take_anonymous(request_id);
+        if self.local_requests.unanswered.remove(&request_id).is_some() {
+            self.local_requests.delayed.take_anonymous(request_id);
             self.outbox.cancel(request_id);
             self.access.audit.on_result(request_id, &RequestResult::Unknown);
         }
@@ -155,7 +184,7 @@ impl Service {
     /// Returns the next reply to a request that this process itself has sent, with the id of the
     /// request.
     pub fn next_local_reply(&mut self) -> Option<(u64, RequestResult<Response>)> {
-        self.local_replies.pop_front()
+        self.local_requests.replies.pop_front()
     }
 
     pub(super) fn on_local_result(
@@ -163,11 +192,11 @@ impl Service {
         request_id: RequestId,
         mut result: RequestResult<Response>,
     ) {
-        let Some(caller_id) = self.local_requests.remove(&request_id) else {
+        let Some(caller_id) = self.local_requests.unanswered.remove(&request_id) else {
             self.on_awaited_read_result(request_id, result);
             return;
         };
-        self.delayed_local_writes.take_anonymous(request_id);
+        self.local_requests.delayed.take_anonymous(request_id);
         // A watch without a connection ends with its first reply. To get further changes, the
         // caller must repeat the request.
         if let RequestResult::Done { response: Response::Changes(report), .. } = &mut result
@@ -175,7 +204,7 @@ impl Service {
         {
             report.status = WatchStatus::MustResume;
         }
-        self.local_replies.push_back((caller_id, result));
+        self.local_requests.replies.push_back((caller_id, result));
     }
 }
 

@@ -16,7 +16,8 @@
 //!    there is no memory for the changes, the watch ends, and its client must set it again.
 //! 6. A connection is closed if it is idle, or if its client is too slow. Under memory pressure,
 //!    connections that use much memory are closed earlier.
-//! 7. ZooKeeper's clients share all of this. Only their watches have a budget of their own.
+//! 7. ZooKeeper's clients share all of this, but their watches have a budget of their own, and their
+//!    session timeout decides how long they may wait or stall.
 //! 8. A client that has not authenticated, although it must, gets none of this.
 //!
 //! The [`Service`] makes the decisions, and a [`Transport`] moves the bytes. In each iteration of
@@ -43,6 +44,7 @@ mod local;
 mod outbox;
 mod reading;
 mod reservations;
+mod resuming;
 mod slots;
 #[cfg(any(test, feature = "mutants"))]
 mod testing;
@@ -57,25 +59,28 @@ mod zookeeper;
 pub use access::audit_queue::{AuditActor, AuditEvent, AuditKind};
 pub use limits::{Limits, NodeBacklog};
 pub use transport::{
-    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult,
-    Transport, ZkNodeState,
+    ClientFault, Freshness, InboundRequest, NextRequest, Reply, SocketReadResult,
+    SocketWriteResult, Transport, ZkNodeState,
 };
 
-use crate::api::{Query, RequestResult, Response};
+use crate::api::{Query, RequestResult};
 use crate::replica::ClientRequest;
 use crate::store::WatchFanout;
 use crate::types::{ConnId, ConnTable, Instant, RequestId, Revision, SessionId, slot_index};
 use access::state::ServiceAccess;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use budget::MemoryBudget;
-use conn::{Conn, ServiceLevel};
+use closing::SweepSchedule;
+use conn::{Conn, Protocol, ServiceLevel};
 use core::net::IpAddr;
-use delayed_writes::DelayedWrites;
+use local::LocalRequests;
 use outbox::ReplicaOutbox;
+use reservations::MemoryWaiters;
 use slots::ClientSlots;
 use throttle::WriteThrottle;
-use zookeeper::lease::ClockJumpDetector;
+use writing::WriteQueue;
+use zookeeper::availability::ZkAvailability;
 use zookeeper::watches::ZkWatches;
 
 #[doc(hidden)]
@@ -94,42 +99,19 @@ pub struct Service {
     limits: Limits,
     conns: ConnTable<Conn>,
     slots: ClientSlots,
-    /// Status-only connections, oldest first.
-    status_only_conns: VecDeque<ConnId>,
     budget: MemoryBudget,
-    /// Connections that wait for memory for their next request or reply.
-    memory_waiters: VecDeque<ConnId>,
-    /// Connections whose next write waits for the disk, or for other transactions.
-    disk_waiters: Vec<ConnId>,
+    memory_waiters: MemoryWaiters,
     throttle: WriteThrottle,
     /// Connections that may have unread requests, each with the time at which it was queued.
     read_queue: VecDeque<(ConnId, Instant)>,
-    /// Connections with something to send.
-    write_queue: VecDeque<ConnId>,
-    /// Connections whose watches have a backlog of changes. They have a queue of their own, so that
-    /// other clients do not wait behind them.
-    watch_backlog_queue: VecDeque<ConnId>,
+    write_queue: WriteQueue,
     /// Watches and the changes that they must report.
     fanout: WatchFanout<WatcherId>,
-    zookeeper_watches: ZkWatches,
-    zookeeper_conn_count: usize,
-    /// ZooKeeper connections whose next request waits for a leader.
-    leader_waiters: Vec<ConnId>,
-    leaderless_since: Option<Instant>,
-    clock_jumps: ClockJumpDetector,
     /// Time of the next heartbeat to all watches.
     next_heartbeat_at: Instant,
-    /// Time of the next search for idle connections.
-    next_idle_check_at: Instant,
-    /// Time of the last search for slow connections.
-    last_sweep_at: Instant,
-    /// Time of the last read or write on any connection. [`Service::next_sweep_at`] uses it to find
-    /// out whether deadlines of requests or replies must still be checked.
-    last_io_at: Instant,
-    /// Time at which the current shortage of memory began. Reset when the first connection in
-    /// `memory_waiters` gets its memory, or when one is closed because the shortage has lasted too
-    /// long.
-    memory_pressure_since: Option<Instant>,
+    zookeeper_watches: ZkWatches,
+    zookeeper_availability: ZkAvailability,
+    sweep_schedule: SweepSchedule,
     /// Highest revision seen in replies and changes. The node's state has at least this revision.
     applied_revision: Revision,
     now: Instant,
@@ -138,15 +120,8 @@ pub struct Service {
     /// requests.
     work_units_done: usize,
     outbox: ReplicaOutbox,
-    /// Unanswered requests from this process itself, by request id, with the ids that the caller
-    /// gave them.
-    local_requests: BTreeMap<RequestId, u64>,
-    /// Replies to requests from this process itself, until [`Service::next_local_reply`] returns
-    /// them.
-    local_replies: VecDeque<(u64, RequestResult<Response>)>,
-    delayed_local_writes: DelayedWrites,
+    local_requests: LocalRequests,
     access: ServiceAccess,
-
     is_stopping: bool,
 }
 
@@ -169,12 +144,12 @@ impl Service {
     pub fn on_opened(&mut self, now: Instant, addr: IpAddr) -> (ConnId, bool) {
         let has_slot = mutant!(ServeWithoutPlace, self.slots.try_acquire(addr) => true);
         if self.conns.is_empty() {
-            self.next_idle_check_at = now.after(self.limits.idle_timeout);
+            self.sweep_schedule.on_first_conn(now, &self.limits);
         }
         let level = if has_slot { ServiceLevel::Full } else { ServiceLevel::StatusOnly };
         let conn_id = self.conns.insert(Conn::new(addr, level, now));
         if !has_slot {
-            self.status_only_conns.push_back(conn_id);
+            self.slots.add_status_only(conn_id);
         }
         self.schedule_check_of_new_conn(conn_id);
         self.update_resource_charge(conn_id);
@@ -184,12 +159,12 @@ impl Service {
     /// Removes a connection that the transport has closed, and cancels its unanswered requests.
     pub fn on_closed(&mut self, conn_id: ConnId) {
         let Some(mut conn) = self.conns.remove(conn_id) else { return };
-        if let Some(zookeeper) = &mut conn.zookeeper {
+        if let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol {
             self.zookeeper_watches.abandon(conn_id, zookeeper);
-            self.zookeeper_conn_count -= 1;
+            self.zookeeper_availability.on_closed();
         }
         self.leave_service_level(conn_id, conn.level, conn.client_ip);
-        for (wire_id, watch) in conn.watches.iter() {
+        for (wire_id, watch) in conn.protocol.watches() {
             self.fanout.remove(watch.topic_id(), WatcherId { conn_id, wire_id });
         }
         for request in conn.pipeline.unanswered_requests() {
@@ -208,7 +183,7 @@ impl Service {
     fn leave_service_level(&mut self, conn_id: ConnId, level: ServiceLevel, client_ip: IpAddr) {
         match level {
             ServiceLevel::Full => self.release_slot(client_ip),
-            ServiceLevel::StatusOnly => self.status_only_conns.retain(|other| *other != conn_id),
+            ServiceLevel::StatusOnly => self.slots.remove_status_only(conn_id),
             ServiceLevel::Unauthenticated(rank) => {
                 self.access.unauthenticated_conns.remove(&(rank, conn_id));
             }
@@ -239,7 +214,7 @@ impl Service {
         let Some(conn) = self.conns.get(conn_id).filter(|conn| conn.is_finished()) else {
             return false;
         };
-        self.close(conn_id, conn.closing_fault(), transport);
+        self.close(conn_id, conn.protocol.closing_fault(), transport);
         true
     }
 
@@ -255,10 +230,7 @@ impl Service {
 
     /// True if every request is answered and every reply is sent.
     pub fn is_drained(&self) -> bool {
-        self.local_requests.is_empty()
-            && self.local_replies.is_empty()
-            && self.delayed_local_writes.is_empty()
-            && self.conns.iter().all(|(_, conn)| conn.is_drained())
+        self.local_requests.is_drained() && self.conns.iter().all(|(_, conn)| conn.is_drained())
     }
 
     /// True if no client is connected.
@@ -268,25 +240,24 @@ impl Service {
 
     /// True if the next iteration of the event loop has work to do even without a new event.
     pub fn has_work(&self, backlog: NodeBacklog) -> bool {
-        let can_resume_writes = !self.disk_waiters.is_empty() && self.admits_all_writes(backlog);
+        let can_resume_writes =
+            !self.throttle.disk_waiters().is_empty() && self.admits_all_writes(backlog);
         let can_resume_costly_writes =
-            !self.throttle.waiters.is_empty() && self.admits_costly_writes();
-        let has_queued_conns = !self.read_queue.is_empty()
-            || !self.write_queue.is_empty()
-            || !self.watch_backlog_queue.is_empty();
-        let has_found_leader = !self.leader_waiters.is_empty() && !backlog.is_leaderless;
+            !self.throttle.costly_waiters().is_empty() && self.admits_costly_writes();
+        let has_queued_conns = !self.read_queue.is_empty() || !self.write_queue.is_empty();
+        let has_found_leader =
+            !self.zookeeper_availability.leader_waiters().is_empty() && !backlog.is_leaderless;
         can_resume_writes
             || has_found_leader
             || self.zookeeper_watches.has_abandoned()
             || can_resume_costly_writes
             || has_queued_conns
             || self.outbox.has_work()
-            || !self.local_replies.is_empty()
             || self.fanout.has_pending()
-            || self.status_only_conns.len() > self.limits.status_only
+            || self.slots.excess_status_only(self.limits.status_only).is_some()
             || self.has_excess_unauthenticated_conns()
             || self.has_unchecked_access()
-            || self.has_ready_local_write()
+            || self.has_local_work()
     }
 
     /// Takes the requests for the replica, in order.

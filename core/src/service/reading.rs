@@ -11,7 +11,6 @@ use super::conn::{BlockedOn, ReadState, ReceivedRequest};
 use super::limits::NodeBacklog;
 use super::transport::{ClientFault, NextRequest, Transport};
 use crate::types::{ConnId, Instant};
-use core::mem;
 use core::ops::ControlFlow;
 
 /// A request counts as one unit of work, plus one unit for each full `BYTES_PER_WORK_UNIT` bytes of
@@ -84,8 +83,10 @@ impl Service {
         self.grant_reservations();
         self.close_excess_status_only_conns(transport);
         let queued_count = self.read_queue.len();
+        let unfinished_work =
+            backlog.deferred_reads + self.budget.total.list_count * self.limits.list_work_units();
         for index in 0..queued_count {
-            if self.work_units_done + backlog.deferred_reads >= self.limits.work_per_iteration {
+            if self.work_units_done + unfinished_work >= self.limits.work_per_iteration {
                 break;
             }
             if index > 0 && transport.is_out_of_time() {
@@ -105,7 +106,7 @@ impl Service {
         if !self.admits_all_writes(self.backlog) {
             return;
         }
-        for conn_id in mem::take(&mut self.disk_waiters) {
+        for conn_id in self.throttle.take_disk_waiters() {
             mutant!(KeepBlocked => continue);
             self.queue_for_reading(conn_id);
         }
@@ -119,7 +120,7 @@ impl Service {
         share: usize,
         transport: &mut impl Transport,
     ) {
-        self.last_io_at = self.now;
+        self.sweep_schedule.on_io(self.now);
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         conn.input.mark_dequeued();
         match self.start_requests(conn_id, share, transport) {
@@ -145,7 +146,7 @@ impl Service {
         let mut has_read_socket = false;
         loop {
             let Some(conn) = self.conns.get_mut(conn_id) else { return ReadStopReason::Broken };
-            if conn.is_closing() {
+            if conn.protocol.is_closing() {
                 return ReadStopReason::Waiting;
             }
             let must_pause = conn.must_pause_reading(&self.limits, self.budget.is_under_pressure());
@@ -162,10 +163,7 @@ impl Service {
                 Some(request) => request,
                 None => match transport.next_request(conn_id) {
                     NextRequest::Request(inbound) => {
-                        let deadline = match &conn.zookeeper {
-                            Some(zookeeper) => self.now.after(zookeeper.session_timeout),
-                            None => inbound.deadline(self.now),
-                        };
+                        let deadline = conn.on_received(&inbound, self.now);
                         ReceivedRequest { inbound, deadline }
                     }
                     NextRequest::Partial(total_bytes) => {

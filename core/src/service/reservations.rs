@@ -4,7 +4,41 @@
 use super::Service;
 use super::conn::{Conn, MemoryGrantOrder};
 use super::transport::Transport;
-use crate::types::ConnId;
+use crate::types::{ConnId, Instant, Micros};
+use alloc::collections::VecDeque;
+
+/// The connections that wait for memory for their next request or reply, in order.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MemoryWaiters {
+    conns: VecDeque<ConnId>,
+    /// Time at which the current shortage of memory began. Reset when the first connection gets its
+    /// memory, or when one is closed because the shortage has lasted too long.
+    pressure_since: Option<Instant>,
+}
+
+impl MemoryWaiters {
+    pub(super) fn push(&mut self, conn_id: ConnId) {
+        self.conns.push_back(conn_id);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.conns.is_empty()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn iter(&self) -> impl Iterator<Item = ConnId> {
+        self.conns.iter().copied()
+    }
+
+    /// Notes that memory is short, and returns for how long it has been.
+    pub(super) fn note_pressure(&mut self, now: Instant) -> Micros {
+        now.since(*self.pressure_since.get_or_insert(now))
+    }
+
+    pub(super) const fn reset_pressure(&mut self) {
+        self.pressure_since = None;
+    }
+}
 
 impl Service {
     /// Grants memory in order as long as there is enough, and then to the connections that may
@@ -18,20 +52,21 @@ impl Service {
     }
 
     fn can_grant_to_first_waiter(&self) -> bool {
-        let first_waiter = self.memory_waiters.front().and_then(|conn_id| self.conns.get(*conn_id));
+        let first_waiter =
+            self.memory_waiters.conns.front().and_then(|conn_id| self.conns.get(*conn_id));
         first_waiter.is_some_and(|waiter| self.allowed_memory_grant_order(waiter, true).is_some())
     }
 
     fn visit_memory_waiters(&mut self) {
         let mut is_first_in_line = true;
-        for _ in 0..self.memory_waiters.len() {
-            let Some(conn_id) = self.memory_waiters.pop_front() else { break };
+        for _ in 0..self.memory_waiters.conns.len() {
+            let Some(conn_id) = self.memory_waiters.conns.pop_front() else { break };
             let Some(waiter) = self.conns.get(conn_id) else { continue };
             if let Some(order) = self.allowed_memory_grant_order(waiter, is_first_in_line) {
                 self.grant_memory(conn_id, order);
             } else {
                 is_first_in_line = false;
-                self.memory_waiters.push_back(conn_id);
+                self.memory_waiters.conns.push_back(conn_id);
             }
         }
     }
@@ -55,7 +90,7 @@ impl Service {
 
     fn grant_memory(&mut self, conn_id: ConnId, order: MemoryGrantOrder) {
         if order == MemoryGrantOrder::InOrder {
-            self.memory_pressure_since = None;
+            self.memory_waiters.reset_pressure();
         }
         let Some(waiter) = self.conns.get_mut(conn_id) else { return };
         let bytes = waiter.wanted_memory().total_bytes;

@@ -1,7 +1,8 @@
 //! Connection slots. Each client that a node serves holds one. The number of slots for each IP
 //! address is limited.
 
-use alloc::collections::BTreeMap;
+use crate::types::ConnId;
+use alloc::collections::{BTreeMap, VecDeque};
 use core::net::IpAddr;
 
 /// By default, a single IP address can hold all but `1 / RESERVED_SLOTS_DIVISOR` of the slots.
@@ -14,6 +15,8 @@ pub(super) struct ClientSlots {
     pub(super) max_per_addr: usize,
     pub(super) used_slot_count: usize,
     slot_count_by_addr: BTreeMap<IpAddr, usize>,
+    /// The connections that have got no slot, oldest first.
+    status_only_conns: VecDeque<ConnId>,
 }
 
 impl ClientSlots {
@@ -22,7 +25,7 @@ impl ClientSlots {
         let capacity = capacity.max(1);
         let max_per_addr =
             max_per_addr.unwrap_or(capacity - capacity / RESERVED_SLOTS_DIVISOR).clamp(1, capacity);
-        Self { capacity, max_per_addr, used_slot_count: 0, slot_count_by_addr: BTreeMap::new() }
+        Self { capacity, max_per_addr, ..Self::default() }
     }
 
     /// Takes a slot for this address. Returns false if the address cannot get another slot.
@@ -45,6 +48,19 @@ impl ClientSlots {
                 self.slot_count_by_addr.remove(&addr);
             }
         }
+    }
+
+    pub(super) fn add_status_only(&mut self, conn_id: ConnId) {
+        self.status_only_conns.push_back(conn_id);
+    }
+
+    pub(super) fn remove_status_only(&mut self, conn_id: ConnId) {
+        self.status_only_conns.retain(|other| *other != conn_id);
+    }
+
+    /// The oldest status-only connection, if there are more than `max_count`.
+    pub(super) fn excess_status_only(&self, max_count: usize) -> Option<ConnId> {
+        self.status_only_conns.front().copied().filter(|_| self.status_only_conns.len() > max_count)
     }
 }
 

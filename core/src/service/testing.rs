@@ -11,8 +11,8 @@ impl Service {
     /// Connection and id of the unanswered request with this request id. The connection is `None`
     /// if this process itself sent the request.
     pub fn request_origin(&self, request_id: RequestId) -> Option<(Option<ConnId>, u64)> {
-        if let Some(id) = self.local_requests.get(&request_id) {
-            return Some((None, *id));
+        if let Some(id) = self.local_requests.caller_id(request_id) {
+            return Some((None, id));
         }
         let conn_id = self.conns.id_at_slot(conn_slot_of(request_id))?;
         let mut unanswered = self.conns.get(conn_id)?.pipeline.unanswered_requests();
@@ -27,13 +27,12 @@ impl Service {
 
     /// True if a ZooKeeper connection is no longer read, and closes once its replies are sent.
     pub fn is_closing(&self, conn_id: ConnId) -> bool {
-        let zookeeper = self.conns.get(conn_id).and_then(|conn| conn.zookeeper.as_deref());
-        zookeeper.is_some_and(|conn| conn.is_closing)
+        self.conns.get(conn_id).is_some_and(|conn| conn.protocol.is_closing())
     }
 
     /// True if a client's write request waits for the disk, or for other transactions.
     pub const fn waits_for_disk(&self) -> bool {
-        !self.disk_waiters.is_empty()
+        !self.throttle.disk_waiters().is_empty()
     }
 
     /// Number of checks and steps in the large transactions that are in progress.
@@ -43,7 +42,7 @@ impl Service {
 
     /// Size in bytes of the smallest reservation for which a connection waits.
     pub fn smallest_memory_wait(&self) -> Option<usize> {
-        let waiters = self.memory_waiters.iter().filter_map(|conn_id| self.conns.get(*conn_id));
+        let waiters = self.memory_waiters.iter().filter_map(|conn_id| self.conns.get(conn_id));
         waiters.map(|waiter| waiter.wanted_memory().total_bytes).filter(|bytes| *bytes > 0).min()
     }
 
@@ -78,13 +77,13 @@ impl Service {
         let unauthenticated_count = conns().filter(|conn| conn.is_unauthenticated()).count();
         assert_eq!(self.access.unauthenticated_conns.len(), unauthenticated_count);
 
-        let watches = conns().flat_map(|conn| conn.watches.iter());
+        let watches = conns().flat_map(|conn| conn.protocol.watches());
         let subscribed_count = watches.filter(|(_, watch)| watch.topic_id().is_some()).count();
         assert_eq!(self.fanout.watch_count(), subscribed_count, "watches that report changes");
 
-        let zookeeper_conns = || conns().filter_map(|conn| conn.zookeeper.as_deref());
+        let zookeeper_conns = || conns().filter_map(|conn| conn.protocol.zookeeper());
         let counts = self.zookeeper_watches.counts();
-        assert_eq!(self.zookeeper_conn_count, zookeeper_conns().count());
+        assert_eq!(self.zookeeper_availability.conn_count(), zookeeper_conns().count());
         assert_eq!(counts.watches, zookeeper_conns().map(|conn| conn.watches.len()).sum::<usize>());
         assert_eq!(counts.bytes, zookeeper_conns().map(ZkConn::memory_bytes).sum::<usize>());
         assert!(counts.bytes <= self.limits.zookeeper_watch_bytes, "watches exceed their budget");
@@ -93,7 +92,7 @@ impl Service {
             self.check_conn_invariants(conn_id, conn);
         }
         if let Some(first_waiter) =
-            self.memory_waiters.front().and_then(|conn_id| self.conns.get(*conn_id))
+            self.memory_waiters.iter().next().and_then(|conn_id| self.conns.get(conn_id))
         {
             let is_free = self.budget.may_reserve(first_waiter.wanted_memory().missing_bytes);
             assert!(!is_free, "a client waits for memory that is free");
@@ -113,12 +112,14 @@ impl Service {
             ReadState::Queued => true,
             ReadState::Blocked(reason) => match reason {
                 BlockedOn::UnsentReplies => pending_count > 0 || output.has_unsent_bytes(),
-                BlockedOn::Disk => self.disk_waiters.contains(&conn_id),
-                BlockedOn::CostlyWrites => self.throttle.waiters.contains(&conn_id),
-                BlockedOn::Memory(_) => self.memory_waiters.contains(&conn_id),
+                BlockedOn::Disk => self.throttle.disk_waiters().contains(&conn_id),
+                BlockedOn::CostlyWrites => self.throttle.costly_waiters().contains(&conn_id),
+                BlockedOn::Memory(_) => self.memory_waiters.iter().any(|waiter| waiter == conn_id),
                 BlockedOn::FreshState(_) | BlockedOn::UserLookup(_) => input.has_waiting_request(),
                 BlockedOn::Handshake => pending_count > 0,
-                BlockedOn::Leader => self.leader_waiters.contains(&conn_id),
+                BlockedOn::Leader => {
+                    self.zookeeper_availability.leader_waiters().contains(&conn_id)
+                }
             },
         };
         assert!(will_resume, "a client waits for nothing: {conn:?}");
@@ -135,7 +136,7 @@ impl Service {
 
         let misses_keepalive = input.may_have_unread_data()
             && conn.session.is_some()
-            && conn.last_keepalive < self.last_sweep_at;
+            && conn.last_keepalive < self.sweep_schedule.last_sweep_at();
         assert!(!misses_keepalive, "the session of a waiting client ends: {conn:?}");
 
         let will_send =

@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::api::{
-    Command, Effect, KeyValue, Op, OperatorRequest, Page, Path, Refusal, RevisionChanges, Stat,
-    Token, TokenDigest, Watch, WatchReport, WatchScope, WatchStatus, ZkWatchCounts,
+    Command, Effect, KeyValue, Op, OperatorRequest, Page, Path, Refusal, Response, RevisionChanges,
+    Stat, Token, TokenDigest, Watch, WatchReport, WatchScope, WatchStatus, ZkWatchCounts,
 };
 use crate::replica::Request;
-use crate::store::{AccessTable, Store};
-use crate::types::{ClusterId, Incarnation, Micros, NodeId, Payload, ReadLevel, Version};
+use crate::store::Store;
+use crate::types::{ClusterId, Incarnation, Micros, NodeId, Payload, ReadLevel};
 use crate::zab::{Membership, Status};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -141,6 +141,8 @@ struct FakeTransport {
     operator_refusal: Option<Refusal>,
     /// Only the tests of access control use it.
     store: Store,
+    /// `None` once the node has caught up.
+    freshness: Option<Freshness>,
 }
 
 impl FakeTransport {
@@ -228,12 +230,12 @@ impl Transport for FakeTransport {
         Ok(())
     }
 
-    fn access(&self) -> &AccessTable {
-        self.store.access()
+    fn store(&self) -> Option<&Store> {
+        Some(&self.store)
     }
 
-    fn feature_level(&self) -> Version {
-        self.store.feature_level()
+    fn freshness(&self) -> Freshness {
+        self.freshness.unwrap_or(Freshness::CaughtUp)
     }
 
     fn digest_token(&self, token: &Token) -> Option<TokenDigest> {
@@ -251,7 +253,7 @@ impl Transport for FakeTransport {
     /// The name of a deleted key is the number of keys below it.
     fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
         match command {
-            Command::Delete { path, .. } => limit.min(path.as_str().parse().unwrap()),
+            Command::Delete { path, .. } => limit.min(path.as_str().parse().unwrap_or(0)),
             Command::AsCaller(..) => self.store.implicit_key_count(command, limit),
             _ => 0,
         }
@@ -384,7 +386,8 @@ impl ServiceHarness {
 
     /// Number of connections that are queued for writing.
     fn write_queue_len(&self) -> usize {
-        self.service.write_queue.len() + self.service.watch_backlog_queue.len()
+        let (conn_count, lagging_count) = self.service.write_queue.lens();
+        conn_count + lagging_count
     }
 
     fn advance_and_sweep(&mut self, millis: u64) -> Vec<(ConnId, Option<ClientFault>)> {

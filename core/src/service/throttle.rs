@@ -1,8 +1,9 @@
-//! Limits the costly writes in progress. A write is costly if it is short but touches many keys,
-//! like a recursive delete. Every node applies writes in the order of the log, so a backlog of them
-//! would stall the writes of all clients.
+//! Holds back writes, and limits the costly ones in progress. A write is costly if it is short but
+//! touches many keys, like a recursive delete. Every node applies writes in the order of the log, so
+//! a backlog of them would stall the writes of all clients.
 
 use crate::types::{ConnId, Instant, Micros};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -17,10 +18,12 @@ const MAX_PAUSE: Micros = Micros::millis(2_000);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct WriteThrottle {
+    /// Connections whose next write waits for the disk, or for other transactions.
+    disk_waiters: Vec<ConnId>,
     /// Connections whose next write waits for other costly writes.
-    pub(super) waiters: Vec<ConnId>,
+    costly_waiters: Vec<ConnId>,
     /// Time at which the last costly write started.
-    pub(super) last_start_at: Instant,
+    last_start_at: Instant,
     /// Keys of the costly writes that were answered since the last [`WriteThrottle::begin_pause`].
     completed_write_key_count: usize,
     /// Keys of writes that still count although they are answered or abandoned.
@@ -29,6 +32,39 @@ pub(super) struct WriteThrottle {
 }
 
 impl WriteThrottle {
+    pub(super) fn wait_for_disk(&mut self, conn_id: ConnId) {
+        self.disk_waiters.push(conn_id);
+    }
+
+    pub(super) fn wait_for_costly_writes(&mut self, conn_id: ConnId) {
+        self.costly_waiters.push(conn_id);
+    }
+
+    pub(super) const fn disk_waiters(&self) -> &[ConnId] {
+        self.disk_waiters.as_slice()
+    }
+
+    pub(super) fn costly_waiters(&self) -> &[ConnId] {
+        &self.costly_waiters
+    }
+
+    pub(super) fn take_disk_waiters(&mut self) -> Vec<ConnId> {
+        mem::take(&mut self.disk_waiters)
+    }
+
+    pub(super) fn take_costly_waiters(&mut self) -> Vec<ConnId> {
+        mem::take(&mut self.costly_waiters)
+    }
+
+    pub(super) fn remove_waiters(&mut self, conn_ids: &BTreeSet<ConnId>) {
+        self.disk_waiters.retain(|conn_id| !conn_ids.contains(conn_id));
+        self.costly_waiters.retain(|conn_id| !conn_ids.contains(conn_id));
+    }
+
+    pub(super) const fn on_started(&mut self, now: Instant) {
+        self.last_start_at = now;
+    }
+
     /// Records writes that may still be applied, although nobody waits for their results.
     pub(super) fn on_abandoned(&mut self, keys: usize, now: Instant) {
         self.add_cooldown_keys(keys, now, ABANDONED_WRITE_DELAY);

@@ -6,13 +6,13 @@ use crate::api::{
     ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts,
 };
 use crate::replica::Replica;
-use crate::store::{AccessTable, Store};
+use crate::store::{AccessTable, AclChanges, Store};
 use crate::types::{ClusterId, ConnId, Instant, Micros, Payload, Revision, Version};
 use crate::zab::Status;
 use alloc::boxed::Box;
 
 /// Longest timeout that a client may set for a request.
-const MAX_REQUEST_TIMEOUT: Micros = Micros::millis(3_600_000);
+pub(super) const MAX_REQUEST_TIMEOUT: Micros = Micros::millis(3_600_000);
 
 /// Reads and writes the client connections of a node. The [`Service`](super::Service) makes all
 /// decisions.
@@ -57,14 +57,34 @@ pub trait Transport {
         Err(Box::new(RequestResult::Refused(Refusal::Unsupported)))
     }
 
+    /// This node's replica. The methods that describe the node's state are derived from it.
+    fn replica(&self) -> Option<&Replica<Store>> {
+        None
+    }
+
+    /// This node's state. Without it, a request that resumes a session is an ordinary write.
+    fn store(&self) -> Option<&Store> {
+        self.replica().map(Replica::app)
+    }
+
     /// The result of `Store::access` for this node's state.
     fn access(&self) -> &AccessTable {
-        AccessTable::empty()
+        self.store().map_or(AccessTable::empty(), Store::access)
+    }
+
+    /// The result of `Store::acl_changes` for this node's state.
+    fn acl_changes(&self) -> &AclChanges {
+        self.store().map_or(AclChanges::empty(), Store::acl_changes)
+    }
+
+    /// Whether this node can trust the permissions in its state.
+    fn freshness(&self) -> Freshness {
+        self.replica().map_or(Freshness::CaughtUp, Freshness::of)
     }
 
     /// The result of `Store::feature_level` for this node's state.
     fn feature_level(&self) -> Version {
-        Version::FIRST
+        self.store().map_or(Version::FIRST, Store::feature_level)
     }
 
     /// The SHA-256 of a token. `None` if the transport does not support tokens.
@@ -73,20 +93,20 @@ pub trait Transport {
     }
 
     /// The result of `Store::page_bytes` for this node's state.
-    fn page_bytes(&mut self, _query: &Query) -> usize {
-        usize::MAX
+    fn page_bytes(&mut self, query: &Query) -> usize {
+        self.store().map_or(usize::MAX, |store| store.page_bytes(query))
     }
 
     /// The result of `Store::implicit_key_count` for this node's state.
-    fn implicit_key_count(&mut self, _command: &Command, _limit: usize) -> usize {
-        0
+    fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
+        self.store().map_or(0, |store| store.implicit_key_count(command, limit))
     }
 
     /// The state of this node, for the handshake of a ZooKeeper client. `None` if the node cannot
     /// open sessions: it has been without a leader for long, or has not reached
     /// [`ZOOKEEPER_FEATURE_LEVEL`](crate::api::ZOOKEEPER_FEATURE_LEVEL).
     fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
-        None
+        ZkNodeState::of(self.replica()?)
     }
 
     /// The reply to a four-letter word on the connection `conn`.
@@ -102,6 +122,34 @@ pub trait Transport {
     /// True if the current iteration of the event loop has used up its time for clients. Returning
     /// true restarts the timer, so that the next queue of connections gets time too.
     fn is_out_of_time(&mut self) -> bool;
+}
+
+/// Whether a node can trust the permissions in its state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Freshness {
+    /// The node replays a log, and so passes through all permissions of the past. Or it has yet to,
+    /// and its ACLs may be older than those that it knew before its restart.
+    #[default]
+    Outdated,
+    /// The node has replayed its own log up to this revision. Either its state contains no ACL, or
+    /// its log contains nothing newer.
+    Recovered(Revision),
+    /// The node has been up to date at some time since its start.
+    CaughtUp,
+}
+
+impl Freshness {
+    fn of(replica: &Replica<Store>) -> Self {
+        if replica.has_caught_up() {
+            Self::CaughtUp
+        } else if replica.is_at_recovered_commit()
+            && (!replica.app().has_acls() || replica.has_applied_whole_log())
+        {
+            Self::Recovered(replica.applied_revision())
+        } else {
+            Self::Outdated
+        }
+    }
 }
 
 /// What the handshake of a ZooKeeper client depends on.

@@ -7,7 +7,7 @@
 //! connection reports its outstanding changes before it sends a reply.
 
 use super::budget::MAX_UNRESERVED_BYTES;
-use super::conn::{ActiveWatch, ReportingTopic};
+use super::conn::{ActiveWatch, Protocol, ReportingTopic};
 use super::transport::{Reply, Transport};
 use super::{Service, WatcherId};
 use crate::api::{
@@ -45,19 +45,20 @@ impl Service {
         &mut self,
         watcher: WatcherId,
         watch: &Watch,
+        bypasses_acls: bool,
     ) -> Option<RequestResult<Response>> {
-        let conn = self.conns.get_mut(watcher.conn_id)?;
-        if conn.watches.contains(watcher.wire_id) {
+        let watches = self.conns.get_mut(watcher.conn_id)?.protocol.watches_mut()?;
+        if watches.contains(watcher.wire_id) {
             return Some(RequestResult::Invalid(
                 "a watch of this connection has this id".to_string(),
             ));
         }
-        let active = ActiveWatch::new(watch.clone());
+        let active = ActiveWatch::new(watch.clone(), bypasses_acls);
         let bytes = active.memory_bytes();
-        if conn.watches.len() >= MAX_WATCHES_PER_CONN || !self.budget.has_space_for_watch(bytes) {
+        if watches.len() >= MAX_WATCHES_PER_CONN || !self.budget.has_space_for_watch(bytes) {
             return Some(RequestResult::Refused(Refusal::Full));
         }
-        conn.watches.insert(watcher.wire_id, active);
+        watches.insert(watcher.wire_id, active);
         self.update_resource_charge(watcher.conn_id);
         None
     }
@@ -75,8 +76,9 @@ impl Service {
             return;
         }
         let Some(conn) = self.conns.get_mut(watcher.conn_id) else { return };
-        if let Some(active) = conn.watches.get_mut(watcher.wire_id) {
-            let topic_id = self.fanout.add(active.watch(), watcher);
+        if let Some(active) = conn.protocol.watches_mut().and_then(|it| it.get_mut(watcher.wire_id))
+        {
+            let topic_id = self.fanout.subscribe(active.watch(), active.bypasses_acls(), watcher);
             active.on_subscribed(topic_id);
         }
     }
@@ -89,7 +91,8 @@ impl Service {
         transport: &mut impl Transport,
     ) {
         let Some(conn) = self.conns.get_mut(watcher.conn_id) else { return };
-        if let Some(active) = conn.watches.get_mut(watcher.wire_id) {
+        if let Some(active) = conn.protocol.watches_mut().and_then(|it| it.get_mut(watcher.wire_id))
+        {
             active.start_reporting();
             self.report_changes(watcher, transport);
         }
@@ -97,7 +100,8 @@ impl Service {
 
     pub(super) fn remove_watch(&mut self, watcher: WatcherId) {
         let Some(conn) = self.conns.get_mut(watcher.conn_id) else { return };
-        if let Some(active) = conn.watches.remove(watcher.wire_id) {
+        if let Some(active) = conn.protocol.watches_mut().and_then(|it| it.remove(watcher.wire_id))
+        {
             self.fanout.remove(active.topic_id(), watcher);
         }
     }
@@ -128,16 +132,17 @@ impl Service {
     fn report_changes(&mut self, watcher: WatcherId, transport: &mut impl Transport) -> usize {
         let mut reported_bytes = 0;
         while let Some(conn) = self.conns.get_mut(watcher.conn_id)
+            && let Protocol::Native(watches) = &mut conn.protocol
             && let Some(ReportingTopic { topic_id, is_revoked }) =
-                conn.watches.reporting_topic(watcher.wire_id)
+                watches.reporting_topic(watcher.wire_id)
         {
             if conn.output.unsent_bytes()
                 >= self.budget.buffer_limit_bytes(self.limits.max_unsent_bytes)
             {
-                conn.watches.set_has_backlog(true);
+                watches.set_has_backlog(true);
                 mutant!(SkipSlowWatcher => {
                     self.fanout.take_changes(topic_id, watcher, usize::MAX);
-                    conn.watches.set_has_backlog(false);
+                    watches.set_has_backlog(false);
                 });
                 break;
             }
@@ -194,8 +199,9 @@ impl Service {
     /// Lets all watches of a connection report their changes, until its send buffer is full.
     pub(super) fn report_conn_changes(&mut self, conn_id: ConnId, transport: &mut impl Transport) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        conn.watches.set_has_backlog(false);
-        let wire_ids: Vec<u64> = conn.watches.iter().map(|(wire_id, _)| wire_id).collect();
+        let Protocol::Native(watches) = &mut conn.protocol else { return };
+        watches.set_has_backlog(false);
+        let wire_ids: Vec<u64> = watches.iter().map(|(wire_id, _)| wire_id).collect();
         for wire_id in wire_ids {
             self.report_changes(WatcherId { conn_id, wire_id }, transport);
         }

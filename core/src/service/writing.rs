@@ -3,10 +3,31 @@
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{BlockedOn, PendingRequest};
 use super::outbox::{LOCAL_REQUEST_SLOT, conn_slot_of};
-use super::transport::{Reply, Transport};
+use super::transport::{Freshness, Reply, Transport};
 use super::{Service, WatcherId};
 use crate::api::{AccessError, AccessResponse, RequestResult, Response, SessionError};
 use crate::types::{ConnId, Instant, RequestId};
+use alloc::collections::VecDeque;
+
+/// The connections with something to send.
+#[derive(Clone, Debug, Default)]
+pub(super) struct WriteQueue {
+    conns: VecDeque<ConnId>,
+    /// Connections whose watches have a backlog of changes. They have a queue of their own, so that
+    /// other clients do not wait behind them.
+    lagging_conns: VecDeque<ConnId>,
+}
+
+impl WriteQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.conns.is_empty() && self.lagging_conns.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(super) fn lens(&self) -> (usize, usize) {
+        (self.conns.len(), self.lagging_conns.len())
+    }
+}
 
 impl Service {
     /// Processes the replica's result for a request.
@@ -15,6 +36,9 @@ impl Service {
             self.applied_revision = self.applied_revision.max(*revision);
         }
         let slot = conn_slot_of(request_id);
+        if let RequestResult::Done { response: Response::AuditedAcl(_), .. } = &result {
+            result = self.extract_acl_denial(self.conns.id_at_slot(slot), request_id, result);
+        }
         match &result {
             RequestResult::Done { response: Response::Audited(audited), .. } => {
                 if audited.0.is_enforced && self.repeat_local_write_with_caller(request_id) {
@@ -47,6 +71,7 @@ impl Service {
             conn.input.on_fresh_state_result(result);
         } else if matches!(result, RequestResult::Done { .. }) {
             conn.access.on_looked_up();
+            self.access.freshness = Freshness::CaughtUp;
         } else {
             conn.input.reject_waiting_request(result);
         }
@@ -75,7 +100,7 @@ impl Service {
         if reports_lost_session(&result) && conn.session == session {
             conn.session = None;
         }
-        let is_zookeeper = conn.zookeeper.is_some();
+        let is_zookeeper = conn.protocol.is_zookeeper();
         // When the request started, this node may not have known whose session it is.
         if self.access.policy.is_enforced()
             && matches!(result, RequestResult::Done { response: Response::Session(Ok(_)), .. })
@@ -123,10 +148,10 @@ impl Service {
             return;
         }
         conn.output.mark_queued();
-        if conn.watches.has_backlog() {
-            self.watch_backlog_queue.push_back(conn_id);
+        if conn.protocol.has_watch_backlog() {
+            self.write_queue.lagging_conns.push_back(conn_id);
         } else {
-            self.write_queue.push_back(conn_id);
+            self.write_queue.conns.push_back(conn_id);
         }
     }
 
@@ -145,23 +170,23 @@ impl Service {
     }
 
     fn serve_write_queue(&mut self, transport: &mut impl Transport) {
-        let queued_count = self.write_queue.len();
+        let queued_count = self.write_queue.conns.len();
         for index in 0..queued_count {
             if index > 0 && transport.is_out_of_time() {
                 break;
             }
-            let Some(conn_id) = self.write_queue.pop_front() else { break };
+            let Some(conn_id) = self.write_queue.conns.pop_front() else { break };
             self.write_conn(conn_id, self.limits.work_units_per_conn(queued_count), transport);
         }
     }
 
     fn serve_lagging_queue(&mut self, transport: &mut impl Transport) {
-        let queued_count = self.watch_backlog_queue.len();
+        let queued_count = self.write_queue.lagging_conns.len();
         for index in 0..queued_count {
             if index > 0 && transport.is_out_of_time() {
                 break;
             }
-            let Some(conn_id) = self.watch_backlog_queue.pop_front() else { break };
+            let Some(conn_id) = self.write_queue.lagging_conns.pop_front() else { break };
             self.report_conn_changes(conn_id, transport);
             self.write_conn(conn_id, self.limits.work_units_per_conn(queued_count), transport);
         }
@@ -175,16 +200,16 @@ impl Service {
         max_replies: usize,
         transport: &mut impl Transport,
     ) {
-        self.last_io_at = self.now;
+        self.sweep_schedule.on_io(self.now);
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         conn.output.mark_dequeued();
         // A watch must report a change before any reply can show it to the same client. So the
         // watches of this connection do not wait for those of other connections.
-        let must_report_first = !conn.watches.has_backlog()
+        let must_report_first = !conn.protocol.has_watch_backlog()
             && conn.pipeline.has_ready_reply()
             && !self.fanout.is_reported_through(self.applied_revision);
         mutant!(ReplyBeforeChange: must_report_first = false);
-        let is_zookeeper = conn.zookeeper.is_some();
+        let is_zookeeper = conn.protocol.is_zookeeper();
         if must_report_first {
             self.report_conn_changes(conn_id, transport);
         }
@@ -215,7 +240,9 @@ impl Service {
         let Some(conn) = self.conns.get_mut(conn_id) else { return false };
         let is_buffer_full = conn.output.unsent_bytes()
             >= self.budget.buffer_limit_bytes(self.limits.max_unsent_bytes);
-        if is_buffer_full || conn.memory.is_reply_waiting_for_memory() || conn.watches.has_backlog()
+        if is_buffer_full
+            || conn.memory.is_reply_waiting_for_memory()
+            || conn.protocol.has_watch_backlog()
         {
             return false;
         }
@@ -229,7 +256,7 @@ impl Service {
             return true;
         }
         conn.memory.await_reply_memory();
-        self.memory_waiters.push_back(conn_id);
+        self.memory_waiters.push(conn_id);
         false
     }
 
@@ -264,7 +291,7 @@ impl Service {
             return;
         }
         let Some(conn) = self.conns.get(conn_id) else { return };
-        let has_reply = conn.watches.has_backlog() || conn.pipeline.has_ready_reply();
+        let has_reply = conn.protocol.has_watch_backlog() || conn.pipeline.has_ready_reply();
         let has_output =
             conn.has_due_event() || (has_reply && !conn.memory.is_reply_waiting_for_memory());
         let can_resume_reading = conn.input.blocked_on() == Some(BlockedOn::UnsentReplies)

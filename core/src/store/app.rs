@@ -10,7 +10,9 @@ use super::snapshot::frozen::FrozenSnapshot;
 use super::tree::Store;
 use super::watch::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
 use super::zookeeper;
-use crate::api::{Attachment, CallerId, Command, Effect, Key, Query, Response, SessionCommand};
+use crate::api::{
+    AclDenial, Attachment, CallerId, Command, Effect, Key, Query, Response, SessionCommand,
+};
 use crate::replica::application::Application;
 use crate::replica::{LoadError, Request};
 use crate::types::{
@@ -34,6 +36,14 @@ const REFUSED_QUERY_COST: usize = 100;
 
 /// Copying this much text of users and roles costs as much as copying one more name or grant.
 const ACCESS_BYTES_PER_COST_UNIT: usize = 256;
+
+#[inline]
+fn with_acl_denial(response: Response, denial: Option<Box<AclDenial>>) -> Response {
+    match denial {
+        None => response,
+        Some(denial) => Response::AuditedAcl(Box::new((*denial, response))),
+    }
+}
 
 impl Application for Store {
     type Query = Query;
@@ -64,14 +74,30 @@ impl Application for Store {
     }
 
     fn query(&self, query: &Query) -> Response {
-        self.answer(query)
+        self.answer(query, &mut None)
+    }
+
+    fn apply_audited(&mut self, meta: EntryMeta, command: &Payload) -> Response {
+        let response = self.apply(meta, command);
+        with_acl_denial(response, self.acl_denial.take())
+    }
+
+    fn query_audited(&self, query: &Query) -> Response {
+        let mut denial = None;
+        let response = self.answer(query, &mut denial);
+        // A listing that is answered has only met the ACL, for example just after its last key.
+        let is_listed = match &response {
+            Response::Audited(audited) => matches!(audited.1, Response::List(_)),
+            response => matches!(response, Response::List(_)),
+        };
+        with_acl_denial(response, denial.filter(|_| !is_listed))
     }
 
     fn refusal_on_arrival(&self, query: &Query) -> Option<Response> {
         // This keepalive was not recorded. So it must not renew the client's lease, even if a claim
         // of the session is applied before the query would be answered.
         let (caller, Query::Session(attachment)) = query.split_caller() else { return None };
-        (!self.accepts_keepalive(caller, attachment.session)).then(|| self.answer(query))
+        (!self.accepts_keepalive(caller, attachment.session)).then(|| self.query(query))
     }
 
     fn response_cost(response: &Response) -> usize {
@@ -83,6 +109,7 @@ impl Application for Store {
             | Response::Session(_) => 1,
             Response::ZooKeeper(response) => zookeeper::cost::response_cost(response),
             Response::Audited(audited) => Self::response_cost(&audited.1),
+            Response::AuditedAcl(audited) => Self::response_cost(&audited.1),
             Response::PermissionDenied => REFUSED_QUERY_COST,
             Response::Access(response) => {
                 1 + response.memory_bytes(ACCESS_BYTES_PER_COST_UNIT) / ACCESS_BYTES_PER_COST_UNIT
@@ -102,6 +129,10 @@ impl Application for Store {
     fn drain_effects(&mut self) -> impl Iterator<Item = Effect> {
         if !self.effects.is_empty() {
             self.history.add(self.last_revision, &self.effects);
+        }
+        if !self.changed_acls.is_empty() {
+            self.history
+                .add_acl_changes(self.last_revision, core::mem::take(&mut self.changed_acls));
         }
         self.effects.drain(..)
     }
@@ -338,6 +369,8 @@ impl Application for Store {
         self.mark_loaded(revision);
         mutant!(ForgetGap, self.history.finish_load(revision)? => ());
         mutant!(ForgetAnswers => self.history.reset_after(revision));
-        self.build_from_loaded_elements()
+        self.build_from_loaded_elements()?;
+        self.restore_acl_changes();
+        Ok(())
     }
 }

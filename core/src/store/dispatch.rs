@@ -8,8 +8,8 @@ use super::tree::Store;
 use super::tree::access::{AuthorizedTree, Principal};
 use super::watch::history::MAX_EVENTS_PER_ENTRY;
 use crate::api::{
-    ACCESS_FEATURE_LEVEL, AccessError, AccessResponse, Acl, CallerId, CommandError, Path, Query,
-    Response, SessionError, ZkResponse,
+    ACCESS_FEATURE_LEVEL, AccessError, AccessResponse, Acl, AclDenial, CallerId, CommandError,
+    Page, Path, Query, Response, SessionError, ZkResponse,
 };
 use crate::types::EntryMeta;
 use alloc::boxed::Box;
@@ -25,7 +25,9 @@ impl Store {
         self.apply_cost_in_nodes = 1;
         self.suffix_search_skip_count = 0;
         self.duplicate_of_revision = None;
+        self.acl_denial = None;
         self.effects.clear();
+        self.changed_acls.clear();
         self.effects.shrink_to(MAX_EVENTS_PER_ENTRY);
         // Without a caller, no command writes anything that older releases cannot read.
         let has_callers = self.feature_level >= ACCESS_FEATURE_LEVEL;
@@ -42,7 +44,7 @@ impl Store {
             Err(_) => unreachable!("a command was committed that this release does not know"),
         };
         self.remove_unused_acls();
-        roles.finish(response)
+        roles.finish(response, &mut self.acl_denial)
     }
 
     /// The sender of a command. `None` if its credential is no longer valid.
@@ -92,14 +94,19 @@ impl Store {
     /// The identity that ACLs see in a native request.
     #[inline]
     pub(super) fn native_principal(&self, caller: CallerId) -> Principal<'static> {
-        let bypasses_acls = !self.indexes.acls.is_empty()
-            && caller != CallerId::Process
-            && self.access().is_admin(caller);
-        if bypasses_acls { Principal::System } else { Principal::Anyone }
+        if self.has_acls() && self.access().bypasses_acls(caller) {
+            Principal::System
+        } else {
+            Principal::Anyone
+        }
     }
 
-    /// Answers a query with the permissions of its sender.
-    pub(super) fn answer(&self, query: &Query) -> Response {
+    /// Answers a query with the permissions of its sender. Sets `acl_denial` if an ACL refuses it.
+    pub(super) fn answer(
+        &self,
+        query: &Query,
+        acl_denial: &mut Option<Box<AclDenial>>,
+    ) -> Response {
         if let Query::WithCredential(credential, _) = query
             && !self.access().is_valid(*credential)
         {
@@ -108,7 +115,7 @@ impl Store {
         let (caller, query) = query.split_caller();
         let roles = RoleChecker::new(caller);
         let response = self.answer_as(query, &roles, self.native_principal(caller));
-        roles.finish(response)
+        roles.finish(response, acl_denial)
     }
 
     /// `principal` applies only to native queries: the others contain their own.
@@ -124,19 +131,24 @@ impl Store {
                 tree.get(path).map_or(Response::PermissionDenied, Response::KeyValue)
             }
             Query::List { path, recursive, after, limit, with_values } => {
-                match tree.list(path, *recursive, after.as_ref(), *limit, *with_values) {
-                    Ok(page) => Response::List(Some(page)),
-                    Err(CommandError::NotFound) => Response::List(None),
-                    Err(_) => Response::PermissionDenied,
-                }
+                page_response(tree.list(path, *recursive, after.as_ref(), *limit, *with_values))
+            }
+            Query::PartialList { path, recursive, after, limit, with_values } => page_response(
+                tree.list_partially(path, *recursive, after.as_ref(), *limit, *with_values),
+            ),
+            Query::SessionKeys { session, path, after, limit } => {
+                page_response(tree.list_session_keys(*session, path, after.as_ref(), *limit))
             }
             Query::Watch { watch, after } => self
-                .changes_since(roles, watch, *after)
+                .changes_since(roles, principal, watch, *after)
                 .map_or(Response::PermissionDenied, Response::Changes),
             Query::Session(attachment) => self.query_session(roles, *attachment),
             Query::Sessions { after, limit } => self.list_sessions(roles, *after, *limit),
             Query::ZooKeeper(query) => self.answer_zk_query(roles, query),
-            Query::Access(query) => match self.access().answer(roles, query) {
+            Query::Access(query) => match self
+                .access()
+                .answer(roles, query, |permission, path| self.acl_refusing_anyone(permission, path))
+            {
                 Ok(response) => Response::Access(Box::new(response)),
                 Err(_) => Response::PermissionDenied,
             },
@@ -159,6 +171,14 @@ impl Store {
         let roles = RoleChecker::new(CallerId::Process);
         let tree = AuthorizedTree::new(self, &roles, Principal::System);
         tree.read_acl(&path.to_key()).ok().map(|(acl, _)| acl)
+    }
+}
+
+fn page_response(page: Result<Page, CommandError>) -> Response {
+    match page {
+        Ok(page) => Response::List(Some(page)),
+        Err(CommandError::NotFound) => Response::List(None),
+        Err(_) => Response::PermissionDenied,
     }
 }
 

@@ -32,9 +32,12 @@ pub use codec::primitives::{DecodeError, MAX_VALUE_BYTES};
 pub use expiry::keepalives::{ExpiryState, Keepalives};
 pub use import::{ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder};
 pub use native::list::MAX_PAGE_BYTES;
+pub(crate) use session::resume::Resumption;
 pub use tree::Store;
 pub use tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES};
 pub use tree::cost::request_cost;
+#[doc(hidden)]
+pub use watch::acl_changes::AclChanges;
 pub use watch::fanout::WatchFanout;
 pub use watch::history::{HISTORY_BYTES, MAX_EVENT_BYTES_PER_ENTRY, exceeds_event_limits};
 pub use watch::index::WatchIndex;

@@ -273,12 +273,15 @@ impl TryFrom<api::Query> for Query {
         Ok(match query {
             api::Query::ZooKeeper(_)
             | api::Query::Access(_)
+            | api::Query::SessionKeys { .. }
             | api::Query::AsCaller(..)
             | api::Query::WithCredential(..) => {
                 return Err(query);
             }
             api::Query::Get { path } => Self::Get { path },
-            api::Query::List { path, recursive, after, limit, with_values: values } => {
+            // A node before release 0.4.0 treats these two alike, too.
+            api::Query::List { path, recursive, after, limit, with_values: values }
+            | api::Query::PartialList { path, recursive, after, limit, with_values: values } => {
                 Self::List { path, recursive, after, limit, values }
             }
             api::Query::Session(attachment) => Self::Session(attachment),

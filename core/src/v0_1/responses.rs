@@ -107,6 +107,7 @@ impl From<api::Response> for Answer {
             api::Response::Txn(result) => Self::Transacted(result.into()),
             api::Response::KeyValue(key) => Self::Node(key),
             api::Response::Audited(audited) => audited.1.into(),
+            api::Response::AuditedAcl(audited) => audited.1.into(),
             api::Response::ZooKeeper(_)
             | api::Response::PermissionDenied
             | api::Response::Access(_) => Self::Written(Err(RejectReason::Other)),

@@ -130,6 +130,10 @@ impl PendingRequests {
         self.writes.len() + self.reads.len()
     }
 
+    pub(crate) fn write_count(&self) -> usize {
+        self.writes.len()
+    }
+
     /// The number of local reads that wait for newer entries.
     pub(crate) fn local_read_count(&self) -> usize {
         self.reads_by_revision.len()

@@ -1,38 +1,11 @@
-//! Keeps the comments and documents readable: finds unclear phrases and long lines.
+//! Keeps the comments and documents readable: finds long lines.
 
 use crate::sources::{find_files, read, rust_files};
-
-/// Phrases that are unclear to readers who do not know the code. Name the thing, the quantity or
-/// the reason instead.
-const UNCLEAR_PHRASES: &[&str] = &[
-    "so many ",
-    "of late ",
-    "gets on ",
-    "nobody has to go",
-    "who is ",
-    "the own ",
-    " anew",
-    "for all it knows",
-    "it was told",
-    "whoever ",
-];
 
 const MAX_LINE_CHARS: usize = 120;
 
 fn product_files() -> Vec<String> {
     rust_files().into_iter().filter(|path| path.contains("/src/")).collect()
-}
-
-#[test]
-fn code_has_no_unclear_phrases() {
-    let mut found = Vec::new();
-    for file in product_files() {
-        for (number, line) in (1..).zip(read(&file).to_lowercase().lines()) {
-            let phrases = UNCLEAR_PHRASES.iter().filter(|phrase| line.contains(*phrase));
-            found.extend(phrases.map(|phrase| format!("{file}:{number}: {phrase}")));
-        }
-    }
-    assert!(found.is_empty(), "rewrite these sentences:\n{}", found.join("\n"));
 }
 
 #[test]

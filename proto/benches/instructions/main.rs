@@ -1,5 +1,6 @@
 //! Counts the instructions that three nodes execute per request, and compares them with a baseline:
-//! `cargo bench -p zabkeeper-proto --bench instructions`. See `docs/performance.md`.
+//! `cargo bench -p zabkeeper-proto --bench instructions`.
+//! See `docs/internals/benchmarks.md`.
 
 mod cluster;
 mod node;

@@ -5,13 +5,13 @@ use std::hint::black_box;
 use std::mem;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Query, Secret, VerifiedIdentity};
+use zabkeeper_core::api::{Query, Secret, VerifiedIdentity};
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs, Replica};
 use zabkeeper_core::service::{
     ClientFault, InboundRequest, Limits, NextRequest, NodeBacklog, Reply, Service,
-    SocketReadResult, SocketWriteResult, Transport, ZkNodeState,
+    SocketReadResult, SocketWriteResult, Transport,
 };
-use zabkeeper_core::store::{AccessTable, Store};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     ConnId, Incarnation, Micros, NodeId, Now, RequestId, Version, slot_index,
 };
@@ -343,20 +343,8 @@ impl Transport for MemoryTransport<'_> {
         self.replica.status()
     }
 
-    fn access(&self) -> &AccessTable {
-        self.replica.app().access()
-    }
-
-    fn feature_level(&self) -> Version {
-        self.replica.app().feature_level()
-    }
-
-    fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
-        self.replica.app().implicit_key_count(command, limit)
-    }
-
-    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
-        ZkNodeState::of(self.replica)
+    fn replica(&self) -> Option<&Replica<Store>> {
+        Some(self.replica)
     }
 
     fn is_out_of_time(&mut self) -> bool {

@@ -71,7 +71,9 @@ pub(super) fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::
                 Response::Access(response) => {
                     Wire::Access(access::responses::response_to_wire(*revision, response))
                 }
-                Response::Audited(_) => Wire::Invalid("a reply for the audit log".into()),
+                Response::Audited(_) | Response::AuditedAcl(_) => {
+                    Wire::Invalid("a reply for the audit log".into())
+                }
                 Response::ZooKeeper(_) => Wire::Invalid("a reply of the ZooKeeper port".into()),
                 _ => unknown_variant(),
             },

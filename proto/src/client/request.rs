@@ -180,13 +180,23 @@ fn query_to_wire(query: &Query) -> Option<wire::read::Query> {
     use wire::read::Query as Wire;
     Some(match query {
         Query::Get { path } => Wire::Get(wire::Get { path: path.as_str().to_owned() }),
-        Query::List { path, recursive, after, limit, with_values: values } => {
+        Query::List { path, recursive, after, limit, with_values: values }
+        | Query::PartialList { path, recursive, after, limit, with_values: values } => {
             Wire::List(wire::List {
                 path: path.as_str().to_owned(),
                 recursive: *recursive,
                 after: after.as_ref().map(|path| path.as_str().to_owned()),
                 limit: *limit,
                 values: *values,
+                partial: matches!(query, Query::PartialList { .. }),
+            })
+        }
+        Query::SessionKeys { session, path, after, limit } => {
+            Wire::SessionKeys(wire::SessionKeys {
+                session: session.get(),
+                path: path.as_str().to_owned(),
+                after: after.as_ref().map(|path| path.as_str().to_owned()),
+                limit: *limit,
             })
         }
         Query::Watch { watch, after } => Wire::Watch(watches::watch_to_wire(watch, *after)),
@@ -206,12 +216,22 @@ impl TryFrom<wire::read::Query> for Query {
     fn try_from(wire: wire::read::Query) -> Result<Self, DecodeError> {
         Ok(match wire {
             wire::read::Query::Get(get) => Self::Get { path: Path::parse(&get.path)? },
-            wire::read::Query::List(list) => Self::List {
-                path: Path::parse(&list.path)?,
-                recursive: list.recursive,
-                after: list.after.as_deref().map(Path::parse).transpose()?,
-                limit: list.limit,
-                with_values: list.values,
+            wire::read::Query::List(list) => {
+                let wire::List { path, recursive, after, limit, values: with_values, partial } =
+                    list;
+                let path = Path::parse(&path)?;
+                let after = after.as_deref().map(Path::parse).transpose()?;
+                if partial {
+                    Self::PartialList { path, recursive, after, limit, with_values }
+                } else {
+                    Self::List { path, recursive, after, limit, with_values }
+                }
+            }
+            wire::read::Query::SessionKeys(keys) => Self::SessionKeys {
+                session: sessions::session_id_from_wire(keys.session)?,
+                path: Path::parse(&keys.path)?,
+                after: keys.after.as_deref().map(Path::parse).transpose()?,
+                limit: keys.limit,
             },
             wire::read::Query::Access(read) => Self::Access(Box::new(read.try_into()?)),
             wire::read::Query::Watch(watch) => watch.try_into()?,

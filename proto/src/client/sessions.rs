@@ -43,7 +43,7 @@ fn secret_from_wire(bytes: &[u8]) -> Result<Secret, DecodeError> {
     bytes.try_into().map(Secret::new).map_err(|_| DecodeError::Invalid("session.secret"))
 }
 
-fn session_id_from_wire(id: u64) -> Result<SessionId, DecodeError> {
+pub(super) fn session_id_from_wire(id: u64) -> Result<SessionId, DecodeError> {
     (id != 0).then(|| SessionId::new(id)).ok_or(DecodeError::Invalid("session"))
 }
 

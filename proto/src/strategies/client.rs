@@ -193,13 +193,20 @@ pub fn query() -> BoxedStrategy<Query> {
             Query::Sessions { after: after.map(SessionId::new), limit }
         }),
         (watch(), option::of(revision())).prop_map(|(watch, after)| Query::Watch { watch, after }),
-        list.prop_map(|(path, recursive, after, limit, values)| Query::List {
-            path,
-            recursive,
-            after,
-            limit,
-            with_values: values,
-        }),
+        (list, any::<bool>()).prop_map(
+            |((path, recursive, after, limit, with_values), partial)| {
+                if partial {
+                    Query::PartialList { path, recursive, after, limit, with_values }
+                } else {
+                    Query::List { path, recursive, after, limit, with_values }
+                }
+            }
+        ),
+        (1..u64::MAX, path(), option::of(path()), any::<u32>()).prop_map(
+            |(id, path, after, limit)| {
+                Query::SessionKeys { session: SessionId::new(id), path, after, limit }
+            }
+        ),
     ]
     .boxed()
 }

@@ -2,3 +2,4 @@
 //! of this module.
 
 pub(crate) mod aliases;
+mod methods;

@@ -1095,6 +1095,9 @@ pub struct Explanation {
     /// The user's roles, each with only those grants that cover the key.
     #[prost(message, repeated, tag = "3")]
     pub roles: ::prost::alloc::vec::Vec<Role>,
+    /// The key whose ZooKeeper ACL refuses the request, although the roles allow it.
+    #[prost(string, optional, tag = "4")]
+    pub refusing_acl: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Authenticated {
@@ -1642,7 +1645,7 @@ pub struct Clear {
 pub struct Read {
     #[prost(oneof = "read::Level", tags = "1, 2, 3")]
     pub level: ::core::option::Option<read::Level>,
-    #[prost(oneof = "read::Query", tags = "10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "read::Query", tags = "10, 11, 12, 13, 14, 15, 16")]
     pub query: ::core::option::Option<read::Query>,
 }
 /// Nested message and enum types in `Read`.
@@ -1676,6 +1679,8 @@ pub mod read {
         Watch(super::Watch),
         #[prost(message, tag = "15")]
         Access(super::AccessRead),
+        #[prost(message, tag = "16")]
+        SessionKeys(super::SessionKeys),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1710,6 +1715,22 @@ pub struct Sessions {
     #[prost(uint32, tag = "2")]
     pub limit: u32,
 }
+/// Lists the ephemeral keys of a session, except those whose parent the caller may not list. The
+/// answer is a `page`, or `no_parent` if `Sessions` would not list the session. Nodes before release
+/// 0.4.0 reply with `invalid`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionKeys {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// Return only the keys below this path.
+    #[prost(string, tag = "2")]
+    pub path: ::prost::alloc::string::String,
+    /// The last key of the previous page. Absent for the first page.
+    #[prost(string, optional, tag = "3")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Get {
     #[prost(string, tag = "1")]
@@ -1729,6 +1750,11 @@ pub struct List {
     pub limit: u32,
     #[prost(bool, tag = "5")]
     pub values: bool,
+    /// Do not fail because of an ACL. An unreadable key has no value and an empty stat, and the keys
+    /// below it are left out. If that key is `path`, it is the only one in the page. Nodes before
+    /// release 0.4.0 skip this field.
+    #[prost(bool, tag = "6")]
+    pub partial: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClientReply {
@@ -2108,6 +2134,15 @@ pub struct Status {
     /// Absent before 0.3.0.
     #[prost(message, optional, tag = "35")]
     pub storage: ::core::option::Option<StorageStatus>,
+    /// Why the node keeps the previous contents of files that it reads again.
+    #[prost(string, repeated, tag = "36")]
+    pub refused_reloads: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The certificates that expire soon, other than those in `tls`.
+    #[prost(string, repeated, tag = "37")]
+    pub expiry_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of open connections on the ZooKeeper port that have no user. 0 without TLS.
+    #[prost(uint64, tag = "38")]
+    pub zookeeper_clients_without_user: u64,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }
@@ -2166,6 +2201,9 @@ pub struct TlsStatus {
     pub plain_text_client_addrs: ::prost::alloc::vec::Vec<
         ::prost::alloc::string::String,
     >,
+    /// How many of these connections are on the ZooKeeper port.
+    #[prost(uint64, tag = "8")]
+    pub plain_text_zookeeper_clients: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Stray {

@@ -4,8 +4,8 @@ use super::connectivity::probe;
 use super::error::AdminError;
 use super::intent::{ChangeIntent, check_retry_with, plan_change_with};
 use super::transport::{
-    MAX_TIMEOUT, NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_REQUEST_ERROR, describe_cause, query_status,
-    request_status, send_operator_request,
+    MAX_TIMEOUT, NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_REQUEST_ERROR, describe_unreached_leader,
+    send_operator_request,
 };
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 use zabkeeper_client::Tls;
-use zabkeeper_client::parts::Connector;
+use zabkeeper_client::parts::{Connector, StatusError};
 use zabkeeper_core::api::{DiagnosticTarget, OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::types::{ChangeId, ClusterId, NodeId};
 use zabkeeper_core::zab::{Addresses, AdminRequest, ChangeStep, Membership, RoleStatus, Status};
@@ -182,7 +182,8 @@ impl AdminClient {
                 }
                 // Try again unless the client is refused, because requests can be repeated safely.
                 Ok(RequestResult::Refused(refusal)) => {
-                    AdminError::from_client_error(address, &refusal.into()).map_or(Ok(None), Err)
+                    let error = StatusError::Client(refusal.into());
+                    AdminError::from_status_error(address, &error).map_or(Ok(None), Err)
                 }
                 Ok(RequestResult::Unknown) | Err(_) => {
                     was_unanswered.set(true);
@@ -192,6 +193,7 @@ impl AdminClient {
         });
         result.map_err(|error| match error {
             AdminError::NoLeader(reason)
+            | AdminError::Unreachable(reason)
             | AdminError::PermissionDenied(reason)
             | AdminError::Unauthenticated(reason)
                 if was_unanswered.get() =>
@@ -210,6 +212,7 @@ impl AdminClient {
     ) -> Result<T, AdminError> {
         let deadline = Instant::now() + self.timeout;
         let mut findings: BTreeMap<String, String> = BTreeMap::new();
+        let mut replies: BTreeMap<String, Status> = BTreeMap::new();
         loop {
             let mut client_refusal = None;
             let mut has_status = false;
@@ -217,16 +220,17 @@ impl AdminClient {
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let address = endpoint.address.as_str();
                 let timeout = remaining.min(NODE_TIMEOUT).max(RETRY_PAUSE);
-                let finding = match request_status(&self.connector, address, timeout) {
-                    Ok(status)
+                let finding = match self.connector.request_status(address, timeout) {
+                    Ok((status, _))
                         if endpoint.reports_other_cluster(&status)
                             || is_other_cluster(self.cluster, &status) =>
                     {
                         format!("{address} belongs to another ensemble")
                     }
-                    Ok(status) => {
+                    Ok((status, _)) => {
                         has_status = true;
                         self.learn_endpoints(&status);
+                        replies.insert(address.to_owned(), status.clone());
                         let finding = describe_role(address, &status);
                         if status.role == (RoleStatus::Leading { established: true }) {
                             self.verify_same_cluster(address, &status)?;
@@ -241,9 +245,10 @@ impl AdminClient {
                         continue;
                     }
                     Err(error) => {
+                        replies.remove(address);
                         client_refusal =
-                            client_refusal.or(AdminError::from_client_error(address, &error));
-                        format!("{address} does not answer ({})", describe_cause(&error))
+                            client_refusal.or(AdminError::from_status_error(address, &error));
+                        format!("{address} does not answer ({error})")
                     }
                 };
                 findings.insert(endpoint.address, finding);
@@ -253,11 +258,8 @@ impl AdminClient {
             }
             if Instant::now() >= deadline {
                 let findings: Vec<String> = findings.into_values().collect();
-                return Err(AdminError::NoLeader(if findings.is_empty() {
-                    "there are no endpoints".to_owned()
-                } else {
-                    findings.join("; ")
-                }));
+                let replies: Vec<_> = replies.values().collect();
+                return Err(explain_missing_leader(&replies, &findings));
             }
             thread::sleep(RETRY_PAUSE);
         }
@@ -299,6 +301,22 @@ impl AdminClient {
     }
 }
 
+/// The error after a request has found no leader. `findings` has one text for each endpoint.
+fn explain_missing_leader(replies: &[&Status], findings: &[String]) -> AdminError {
+    if findings.is_empty() {
+        return AdminError::NoLeader("there are no endpoints".to_owned());
+    }
+    let findings = findings.join("; ");
+    match describe_unreached_leader(replies) {
+        Some(reason) => AdminError::Unreachable(format!("{reason}. {findings}")),
+        None if replies.is_empty() => AdminError::Unreachable(format!(
+            "no leader answered: {findings}. Check the addresses, start the nodes, or name others \
+             with --endpoints"
+        )),
+        None => AdminError::NoLeader(findings),
+    }
+}
+
 /// Queries all addresses at the same time. Returns the first whose node belongs to another
 /// ensemble.
 fn find_foreign_node<'a>(
@@ -307,8 +325,9 @@ fn find_foreign_node<'a>(
     cluster: ClusterId,
 ) -> Option<&'a str> {
     let is_foreign = |address| {
-        query_status(connector, address, NODE_TIMEOUT)
-            .is_ok_and(|status| is_other_cluster(Some(cluster), &status))
+        connector
+            .request_status(address, NODE_TIMEOUT)
+            .is_ok_and(|(status, _)| is_other_cluster(Some(cluster), &status))
     };
     thread::scope(|scope| {
         let threads: Vec<_> = addresses

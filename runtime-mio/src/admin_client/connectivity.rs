@@ -4,7 +4,7 @@
 //! Their ports are first needed in the next election.
 
 use super::transport::{
-    self, NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_ADMIN_REQUEST_ERROR, UNKNOWN_REQUEST_ERROR,
+    NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_ADMIN_REQUEST_ERROR, UNKNOWN_REQUEST_ERROR,
     send_operator_request,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,8 +145,8 @@ impl ClusterView {
     pub(crate) fn query_member_status(&self, node: NodeId) -> Result<Status, String> {
         let deadline = Instant::now() + NODE_TIMEOUT;
         loop {
-            let status =
-                transport::query_status(&self.connector, self.client_address(node), NODE_TIMEOUT)?;
+            let reply = self.connector.request_status(self.client_address(node), NODE_TIMEOUT);
+            let (status, _) = reply.map_err(|error| error.to_string())?;
             let cluster = status.membership.cluster();
             if status.node == node && cluster == self.leader_status.membership.cluster() {
                 return Ok(status);

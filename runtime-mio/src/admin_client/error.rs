@@ -1,8 +1,8 @@
 //! The errors of operators' requests.
 
-use super::transport::describe_cause;
 use std::fmt;
 use zabkeeper_client::ClientError;
+use zabkeeper_client::parts::StatusError;
 
 /// The reason why an operator's request failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,12 +21,16 @@ pub enum AdminError {
     /// The request changed nothing, because the TLS settings or credentials of the client do not
     /// fit those of the nodes. The text gives the cause and the remedy.
     Unauthenticated(String),
+    /// The request changed nothing, because the leader or all nodes are out of reach. Unlike with
+    /// [`Self::NoLeader`], no node has said that there is no leader. The text gives the remedy.
+    Unreachable(String),
 }
 
 impl AdminError {
     /// `None` unless the node at `address` has refused the client, so that a retry cannot help.
-    pub(super) fn from_client_error(address: &str, error: &ClientError) -> Option<Self> {
-        match error {
+    pub(super) fn from_status_error(address: &str, error: &StatusError) -> Option<Self> {
+        let StatusError::Client(cause) = error else { return None };
+        match cause {
             ClientError::PermissionDenied => Some(Self::PermissionDenied(
                 "permission denied: only an admin can change members, the leader or the feature \
                  level, and only a user can see them; `zabkeeper access` shows who you are"
@@ -34,9 +38,7 @@ impl AdminError {
             )),
             ClientError::AuthenticationRequired
             | ClientError::TlsRequired
-            | ClientError::Tls(_) => {
-                Some(Self::Unauthenticated(format!("{address}: {}", describe_cause(error))))
-            }
+            | ClientError::Tls(_) => Some(Self::Unauthenticated(format!("{address}: {error}"))),
             _ => None,
         }
     }
@@ -48,6 +50,7 @@ impl fmt::Display for AdminError {
             Self::NoLeader(reason) => write!(f, "no leader answered: {reason}"),
             Self::Refused(reason)
             | Self::PermissionDenied(reason)
+            | Self::Unreachable(reason)
             | Self::Unauthenticated(reason) => write!(f, "{reason}"),
             Self::Unknown(reason) => {
                 write!(f, "no answer to the request, which may have been executed: {reason}")

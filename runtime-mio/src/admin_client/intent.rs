@@ -2,7 +2,7 @@
 
 use super::error::AdminError;
 use super::new_node::identify_with;
-use super::transport::{self, NODE_TIMEOUT};
+use super::transport::NODE_TIMEOUT;
 use std::net::SocketAddr;
 use std::time::Duration;
 use zabkeeper_client::parts::Connector;
@@ -114,7 +114,7 @@ fn explain_not_joinable(
     address: &str,
     timeout: Duration,
 ) -> Option<AdminError> {
-    let status = transport::query_status(connector, address, timeout.min(NODE_TIMEOUT)).ok()?;
+    let (status, _) = connector.request_status(address, timeout.min(NODE_TIMEOUT)).ok()?;
     if status.membership.cluster().is_some() {
         return None;
     }
@@ -223,8 +223,8 @@ fn find_member_at<'a>(
     if let Some(member) = members.clone().find(|member| member.client_addr() == address) {
         return Some(member);
     }
-    let incarnation = match transport::query_status(connector, address, NODE_TIMEOUT) {
-        Ok(status) => status.incarnation,
+    let incarnation = match connector.request_status(address, NODE_TIMEOUT) {
+        Ok((status, _)) => status.incarnation,
         Err(_) => {
             identify_with(connector, address, NODE_TIMEOUT)
                 .ok()?

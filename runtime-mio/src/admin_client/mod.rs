@@ -21,8 +21,6 @@ pub use client::AdminClient;
 pub use error::AdminError;
 pub use intent::{ChangeIntent, check_retry, explain_refusal, plan_change};
 pub use new_node::identify;
-pub(crate) use new_node::identify_with;
-pub(crate) use transport::describe_cause;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::admin_client::*;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_client::parts::tls::TlsFailure;
-use zabkeeper_client::parts::{Connector, is_misconfiguration};
+use zabkeeper_client::parts::{Connector, StatusError, is_misconfiguration};
 use zabkeeper_core::api::{OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::zab::Membership;
 
@@ -16,7 +16,7 @@ pub fn identify(address: &str, timeout: Duration) -> Result<Arc<Membership>, Adm
     identify_with(&Connector::default(), address, timeout)
 }
 
-pub(crate) fn identify_with(
+pub(super) fn identify_with(
     connector: &Connector,
     address: &str,
     timeout: Duration,
@@ -44,7 +44,8 @@ pub(crate) fn identify_with(
         Ok(RequestResult::Refused(
             refusal @ (Refusal::TlsRequired | Refusal::PermissionDenied),
         )) => {
-            let error = AdminError::from_client_error(address, &refusal.into());
+            let error =
+                AdminError::from_status_error(address, &StatusError::Client(refusal.into()));
             Err(error.unwrap_or_else(|| not_waiting(address)))
         }
         Ok(_) => Err(not_waiting(address)),

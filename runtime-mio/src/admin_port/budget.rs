@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 /// Up to this size, data needs no reservation, because the number of connections limits it. So
 /// slow clients with large values cannot block small requests.
-const MAX_UNRESERVED_BYTES: usize = 16 << 10;
+pub(super) const MAX_UNRESERVED_BYTES: usize = 16 << 10;
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]

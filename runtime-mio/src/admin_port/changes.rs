@@ -58,7 +58,7 @@ enum ChangeKind {
 impl From<AdminError> for HttpError {
     fn from(error: AdminError) -> Self {
         match error {
-            AdminError::NoLeader(_) | AdminError::Unknown(_) => {
+            AdminError::NoLeader(_) | AdminError::Unreachable(_) | AdminError::Unknown(_) => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, error)
             }
             AdminError::Refused(_)

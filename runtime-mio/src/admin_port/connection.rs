@@ -2,19 +2,21 @@
 
 use super::access::HttpClient;
 use super::handshake::starts_with_handshake;
-use super::response::{self, HttpResponse, StreamSlot};
+use super::response::{self, HttpError, HttpResponse, StreamSlot};
 use super::socket::HttpSocket;
 use super::state::AdminPortState;
 use super::{keys, routes};
 use hyper::Request;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
+use hyper::header::{HOST, TRANSFER_ENCODING};
+use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::Poll;
@@ -101,6 +103,7 @@ pub(super) async fn serve(
         stream_slot: OnceLock::new(),
         key_slot: Mutex::default(),
         has_had_request: AtomicBool::new(false),
+        may_have_unread_input: AtomicBool::new(false),
     };
     let Some(handshakes) = state.handshakes.get() else {
         return connection.serve_requests(socket).await;
@@ -114,6 +117,9 @@ pub(super) async fn serve(
             }
             Err(error) => {
                 state.access.audit_failed_handshake(&state.node, connection.client.addr, &error);
+                if error.kind() == io::ErrorKind::InvalidData {
+                    HttpSocket::close_gracefully(&stream).await;
+                }
             }
         },
         Ok(false) => connection.serve_requests(socket).await,
@@ -129,6 +135,7 @@ struct HttpConnection<'a> {
     stream_slot: OnceLock<StreamSlot>,
     key_slot: Mutex<Option<OwnedSemaphorePermit>>,
     has_had_request: AtomicBool,
+    may_have_unread_input: AtomicBool,
 }
 
 impl HttpConnection<'_> {
@@ -140,6 +147,10 @@ impl HttpConnection<'_> {
             progress => progress,
         })
         .await;
+        if self.may_have_unread_input.load(Ordering::Relaxed) {
+            self.set_key_slot(None);
+            HttpSocket::close_gracefully(self.stream).await;
+        }
     }
 
     /// hyper would notice the end of an idle stream only when a later write fails.
@@ -149,7 +160,7 @@ impl HttpConnection<'_> {
         }
     }
 
-    async fn run_http(&self, socket: impl AsyncRead + AsyncWrite + Unpin) {
+    async fn run_http(&self, mut socket: impl AsyncRead + AsyncWrite + Unpin) {
         let service = service_fn(|request| self.respond(request));
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
@@ -157,18 +168,52 @@ impl HttpConnection<'_> {
             .max_buf_size(MAX_HEADER_BYTES);
         // Tools such as `nc -N` close their sending side after the request.
         http.half_close(true);
-        let mut connection = pin!(http.serve_connection(TokioIo::new(socket), service));
-        // Ignore errors: they affect only this client, which notices them itself.
-        if timeout(MAX_KEEPALIVE_AGE, connection.as_mut()).await.is_err() {
-            connection.as_mut().graceful_shutdown();
-            let _ = timeout(IN_FLIGHT_REQUEST_GRACE_PERIOD, connection).await;
+        let result = {
+            let mut connection = pin!(http.serve_connection(TokioIo::new(&mut socket), service));
+            match timeout(MAX_KEEPALIVE_AGE, connection.as_mut()).await {
+                Err(_) => {
+                    connection.as_mut().graceful_shutdown();
+                    timeout(IN_FLIGHT_REQUEST_GRACE_PERIOD, connection).await
+                }
+                ended => ended,
+            }
+        };
+        match result {
+            // hyper has refused the head of a request.
+            Ok(Err(error)) if error.is_parse() => {
+                self.may_have_unread_input.store(true, Ordering::Relaxed);
+            }
+            // hyper leaves an idle connection without `close_notify`, which looks like a truncation.
+            Ok(Err(error)) if error.is_timeout() => {
+                let _ = poll_fn(|cx| Pin::new(&mut socket).poll_shutdown(cx)).await;
+            }
+            // Other errors affect only this client, which notices them itself.
+            _ => {}
         }
     }
 
     async fn respond(&self, request: Request<Incoming>) -> io::Result<HttpResponse> {
-        let is_for_keys = self.state.has_key_api && keys::is_key_path(request.uri().path());
+        let (head, mut body) = request.into_parts();
+        let mut reply = self.build_response(&head, &mut body).await?;
+        // hyper does not tell whether a body in chunks has ended.
+        let is_body_unread = match body.size_hint().exact() {
+            Some(remaining_bytes) => remaining_bytes > 0,
+            None => !reply.status().is_success(),
+        };
+        if is_body_unread {
+            response::close_connection(&mut reply);
+            self.may_have_unread_input.store(true, Ordering::Relaxed);
+        }
+        Ok(reply)
+    }
+
+    async fn build_response(&self, head: &Parts, body: &mut Incoming) -> io::Result<HttpResponse> {
+        if let Err(error) = check_framing(head) {
+            return Ok(response::json(Err(error)));
+        }
+        let is_for_keys = self.state.has_key_api && keys::is_key_path(head.uri.path());
         if is_for_keys && !self.acquire_key_slot() {
-            return Ok(keys::refuse_as_busy(request).await);
+            return Ok(keys::refuse_as_busy());
         }
         // Clients that send many requests at once take turns with the others. They are not
         // protected meanwhile, or they would be protected all the time. The first request does not
@@ -176,8 +221,8 @@ impl HttpConnection<'_> {
         if self.has_had_request.swap(true, Ordering::Relaxed) {
             yield_now().await;
         }
-        let is_read = request.method().is_safe();
-        let mut response = pin!(self.authorize_and_route(request));
+        let is_read = head.method.is_safe();
+        let mut response = pin!(self.authorize_and_route(head, body));
         loop {
             if let Ok(mut reply) = timeout(DISCONNECT_CHECK_INTERVAL, response.as_mut()).await {
                 // Clients with keep-alive must take turns with those that have no slot.
@@ -206,11 +251,10 @@ impl HttpConnection<'_> {
         *self.key_slot.lock().unwrap_or_else(PoisonError::into_inner) = slot;
     }
 
-    async fn authorize_and_route(&self, request: Request<Incoming>) -> HttpResponse {
-        let (head, body) = request.into_parts();
+    async fn authorize_and_route(&self, head: &Parts, body: &mut Incoming) -> HttpResponse {
         let path = head.uri.path();
         // The check of credentials can wait for a leader, so it must not count as a probe.
-        let permit = match routes::authorize(self.state, &self.client, &head).await {
+        let permit = match routes::authorize(self.state, &self.client, head).await {
             Ok(permit) => permit,
             Err(error) => {
                 // Strangers must not keep the slots of users.
@@ -220,7 +264,7 @@ impl HttpConnection<'_> {
         };
         let is_serving_probe = &self.protection.is_serving_probe;
         is_serving_probe.store(routes::PROBE_PATHS.contains(&path), Ordering::Relaxed);
-        let reply = routes::route_request(self.state, &permit, &head, body).await;
+        let reply = routes::route_request(self.state, &permit, head, body).await;
         is_serving_probe.store(false, Ordering::Relaxed);
         if path == routes::BACKUP_PATH && reply.status().is_success() {
             self.protection.protect_for_backup();
@@ -231,5 +275,18 @@ impl HttpConnection<'_> {
             self.set_key_slot(None);
         }
         reply
+    }
+}
+
+/// Refuses what hyper passes on, although a proxy or the client could mean something else by it.
+fn check_framing(head: &Parts) -> Result<(), HttpError> {
+    if head.headers.get_all(HOST).iter().count() > 1 {
+        return Err(HttpError::invalid("send the header Host only once"));
+    }
+    let mut codings = head.headers.get_all(TRANSFER_ENCODING).iter();
+    match (codings.next(), codings.next()) {
+        (None, _) => Ok(()),
+        (Some(coding), None) if coding.as_bytes().eq_ignore_ascii_case(b"chunked") => Ok(()),
+        _ => Err(HttpError::invalid("the only supported Transfer-Encoding is chunked")),
     }
 }

@@ -39,7 +39,7 @@ impl HandshakeThread {
     }
 
     pub(super) async fn accept(&self, socket: HttpSocket) -> io::Result<TlsStream<HttpSocket>> {
-        let acceptor = TlsAcceptor::from(self.tls.accept_clients_config());
+        let acceptor = TlsAcceptor::from(self.tls.accept_https_config());
         // Unlike a `JoinHandle`, a set aborts its task when it is dropped.
         let mut task = JoinSet::new();
         task.spawn_on(acceptor.accept(socket), &self.runtime);

@@ -136,7 +136,8 @@ pub(super) fn json(result: Result<Value, HttpError>) -> HttpResponse {
         Ok(value) => (StatusCode::OK, value),
         Err(error) => (error.status, json!({"error": error.message, "code": error.code})),
     };
-    let mut response = with_full_body(status, "application/json", format!("{value}\n"));
+    let text = crate::formats::escape::escape_json(value) + "\n";
+    let mut response = with_full_body(status, "application/json", text);
     if status == StatusCode::UNAUTHORIZED {
         set_header(&mut response, WWW_AUTHENTICATE, "Bearer");
     }

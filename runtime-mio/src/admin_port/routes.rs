@@ -67,7 +67,7 @@ pub(super) async fn route_request(
     state: &Arc<AdminPortState>,
     permit: &Permit<'_>,
     parts: &Parts,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> HttpResponse {
     let path = parts.uri.path();
     if keys::is_key_path(path) {
@@ -121,7 +121,7 @@ async fn route_change(
     permit: &Permit<'_>,
     parts: &Parts,
     task_id: Option<&str>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> HttpResponse {
     let (allowed, allowed_name) =
         if task_id.is_some() { (Method::DELETE, "DELETE") } else { (Method::POST, "POST") };
@@ -135,7 +135,7 @@ async fn execute_change(
     state: &Arc<AdminPortState>,
     permit: &Permit<'_>,
     task_id: Option<&str>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Value, HttpError> {
     if let Some(id) = task_id {
         permit.confirm_with_leader().await?;
@@ -156,7 +156,7 @@ fn health_response(health: &health::HealthCheck, permit: &Permit<'_>) -> HttpRes
     response::plain_text(status, text)
 }
 
-async fn read_body(body: Incoming) -> Result<Vec<u8>, HttpError> {
+async fn read_body(body: &mut Incoming) -> Result<Vec<u8>, HttpError> {
     let too_large = || {
         let text = format!("the body of a request may have at most {MAX_BODY_BYTES} bytes");
         HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text)

@@ -26,7 +26,7 @@ pub(super) async fn get_safe_to_stop(
     let stopped = nodes.split(',').map(parse_node_id).collect::<Result<Vec<_>, _>>()?;
     let cluster = query_cluster_status(state).await?;
     let Some(leader) = cluster.leader().cloned() else {
-        return Ok(json!({"safe": false, "reason": cluster.no_leader_reason()}));
+        return Ok(json!({"safe": false, "reason": cluster.describe_missing_leader()}));
     };
     let starting = || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting");
     let running = state.node.attached_node().ok_or_else(starting)?;

@@ -1,6 +1,7 @@
 //! The socket of an HTTP connection. It adds a write timeout, which hyper lacks.
 
 use socket2::SockRef;
+use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,6 +10,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep, timeout};
+
+const MAX_DISCARDED_BYTES: usize = 16 << 20;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct HttpSocket {
@@ -32,6 +36,30 @@ impl HttpSocket {
             Ok(Err(_)) => true,
             Err(_) => false,
         }
+    }
+
+    /// Ends the output, and drops input until the client closes its side. Many clients read only
+    /// after they have sent everything, and would miss a refusal if the connection were reset
+    /// (RFC 9112, section 9.6).
+    pub(super) async fn close_gracefully(stream: &TcpStream) {
+        let discard = async {
+            SockRef::from(stream).shutdown(std::net::Shutdown::Write)?;
+            let mut buffer = vec![0; 16 << 10];
+            let mut discarded_bytes = 0;
+            while discarded_bytes < MAX_DISCARDED_BYTES {
+                // Unlike `readable`, this lets other tasks run while input keeps coming.
+                poll_fn(|cx| stream.poll_read_ready(cx)).await?;
+                match stream.try_read(&mut buffer) {
+                    Ok(0) => break,
+                    Ok(count) => discarded_bytes += count,
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
+        };
+        // The connection is closed in any case.
+        let _ = timeout(DISCARD_TIMEOUT, discard).await;
     }
 }
 
@@ -84,7 +112,6 @@ impl AsyncWrite for HttpSocket {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::future::poll_fn;
     use tokio::net::TcpListener;
     use tokio::runtime;
 

@@ -57,6 +57,8 @@ impl ClusterStatus {
             "reached": true,
             "release": self.release(status),
             "tls": self.tls_json(status),
+            "refused_reloads": self.refused_reloads(status),
+            "warnings": self.warnings(status),
             "storage": self.storage_json(status),
             "role": match status.role {
                 RoleStatus::Looking => "looking",

@@ -31,8 +31,7 @@ fn describe_lost_data(statuses: &[&Status]) -> Option<String> {
             .map(|(node, _)| *node)
     });
     let without_data: Vec<NodeId> = without_data.collect();
-    let has_leader =
-        statuses.iter().any(|status| status.role == RoleStatus::Leading { established: true });
+    let has_leader = statuses.iter().any(|status| status.role.is_serving());
     if has_leader || without_data.is_empty() || members.is_quorum(|node| with_data.contains(&node))
     {
         return None;

@@ -1,20 +1,20 @@
 //! Finds all nodes of an ensemble, and queries their status.
 
-use super::release::query_details;
+use super::release::detect_early_release;
 use super::reports::{
-    NodeReport, REFUSAL_PREFIX, absent_members, advertised_addresses, is_leader, newest_status,
+    NodeReport, absent_members, advertised_addresses, is_leader, newest_status,
     unreached_leader_address,
 };
 use super::summary::ClusterStatus;
-use crate::admin_client::identify_with;
-use crate::admin_client::transport::{describe_cause, request_status};
 use crate::server::Observation;
+use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_client::parts::Connector;
+use zabkeeper_client::parts::{Connector, StatusError};
 use zabkeeper_client::{Client, ClientError, ClientOptions, Options};
-use zabkeeper_core::types::{ClusterId, RefuseReason};
+use zabkeeper_core::types::{ClusterId, Incarnation};
 use zabkeeper_core::zab::Status;
+use zabkeeper_proto::StatusDetails;
 
 /// Maximum time to wait for a node. A healthy node replies immediately.
 const MAX_NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,8 +25,6 @@ const SHARED_ADDRESS_RETRY_PAUSE: Duration = Duration::from_millis(20);
 const MAX_DISCOVERY_ROUNDS: usize = 3;
 /// The error for an address at which a node of another ensemble replies.
 const FOREIGN_NODE_ERROR: &str = "a node of another ensemble answers there";
-/// The error for a node that does not belong to an ensemble yet.
-const NOT_JOINED_ERROR: &str = "it waits to be added to an ensemble";
 
 impl ClusterStatus {
     /// Queries every endpoint, and every node that the replies name.
@@ -71,14 +69,20 @@ impl ClusterStatus {
         // Return an error if an endpoint is invalid. This call does not contact any node.
         Client::connect(options.clone())?;
         let timeout = options.timeout.min(MAX_NODE_TIMEOUT);
-        let mut discovery = NodeDiscovery { connector, cluster, timeout, reports };
+        let mut discovery = NodeDiscovery {
+            connector,
+            cluster,
+            timeout,
+            reports,
+            details: BTreeMap::new(),
+            has_denial: false,
+        };
         discovery.query_transitively(options.endpoints.clone());
         discovery.retry_until_leader_replies();
         discovery.query_absent_members();
         discovery.verify_leaders();
-        let mut cluster_status = Self::from_reports(discovery.reports);
-        cluster_status.details = query_details(connector, &cluster_status.reports, timeout);
-        Ok(cluster_status)
+        let NodeDiscovery { reports, details, has_denial, .. } = discovery;
+        Ok(Self { details, has_denial, ..Self::from_reports(reports) })
     }
 }
 
@@ -88,20 +92,42 @@ struct NodeDiscovery<'a> {
     cluster: Option<ClusterId>,
     timeout: Duration,
     reports: Vec<NodeReport>,
+    details: BTreeMap<Incarnation, StatusDetails>,
+    has_denial: bool,
 }
 
 impl NodeDiscovery<'_> {
-    fn query(&self, addrs: &[String]) -> Vec<NodeReport> {
-        let mut reports = query_all(self.connector, addrs, self.timeout);
-        for report in &mut reports {
-            if let Ok(status) = &report.said
-                && let Some(reported) = status.membership.cluster()
-                && self.cluster.is_some_and(|expected| expected != reported)
-            {
-                report.said = Err(FOREIGN_NODE_ERROR.to_owned());
-            }
+    /// Queries all addresses at the same time.
+    fn query(&mut self, addrs: &[String]) -> Vec<NodeReport> {
+        let Self { connector, timeout, .. } = *self;
+        let replies: Vec<_> = thread::scope(|scope| {
+            let spawn = |addr| scope.spawn(move || query_node(connector, addr, timeout));
+            let threads: Vec<_> = addrs.iter().map(String::as_str).map(spawn).collect();
+            threads.into_iter().map(|thread| thread.join()).collect()
+        });
+        let mut reports = Vec::new();
+        for (addr, reply) in addrs.iter().cloned().zip(replies) {
+            let said = match reply {
+                Ok(Ok((status, _))) if self.is_foreign(&status) => {
+                    Err(FOREIGN_NODE_ERROR.to_owned())
+                }
+                Ok(Ok((status, details))) => {
+                    self.details.insert(status.incarnation, details);
+                    Ok(status)
+                }
+                Ok(Err(error)) => {
+                    self.has_denial |= matches!(&error, StatusError::Client(it) if it.is_denial());
+                    Err(summarize_error(&error))
+                }
+                Err(_) => Err("asking it failed; this is a bug".to_owned()),
+            };
+            reports.push(NodeReport { addr, said });
         }
         reports
+    }
+
+    fn is_foreign(&self, status: &Status) -> bool {
+        self.cluster.zip(status.membership.cluster()).is_some_and(|(own, other)| own != other)
     }
 
     fn was_queried(&self, addr: &str) -> bool {
@@ -117,7 +143,8 @@ impl NodeDiscovery<'_> {
             if addrs.is_empty() {
                 break;
             }
-            self.reports.extend(self.query(&addrs));
+            let reports = self.query(&addrs);
+            self.reports.extend(reports);
             addrs = self.reports.iter().flat_map(advertised_addresses).collect();
         }
     }
@@ -162,56 +189,37 @@ impl NodeDiscovery<'_> {
         let addrs: Vec<_> = leaders.map(|report| report.addr.clone()).collect();
         if addrs.len() > 1 {
             self.reports.retain(|report| !is_leader(report));
-            self.reports.extend(self.query(&addrs));
+            let reports = self.query(&addrs);
+            self.reports.extend(reports);
         }
     }
 }
 
-/// Queries all addresses at the same time.
-fn query_all(connector: &Connector, addrs: &[String], timeout: Duration) -> Vec<NodeReport> {
-    thread::scope(|scope| {
-        let threads: Vec<_> = addrs
-            .iter()
-            .map(|addr| scope.spawn(move || query_node(connector, addr, timeout)))
-            .collect();
-        let results = threads.into_iter().map(|thread| {
-            let panicked = |_| Err("asking it failed; this is a bug".to_owned());
-            thread.join().unwrap_or_else(panicked)
-        });
-        let pairs = addrs.iter().cloned().zip(results);
-        pairs.map(|(addr, status)| NodeReport { addr, said: status }).collect()
-    })
-}
-
-fn query_node(connector: &Connector, addr: &str, timeout: Duration) -> Result<Status, String> {
-    request_status(connector, addr, timeout).map_err(|error| {
-        let reason = summarize_client_error(&error);
-        // A node that waits to be added to an ensemble refuses all client requests with `NoLeader`.
-        let refusal = ClientError::Refused(RefuseReason::NoLeader).to_string();
-        if refusal.ends_with(&reason) && identify_with(connector, addr, timeout).is_ok() {
-            NOT_JOINED_ERROR.to_owned()
-        } else {
-            reason
-        }
-    })
+fn query_node(
+    connector: &Connector,
+    addr: &str,
+    timeout: Duration,
+) -> Result<(Status, StatusDetails), StatusError> {
+    let (status, mut details) = connector.request_status(addr, timeout)?;
+    if details.release.is_empty() {
+        details.release = detect_early_release(connector, addr, timeout).unwrap_or_default().into();
+    }
+    Ok((status, details))
 }
 
 /// Describes an error briefly, to fit into a table.
-fn summarize_client_error(error: &ClientError) -> String {
-    match error {
-        ClientError::Tls(_) => format!("{REFUSAL_PREFIX}{}", describe_cause(error)),
-        ClientError::TlsRequired => format!("{REFUSAL_PREFIX}it requires TLS"),
+fn summarize_error(error: &StatusError) -> String {
+    let StatusError::Client(cause) = error else { return error.to_string() };
+    match cause {
+        ClientError::Tls(_) => format!("refused: {error}"),
+        ClientError::TlsRequired => "refused: it requires TLS".to_owned(),
         ClientError::AuthenticationRequired => {
-            format!("{REFUSAL_PREFIX}it requires a valid certificate or token")
+            "refused: it requires a valid certificate or token".to_owned()
         }
-        ClientError::PermissionDenied => format!("{REFUSAL_PREFIX}the certificate names no user"),
-        ClientError::Unreachable(failures) | ClientError::Timeout(_, failures)
-            if failures.0.len() == 1 =>
-        {
-            failures.0.iter().map(|(_, reason)| reason.clone()).collect()
+        ClientError::PermissionDenied => "refused: the certificate names no user".to_owned(),
+        ClientError::Timeout(after, failures) if failures.0.is_empty() => {
+            format!("no answer within {after:?}")
         }
-        ClientError::Unreachable(failures) => failures.to_string(),
-        ClientError::Timeout(after, _) => format!("no answer within {after:?}"),
-        error => error.to_string(),
+        _ => error.to_string(),
     }
 }

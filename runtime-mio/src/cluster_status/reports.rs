@@ -9,9 +9,6 @@ use zabkeeper_core::zab::{RoleStatus, Status};
 /// The error for a member that did not reply and whose address is unknown.
 pub const NO_ADDRESS_ERROR: &str = "it did not answer, and its client address is not known";
 
-/// Begins the error for a node that runs, but disagrees with this client about TLS or credentials.
-pub(super) const REFUSAL_PREFIX: &str = "refused: ";
-
 /// The result of querying one address.
 #[derive(Clone, Debug)]
 pub struct NodeReport {

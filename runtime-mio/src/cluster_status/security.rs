@@ -9,6 +9,7 @@ use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Status;
 
 const SECS_PER_HOUR: u64 = 3600;
+const TO_ZOOKEEPER_TLS: &str = "to ZooKeeper.Tls, and then remove ZooKeeperAddr";
 
 impl ClusterStatus {
     /// The access mode in the newest state. `None` if no node has reported it.
@@ -30,6 +31,41 @@ impl ClusterStatus {
         self.tls(status).map(|tls| describe_problems(tls, now.as_secs())).unwrap_or_default()
     }
 
+    /// Describes the problems of a node that [`Self::tls_warnings`] does not, such as files that
+    /// it refuses to reload. A node without `Tls` can have them too.
+    pub fn warnings(&self, status: &Status) -> Vec<String> {
+        let Some(details) = self.details.get(&status.incarnation) else { return Vec::new() };
+        let reloads = self.refused_reloads(status).iter().map(|problem| {
+            format!("{problem}. The node may not start again: run `zabkeeper server --check` there")
+        });
+        let mut warnings: Vec<_> = reloads.chain(details.expiry_warnings.clone()).collect();
+        if details.access_mode == AccessMode::LogOnly {
+            warnings.extend(describe_zookeeper_lockout(details.zookeeper_clients_without_user));
+        }
+        warnings
+    }
+
+    /// Describes the connected clients of a node that `access on` would lock out for certain.
+    pub fn lockout_warnings(&self, status: &Status) -> Vec<String> {
+        let Some(details) = self.details.get(&status.incarnation) else { return Vec::new() };
+        let mut warnings = Vec::new();
+        warnings.extend(describe_zookeeper_lockout(details.zookeeper_clients_without_user));
+        let others = details.tls.as_ref().map_or(0, |tls| {
+            tls.plain_text_clients.saturating_sub(tls.plain_text_zookeeper_clients)
+        });
+        if others > 0 {
+            warnings.push(format!(
+                "`access on` locks out {} in plain text: see `zabkeeper status`",
+                count_clients(others, "")
+            ));
+        }
+        warnings
+    }
+
+    pub(super) fn refused_reloads(&self, status: &Status) -> &[String] {
+        self.details.get(&status.incarnation).map_or(&[], |details| &details.refused_reloads)
+    }
+
     pub(super) fn tls_json(&self, status: &Status) -> Option<Value> {
         let tls = self.tls(status)?;
         Some(json!({
@@ -49,6 +85,20 @@ fn member_names(tls: &TlsStatus) -> Vec<String> {
     tls.plain_text_members.iter().map(NodeId::to_string).collect()
 }
 
+fn count_clients(count: u64, kind: &str) -> String {
+    format!("{count} {kind}{}", if count == 1 { "client" } else { "clients" })
+}
+
+fn describe_zookeeper_lockout(count: u64) -> Option<String> {
+    (count > 0).then(|| {
+        format!(
+            "`access on` disconnects {} without a user, whose sessions and locks then expire: add \
+             a user with roles, name it in ZooKeeper.User, and restart the node",
+            count_clients(count, "ZooKeeper ")
+        )
+    })
+}
+
 fn describe_problems(tls: &TlsStatus, now_secs: u64) -> Vec<String> {
     let mut problems = Vec::new();
     if tls.is_expiry_near {
@@ -64,7 +114,17 @@ fn describe_problems(tls: &TlsStatus, now_secs: u64) -> Vec<String> {
             count => format!("{count} clients use"),
         };
         let addresses = tls.plain_text_client_addrs.join(", ");
-        problems.push(format!("{clients} plain text, from {addresses}: set ZABKEEPER_TLS there"));
+        let remedy = match tls.plain_text_zookeeper_clients {
+            0 => "set ZABKEEPER_TLS there".to_owned(),
+            count if count == tls.plain_text_clients => {
+                format!("move ZooKeeper's clients {TO_ZOOKEEPER_TLS}")
+            }
+            count => format!(
+                "move {} {TO_ZOOKEEPER_TLS}; set ZABKEEPER_TLS for the others",
+                count_clients(count, "ZooKeeper ")
+            ),
+        };
+        problems.push(format!("{clients} plain text, from {addresses}: {remedy}"));
     }
     problems
 }
@@ -116,5 +176,11 @@ mod tests {
             "5 clients use plain text, from 10.0.0.7: set ZABKEEPER_TLS there",
         ];
         assert_eq!(describe_problems(&tls, 0), expected);
+        for (count, has_other_clients) in [(2, true), (5, false)] {
+            tls.plain_text_zookeeper_clients = count;
+            let text = describe_problems(&tls, 0).concat();
+            assert!(text.contains(TO_ZOOKEEPER_TLS), "{text}");
+            assert_eq!(text.contains("ZABKEEPER_TLS"), has_other_clients, "{text}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! What the replies of all nodes say about their ensemble.
 
-use super::reports::{NodeReport, REFUSAL_PREFIX, absent_members, is_same_ensemble, newest_status};
+use super::reports::{NodeReport, absent_members, is_same_ensemble, newest_status};
+use crate::admin_client::transport::describe_unreached_leader;
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::types::{Digest, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{HealthIssue, RoleStatus, Status};
@@ -12,6 +13,8 @@ pub struct ClusterStatus {
     pub(super) reports: Vec<NodeReport>,
     pub(super) missing_members: Vec<NodeId>,
     pub(super) details: BTreeMap<Incarnation, StatusDetails>,
+    /// True if a node runs, but disagrees with this client about TLS or credentials.
+    pub(super) has_denial: bool,
 }
 
 impl ClusterStatus {
@@ -33,7 +36,7 @@ impl ClusterStatus {
             (node.is_none(), node, report.addr.clone())
         });
         let missing = absent_members(&reports).into_iter().map(|(node, _)| node).collect();
-        Self { reports, missing_members: missing, details: BTreeMap::new() }
+        Self { reports, missing_members: missing, details: BTreeMap::new(), has_denial: false }
     }
 
     /// The status of each node that replied.
@@ -57,8 +60,7 @@ impl ClusterStatus {
     /// The reason why no leader was found.
     pub fn no_leader_reason(&self) -> &'static str {
         if self.statuses().next().is_none() {
-            let mut errors = self.reports.iter().filter_map(|report| report.said.as_ref().err());
-            if errors.any(|error| error.starts_with(REFUSAL_PREFIX)) {
+            if self.has_denial {
                 return "no node showed its status; check the certificate or token in the \
                         directory that --tls or ZABKEEPER_TLS must name";
             }
@@ -78,6 +80,12 @@ impl ClusterStatus {
         } else {
             "no node leads with a majority behind it; start the nodes that are down"
         }
+    }
+
+    /// Like [`Self::no_leader_reason`], but names a leader that is only out of reach.
+    pub fn describe_missing_leader(&self) -> String {
+        let statuses: Vec<_> = self.statuses().collect();
+        describe_unreached_leader(&statuses).unwrap_or_else(|| self.no_leader_reason().to_owned())
     }
 
     /// The number of log entries that a node lacks. `None` if no leader was found, or if the node

@@ -60,15 +60,36 @@ fn push_escaped(out: &mut String, c: char, keep_newlines: bool) {
         '\n' => out.push_str("\\n"),
         '\r' => out.push_str("\\r"),
         '\t' => out.push_str("\\t"),
-        // Control characters, Unicode line separators, and characters that change the writing
-        // direction.
-        c if c.is_control()
-            || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200b}'..='\u{200f}' | '\u{feff}' | '\u{61c}') =>
-        {
-            out.push_str(&c.escape_unicode().to_string());
-        }
+        c if is_special(c) => out.push_str(&c.escape_unicode().to_string()),
         c => out.push(c),
     }
+}
+
+/// True for control characters, Unicode line separators, and characters that are invisible or
+/// change the writing direction.
+fn is_special(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200b}'..='\u{200f}' | '\u{feff}' | '\u{61c}')
+}
+
+/// Encoded JSON with the same meaning that is safe to print. Encoders escape only the control
+/// characters below U+0020, but a terminal also obeys others, such as U+009B.
+pub fn escape_json(json: impl ToString) -> String {
+    let json = json.to_string();
+    // Only strings can contain these characters. The lower ones may be white space between values.
+    let needs_escape = |c: char| c >= '\x7f' && is_special(c);
+    if !json.contains(needs_escape) {
+        return json;
+    }
+    let mut out = String::with_capacity(json.len());
+    for c in json.chars() {
+        if needs_escape(c) {
+            out.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            out.push(c);
+        }
+    }
+    out
 }
 
 #[cfg(test)]
@@ -103,6 +124,13 @@ mod tests {
             let escaped = printable(&a);
             proptest::prop_assert!(!escaped.chars().any(char::is_control));
             proptest::prop_assert_eq!(escaped == printable(&b), a == b);
+        }
+
+        #[test]
+        fn escaped_json_has_no_controls_and_the_same_meaning(text in "[\\x00-\\xff\u{202e}]*") {
+            let escaped = escape_json(serde_json::json!(text));
+            proptest::prop_assert!(!escaped.contains(is_special));
+            proptest::prop_assert_eq!(serde_json::from_str::<String>(&escaped).unwrap(), text);
         }
     }
 

@@ -16,6 +16,22 @@ pub fn key_json(entry: &KeyValue) -> Map<String, Value> {
     fields
 }
 
+/// Like [`key_json`], for a key of a listing, which may be protected.
+pub fn listed_key_json(entry: &KeyValue) -> Map<String, Value> {
+    let mut fields = key_json(entry);
+    if entry.is_protected() {
+        fields.insert("protected".to_owned(), true.into());
+    }
+    fields
+}
+
+/// Marks a key that has an ACL, so that `import` does not drop the ACL unnoticed.
+pub fn insert_has_acl(fields: &mut Map<String, Value>, stat: &Stat) {
+    if stat.access.list != 0 {
+        fields.insert("has_acl".to_owned(), true.into());
+    }
+}
+
 /// Adds the JSON field of a value: `value`, or `value_base64` if the value is not UTF-8.
 pub fn insert_value(fields: &mut Map<String, Value>, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
@@ -42,7 +58,9 @@ fn stat_json(stat: &Stat) -> Map<String, Value> {
         ("children_version", json!(stat.children_version)),
         ("children_changed", json!(stat.children_changed.get())),
     ];
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    let mut fields = fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    insert_has_acl(&mut fields, stat);
+    fields
 }
 
 /// The JSON fields of a key that was read at `revision`.

@@ -2,7 +2,7 @@
 
 use super::json::insert_value;
 use serde_json::{Map, Value, json};
-use zabkeeper_core::api::{Effect, KeyValue};
+use zabkeeper_core::api::{Effect, KeyValue, Path};
 use zabkeeper_core::client::Position;
 use zabkeeper_core::types::Revision;
 
@@ -68,9 +68,13 @@ pub fn lost_json() -> Value {
     json!({"event": "lost"})
 }
 
-/// The current state is complete.
-pub fn whole_json(resume_at: Position) -> Value {
-    json!({"event": "whole", "position": resume_at.to_string()})
+/// The current state is complete, apart from the keys that an ACL forbids the client to read.
+pub fn whole_json(resume_at: Position, protected_keys: &[Path]) -> Value {
+    let mut fields = json!({"event": "whole", "position": resume_at.to_string()});
+    if !protected_keys.is_empty() {
+        fields["protected"] = protected_keys.iter().map(Path::to_string).collect();
+    }
+    fields
 }
 
 /// All changes up to `revision` were reported.

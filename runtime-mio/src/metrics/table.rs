@@ -249,8 +249,9 @@ table! {
         ZooKeeperWatches "zookeeper.watches" Times "Watches on the ZooKeeper port."
         ZooKeeperWatchMemory "zookeeper.watch_memory" Bytes "Memory of the watches and unsent events on the ZooKeeper port."
         TlsCertificateExpiry "tls.certificate_expiry" Seconds "The Unix time at which the node's certificate expires, or that of its ZooKeeper port if it is earlier."
-        TlsCaExpiry "tls.ca_expiry" Seconds "The Unix time at which the CA of the node's certificate expires."
+        TlsCaExpiry "tls.ca_expiry" Seconds "The Unix time at which the CA of the node's certificate expires, or the last one in `Tls.ClientCa` or `ZooKeeper.Tls.Ca` if it is earlier."
         TlsPlainTextMembers "tls.plain_text_members" Times "Members that the node reaches in plain text."
         TlsPlainTextClients "tls.plain_text_clients" Times "Open client connections without TLS."
+        ReloadRefused "reload.refused" Times "1 while the node refuses to reload its TLS settings, certificates or SASL users. It may then fail to start again."
     }
 }

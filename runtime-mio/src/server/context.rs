@@ -8,14 +8,13 @@ use crate::net::NameCache;
 use crate::storage::LatestFreeSpace;
 use crate::tls::{Handshakes, NodeTls, PortTls, ZooKeeperTls};
 use mio::{Poll, Registry};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use zabkeeper_core::api::Path;
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::NodeBacklog;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{ConnId, NodeId, Now, SessionId};
+use zabkeeper_core::types::{ConnId, NodeId, Now};
 use zabkeeper_core::zab::{Event, Member, Membership, Note, Status};
 
 /// The data that every [`PortHandler`](super::port_handler::PortHandler) can use besides its own
@@ -92,23 +91,6 @@ impl Context {
         let Self { now, name_cache, replica, .. } = self;
         let addresses = replica.node().ensemble().election_addresses(node);
         addresses.into_iter().filter_map(|name| name_cache.lookup(name, now.at)).collect()
-    }
-
-    /// Up to `limit` of the keys that these sessions own.
-    pub(super) fn ephemeral_keys(
-        &self,
-        sessions: &BTreeSet<SessionId>,
-        mut limit: usize,
-    ) -> BTreeMap<SessionId, Vec<Path>> {
-        let mut owned = BTreeMap::new();
-        for (session, keys) in self.replica.app().ephemeral_keys() {
-            if sessions.contains(&session) {
-                let keys: Vec<Path> = keys.take(limit).collect();
-                limit -= keys.len();
-                owned.insert(session, keys);
-            }
-        }
-        owned
     }
 
     /// Logs and counts a [`Note`]. The core reports transitions and problems as notes.

@@ -216,12 +216,7 @@ impl EventLoop {
     }
 
     fn current_backlog(&self) -> NodeBacklog {
-        NodeBacklog {
-            disk_bytes: self.disk.queued_bytes(),
-            pending_write_bytes: self.cx.replica.node().pending_write_bytes(),
-            deferred_reads: self.cx.replica.deferred_reads(),
-            is_leaderless: !self.cx.replica.node().is_serving(),
-        }
+        NodeBacklog::of(&self.cx.replica, self.disk.queued_bytes())
     }
 
     /// Waits until there is something to do.
@@ -507,9 +502,6 @@ impl EventLoop {
                     if self.handlers.clients.accept_in_process(&mut self.cx, client) {
                         let _ = reply_sender.send(());
                     }
-                }
-                LoopRequest::EphemeralKeys { sessions, limit, reply_sender } => {
-                    let _ = reply_sender.send(self.cx.ephemeral_keys(&sessions, limit));
                 }
                 LoopRequest::Copy(request) => {
                     // The admin port checks the mode again when it has received the copy.

@@ -9,7 +9,6 @@ use super::shared::ServerShared;
 use crate::metrics::Metrics;
 use crate::tls::{NodeTls, TlsMode};
 use mio::Waker;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
@@ -17,10 +16,9 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use zabkeeper_core::api::{
-    AccessError, AccessMode, Authentication, Op, Path, Refusal, RequestResult, Response,
-    VerifiedIdentity,
+    AccessError, AccessMode, Authentication, Op, Refusal, RequestResult, Response, VerifiedIdentity,
 };
-use zabkeeper_core::types::{Micros, NodeId, SessionId};
+use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::{ProbeResult, Status};
 
 /// Pause before retrying a request that was refused because there was no leader.
@@ -41,20 +39,11 @@ pub struct NotRunningError;
 /// A request from another thread of this process to the event loop.
 #[derive(Debug)]
 pub(super) enum LoopRequest {
-    Execute {
-        op: Op,
-        timeout: Micros,
-        reply_sender: ReplyGuard,
-    },
+    Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
     Status(SyncSender<Status>),
     Observe(SyncSender<Observation>),
     Authenticate(VerifiedIdentity, oneshot::Sender<Result<Authentication, AccessError>>),
     Connect(InProcessClient, oneshot::Sender<()>),
-    EphemeralKeys {
-        sessions: BTreeSet<SessionId>,
-        limit: usize,
-        reply_sender: oneshot::Sender<BTreeMap<SessionId, Vec<Path>>>,
-    },
     Copy(CopyRequest),
     ProbeResults(Vec<ProbeResult>),
     Stop,
@@ -189,20 +178,6 @@ impl Handle {
     /// Adds a client. The channel closes if the node does not accept it.
     pub(crate) fn connect(&self, client: InProcessClient) -> oneshot::Receiver<()> {
         self.request_without_blocking(|reply| LoopRequest::Connect(client, reply))
-    }
-
-    /// Up to `limit` of the keys that these sessions own in the node's state, without any check of
-    /// access. The channel closes if the node cannot take the request.
-    pub(crate) fn ephemeral_keys(
-        &self,
-        sessions: BTreeSet<SessionId>,
-        limit: usize,
-    ) -> oneshot::Receiver<BTreeMap<SessionId, Vec<Path>>> {
-        self.request_without_blocking(|reply_sender| LoopRequest::EphemeralKeys {
-            sessions,
-            limit,
-            reply_sender,
-        })
     }
 
     fn request_without_blocking<T>(

@@ -51,6 +51,8 @@ pub use monitoring::observation::{LogLine, Observation};
 pub use resources::default_tree_bytes;
 pub(crate) use resources::max_key_connections;
 pub use sockets::Sockets;
+#[doc(hidden)]
+pub use start::check_data_dir;
 pub(crate) use start::load_state;
 pub use start_error::StartError;
 pub use state_copy::{CopyError, StateCopy};

@@ -51,7 +51,7 @@ impl TlsWatcher {
         let count =
             node.map_or(0, NodeTls::check_count) + zookeeper.map_or(0, ZooKeeperTls::check_count);
         let failed_reloads = node.map_or(0, NodeTls::failed_reloads)
-            + zookeeper.map_or(0, ZooKeeperTls::failed_reloads);
+            + zookeeper.map_or(0, |tls| tls.reload_failures().count());
         let metrics = cx.telemetry.metrics();
         let uncounted = failed_reloads - metrics.count(Counter::TlsReloadFailed);
         metrics.add(Counter::TlsReloadFailed, uncounted);

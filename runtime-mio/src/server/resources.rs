@@ -26,13 +26,12 @@ const MAX_KEY_CONNECTIONS: usize = 256;
 
 /// Adapts the configuration to the descriptors, memory and disk space available to this process.
 pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
-    let node = config.node;
     let fd_limit = raise_fd_limit();
     let net = &mut config.net;
     let max_clients = max_clients(net.clients, fd_limit);
     if max_clients < net.clients {
         log::warn!(
-            "{node}: {max_clients} clients may connect, not {}: this process may have {} descriptors, and \
+            "{max_clients} clients may connect, not {}: this process may have {} descriptors, and \
              keeps some for its disk and for peers; see `ulimit -Hn`, LimitNOFILE",
             net.clients,
             fd_limit.unwrap_or(usize::MAX)
@@ -59,7 +58,7 @@ pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
     }
     let max_state_bytes = limits.state_bytes;
     log::info!(
-        "{node}: memory limits: {max_state_bytes} bytes for keys, {} bytes for clients",
+        "memory limits: {max_state_bytes} bytes for keys, {} bytes for clients",
         net.clients_memory
     );
     config

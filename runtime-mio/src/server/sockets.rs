@@ -7,7 +7,7 @@ use crate::config::{ServerConfig, ZooKeeperConfig};
 use crate::net::{canonical_addr, resolve_blocking};
 use crate::tls::NodeTls;
 use mio::{Interest, Registry};
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Socket, Type};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::{io, iter};
 use zabkeeper_core::types::NodeId;
@@ -199,9 +199,26 @@ fn listen_for_zookeeper(config: &ZooKeeperConfig) -> Result<Vec<(Port, TcpListen
     for (port, name) in [(Port::ZooKeeper, config.addr.as_ref()), (Port::ZooKeeperTls, tls_name)] {
         let Some(name) = name else { continue };
         let addr = resolve(port.spec(), name)?;
-        listeners.push((port, listen(addr).map_err(|error| bind_error(port.spec(), addr, error))?));
+        let listener = match addr {
+            SocketAddr::V6(addr) if addr.ip().is_unspecified() => listen_everywhere(addr.port()),
+            _ => listen(addr),
+        };
+        listeners.push((port, listener.map_err(|error| bind_error(port.spec(), addr, error))?));
     }
     Ok(listeners)
+}
+
+/// Like ZooKeeper, listens on IPv4 and IPv6 whatever the system's default is, or on IPv4 alone if
+/// the system has no IPv6.
+fn listen_everywhere(port: u16) -> io::Result<TcpListener> {
+    let Ok(socket) = Socket::new(Domain::IPV6, Type::STREAM, None) else {
+        return listen((Ipv4Addr::UNSPECIFIED, port).into());
+    };
+    socket.set_only_v6(false)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).into())?;
+    socket.listen(ACCEPT_BACKLOG)?;
+    Ok(socket.into())
 }
 
 /// Binds a TCP port. Calls `listen` a second time, because the standard library sets a short

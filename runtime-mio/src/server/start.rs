@@ -19,10 +19,10 @@ use super::sockets::{ACCEPT_BACKLOG, Sockets};
 use super::start_error::StartError;
 use super::vote_auth::VoteAuthenticator;
 use super::{join, resources};
-use crate::config::{JoinConfig, ServerConfig, ZooKeeperConfig};
+use crate::config::{JoinConfig, ServerConfig, ServerOptions, ZooKeeperConfig};
 use crate::event_log::format_members;
 use crate::net::NameCache;
-use crate::storage::{self, BootstrapConfig, OpenedStorage, StorageThread};
+use crate::storage::{self, BootstrapConfig, OfflineDir, OpenedStorage, StorageThread};
 use crate::tls::{Handshakes, ZooKeeperTls, node_connector};
 use mio::net::UdpSocket;
 use mio::{Poll, Waker};
@@ -203,6 +203,7 @@ fn restore_node(
         Replica::restore(config.core.clone(), recovered, app, rand::random(), clock.now())
             .map_err(StartError::Restore)?;
     replica.share_step_limits();
+    replica.audit_refusals();
     let probe_results = prober.probe_before_start(&replica.status());
     replica.handle_probes(clock.now(), &probe_results, &mut outputs);
     let members = replica.node().ensemble().latest();
@@ -219,19 +220,52 @@ fn open_data_dir(config: &ServerConfig) -> Result<OpenedStorage, StartError> {
     let pending_id = if storage::has_node_data(&config.data_dir) {
         None
     } else {
-        join::read_pending_id(&config.data_dir)?
+        check_first_start(config, config.membership.cluster().is_some())?
     };
-    if pending_id.is_some() && config.membership.cluster().is_none() {
+    Ok(storage::open(&config.data_dir, &config.storage, &bootstrap_config(config, pending_id))?)
+}
+
+/// Checks that a node without data may start. Returns the id with which it has waited to be added.
+fn check_first_start(
+    config: &ServerConfig,
+    is_joining: bool,
+) -> Result<Option<Incarnation>, StartError> {
+    let pending_id = join::read_pending_id(&config.data_dir)?;
+    // A joining node gets the data of its ensemble, as all but the first do after a move.
+    if is_joining {
+        return Ok(pending_id);
+    }
+    if pending_id.is_some() {
         return Err(StartError::Joining(config.data_dir.clone()));
     }
-    let bootstrap = BootstrapConfig {
+    match storage::find_zookeeper_data(&config.data_dir) {
+        Some(dir) => Err(StartError::ZooKeeperData(dir)),
+        None => Ok(None),
+    }
+}
+
+fn bootstrap_config(config: &ServerConfig, pending_id: Option<Incarnation>) -> BootstrapConfig {
+    BootstrapConfig {
         node: config.node,
         membership: Arc::clone(&config.membership),
         incarnation: pending_id.unwrap_or_else(|| Incarnation::new(rand::random())),
         secret: rand::random(),
         life: BootToken::new(rand::random()),
-    };
-    Ok(storage::open(&config.data_dir, &config.storage, &bootstrap)?)
+    }
+}
+
+/// Reads the data directory as a start does, without changing it.
+pub fn check_data_dir(options: &ServerOptions) -> Result<(), StartError> {
+    let mut config = options.node().clone();
+    config.data_dir = storage::absolute_path(config.data_dir);
+    let dir = &config.data_dir;
+    if !storage::has_node_data(dir) {
+        check_first_start(&config, !options.join_endpoints().is_empty())?;
+        return if dir.exists() { Ok(storage::check_no_orphaned_data(dir)?) } else { Ok(()) };
+    }
+    let offline = OfflineDir::open_as(dir, Some(&bootstrap_config(&config, None)))?;
+    let state = offline.open_state()?;
+    load_state(state.items, state.meta.digest, state.meta.applied).map(drop)
 }
 
 /// The node's sockets, registered with the event loop's `Poll`.

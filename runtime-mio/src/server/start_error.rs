@@ -66,6 +66,8 @@ pub enum StartError {
         what: &'static str,
         error: io::Error,
     },
+    /// The node would form an empty ensemble, although this directory has ZooKeeper's data.
+    ZooKeeperData(PathBuf),
 }
 
 impl StartError {
@@ -94,6 +96,7 @@ impl StartError {
             | Self::Joining(_)
             | Self::AmbiguousJoin(_)
             | Self::ZooKeeperConfig(_)
+            | Self::ZooKeeperData(_)
             | Self::Tls(_) => exit_code::USAGE_ERROR,
             // A later attempt may succeed, because addresses and names may not be available right
             // after a boot.
@@ -144,6 +147,14 @@ impl fmt::Display for StartError {
                 "cannot listen on {addr} ({field}): the name cannot be resolved now: {error}"
             ),
             Self::ZooKeeperConfig(reason) => write!(f, "cannot open the ZooKeeper port: {reason}"),
+            Self::ZooKeeperData(dir) => write!(
+                f,
+                "{} has ZooKeeper's data, but this node would begin empty. To keep the data, run \
+                 `zabkeeper zookeeper convert` and `zabkeeper restore` for one node, and give the \
+                 others Join instead of Peer. To begin empty, move that directory or DataDir \
+                 elsewhere",
+                dir.display()
+            ),
             Self::Tls(error) => write!(f, "{error}"),
             Self::Storage(error) => write!(f, "{error}"),
             Self::State { error: error @ LoadError::Unsupported(_), .. } => {

@@ -43,10 +43,12 @@ pub(crate) use dir::markers::has_unfinished_restore;
 pub(crate) use dir::offline::OfflineDir;
 pub use dir::open::{OpenedStorage, Options, StorageContents, open, open_with_fs};
 pub(crate) use dir::open::{
-    clear_dir_if_never_joined, finish_restore, has_node_data, open_for_restore,
+    check_no_orphaned_data, clear_dir_if_never_joined, finish_restore, has_node_data,
+    open_for_restore,
 };
 pub(crate) use dir::space_monitor::LatestFreeSpace;
 pub(crate) use dir::volatile::volatility_reason;
+pub(crate) use dir::zookeeper::find_zookeeper_data;
 pub use error::{Corruption, OpenError, StorageFailure};
 pub use journal::recovery::inspect_journal;
 pub use journal::writer::{Journal, JournalOptions};

@@ -1,22 +1,24 @@
 //! One generation of a node's certificate and CAs, with the configurations for rustls.
 
-use super::error::TlsError;
-use super::lifetime::{Lifetime, describe_remaining};
+use super::error::{TlsError, describe_refusal};
+use super::issuers::{Issuers, TrustedCa};
+use super::lifetime::{Deadline, Lifetime, describe_remaining};
+use super::listener::Listener;
 use super::names::{NamePolicy, find_ensemble, normalize, quote};
 use super::settings::TlsSettings;
-use super::trust::{Trust, describe_refusal, unix_time};
+use super::trust::{NodesAndClients, NodesOnly, Trust, unix_time};
 use super::verifiers::Verifier;
 use rustls::client::Resumption;
-use rustls::crypto::ring::Ticketer;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_client::parts::tls::{Identity, Roots, TlsFile, node_name, provider};
+use zabkeeper_client::parts::tls::{
+    CertificateInfo, Identity, Roots, TlsFile, node_name, provider,
+};
 
 const DEFAULT_ENSEMBLE: &str = "main";
 
@@ -55,13 +57,20 @@ impl CredentialFiles {
 pub struct CertificateSummary {
     pub(super) ensemble: String,
     pub(super) lifetime: Lifetime,
+    /// The deadline of the last CA in `ClientCa`.
+    pub(super) client_ca: Deadline,
     names: Vec<String>,
 }
 
 impl CertificateSummary {
-    /// A warning with its remedy, if the certificate or its CA expires soon.
+    /// A warning with its remedy, if the certificate, its CA or the CA of clients expires soon.
     pub fn expiry_warning(&self) -> Option<String> {
-        self.lifetime.warning(unix_time())
+        self.lifetime.warning(unix_time()).or_else(|| self.client_ca_warning())
+    }
+
+    pub(crate) fn client_ca_warning(&self) -> Option<String> {
+        let when = self.client_ca.describe_problem(unix_time())?;
+        Some(format!("the last CA in Tls.ClientCa {when}; add a new one"))
     }
 }
 
@@ -78,9 +87,9 @@ pub(super) struct Credentials {
     pub(super) certificate: CertificateDer<'static>,
     pub(super) summary: CertificateSummary,
     pub(super) trust: Arc<Trust>,
-    /// Has new keys for session tickets, so that tickets do not outlive their CA.
     pub(super) accept_clients: Arc<ServerConfig>,
     pub(super) accept_nodes: Arc<ServerConfig>,
+    pub(super) accept_https: Arc<ServerConfig>,
     pub(super) dial: Arc<ClientConfig>,
     pub(super) server_name: ServerName<'static>,
     pub(super) reload_interval: Duration,
@@ -105,15 +114,19 @@ impl Credentials {
         let ensemble = settings.ensemble.as_deref().or(previous_ensemble);
         let ensemble = ensemble.or(find_ensemble(&names)).unwrap_or(DEFAULT_ENSEMBLE).to_owned();
         let policy = NamePolicy::new(&ensemble, &settings.node_names, &settings.admins);
-        let client_store = client_roots.as_ref().map(|roots| &*roots.store);
-        let trust = Arc::new(Trust::new(&roots.store, client_store, policy)?);
-        let chain = &identity.certified_key.cert;
+        let key = &identity.certified_key;
+        let chain = &key.cert;
+        let trust = Arc::new(Trust::new(&roots, client_roots.as_ref(), policy, chain)?);
         trust.identify_node(chain, UnixTime::now()).map_err(|error| {
             let (cert, ca) = (settings.cert.display(), settings.ca.display());
             let reason = describe_refusal(&error);
             TlsError::new("Tls.Cert", format_args!("{cert} fails the check against {ca}: {reason}"))
         })?;
-        let lifetime = Lifetime::new(chain, &roots, &trust.node_issuers);
+        let lifetime =
+            Lifetime { certificate: chain_deadline(chain, &trust.node_issuers), ca: trust.own_ca };
+        let client_cas = client_roots.iter().flat_map(TrustedCa::all_of);
+        let client_ca = Deadline::latest(client_cas.map(|ca| ca.deadline));
+        let clients = || NodesAndClients(Arc::clone(&trust));
         let internal = |error| TlsError::new("Tls", error);
         Ok(Self {
             files,
@@ -123,12 +136,15 @@ impl Credentials {
                 .map_err(internal)?
                 .clone()
                 .into_owned(),
-            accept_clients: accept_config(&trust, &identity, false).map_err(internal)?,
-            accept_nodes: accept_config(&trust, &identity, true).map_err(internal)?,
+            accept_clients: Listener::Requests.accept_config(key, clients()).map_err(internal)?,
+            accept_https: Listener::Admin.accept_config(key, clients()).map_err(internal)?,
+            accept_nodes: Listener::Messages
+                .accept_config(key, NodesOnly(Arc::clone(&trust)))
+                .map_err(internal)?,
             dial: dial_config(&trust, &identity).map_err(internal)?,
             server_name: ServerName::try_from(node_name(&ensemble))
                 .map_err(|error| TlsError::new("Tls.Ensemble", error))?,
-            summary: CertificateSummary { ensemble, lifetime, names },
+            summary: CertificateSummary { ensemble, lifetime, client_ca, names },
             trust,
             reload_interval: settings.reload_interval,
         })
@@ -153,29 +169,20 @@ fn check_independence(client_roots: &Roots, roots: &Roots) -> Result<(), TlsErro
     }
 }
 
-fn accept_config(
-    trust: &Arc<Trust>,
-    identity: &Identity,
-    requires_node: bool,
-) -> Result<Arc<ServerConfig>, rustls::Error> {
-    let mut config = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(Arc::new(Verifier { trust: Arc::clone(trust), requires_node }))
-        .with_cert_resolver(identity.resolver());
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
-    if !requires_node {
-        config.ticketer = Ticketer::new()?;
-        config.send_tls13_tickets = 1;
-    }
-    Ok(Arc::new(config))
+/// Considers only what the node needs of its chain. While a CA is being replaced, it contains more.
+fn chain_deadline(chain: &[CertificateDer<'_>], issuers: &Issuers) -> Deadline {
+    let now = UnixTime::now();
+    let mut prefixes = (1..chain.len()).filter_map(|len| chain.get(..len));
+    let chain = prefixes.find(|prefix| issuers.verify_chain(prefix, now).is_ok()).unwrap_or(chain);
+    let infos = chain.iter().filter_map(|der| CertificateInfo::parse(der));
+    infos.map(|info| Deadline::of(&info)).fold(Deadline::NEVER, Deadline::earliest)
 }
 
 fn dial_config(
     trust: &Arc<Trust>,
     identity: &Identity,
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
-    let verifier = Verifier { trust: Arc::clone(trust), requires_node: true };
+    let verifier = Verifier::new(NodesOnly(Arc::clone(trust)), true);
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()

@@ -1,8 +1,7 @@
-//! When a node's certificate and its CA expire, and from when this is announced.
+//! When certificates and CAs are valid, and from when their expiry is announced.
 
-use super::trust::Issuers;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use zabkeeper_client::parts::tls::{CertificateInfo, Roots};
+use super::error::TlsError;
+use zabkeeper_client::parts::tls::CertificateInfo;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 /// A certificate with a short lifetime is announced only in its last quarter.
@@ -18,12 +17,14 @@ pub(crate) struct Expiry {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Deadline {
+    valid_from: u64,
     pub(super) expires_at: u64,
-    pub(super) announced_at: u64,
+    announced_at: u64,
 }
 
 impl Deadline {
-    const NEVER: Self = Self { expires_at: u64::MAX, announced_at: u64::MAX };
+    pub(super) const NEVER: Self =
+        Self { valid_from: 0, expires_at: u64::MAX, announced_at: u64::MAX };
 
     pub(super) fn of(info: &CertificateInfo) -> Self {
         let [start, end] = [info.not_before, info.not_after].map(|it| it.try_into().unwrap_or(0));
@@ -32,13 +33,53 @@ impl Deadline {
 
     fn between(start: u64, end: u64) -> Self {
         let notice = (end.saturating_sub(start) / 4).min(MAX_NOTICE_SECONDS);
-        Self { expires_at: end, announced_at: end - notice }
+        Self { valid_from: start, expires_at: end, announced_at: end - notice }
     }
 
-    fn earliest(self, other: Self) -> Self {
+    /// The period in which both are valid.
+    pub(super) fn earliest(self, other: Self) -> Self {
         Self {
+            valid_from: self.valid_from.max(other.valid_from),
             expires_at: self.expires_at.min(other.expires_at),
             announced_at: self.announced_at.min(other.announced_at),
+        }
+    }
+
+    /// The period from the first start to the last expiry.
+    pub(super) fn latest(deadlines: impl Iterator<Item = Self>) -> Self {
+        let combine = |a: Self, b: Self| Self {
+            valid_from: a.valid_from.min(b.valid_from),
+            ..if a.expires_at > b.expires_at { a } else { b }
+        };
+        deadlines.reduce(combine).unwrap_or(Self::NEVER)
+    }
+
+    pub(super) const fn is_valid(&self, now: u64) -> bool {
+        self.valid_from <= now && now <= self.expires_at
+    }
+
+    /// Such as "expires in 3 days". `None` while nobody needs to act.
+    pub(super) fn describe_problem(&self, now: u64) -> Option<String> {
+        if now < self.valid_from {
+            return Some("is not valid yet".to_owned());
+        }
+        (now >= self.announced_at).then(|| describe_remaining(self.expires_at, now))
+    }
+
+    /// A reload must not replace a valid certificate with one that is not. `subject` names it.
+    pub(super) fn check_replaces(
+        &self,
+        current: &Self,
+        field: &'static str,
+        subject: &str,
+        now: u64,
+    ) -> Result<(), TlsError> {
+        match self.describe_problem(now) {
+            Some(problem) if !self.is_valid(now) && current.is_valid(now) => Err(TlsError::new(
+                field,
+                format_args!("{subject} {problem}; check its dates and the clocks"),
+            )),
+            _ => Ok(()),
         }
     }
 }
@@ -46,30 +87,11 @@ impl Deadline {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Lifetime {
     /// Includes the intermediate CAs.
-    certificate: Deadline,
-    ca: Deadline,
+    pub(super) certificate: Deadline,
+    pub(super) ca: Deadline,
 }
 
 impl Lifetime {
-    /// Considers only what the node needs of a verified chain and of the CAs. While a CA is being
-    /// replaced, both contain more.
-    pub(super) fn new(chain: &[CertificateDer<'_>], roots: &Roots, issuers: &Issuers) -> Self {
-        let now = UnixTime::now();
-        let mut prefixes = (1..chain.len()).filter_map(|len| chain.get(..len));
-        let chain = prefixes.find(|prefix| issuers.verify(prefix, now).is_ok()).unwrap_or(chain);
-        let infos = chain.iter().filter_map(|der| CertificateInfo::parse(der));
-        let certificate = infos.map(|it| Deadline::of(&it)).reduce(Deadline::earliest);
-        let own_roots = roots.store.roots.iter().zip(&roots.certificates).filter(|(root, _)| {
-            let issuer = Issuers::new([(*root).clone()].into_iter().collect());
-            issuer.is_some_and(|issuer| issuer.verify(chain, now).is_ok())
-        });
-        let ca = own_roots.map(|(_, info)| Deadline::of(info)).max_by_key(|it| it.expires_at);
-        Self {
-            certificate: certificate.unwrap_or(Deadline::NEVER),
-            ca: ca.unwrap_or(Deadline::NEVER),
-        }
-    }
-
     pub(super) fn expiry(&self, now: u64) -> Expiry {
         Expiry {
             certificate_at: self.certificate.expires_at,
@@ -80,14 +102,10 @@ impl Lifetime {
 
     /// `None` unless an expiry is near, or past.
     pub(super) fn warning(&self, now: u64) -> Option<String> {
-        let (what, deadline, command) = if now >= self.certificate.announced_at {
-            ("the certificate of this node", self.certificate, "renew")
-        } else if now >= self.ca.announced_at {
-            ("the CA of this node", self.ca, "replace-ca")
-        } else {
-            return None;
+        let (what, when, command) = match self.certificate.describe_problem(now) {
+            Some(when) => ("the certificate of this node", when, "renew"),
+            None => ("the CA of this node", self.ca.describe_problem(now)?, "replace-ca"),
         };
-        let when = describe_remaining(deadline.expires_at, now);
         Some(format!("{what} {when}; replace it, for example with `zabkeeper certs {command}`"))
     }
 }

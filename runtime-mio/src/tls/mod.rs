@@ -17,7 +17,9 @@ mod config;
 mod credentials;
 mod error;
 mod handshake;
+mod issuers;
 mod lifetime;
+mod listener;
 mod names;
 mod node;
 mod port;
@@ -31,11 +33,13 @@ mod zookeeper;
 pub use config::TlsConfig;
 pub use credentials::CertificateSummary;
 pub use error::TlsError;
+pub use listener::ClientAuth;
 pub use node::NodeTls;
 #[doc(no_inline)]
 pub use zabkeeper_proto::{TlsMode, TlsStatus};
-pub use zookeeper::{ClientAuth, ZooKeeperCertificate, ZooKeeperTlsConfig};
+pub use zookeeper::{ZooKeeperCertificate, ZooKeeperTlsConfig};
 
+pub(crate) use error::describe_refusal_with_tls12;
 pub(crate) use handshake::{
     DialError, Established, Failure, HANDSHAKE_RESERVED_FDS, Handshakes, Outcome, TlsSession,
 };
@@ -43,7 +47,7 @@ pub(crate) use node::node_connector;
 pub(crate) use port::PortTls;
 pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
 pub(crate) use sniff::{LATE_CLIENT_HELLO, UNEXPECTED_CLIENT_HELLO, is_client_hello};
-pub(crate) use trust::{describe_refusal, unix_time};
+pub(crate) use trust::unix_time;
 pub(crate) use zookeeper::ZooKeeperTls;
 
 /// What a connection passes before it reaches the event loop. Public only for fuzzing.

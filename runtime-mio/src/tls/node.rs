@@ -5,6 +5,7 @@ use super::error::TlsError;
 use super::lifetime::Expiry;
 use super::settings::ZOOKEEPER_PORT_CONFLICT;
 use super::trust::unix_time;
+use crate::reload::ReloadFailures;
 use mio::Waker;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -32,7 +33,7 @@ struct TlsShared {
     /// Changes only while `locked` is locked.
     generation: AtomicU64,
     check_count: AtomicU64,
-    failed_reloads: AtomicU64,
+    reload_failures: ReloadFailures,
     locked: Mutex<LockedState>,
 }
 
@@ -59,7 +60,7 @@ impl NodeTls {
             mode: AtomicU8::new(mode as u8),
             generation: AtomicU64::new(0),
             check_count: AtomicU64::new(0),
-            failed_reloads: AtomicU64::new(0),
+            reload_failures: ReloadFailures::default(),
             locked: Mutex::new(locked),
         }))
     }
@@ -127,23 +128,27 @@ impl NodeTls {
         }
     }
 
-    /// Changes with the certificates and names, but not with the mode.
+    /// Changes with the certificates and names, and when a CA expires, but not with the mode.
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation.load(Ordering::Acquire)
     }
 
     pub(crate) fn failed_reloads(&self) -> u64 {
-        self.0.failed_reloads.load(Ordering::Relaxed)
+        self.0.reload_failures.count()
     }
 
-    pub(super) fn count_failed_reload(&self) {
-        self.0.failed_reloads.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn reload_failures(&self) -> &ReloadFailures {
+        &self.0.reload_failures
     }
 
     /// Accepts clients with or without a certificate.
     #[doc(hidden)]
     pub fn accept_clients_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.credentials().accept_clients)
+    }
+
+    pub(crate) fn accept_https_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.credentials().accept_https)
     }
 
     /// Accepts only the certificates of nodes.
@@ -182,6 +187,12 @@ impl NodeTls {
         self.credentials().summary.lifetime.expiry(unix_time())
     }
 
+    /// The Unix time at which the node's own CA expires, or the last CA of its clients.
+    pub(crate) fn ca_expires_at(&self) -> u64 {
+        let summary = &self.credentials().summary;
+        summary.lifetime.ca.earliest(summary.client_ca).expires_at
+    }
+
     /// Connects to other nodes with this node's certificate.
     pub(crate) fn connector(&self) -> Connector {
         let tls = self.clone();
@@ -209,6 +220,12 @@ impl NodeTls {
     pub(super) fn replace_credentials(&self, credentials: Credentials) {
         let mut locked = self.lock();
         locked.credentials = Arc::new(credentials);
+        self.0.generation.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Has the open connections verified again.
+    pub(super) fn begin_generation(&self) {
+        let _locked = self.lock();
         self.0.generation.fetch_add(1, Ordering::AcqRel);
     }
 

@@ -1,7 +1,8 @@
 //! The rules by which each kind of port shakes hands and identifies the other side.
 
+use super::error::describe_refusal;
 use super::node::NodeTls;
-use super::trust::{Verdict, describe_refusal};
+use super::verifiers::Verdict;
 use super::zookeeper::{self, ZooKeeperTls};
 use crate::net::PortClass;
 use rustls::ServerConfig;

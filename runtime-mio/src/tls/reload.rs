@@ -1,18 +1,16 @@
-//! The thread that reads a node's certificates and TLS settings again, and warns of their expiry.
-//! It compares contents, not timestamps, because orchestrators replace symbolic links.
+//! Reads a node's certificates and TLS settings again, and warns of their expiry.
 
 use super::credentials::{CredentialFiles, Credentials};
 use super::error::TlsError;
 use super::node::NodeTls;
 use super::settings::TlsSettings;
+use super::trust::unix_time;
+use crate::reload::{Reminder, spawn_reloader};
+use rustls::pki_types::UnixTime;
+use std::fmt;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use std::{fmt, thread};
 use zabkeeper_proto::TlsMode;
-
-/// Interval at which a warning is repeated while its cause lasts.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The configuration file from which settings came.
 #[derive(Clone)]
@@ -47,32 +45,28 @@ pub(super) fn spawn(
     let mut reloader = Reloader::new(settings, source);
     reloader.remind(tls);
     let weak = tls.downgrade();
-    let run = move || {
-        loop {
-            thread::sleep(reloader.settings.reload_interval);
-            let Some(tls) = weak.upgrade() else { return };
-            reloader.reload(&tls);
-        }
+    let interval = reloader.settings.reload_interval;
+    let reload = move || {
+        reloader.reload(&weak.upgrade()?);
+        Some(reloader.settings.reload_interval)
     };
-    match thread::Builder::new().name("tls reload".to_owned()).spawn(run) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(TlsError::new("Tls", format_args!("cannot start a thread: {error}"))),
-    }
+    spawn_reloader("tls reload", interval, reload)
+        .map_err(|error| TlsError::new("Tls", format_args!("cannot start a thread: {error}")))
 }
 
 pub(super) struct Reloader {
     /// The settings from which the current credentials were built.
     settings: TlsSettings,
     source: Option<SettingsSource>,
-    failure: Reminder,
+    cas_checked_at: UnixTime,
     expiry: Reminder,
     migration: Reminder,
 }
 
 impl Reloader {
     pub(super) fn new(settings: TlsSettings, source: Option<SettingsSource>) -> Self {
-        let [failure, expiry, migration] = Default::default();
-        Self { settings, source, failure, expiry, migration }
+        let [expiry, migration] = Default::default();
+        Self { settings, source, cas_checked_at: UnixTime::now(), expiry, migration }
     }
 
     pub(super) fn reload(&mut self, tls: &NodeTls) {
@@ -80,13 +74,15 @@ impl Reloader {
         let settings_result = self.reload_settings(tls);
         let files_result = load_if_changed(tls, &self.settings, false);
         let problem = settings_result.and(files_result.map_err(|error| error.to_string())).err();
-        if problem.is_some() {
-            tls.count_failed_reload();
-        }
-        self.failure.update(problem.map(|problem| {
+        tls.reload_failures().record(problem.map(|problem| {
             format!("cannot reload TLS, so the previous files or settings stay in use: {problem}")
         }));
         self.remind(tls);
+        let now = UnixTime::now();
+        if tls.credentials().trust.have_valid_cas_changed(self.cas_checked_at, now) {
+            tls.begin_generation();
+        }
+        self.cas_checked_at = now;
         tls.request_check();
     }
 
@@ -124,54 +120,15 @@ fn load_if_changed(
     if has_new_settings || files != current.files {
         // A certificate of another ensemble must not move the node there.
         let credentials = Credentials::new(files, settings, Some(&current.summary.ensemble))?;
+        let (new_ca, old_ca) = (credentials.summary.lifetime.ca, current.summary.lifetime.ca);
+        new_ca.check_replaces(
+            &old_ca,
+            "Tls.Ca",
+            "the CA of the node's certificate",
+            unix_time(),
+        )?;
         log::info!("reloaded TLS: {}", credentials.summary);
         tls.replace_credentials(credentials);
     }
     Ok(())
-}
-
-/// A warning that is logged when it appears or changes, and then once per [`REMINDER_INTERVAL`].
-#[derive(Default)]
-pub(super) struct Reminder {
-    text: Option<String>,
-    logged_at: Option<Instant>,
-}
-
-impl Reminder {
-    pub(super) fn update(&mut self, text: Option<String>) {
-        if let Some(text) = self.due_text(text, Instant::now()) {
-            log::warn!("{text}");
-        }
-    }
-
-    fn due_text(&mut self, text: Option<String>, now: Instant) -> Option<&str> {
-        let is_recent = self.logged_at.is_some_and(|at| now < at + REMINDER_INTERVAL);
-        if text == self.text && is_recent {
-            return None;
-        }
-        self.text = text;
-        self.logged_at = Some(now);
-        self.text.as_deref()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn warning_is_logged_when_it_changes_and_every_hour() {
-        let start = Instant::now();
-        let mut reminder = Reminder::default();
-        let mut is_logged = |text: Option<&str>, minutes: u64| {
-            let now = start + Duration::from_secs(60 * minutes);
-            reminder.due_text(text.map(str::to_owned), now).is_some()
-        };
-        assert!(is_logged(Some("a"), 0));
-        assert!(!is_logged(Some("a"), 59));
-        assert!(is_logged(Some("a"), 60));
-        assert!(is_logged(Some("b"), 61));
-        assert!(!is_logged(None, 62));
-        assert!(is_logged(Some("b"), 63));
-    }
 }

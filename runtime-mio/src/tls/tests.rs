@@ -1,7 +1,9 @@
 //! Tests of a node's TLS with real files and certificates.
 
 use super::reload::{Reloader, SettingsSource};
-use super::{DialError, Handshakes, NodeTls, Outcome, PortTls, TlsConfig, TlsMode, TlsSettings};
+use super::{
+    DialError, Handshakes, NodeTls, Outcome, PortTls, TlsConfig, TlsMode, TlsSettings, unix_time,
+};
 use crate::certs::{Authority, Credentials, Validity};
 use crate::config::{ServerOptions, ZooKeeperConfig};
 use crate::net::PortClass;
@@ -363,4 +365,37 @@ fn provider_of_nodes_and_native_clients_cannot_speak_tls_1_2() {
     let builder = || ClientConfig::builder_with_provider(provider());
     assert!(builder().with_protocol_versions(&[&rustls::version::TLS12]).is_err());
     assert!(builder().with_protocol_versions(&[&rustls::version::TLS13]).is_ok());
+}
+
+fn authority_until(end: SystemTime) -> Authority {
+    Authority::create_with_validity("main", Validity::between(SystemTime::UNIX_EPOCH, end)).unwrap()
+}
+
+#[test]
+fn expired_ca_of_the_node_admits_no_client_but_keeps_the_ensemble_together() {
+    let ca = authority_until(SystemTime::now() - TIMEOUT);
+    let tls = install(&node(&ca)).1.open().unwrap();
+    assert!(tls.certificate().expiry_warning().unwrap().contains("CA of this node has expired"));
+    assert_eq!(tls.identify(&chain(&node(&ca))), VerifiedIdentity::Node);
+    assert_eq!(tls.identify(&chain(&client(&ca, "admin"))), VerifiedIdentity::Anonymous);
+}
+
+#[test]
+fn expiry_of_the_client_ca_is_announced_and_has_connections_checked_again() {
+    let (dir, config) = install(&node(&authority("main")));
+    let client_ca_file = dir.path().join("clients.crt");
+    let settings = TlsSettings { client_ca: Some(client_ca_file.clone()), ..settings_for(&dir) };
+    let mut reloader = Reloader::new(settings, None);
+    let client_ca = authority_until(SystemTime::now() + Duration::from_secs(1));
+    fs::write(&client_ca_file, client_ca.ca_pem()).unwrap();
+    let tls = config.with_client_ca(client_ca_file).open().unwrap();
+    assert!(tls.certificate().expiry_warning().unwrap().contains("Tls.ClientCa"));
+    while unix_time() <= tls.ca_expires_at() {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert_eq!(tls.identify(&chain(&client(&client_ca, "admin"))), VerifiedIdentity::Anonymous);
+    for _ in 0..2 {
+        reloader.reload(&tls);
+        assert_eq!(tls.generation(), 1);
+    }
 }

@@ -1,48 +1,29 @@
 //! Verifies the certificate of the other side, and determines its identity.
 
-use super::error::TlsError;
+use super::error::{TlsError, refuse_certificate};
+use super::issuers::{Issuers, TrustedCa, ca_names};
+use super::lifetime::Deadline;
 use super::names::{AllowedIdentities, NamePolicy, normalize};
-use rustls::crypto::WebPkiSupportedAlgorithms;
+use super::verifiers::{TrustPolicy, Verdict};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::ClientCertVerifier;
-use rustls::{AlertDescription, CertificateError, Error, OtherError, RootCertStore};
-use std::fmt;
+use rustls::{AlertDescription, CertificateError, DistinguishedName, Error};
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_client::parts::tls::{CertificateInfo, check_chain_length, describe_error, provider};
+use zabkeeper_client::parts::tls::{CertificateInfo, Roots};
 use zabkeeper_core::api::VerifiedIdentity;
-
-pub(super) type Verdict = Result<VerifiedIdentity, Error>;
-
-/// A set of CAs.
-#[derive(Debug)]
-pub(super) struct Issuers(Arc<dyn ClientCertVerifier>);
-
-impl Issuers {
-    /// `None` if `roots` is empty.
-    pub(super) fn new(roots: RootCertStore) -> Option<Self> {
-        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
-        builder.build().ok().map(Self)
-    }
-
-    /// Checks signatures, validity and the usage `clientAuth`, which nodes also need.
-    pub(super) fn verify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
-        let (holder, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        check_chain_length(intermediates)?;
-        self.0.verify_client_cert(holder, intermediates, now).map(drop)
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Trust {
-    pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) node_issuers: Issuers,
     /// The CAs that are only in `ClientCa`.
     client_only_issuers: Option<Issuers>,
     /// The CAs of `Ca` that also issue clients: all of them if there is no `ClientCa`.
     shared_issuers: SharedIssuers,
     names: NamePolicy,
+    /// The deadline of the CA of this node's own certificate.
+    pub(super) own_ca: Deadline,
+    node_ca_names: Vec<DistinguishedName>,
+    pub(super) all_ca_names: Vec<DistinguishedName>,
 }
 
 #[derive(Debug)]
@@ -51,24 +32,59 @@ enum SharedIssuers {
     Only(Option<Issuers>),
 }
 
+/// Accepts only nodes.
+#[derive(Debug)]
+pub(super) struct NodesOnly(pub(super) Arc<Trust>);
+
+impl TrustPolicy for NodesOnly {
+    fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
+        self.0.identify_node(chain, now)
+    }
+
+    fn ca_names(&self) -> &[DistinguishedName] {
+        &self.0.node_ca_names
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct NodesAndClients(pub(super) Arc<Trust>);
+
+impl TrustPolicy for NodesAndClients {
+    fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
+        self.0.identify(chain, now)
+    }
+
+    fn ca_names(&self) -> &[DistinguishedName] {
+        &self.0.all_ca_names
+    }
+}
+
 impl Trust {
     pub(super) fn new(
-        ca: &RootCertStore,
-        client_ca: Option<&RootCertStore>,
+        ca: &Roots,
+        client_ca: Option<&Roots>,
         names: NamePolicy,
+        own_chain: &[CertificateDer<'_>],
     ) -> Result<Self, TlsError> {
-        let client_roots = |is_shared: bool| {
-            let roots = client_ca?.roots.iter().filter(|it| ca.roots.contains(it) == is_shared);
-            Issuers::new(roots.cloned().collect())
+        let client_issuers = |is_shared: bool| {
+            let cas = TrustedCa::all_of(client_ca?);
+            let cas = cas.filter(|it| ca.store.roots.contains(&it.anchor) == is_shared);
+            Issuers::new("Tls.ClientCa", cas)
         };
+        let node_issuers = Issuers::new("Tls.Ca", TrustedCa::all_of(ca))
+            .ok_or_else(|| TlsError::new("Tls.Ca", "the file contains no CA"))?;
+        let client_only_issuers = client_issuers(false);
+        let node_subjects = node_issuers.subjects().iter();
+        let client_subjects = client_only_issuers.iter().flat_map(Issuers::subjects);
         Ok(Self {
-            algorithms: provider().signature_verification_algorithms,
-            node_issuers: Issuers::new(ca.clone())
-                .ok_or_else(|| TlsError::new("Tls.Ca", "the file contains no CA"))?,
-            client_only_issuers: client_roots(false),
+            own_ca: node_issuers.deadline_for(own_chain, UnixTime::now()),
+            node_ca_names: ca_names(node_subjects.clone().map(AsRef::as_ref)),
+            all_ca_names: ca_names(node_subjects.chain(client_subjects).map(AsRef::as_ref)),
+            node_issuers,
+            client_only_issuers,
             shared_issuers: match client_ca {
                 None => SharedIssuers::All,
-                Some(_) => SharedIssuers::Only(client_roots(true)),
+                Some(_) => SharedIssuers::Only(client_issuers(true)),
             },
             names,
         })
@@ -76,10 +92,35 @@ impl Trust {
 
     /// Never returns [`VerifiedIdentity::Anonymous`].
     pub(super) fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
-        let mut allowed = self.verify_issuer(chain, now)?;
+        let (identity, issuers) = self.identify_ignoring_ca_dates(chain, now)?;
+        // The end of the nodes' own CA must not break up the ensemble, or keep it from starting.
+        if identity != VerifiedIdentity::Node || self.own_ca.is_valid(now.as_secs()) {
+            issuers.check_ca_dates(chain, now)?;
+        }
+        Ok(identity)
+    }
+
+    /// Also returns the CAs that have accepted the chain.
+    fn identify_ignoring_ca_dates(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(VerifiedIdentity, &Issuers), Error> {
+        let (mut allowed, issuers) = self.verify_issuer(chain, now)?;
         let holder = parse_holder(chain)?;
         allowed.may_be_node &= holder.allows_server_auth;
-        self.names.classify(normalize(&holder.names), allowed).map_err(refuse_certificate)
+        let identity = self.names.classify(normalize(&holder.names), allowed);
+        Ok((identity.map_err(refuse_certificate)?, issuers))
+    }
+
+    /// True if a CA has expired or become valid between the two times.
+    pub(super) fn have_valid_cas_changed(&self, before: UnixTime, now: UnixTime) -> bool {
+        let shared = match &self.shared_issuers {
+            SharedIssuers::All => None,
+            SharedIssuers::Only(issuers) => issuers.as_ref(),
+        };
+        let mut all = self.client_only_issuers.iter().chain(shared).chain([&self.node_issuers]);
+        all.any(|issuers| issuers.have_valid_cas_changed(before, now))
     }
 
     /// True if the holder claims to be a user or a node of this ensemble. It verifies nothing.
@@ -98,15 +139,17 @@ impl Trust {
         Err(refuse_certificate(self.names.describe_missing_node_name(&names)))
     }
 
-    /// True if a node's chain is valid, or was until it expired. A node keeps its connections and
-    /// keys after it has renewed its certificate, and closing them could cost a leader its quorum.
+    /// True if a node's chain is valid, or was until it or its CA expired. A node keeps its
+    /// connections and keys after it has renewed its certificate, and closing them could cost a
+    /// leader its quorum.
     pub(super) fn has_trusted_node_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
         let now = unix_time();
         let ends = chain.iter().filter_map(|der| CertificateInfo::parse(der));
         let ends = ends.filter_map(|info| u64::try_from(info.not_after).ok());
         std::iter::once(now).chain(ends.filter(|end| *end < now)).any(|seconds| {
             let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-            self.identify_node(chain, time).is_ok()
+            let verdict = self.identify_ignoring_ca_dates(chain, time);
+            verdict.is_ok_and(|(identity, _)| identity == VerifiedIdentity::Node)
         })
     }
 
@@ -114,16 +157,20 @@ impl Trust {
         &self,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<AllowedIdentities, Error> {
+    ) -> Result<(AllowedIdentities, &Issuers), Error> {
         // `ClientCa` comes first, because `Ca` may have signed it as well.
-        let client_error = match self.client_only_issuers.as_ref().map(|it| it.verify(chain, now)) {
-            Some(Ok(())) => {
-                return Ok(AllowedIdentities { may_be_node: false, has_client_issuer: true });
-            }
-            Some(Err(error)) => Some(error),
-            None => None,
-        };
-        match (self.node_issuers.verify(chain, now), client_error) {
+        let client_error =
+            match self.client_only_issuers.as_ref().map(|it| (it.verify_chain(chain, now), it)) {
+                Some((Ok(()), issuers)) => {
+                    return Ok((
+                        AllowedIdentities { may_be_node: false, has_client_issuer: true },
+                        issuers,
+                    ));
+                }
+                Some((Err(error), _)) => Some(error),
+                None => None,
+            };
+        match (self.node_issuers.verify_chain(chain, now), client_error) {
             (Ok(()), _) => {}
             (Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)), Some(error))
             | (Err(error), _) => return Err(error),
@@ -134,47 +181,13 @@ impl Trust {
                 issuers.as_ref().is_some_and(|issuers| issuers.verify(chain, now).is_ok())
             }
         };
-        Ok(AllowedIdentities { may_be_node: true, has_client_issuer })
+        Ok((AllowedIdentities { may_be_node: true, has_client_issuer }, &self.node_issuers))
     }
 }
 
 fn parse_holder(chain: &[CertificateDer<'_>]) -> Result<CertificateInfo, Error> {
     let holder = chain.first().and_then(|der| CertificateInfo::parse(der));
     holder.ok_or_else(|| CertificateError::BadEncoding.into())
-}
-
-/// The reason why a certificate is refused, where rustls has no error for it.
-struct RefusalReason(String);
-
-pub(super) fn refuse_certificate(reason: String) -> Error {
-    CertificateError::Other(OtherError(Arc::new(RefusalReason(reason)))).into()
-}
-
-impl fmt::Display for RefusalReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-/// rustls displays such errors with `Debug`.
-impl fmt::Debug for RefusalReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for RefusalReason {}
-
-/// The cause of a failed handshake, and its remedy.
-pub(crate) fn describe_refusal(error: &Error) -> String {
-    match error {
-        Error::InvalidCertificate(CertificateError::Other(other))
-            if other.0.is::<RefusalReason>() =>
-        {
-            other.0.to_string()
-        }
-        error => describe_error(error),
-    }
 }
 
 /// True if either side has refused the other's certificate.

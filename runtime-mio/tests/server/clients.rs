@@ -247,6 +247,7 @@ fn list_pages_are_built_only_as_clients_read_replies() {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn a_flood_on_one_connection_does_not_starve_another() {
     let ensemble = TestEnsemble::start(1, |_| {});
     ensemble.set(0, "k", b"v");

@@ -8,3 +8,4 @@ mod options;
 mod support;
 mod zookeeper;
 mod zookeeper_client;
+mod zookeeper_load;

@@ -20,7 +20,7 @@ pub(crate) struct ZkClient<S = TcpStream> {
     pub(crate) session: ConnectResponse,
     pub(crate) last_zxid: i64,
     last_xid: i32,
-    events: VecDeque<Event>,
+    pub(crate) events: VecDeque<Event>,
 }
 
 impl ZkClient {
@@ -50,7 +50,7 @@ impl<S: Read + Write> ZkClient<S> {
         Self::handshake_over(stream, &ConnectRequest::new(SESSION_TIMEOUT_MILLIS))
     }
 
-    fn handshake_over(mut stream: S, request: &ConnectRequest) -> Option<Self> {
+    pub(crate) fn handshake_over(mut stream: S, request: &ConnectRequest) -> Option<Self> {
         let mut bytes = Vec::new();
         request.encode(&mut bytes);
         stream.write_all(&bytes).ok()?;
@@ -81,6 +81,23 @@ impl<S: Read + Write> ZkClient<S> {
             self.last_zxid = self.last_zxid.max(header.zxid);
             return Some(Response::decode(request.opcode(), header, record).unwrap());
         }
+    }
+
+    /// Sends requests at once, without waiting for their replies.
+    pub(crate) fn send(&mut self, requests: &[Request]) {
+        let mut bytes = Vec::new();
+        for request in requests {
+            self.last_xid += 1;
+            request.encode(self.last_xid, &mut bytes);
+        }
+        self.stream.write_all(&bytes).unwrap();
+    }
+
+    /// The next reply after [`Self::send`]. No event may precede it.
+    pub(crate) fn receive(&mut self, request: &Request) -> Response {
+        let packet = read_packet(&mut self.stream).expect("the connection stays open");
+        let (header, record) = ReplyHeader::decode(&packet).unwrap();
+        Response::decode(request.opcode(), header, record).unwrap()
     }
 
     pub(crate) fn create(&mut self, path: &str, data: &[u8], flags: CreateFlags) {

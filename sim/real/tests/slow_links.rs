@@ -1,6 +1,7 @@
 //! Tests of this build's daemon over slow links. They take a few seconds. The figures in
-//! docs/performance.md were measured with these environment variables: `STATE=300000 RATE=8000
-//! CUT=5` for the first test, and `VALUE=1048576 LINK=250000` for the second.
+//! docs/internals/benchmarks.md were measured with these environment variables:
+//! `STATE=300000 RATE=8000 CUT=5` for the first test, and `VALUE=1048576 LINK=250000` for the
+//! second.
 
 use std::time::Duration;
 use zabkeeper_sim_real::{daemon_of_this_build, measure_catch_up, measure_large_write};

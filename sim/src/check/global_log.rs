@@ -182,9 +182,12 @@ impl GlobalLog {
             (Query::Get { path }, Response::KeyValue(found)) => {
                 self.key_at(path, at) == found.as_ref()
             }
-            (Query::List { path, .. }, Response::List(None)) => self.key_at(path, at).is_none(),
+            (Query::List { path, .. } | Query::PartialList { path, .. }, Response::List(None)) => {
+                self.key_at(path, at).is_none()
+            }
             (
-                Query::List { path, recursive, after, limit, with_values },
+                Query::List { path, recursive, after, limit, with_values }
+                | Query::PartialList { path, recursive, after, limit, with_values },
                 Response::List(Some(page)),
             ) => {
                 let below =

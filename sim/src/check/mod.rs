@@ -140,6 +140,12 @@ impl InvariantChecker {
         if host.is_twin {
             return Ok(());
         }
+        if let Some(node) = host.process.as_ref().map(|process| process.replica.node())
+            && node.is_serving()
+        {
+            let caught_up_at = self.log.access.caught_up_at.entry((host.id, host.boot_count));
+            caught_up_at.or_insert(node.applied().revision);
+        }
         if is_serving(status) && status.applied == status.committed {
             self.log.ttls.on_caught_up(host.id, host.boot_count, now);
         }

@@ -1,6 +1,6 @@
 //! Invariants of watches. WatchComplete (35): a watch reports every change once and in order.
 //! WatchOrder (36): a watch reports a change before any answer on the same connection shows that
-//! change.
+//! change. CurrentAcl (96): the history shows no key that an ACL hides when a watch is set.
 
 use super::global_log::GlobalLog;
 use crate::violation::{CheckResult, Violation, ensure};
@@ -8,15 +8,27 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::api::{
-    Effect, Path, RequestResult, Response, RevisionChanges, Watch, WatchScope, WatchStatus,
+    Effect, Path, RequestResult, Response, RevisionChanges, Watch, WatchReport, WatchScope,
+    WatchStatus,
 };
 use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::types::{Payload, Revision};
+
+/// Whether ACLs hide keys from the client of a watch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AclScope {
+    Public,
+    /// The client is an admin.
+    All,
+    /// The client may have become an admin, or have ceased to be one.
+    Either,
+}
 
 /// Events that a watch has reported, and the state that follows from them.
 #[derive(Clone, Debug)]
 pub struct WatchChecker {
     watch: Watch,
+    acl_scope: AclScope,
     /// Revision up to which the watch has reported all changes; `None` before the watch was first
     /// set.
     reported_upto: Option<Revision>,
@@ -39,12 +51,18 @@ impl WatchChecker {
         let has_full_state = after == Some(Revision::ZERO);
         Self {
             watch,
+            acl_scope: AclScope::Public,
             reported_upto: after,
             is_resyncing: false,
             has_full_state,
             must_report_loss: false,
             keys: BTreeMap::new(),
         }
+    }
+
+    pub(crate) const fn with_acl_scope(mut self, acl_scope: AclScope) -> Self {
+        self.acl_scope = acl_scope;
+        self
     }
 
     /// Resets the checks of the watch, because a new ensemble has replaced the old one. The
@@ -91,8 +109,11 @@ impl WatchChecker {
         self.advance_to(Revision::new(revision.get() - 1), log)?;
         let expected =
             log.effects().get(revision).map(|all| self.reportable_effects(*revision, all, log));
+        let is_for_admin = self.acl_scope == AclScope::Either
+            && log.effects().get(revision).is_some_and(|all| self.covered_effects(all) == *effects);
         ensure!(
-            expected.as_ref() == Some(effects) && self.reported_upto < Some(*revision),
+            (expected.as_ref() == Some(effects) || is_for_admin)
+                && self.reported_upto < Some(*revision),
             "WatchComplete (35)",
             "a watch {:?} that knows all up to {:?} hears of {effects:?} at {revision}, which did {expected:?}",
             self.watch,
@@ -119,7 +140,45 @@ impl WatchChecker {
         effects: &Arc<[Effect]>,
         log: &GlobalLog,
     ) -> Arc<[Effect]> {
-        self.watch.filter_effects(&log.zookeeper.public_effects(at, effects))
+        if self.acl_scope == AclScope::All {
+            return self.covered_effects(effects);
+        }
+        self.covered_effects(&log.zookeeper.public_effects(&self.watch.path, at, effects))
+    }
+
+    fn covered_effects(&self, effects: &[Effect]) -> Arc<[Effect]> {
+        let covered = effects.iter().filter(|effect| self.covers(&effect.path()));
+        covered.map(|it| if self.watch.values { it.clone() } else { it.without_value() }).collect()
+    }
+
+    fn covers(&self, key: &Path) -> bool {
+        let Watch { path, reach, .. } = &self.watch;
+        match reach {
+            WatchScope::Node => key == path,
+            WatchScope::Children => key.parent().as_ref() == Some(path),
+            WatchScope::Subtree => key.starts_with(path),
+        }
+    }
+
+    /// Checks the past changes in the first report of a watch, which was set at the revision `at`.
+    pub(crate) fn check_history(
+        &self,
+        at: Revision,
+        report: &WatchReport,
+        log: &GlobalLog,
+    ) -> CheckResult {
+        if self.acl_scope != AclScope::Public {
+            return Ok(());
+        }
+        for effect in report.changes.iter().flat_map(|changes| changes.effects.iter()) {
+            ensure!(
+                !log.zookeeper.is_hidden_below(&self.watch.path, &effect.path(), at),
+                "CurrentAcl (96)",
+                "a watch {:?} hears of {effect:?}, which an ACL hides at {at}",
+                self.watch
+            );
+        }
+        Ok(())
     }
 
     /// Checks that the watch has missed no change up to this entry.
@@ -151,6 +210,9 @@ impl WatchChecker {
     ) -> CheckResult {
         let RequestResult::Done { revision, response } = result else { return Ok(()) };
         if let Response::Changes(changes) = response {
+            if !*is_set {
+                self.check_history(*revision, changes, log)?;
+            }
             *is_set = changes.status != WatchStatus::MustResume;
             return Ok(());
         }
@@ -186,17 +248,11 @@ impl WatchChecker {
         if !self.has_full_state || self.describe_unreported_changes(log).is_some() {
             return Ok(());
         }
-        let Watch { path, reach: scope, .. } = &self.watch;
         let last = log.last_committed().revision;
-        let in_scope = |key: &Path| match scope {
-            WatchScope::Node => key == path,
-            WatchScope::Children => key.parent().as_ref() == Some(path),
-            WatchScope::Subtree => key.starts_with(path),
-        };
         // The root exists from the start, so no watch reports its creation.
         // Nor does a watch report that an ACL begins or ceases to hide a key.
         let is_reported = |key: &Path| !key.is_root() && !log.zookeeper.was_ever_hidden(key);
-        let is_watched = |key: &Path| is_reported(key) && in_scope(key);
+        let is_watched = |key: &Path| is_reported(key) && self.covers(key);
         let committed = log.keys_at(last).filter(|found| is_watched(&found.path));
         let committed: BTreeMap<_, _> = committed
             .map(|key| {

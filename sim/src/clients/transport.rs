@@ -9,16 +9,15 @@ use crate::violation::{CheckResult, ensure, fail};
 use std::collections::BTreeMap;
 use std::slice;
 use zabkeeper_core::api::{
-    Command, Op, Query, RequestResult, Response, Token, TokenDigest, ZkRead, ZkRequest,
-    ZkWatchCounts, ZkWatchKind,
+    Op, Query, RequestResult, Response, Token, TokenDigest, ZkRead, ZkRequest, ZkWatchCounts,
+    ZkWatchKind,
 };
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::{
-    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult,
-    Transport, ZkNodeState,
+    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
 };
-use zabkeeper_core::store::{AccessTable, Store, request_cost};
-use zabkeeper_core::types::{ConnId, Micros, NodeId, Payload, Rng, RngExt, Version};
+use zabkeeper_core::store::{Store, request_cost};
+use zabkeeper_core::types::{ConnId, Micros, NodeId, Payload, Rng, RngExt};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::ClientReply;
 
@@ -223,28 +222,12 @@ impl Transport for SimTransport<'_> {
         self.replica.status()
     }
 
-    fn access(&self) -> &AccessTable {
-        self.replica.app().access()
-    }
-
-    fn feature_level(&self) -> Version {
-        self.replica.app().feature_level()
+    fn replica(&self) -> Option<&Replica<Store>> {
+        Some(self.replica)
     }
 
     fn digest_token(&self, token: &Token) -> Option<TokenDigest> {
         Some(digest_token(token))
-    }
-
-    fn page_bytes(&mut self, query: &Query) -> usize {
-        self.replica.app().page_bytes(query)
-    }
-
-    fn implicit_key_count(&mut self, command: &Command, enough: usize) -> usize {
-        self.replica.app().implicit_key_count(command, enough)
-    }
-
-    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
-        ZkNodeState::of(self.replica)
     }
 
     fn four_letter_word(&mut self, _conn: ConnId, word: [u8; 4], _: ZkWatchCounts) -> Payload {

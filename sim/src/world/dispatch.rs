@@ -2,6 +2,7 @@
 
 use super::World;
 use crate::check::{client, linearizability};
+use crate::model::disk::queue::DiskFile;
 use crate::model::event::WorldEvent;
 use crate::mutants::CANARY_MUTANT;
 use crate::violation::{CheckResult, Violation};
@@ -48,6 +49,10 @@ impl World {
         let Some((at, event)) = self.queue.take_nth(skip_count, is_eligible) else {
             return Ok(false);
         };
+        // A node takes such a jump for a suspension, and rightly does not blame its disk.
+        if at.saturating_sub(self.now) > self.plan.options.timeouts.sync {
+            self.hosts.iter_mut().for_each(|host| host.record_progress(DiskFile::Journal, at));
+        }
         self.now = self.now.max(at);
         self.dispatch(event)?;
         Ok(true)

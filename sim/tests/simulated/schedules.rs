@@ -187,6 +187,49 @@ fn any_schedule_keeps_unique_leaders_and_total_order() {
 }
 
 #[test]
+fn a_jump_over_a_flush_does_not_count_as_a_hung_disk() {
+    use ScheduleStep::{InOrder, Inject, OutOfOrder};
+    let steps = [
+        OutOfOrder(22),
+        OutOfOrder(3),
+        OutOfOrder(22),
+        OutOfOrder(37),
+        OutOfOrder(1),
+        InOrder(144),
+        OutOfOrder(35),
+        OutOfOrder(1),
+        InOrder(134),
+        OutOfOrder(27),
+        OutOfOrder(36),
+        OutOfOrder(9),
+        InOrder(110),
+        OutOfOrder(1),
+        InOrder(115),
+        Inject(Fault::Pause { node: 2, duration: 719_070 }),
+        InOrder(277),
+        Inject(Fault::CrashInStep { node: 3, actions: 0, downtime: 519_394 }),
+        InOrder(198),
+        Inject(Fault::PowerCut { downtime: 375_357 }),
+        InOrder(28),
+        OutOfOrder(1),
+        InOrder(124),
+        OutOfOrder(10),
+        OutOfOrder(1),
+        OutOfOrder(22),
+        InOrder(178),
+        Inject(Fault::DiskStall { node: 4, duration: 892_512 }),
+        OutOfOrder(33),
+        Inject(Fault::Crash { node: 3, downtime: 300_908 }),
+        OutOfOrder(33),
+        InOrder(158),
+        OutOfOrder(25),
+        OutOfOrder(4),
+        OutOfOrder(32),
+    ];
+    run_with_mutant(14_913_631_161_236_492_917, &steps, None).unwrap();
+}
+
+#[test]
 fn schedule_that_detects_a_mutant_shrinks_to_few_steps() {
     // Shrinking can end at a long schedule from which no single step can be removed. So try several
     // schedules. Fixed random generators make the test repeatable.

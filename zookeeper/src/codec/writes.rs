@@ -56,7 +56,7 @@ pub(super) fn parse_multi(
     Ok((ops, result_types.into()))
 }
 
-/// In a multi, only the flags decide on the kind of node and on the type of the result.
+/// In a multi, only the flags decide on the kind of node.
 fn parse_create_in_multi(
     opcode: Opcode,
     reader: &mut Reader<'_>,
@@ -70,7 +70,8 @@ fn parse_create_in_multi(
     let lifetime = create.lifetime();
     let result_type = match lifetime {
         Ok(ZkLifetime::Container | ZkLifetime::TimeToLive(_)) => Opcode::Create2,
-        // As in ZooKeeper 3.8.0, create2 gets no Stat. Clients accept both types.
+        // As in ZooKeeper 3.9. Earlier releases omit the Stat, and their clients accept both types.
+        _ if opcode == Opcode::Create2 => Opcode::Create2,
         _ => Opcode::Create,
     };
     Ok((create.into_op(lifetime).unwrap_or_else(ZkOp::Fail), result_type))

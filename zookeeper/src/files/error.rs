@@ -68,7 +68,9 @@ pub enum Problem {
     SkippedSnapshotNotCovered { zxid: i64 },
     SnapshotAheadOfLogs { zxid: i64, last_zxid: i64 },
     MissingChange { path: String },
+    MissingNode { path: String },
     DigestMismatch,
+    FinalDigestMismatch,
     Orphan { path: String },
     UnknownAcl { path: String },
     UnknownSession { path: String, session: i64 },
@@ -83,8 +85,9 @@ impl Problem {
             Self::Io(_) => "Check that the file is readable, and that ZooKeeper is stopped",
             Self::NoFiles => "Name ZooKeeper's dataDir, and its dataLogDir if it has one",
             Self::NoLogs { .. } => {
-                "Name ZooKeeper's dataLogDir too. If the server really has no log, copy its \
-                 directory, and add that log to the copy as an empty file"
+                "Name ZooKeeper's dataLogDir too. If the server has really logged nothing since, \
+                 as after it got the snapshot from its leader, copy its directory, and add that \
+                 log to the copy as an empty file"
             }
             Self::NoBeginning { .. } => {
                 "Name the dataDir with the snapshots, or use the files of another server. Only if \
@@ -110,6 +113,15 @@ impl Problem {
                 "Check that ZooKeeper is stopped and that no file of its dataDir and dataLogDir \
                  is missing, or use the files of another server, or copy from a running server"
             }
+            Self::MissingNode { .. } => {
+                "Check that no log is missing, or use the files of another server. If the leader \
+                 changed while the newest snapshot was written, use a copy without that snapshot"
+            }
+            Self::FinalDigestMismatch => {
+                "Check that no log is missing, or use the files of another server. To accept the \
+                 tree as it is, start a standalone ZooKeeper on a copy, with \
+                 -Dfile.encoding=UTF-8, write once, and convert that copy"
+            }
             Self::UnknownSession { .. } => {
                 "Start ZooKeeper, delete the node if it still exists, and stop ZooKeeper again"
             }
@@ -125,7 +137,7 @@ impl fmt::Display for Problem {
             Self::Io(error) => write!(f, "cannot read the file: {error}"),
             Self::NoFiles => f.write_str("there is no snapshot and no transaction log"),
             Self::NoLogs { next_zxid } => {
-                write!(f, "no transaction log such as log.{next_zxid:x} comes with this snapshot")
+                write!(f, "no transaction log such as log.{next_zxid:x} continues this snapshot")
             }
             Self::NoBeginning { first_zxid } => write!(
                 f,
@@ -171,6 +183,13 @@ impl fmt::Display for Problem {
             Self::DigestMismatch => f.write_str(
                 "the tree differs from this transaction's digest, so transactions from before a \
                  change of the leader are probably missing",
+            ),
+            Self::MissingNode { path } => {
+                write!(f, "the transaction needs the missing node {path:?}")
+            }
+            Self::FinalDigestMismatch => f.write_str(
+                "the tree differs from this transaction's digest, so a log is missing, or this \
+                 server differed from its leader",
             ),
             Self::Orphan { path } => write!(f, "the node {path:?} has no parent"),
             Self::UnknownAcl { path } => write!(f, "no file contains the ACL of {path:?}"),

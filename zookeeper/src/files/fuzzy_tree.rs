@@ -37,7 +37,7 @@ pub(super) struct FuzzyTree {
     pub(super) checks_versions: bool,
     /// The first use of a missing node while `checks_versions` is true. A later deletion repairs
     /// the tree, but does not show whether the snapshot was ahead or the creation was lost.
-    pub(super) first_doubt: Option<Note>,
+    pub(super) first_doubt: Option<FileError>,
     /// False if the replay has begun without a snapshot.
     may_be_ahead: bool,
     ephemerals: BTreeMap<i64, ByPath<EphemeralOrigin>>,
@@ -248,8 +248,7 @@ impl FuzzyTree {
     fn note_doubt(&mut self, path: &str, location: &Location) {
         if self.checks_versions && self.first_doubt.is_none() && !path.starts_with(INTERNAL_PREFIX)
         {
-            let (path, location) = (path.into(), location.clone());
-            self.first_doubt = Some(Note::ChangeOfMissingNode { path, location });
+            self.first_doubt = Some(location.error(Problem::MissingNode { path: path.into() }));
         }
     }
 

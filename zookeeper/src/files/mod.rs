@@ -24,7 +24,7 @@ use crate::data_tree::DataTree;
 pub use error::{FileError, Location, OversizedValue, Problem};
 pub use input::FileOpener;
 use log::{LogItem, LogReader};
-use names::Directory;
+use names::{DataFile, Directory};
 pub use names::{has_log_prefix, has_snapshot_prefix, is_log, is_snapshot};
 use replay::Replay;
 pub use report::{LoadReport, Note, Progress};
@@ -69,19 +69,38 @@ pub fn load(
 /// transactions, so [`load`] may still fail.
 pub fn last_zxid(names: &[String], opener: &dyn FileOpener) -> Result<i64, FileError> {
     let directory = list_files(names)?;
-    let mut logged_zxid = None;
+    let logged_zxid = last_logged_zxid(&directory, opener)?;
+    let Some(snapshot) = directory.snapshots.last().filter(|it| it.zxid > logged_zxid) else {
+        directory.check_lookalikes(logged_zxid)?;
+        return Ok(logged_zxid);
+    };
+    directory.check_lookalikes(snapshot.zxid)?;
+    let has_next_log = directory.logs.iter().any(|log| log.zxid - 1 == snapshot.zxid);
+    if has_next_log || zxid::is_epoch_start(snapshot.zxid) {
+        return Ok(snapshot.zxid);
+    }
+    Err(no_logs_error(snapshot))
+}
+
+/// The highest zxid in the name of a snapshot or in a log, even if the files form no history.
+pub fn highest_zxid(names: &[String], opener: &dyn FileOpener) -> Result<i64, FileError> {
+    let directory = Directory::new(names);
+    let snapshot_zxid = directory.snapshots.last().map_or(0, |file| file.zxid);
+    Ok(last_logged_zxid(&directory, opener)?.max(snapshot_zxid))
+}
+
+fn last_logged_zxid(directory: &Directory<'_>, opener: &dyn FileOpener) -> Result<i64, FileError> {
     for log in directory.logs.iter().rev() {
         let mut reader = LogReader::open(opener, *log)?;
+        let mut logged_zxid = None;
         while let LogItem::Txn(txn, _) = reader.read()? {
             logged_zxid = logged_zxid.max(Some(txn.header.zxid));
         }
-        if logged_zxid.is_some() {
-            break;
+        if let Some(zxid) = logged_zxid {
+            return Ok(zxid);
         }
     }
-    let last_zxid = logged_zxid.max(directory.snapshots.last().map(|file| file.zxid)).unwrap_or(0);
-    directory.check_lookalikes(last_zxid)?;
-    Ok(last_zxid)
+    Ok(0)
 }
 
 fn list_files(names: &[String]) -> Result<Directory<'_>, FileError> {
@@ -89,11 +108,15 @@ fn list_files(names: &[String]) -> Result<Directory<'_>, FileError> {
     if !directory.logs.is_empty() {
         return Ok(directory);
     }
-    // Most likely, the logs are in a separate directory.
     let snapshot = directory.snapshots.last().ok_or(Problem::NoFiles)?;
     directory.check_lookalikes(snapshot.zxid)?;
+    Err(no_logs_error(snapshot))
+}
+
+/// Most likely, the current logs are in a separate directory.
+fn no_logs_error(snapshot: &DataFile<'_>) -> FileError {
     let next_zxid = snapshot.zxid.saturating_add(1);
-    Err(Location::start_of(snapshot.name).error(Problem::NoLogs { next_zxid }))
+    Location::start_of(snapshot.name).error(Problem::NoLogs { next_zxid })
 }
 
 /// False if the snapshot may be intact, so that the user can make it readable.

@@ -16,7 +16,7 @@ use super::zxid::{epoch, is_epoch_start, is_first, is_successor};
 use crate::data_tree::DataTree;
 use std::mem;
 
-/// Each check takes two passes over the tree. After this many, a mismatch is only a [`Note`].
+/// Each check takes two passes over the tree. After this many, only the last digest is checked.
 const MAX_CHECKED_EPOCH_CHANGES: usize = 8;
 
 pub(super) struct Replay<'a> {
@@ -29,12 +29,13 @@ pub(super) struct Replay<'a> {
     /// Damaged snapshots whose transaction has not been applied. A snapshot from the leader may be
     /// the only copy of the transactions before it, so the logs must contain exactly its zxid.
     uncovered_snapshots: Vec<DataFile<'a>>,
-    /// True if a log has the snapshot's transaction or the next one.
+    /// True if a log has the snapshot's transaction or the next one, or is named after the next.
     has_log_at_snapshot: bool,
+    last_logged_zxid: i64,
     /// What the digest of the tree should be now, and the record that says so.
     digest: Option<(i64, Location)>,
-    /// True if the tree was right before a change of epoch, and no digest has followed yet. Only a
-    /// mismatch that begins there is an error, since ZooKeeper itself keeps running with others.
+    /// True if the tree was right before a change of epoch, and no digest has followed yet. Later
+    /// writes can hide a mismatch that begins there.
     must_match_next_digest: bool,
     checked_epoch_changes: usize,
     /// Doubts that a matching digest removes.
@@ -66,6 +67,7 @@ impl<'a> Replay<'a> {
             required_zxid: None,
             uncovered_snapshots: Vec::new(),
             has_log_at_snapshot: false,
+            last_logged_zxid: 0,
             digest: None,
             must_match_next_digest: false,
             checked_epoch_changes: 0,
@@ -128,6 +130,7 @@ impl<'a> Replay<'a> {
         // The name of an empty log still shows how far the server had come.
         if records == 0 && log.zxid > self.last_zxid {
             self.check_successor(log.zxid).map_err(|it| Location::start_of(log.name).error(it))?;
+            self.has_log_at_snapshot |= log.zxid - 1 == self.snapshot_zxid;
         }
         if let Some(location) = torn_record {
             self.report.notes.push(Note::TornRecord(location));
@@ -139,6 +142,7 @@ impl<'a> Replay<'a> {
 
     fn handle_txn(&mut self, raw: &RawTxn<'_>, location: &Location) -> Result<(), Problem> {
         let zxid = raw.header.zxid;
+        self.last_logged_zxid = self.last_logged_zxid.max(zxid);
         if zxid == self.snapshot_zxid || Some(zxid) == self.snapshot_zxid.checked_add(1) {
             self.has_log_at_snapshot = true;
         }
@@ -211,11 +215,27 @@ impl<'a> Replay<'a> {
         self.tree.has_all_values() && !self.has_expected_digest()
     }
 
+    /// Logs that end before the snapshot may be left over from before a `dataLogDir` was set.
+    fn check_logs_reach_snapshot(&self) -> Result<(), FileError> {
+        let (Some(snapshot), Some((newest_zxid, _))) = (&self.report.snapshot, &self.required_zxid)
+        else {
+            return Ok(());
+        };
+        let zxid = self.snapshot_zxid;
+        let last_txn_zxid = if is_epoch_start(zxid) { *newest_zxid } else { zxid };
+        if self.has_log_at_snapshot || self.last_logged_zxid >= last_txn_zxid.min(zxid) {
+            return Ok(());
+        }
+        let next_zxid = zxid.saturating_add(1);
+        Err(Location::start_of(snapshot).error(Problem::NoLogs { next_zxid }))
+    }
+
     fn finish(mut self) -> Result<(DataTree, LoadReport), FileError> {
         if let Some(file) = self.uncovered_snapshots.last() {
             let problem = Problem::SkippedSnapshotNotCovered { zxid: file.zxid };
             return Err(Location::start_of(file.name).error(problem));
         }
+        self.check_logs_reach_snapshot()?;
         if let Some((zxid, location)) = self.required_zxid.take()
             && zxid > self.last_zxid
         {
@@ -226,14 +246,17 @@ impl<'a> Replay<'a> {
             self.doubts.push(Note::SnapshotDetachedFromLogs { zxid: self.snapshot_zxid });
         }
         self.report.is_digest_verified = self.has_expected_digest();
-        self.doubts.extend(self.tree.first_doubt.take());
+        let first_doubt = self.tree.first_doubt.take();
         let mut tree = self.tree.finish(&mut self.report.notes)?;
         tree.set_last_zxid(self.last_zxid);
         if !self.report.is_digest_verified {
-            self.report.notes.append(&mut self.doubts);
-            if let Some((_, location)) = self.digest {
-                self.report.notes.push(Note::DigestMismatch(location));
+            if let Some(error) = first_doubt {
+                return Err(error);
             }
+            if let Some((_, location)) = self.digest {
+                return Err(location.error(Problem::FinalDigestMismatch));
+            }
+            self.report.notes.append(&mut self.doubts);
         }
         Ok((tree, self.report))
     }

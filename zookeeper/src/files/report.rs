@@ -43,8 +43,6 @@ pub enum Note {
     TornRecord(Location),
     SnapshotDetachedFromLogs { zxid: i64 },
     EpochsWithoutTxns { previous: i64, next: i64 },
-    ChangeOfMissingNode { path: String, location: Location },
-    DigestMismatch(Location),
     OldTtlEncoding { nodes: usize },
 }
 
@@ -72,16 +70,6 @@ impl fmt::Display for Note {
                 f,
                 "zxid {next:#x} follows {previous:#x}. Either the epochs between them had no \
                  transactions, or a log is missing"
-            ),
-            Self::ChangeOfMissingNode { path, location } => write!(
-                f,
-                "{location}: the transaction needs the missing node {path:?}. Either the leader \
-                 changed while the snapshot was written, or a log is missing"
-            ),
-            Self::DigestMismatch(location) => write!(
-                f,
-                "{location}: the tree differs from this transaction's digest. Either this server \
-                 differed from its leader, or a log is missing. Compare the result with ZooKeeper"
             ),
             Self::OldTtlEncoding { nodes } => {
                 write!(f, "nodes that were read as TTL nodes of ZooKeeper 3.5.3: {nodes}")

@@ -46,7 +46,7 @@ pub(super) fn read_snapshot(
     let input = Input::open(opener, file)?.with_checksum();
     let snapshot = Snapshot {
         tree: FuzzyTree::new(max_value_bytes),
-        newest_zxid: file.zxid,
+        newest_zxid: 0,
         newest_zxid_location: input.location(),
     };
     let mut reader = SnapshotReader { input, snapshot, acls: BTreeMap::new() };
@@ -193,15 +193,13 @@ impl SnapshotReader<'_> {
         });
         if has_trailer {
             let last_zxid = self.input.long()?;
-            if !zxid::is_epoch_start(last_zxid) {
-                self.note_zxid(last_zxid, location);
-            }
+            self.note_zxid(last_zxid, location);
         }
         Ok(())
     }
 
     fn note_zxid(&mut self, zxid: i64, location: Location) {
-        if zxid > self.snapshot.newest_zxid {
+        if zxid > self.snapshot.newest_zxid && !zxid::is_epoch_start(zxid) {
             self.snapshot.newest_zxid = zxid;
             self.snapshot.newest_zxid_location = location;
         }

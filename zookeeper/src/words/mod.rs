@@ -19,12 +19,19 @@ use whitelist::Word;
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
+pub(crate) fn is_implemented(word: &str) -> bool {
+    Word::parse(word.as_bytes()).is_some()
+}
+
 /// The reply to a four-letter word.
 pub fn render(word: [u8; 4], whitelist: &Whitelist, source: &impl WordSource) -> String {
-    let Some(known) = Word::parse(&word).filter(|known| whitelist.contains(*known)) else {
-        let word = word.escape_ascii();
-        return format!("{word} is not executed because it is not in the whitelist.\n");
+    let name = word.escape_ascii();
+    let Some(known) = Word::parse(&word) else {
+        return format!("{name} is not executed because Zabkeeper does not implement it.\n");
     };
+    if !whitelist.contains(known) {
+        return format!("{name} is not executed because it is not in the whitelist.\n");
+    }
     let mut out = String::new();
     // Writing to a string cannot fail.
     let _ = write_reply(known, source, &mut out);

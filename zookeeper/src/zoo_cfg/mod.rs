@@ -1,6 +1,7 @@
 //! ZooKeeper's configuration: `zoo.cfg`, its dynamic file, and `myid`. The caller reads the files.
 
 mod diagnostic;
+mod differences;
 mod encoding;
 mod properties;
 mod server;

@@ -15,6 +15,15 @@ pub struct Property {
 }
 
 impl Property {
+    /// The key without the prefix of a system property, which people also write in this file.
+    pub(super) fn name(&self) -> &str {
+        self.key.strip_prefix("zookeeper.").unwrap_or(&self.key)
+    }
+
+    pub(super) fn is_off(&self) -> bool {
+        ["", "false", "no"].iter().any(|off| self.value.eq_ignore_ascii_case(off))
+    }
+
     /// An error that quotes the value, and says what it should be.
     pub(super) fn invalid(&self, expectation: &str) -> Diagnostic {
         let Self { key, value, location } = self;

@@ -1,6 +1,7 @@
 //! The settings of `zoo.cfg` that have an equivalent in Zabkeeper.
 
 use super::diagnostic::{Diagnostic, Location};
+use super::differences::take_differences;
 use super::encoding::decode_text;
 use super::properties::{Properties, Property};
 use super::server::{Host, SERVER_KEY_PREFIX, Server};
@@ -9,6 +10,7 @@ use super::unsupported::{
     AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, unsupported_key_error,
 };
 use crate::codec::FOUR_LETTER_WORDS;
+use crate::words::is_implemented;
 use std::ops::RangeInclusive;
 use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
 
@@ -41,6 +43,8 @@ pub struct ZooConfig {
     pub words: Option<Vec<String>>,
     /// `maxClientCnxns`, unless it is absent or unlimited.
     pub max_clients_per_address: Option<u64>,
+    /// `maxCnxns`, unless it is absent or unlimited.
+    pub max_clients: Option<u64>,
     /// `quorumListenOnAllIPs`.
     pub listens_on_all_ips: bool,
     /// The members, sorted by id. Empty for a standalone server.
@@ -76,7 +80,8 @@ impl ZooConfig {
             .take("clientPortAddress")
             .map(|property| property.value.parse().map_err(|error| property.invalid(error)));
         let client_port = take_number(&mut main, "clientPort", 0..=u16::MAX.into())?;
-        let max_clients = take_number(&mut main, "maxClientCnxns", 0..=MAX_JAVA_INT)?;
+        let max_clients_per_address = take_connection_limit(&mut main, "maxClientCnxns")?;
+        let max_clients = take_connection_limit(&mut main, "maxCnxns")?;
         let tls = TlsPort::take(&mut main)?;
         let sasl_provider = take_auth_providers(&mut main, tls.is_some(), &mut remarks);
         let mut config = Self {
@@ -87,13 +92,15 @@ impl ZooConfig {
             sasl_provider,
             session_millis: take_session_millis(&mut main, &mut remarks)?,
             words: main.take("4lw.commands.whitelist").map(|it| parse_words(&it, &mut remarks)),
-            max_clients_per_address: max_clients.map(i64::cast_unsigned).filter(|it| *it > 0),
+            max_clients_per_address,
+            max_clients,
             listens_on_all_ips: main
                 .take("quorumListenOnAllIPs")
                 .is_some_and(|property| property.value.eq_ignore_ascii_case("true")),
             servers,
             remarks,
         };
+        config.remarks.extend(take_differences(&mut main));
         config.remarks.extend(ignored_keys_remark(&main));
         Ok(config)
     }
@@ -125,6 +132,10 @@ fn take_number(
     range: RangeInclusive<i64>,
 ) -> Result<Option<i64>, Diagnostic> {
     properties.take(key).map(|property| property.number(range)).transpose()
+}
+
+fn take_connection_limit(main: &mut Properties, key: &str) -> Result<Option<u64>, Diagnostic> {
+    Ok(take_number(main, key, 0..=MAX_JAVA_INT)?.map(i64::cast_unsigned).filter(|it| *it > 0))
 }
 
 fn dynamic_servers(
@@ -202,7 +213,14 @@ fn take_session_millis(
 
 fn parse_words(property: &Property, remarks: &mut Vec<Diagnostic>) -> Vec<String> {
     let names = property.value.split(',').map(str::trim).filter(|name| !name.is_empty());
-    if names.clone().any(|name| name == "*") {
+    let is_listed = |word: &str| names.clone().any(|name| name == word || name == "*");
+    let missing = FOUR_LETTER_WORDS.into_iter().filter(|it| is_listed(it) && !is_implemented(it));
+    let missing: Vec<_> = missing.collect();
+    if !missing.is_empty() {
+        let text = format!("Zabkeeper does not implement these words: {}", missing.join(", "));
+        remarks.push(property.location.diagnostic(text));
+    }
+    if is_listed("*") {
         return vec!["*".to_owned()];
     }
     let unknown: Vec<_> = names.clone().filter(|name| !FOUR_LETTER_WORDS.contains(name)).collect();
@@ -211,7 +229,7 @@ fn parse_words(property: &Property, remarks: &mut Vec<Diagnostic>) -> Vec<String
         remarks.push(property.location.diagnostic(text));
     }
     // ZooKeeper always allows srvr, because its start script needs it.
-    let is_allowed = |word: &&str| *word == "srvr" || names.clone().any(|name| name == *word);
+    let is_allowed = |word: &&str| *word == "srvr" || is_listed(word);
     FOUR_LETTER_WORDS.into_iter().filter(is_allowed).map(str::to_owned).collect()
 }
 
@@ -282,7 +300,6 @@ mod tests {
     #[test]
     fn key_that_protects_more_than_its_equivalent_is_an_error() {
         for (line, expected) in [
-            ("requireClientAuthScheme=sasl", "clients may connect without"),
             ("sessionRequireClientSASLAuth=true", "clients may connect without"),
             ("enforce.auth.enabled=true", "clients may connect without"),
             ("kerberos.removeHostFromPrincipal=true", "Kerberos is not supported"),
@@ -301,6 +318,24 @@ mod tests {
         ] {
             let errors = parse(&format!("secureClientPort=2281\n{line}"), None).unwrap_err();
             assert!(errors[0].starts_with("f:2: ") && errors[0].contains(expected), "{errors:?}");
+        }
+    }
+
+    #[test]
+    fn key_whose_effect_is_lost_gets_its_own_remark() {
+        for (line, expected) in [
+            ("jute.maxbuffer=4000000", "f:1: jute.maxbuffer: a packet has at most"),
+            ("audit.enable=true", "no audit log"),
+            ("audit.enable=false", "f: ignored keys: audit.enable"),
+            ("requireClientAuthScheme=sasl", "may connect without"),
+            ("metricsProvider.httpPort=7000\nmetricsProvider.className=a", "AdminAddr"),
+            ("zookeeper.forceSync=no", "flushed"),
+            ("forceSync=yes", "f: ignored keys: forceSync"),
+            ("4lw.commands.whitelist=dirs,stat,wchc", "does not implement these words: dirs, wchc"),
+            ("4lw.commands.whitelist=*", "does not implement these words: crst, "),
+        ] {
+            let remarks = texts(&parse(line, None).unwrap().remarks);
+            assert!(matches!(&remarks[..], [only] if only.contains(expected)), "{remarks:?}");
         }
     }
 

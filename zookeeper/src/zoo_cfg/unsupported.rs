@@ -53,7 +53,7 @@ const UNSUPPORTED_FEATURES: [(&[&str], &str); 12] = [
          key if that is enough",
     ),
     (
-        &["enforce.auth.", "requireClientAuthScheme", "sessionRequireClientSASLAuth"],
+        &["enforce.auth.", "sessionRequireClientSASLAuth"],
         "clients may connect without SASL or addauth; remove the key if ACLs or client \
          certificates are enough",
     ),
@@ -90,11 +90,10 @@ const UNSUPPORTED_FEATURES: [(&[&str], &str); 12] = [
 /// which may be a password.
 pub(super) fn unsupported_key_error(property: &Property) -> Option<Diagnostic> {
     let Property { key, value, location } = property;
-    if ["", "false", "no"].iter().any(|off| value.eq_ignore_ascii_case(off)) {
+    if property.is_off() {
         return None;
     }
-    // People also write the names of the system properties here.
-    let name = key.strip_prefix("zookeeper.").unwrap_or(key);
+    let name = property.name();
     let advice = if !is_supported_security_key(name, value) {
         let mut features = UNSUPPORTED_FEATURES.iter();
         features.find(|(prefixes, _)| prefixes.iter().any(|it| name.starts_with(it)))?.1

@@ -23,7 +23,7 @@ fn get_data(path: &str) -> Request {
 fn flags_decide_on_the_kind_of_node_and_of_result() {
     for (opcode, flags, expected_lifetime, stat) in [
         (Opcode::Create, 0, ZkLifetime::Persistent, None),
-        (Opcode::Create2, 1, ZkLifetime::Ephemeral, None),
+        (Opcode::Create2, 1, ZkLifetime::Ephemeral, Some(STAT)),
         (Opcode::Create, 4, ZkLifetime::Container, Some(STAT)),
         (Opcode::CreateContainer, 4, ZkLifetime::Container, Some(STAT)),
         (Opcode::CreateContainer, 0, ZkLifetime::Persistent, None),

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use zabkeeper_zookeeper::data_tree::Owner;
 use zabkeeper_zookeeper::files::writer::{MemoryFiles, TxnHeader};
-use zabkeeper_zookeeper::files::{Note, is_log};
+use zabkeeper_zookeeper::files::{Problem, is_log};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Boundary {
@@ -87,7 +87,17 @@ proptest! {
     ) {
         let (mut files, states) = run(&steps, is_3_6);
         add_snapshot(&mut files, &states[start.index(states.len())..], &delays);
-        let (tree, report) = try_load(&files).unwrap();
+        let mut concurrent = steps.iter().skip(start.index(states.len())).take(delays.iter().sum());
+        let spans_epochs = concurrent.any(|step| step.boundary == Boundary::NewEpoch);
+        let (tree, report) = match try_load(&files) {
+            // This looks like a lost log, and the error advises an older snapshot.
+            Err(error) if spans_epochs && matches!(error.problem, Problem::MissingNode { .. }) => {
+                files.0.retain(|name, _| is_log(name));
+                add_snapshot(&mut files, &states, &[]);
+                try_load(&files).unwrap()
+            }
+            loaded => loaded.unwrap(),
+        };
         let mut content = Content::from(tree);
         let expected = states.last().unwrap().content();
         if !is_3_6 {
@@ -102,10 +112,7 @@ proptest! {
             }
         }
         prop_assert_eq!(content, expected);
-        let mut concurrent = steps.iter().skip(start.index(states.len())).take(delays.iter().sum());
-        let spans_epochs = concurrent.any(|step| step.boundary == Boundary::NewEpoch);
-        let is_expected = |note| spans_epochs && matches!(note, &Note::ChangeOfMissingNode { .. });
-        prop_assert!(report.notes.iter().all(is_expected), "{:?}", report.notes);
+        prop_assert!(report.notes.is_empty(), "{:?}", report.notes);
     }
 
     #[test]

@@ -89,11 +89,28 @@ fn a_snapshot_from_the_leader_replaces_the_transactions_before_it() {
         assert_notes(&files, &[]);
     }
     assert_last_zxid(&with_snapshot("snapshot.200000000", idle_log([1])), zxid(2, 0));
-    for (log, last) in [(idle_log([1]), 9), (idle_log([1, zxid(1, 1)]), zxid(1, 1))] {
-        let files = with_snapshot("snapshot.9", log);
-        assert_last_zxid(&files, last);
-        assert_notes(&files, &["no log contains the snapshot's zxid 0x9 or the next one"]);
+    let files = with_snapshot("snapshot.9", idle_log([1, zxid(1, 1)]));
+    assert_last_zxid(&files, zxid(1, 1));
+    assert_notes(&files, &["no log contains the snapshot's zxid 0x9 or the next one"]);
+}
+
+#[test]
+fn logs_that_end_before_the_snapshot_count_as_missing() {
+    let mut root = node();
+    root.stat.mzxid = 9;
+    let mut tree = DataTree::new();
+    tree.insert_node("/", root);
+    for snapshot_zxid in [9, zxid(2, 0)] {
+        let next_log = format!("log.{:x}", snapshot_zxid + 1);
+        let mut files = files([("log.1", idle_log(1..=8))]);
+        files.0.insert(format!("snapshot.{snapshot_zxid:x}"), write_snapshot(&tree));
+        assert_error(&files, &format!("no transaction log such as {next_log} "));
+        files.0.insert(next_log, Vec::new());
+        assert_last_zxid(&files, snapshot_zxid);
+        assert_notes(&files, &["contains no transaction"]);
     }
+    let files = files([("snapshot.9", empty_snapshot()), ("log.1", idle_log(1..=8))]);
+    assert!(last_zxid(&files.names(), &files).unwrap_err().to_string().contains("log.a "));
 }
 
 #[test]
@@ -182,9 +199,10 @@ fn digests_reveal_the_loss_of_the_end_of_an_epoch() {
         log_of_bodies([record(1, right), body(zxid(1, 1), &Txn::Error { code: -101 })]);
     assert!(!try_load(&with_log(only_error)).unwrap().1.is_digest_verified);
     let later_mismatch = [record(1, right), record(zxid(1, 1), right), record(zxid(1, 2), 1)];
-    assert_notes(&with_log(log_of_bodies(later_mismatch)), &["the tree differs"]);
+    assert_error(&with_log(log_of_bodies(later_mismatch)), "differed from its leader");
     // This server already disagreed with the digests while no transaction could be missing.
-    assert_notes(&history(1, 1), &["zxid 0x300000001 follows 0x1", "the tree differs"]);
+    assert_error(&history(1, 1), "differed from its leader");
+    assert_notes(&history(1, right), &[]);
     assert_notes(&with_log(idle_log([1, zxid(2, 1)])), &["zxid 0x200000001 follows 0x1"]);
     assert_notes(&with_log(idle_log([1, zxid(1, 1)])), &[]);
 }
@@ -237,7 +255,7 @@ fn a_deletion_does_not_hide_the_loss_of_the_end_of_an_epoch() {
         vec![create("/b/child", 1), delete()],
         vec![delete()],
     ] {
-        assert_notes(&history(zxid(1, 1), &txns), &["needs the missing node \"/b\""]);
+        assert_error(&history(zxid(1, 1), &txns), "needs the missing node \"/b\"");
         // Within an epoch, the zxids prove that the snapshot was ahead.
         assert_notes(&history(2, &txns), &[]);
     }

@@ -62,6 +62,8 @@ fn closing_a_session_deletes_its_nodes_whatever_the_record_lists() {
                 body(1, &Txn::CreateSession { timeout_ms: 4000 }),
                 body(2, &create_owned("/abc", Owner::Session(SESSION), Some(1))),
                 encode_txn(&TxnHeader { session: SESSION, zxid: 3, time: 0 }, &close, digest),
+                // The made-up digest must not be the last one, which is checked.
+                body(4, &Txn::CloseSession { ephemeral_paths: None }),
             ])));
             assert_eq!((tree.node("/abc"), tree.sessions().len()), (None, 0));
             assert_eq!(tree.node("/").unwrap().stat.pzxid, 3);

@@ -2,17 +2,18 @@
 
 use super::grants::{format_grants, parse_permission, role_json};
 use super::requests::{AccessClient, list_cell};
-use crate::exit::{Failure, REFUSED, ignore_broken_pipe};
+use crate::exit::{Failure, NOT_EXECUTED, REFUSED, ignore_broken_pipe};
 use crate::keys::{parse_path, printable_path};
 use crate::options::ConnectOptions;
-use crate::output::OutputFormat;
+use crate::output::{self, OutputFormat, print_stderr};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use zabkeeper_core::api::{
     AccessCommand, AccessMode, AccessName, Authentication, CallerId, Explanation, Path, Permission,
 };
 use zabkeeper_runtime_mio::client::{AccessOperations, ClientError};
+use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
 
 #[derive(Args, Debug)]
 #[command(
@@ -62,7 +63,10 @@ pub(crate) fn run(args: &AccessArgs) -> Result<(), Failure> {
         None => show(&args.connect),
         Some(AccessSubcommand::Off(connect)) => set_mode(connect, AccessMode::Off),
         Some(AccessSubcommand::LogOnly(connect)) => set_mode(connect, AccessMode::LogOnly),
-        Some(AccessSubcommand::On(connect)) => set_mode(connect, AccessMode::On),
+        Some(AccessSubcommand::On(connect)) => {
+            confirm_lockout(connect)?;
+            set_mode(connect, AccessMode::On)
+        }
         Some(AccessSubcommand::Explain(args)) => explain(args),
     }
 }
@@ -70,6 +74,36 @@ pub(crate) fn run(args: &AccessArgs) -> Result<(), Failure> {
 fn set_mode(connect: &ConnectOptions, mode: AccessMode) -> Result<(), Failure> {
     let mut client = AccessClient::open(connect, format!("access {mode}"))?;
     client.change_and_print(AccessCommand::SetMode(mode), json!({"mode": mode.to_string()}))
+}
+
+/// Warns of connected clients that have no user. Only a terminal is asked whether to continue, so
+/// that scripts keep working.
+fn confirm_lockout(connect: &ConnectOptions) -> Result<(), Failure> {
+    let cluster = ClusterStatus::query_with_options(&connect.options()?)?;
+    if cluster.access_mode() == Some(AccessMode::On) {
+        return Ok(());
+    }
+    let mut has_warned = false;
+    for status in cluster.statuses() {
+        for warning in cluster.lockout_warnings(status) {
+            print_stderr(format_args!("zabkeeper: warning: {}: {warning}", status.node));
+            has_warned = true;
+        }
+    }
+    if !has_warned {
+        return Ok(());
+    }
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        print_stderr(format_args!("zabkeeper: `zabkeeper access log-only` lets them in again"));
+        return Ok(());
+    }
+    io::stderr().write_all(b"Turn access on anyway? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new(NOT_EXECUTED, "nothing was changed")),
+    }
 }
 
 fn show(connect: &ConnectOptions) -> Result<(), Failure> {
@@ -93,7 +127,7 @@ fn show(connect: &ConnectOptions) -> Result<(), Failure> {
         let name = name.as_ref().map(AccessName::as_str);
         let fields =
             json!({"mode": mode.to_string(), "caller": kind, "user": name, "admin": is_admin});
-        return Ok(writeln!(out, "{fields}")?);
+        return Ok(output::print_json(&mut out, fields)?);
     }
     writeln!(out, "{}", describe_mode(*mode))?;
     Ok(writeln!(out, "you are {}", describe_caller(&authentication))?)
@@ -130,7 +164,11 @@ fn explain(args: &ExplainArgs) -> Result<(), Failure> {
     let explanation =
         client.call(|client| client.explain_access(&args.user, args.permission, &path))?;
     ignore_broken_pipe(print_explanation(args, &path, &explanation).map_err(Failure::from))?;
-    if explanation.is_allowed { Ok(()) } else { Err(Failure::new(REFUSED, "")) }
+    if is_permitted(&explanation) { Ok(()) } else { Err(Failure::new(REFUSED, "")) }
+}
+
+const fn is_permitted(explanation: &Explanation) -> bool {
+    explanation.is_allowed && explanation.refusing_acl.is_none()
 }
 
 fn print_explanation(args: &ExplainArgs, path: &Path, explanation: &Explanation) -> io::Result<()> {
@@ -141,15 +179,25 @@ fn print_explanation(args: &ExplainArgs, path: &Path, explanation: &Explanation)
             "user": user.as_str(),
             "permission": permission.to_string(),
             "key": path.to_string(),
-            "allowed": explanation.is_allowed,
+            "allowed": is_permitted(explanation),
+            "refusing_acl": explanation.refusing_acl.as_ref().map(Path::to_string),
             "mode": explanation.mode.to_string(),
             "roles": explanation.roles.iter().map(role_json).collect::<Vec<_>>(),
         });
-        return writeln!(out, "{fields}");
+        return output::print_json(&mut out, fields);
     }
     let key = printable_path(path);
     let (verdict, verb) = if explanation.is_allowed { ("yes", "has") } else { ("no", "lacks") };
-    writeln!(out, "{verdict}: {user} {verb} the permission {permission} on {key}")?;
+    if let Some(protected) = &explanation.refusing_acl {
+        let protected = printable_path(protected);
+        writeln!(
+            out,
+            "no: {user} has the permission {permission} on {key}, but the ACL of {protected} refuses it"
+        )?;
+        writeln!(out, "  only admins, and ZooKeeper clients with an id from that ACL, pass it")?;
+    } else {
+        writeln!(out, "{verdict}: {user} {verb} the permission {permission} on {key}")?;
+    }
     for role in &explanation.roles {
         match format_grants(&role.grants) {
             grants if grants.is_empty() => {

@@ -2,9 +2,9 @@
 
 use crate::exit::{Failure, OUTCOME_UNKNOWN, REFUSED};
 use crate::options::ConnectOptions;
-use crate::output::OutputFormat;
+use crate::output::{self, OutputFormat};
 use serde_json::Value;
-use std::io::{self, Write};
+use std::io;
 use zabkeeper_core::api::{AccessCommand, AccessError, AccessName, RoleInfo, UserInfo};
 use zabkeeper_core::types::{RefuseReason, Revision};
 use zabkeeper_runtime_mio::client::{AccessOperations, Client, ClientError};
@@ -34,7 +34,7 @@ impl AccessClient {
     ) -> Result<(), Failure> {
         fields["revision"] = self.change(command)?.get().into();
         if self.output == OutputFormat::Json {
-            writeln!(io::stdout().lock(), "{fields}")?;
+            output::print_json(&mut io::stdout().lock(), fields)?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use std::io::{self, Write};
+use std::io;
 use zabkeeper_core::api::{AccessCommand, AccessName};
 use zabkeeper_runtime_mio::client::{AccessOperations, Client};
 
@@ -104,7 +104,9 @@ fn list(connect: &ConnectOptions) -> Result<(), Failure> {
     let roles = AccessClient::open(connect, "roles".to_owned())?.call(Client::roles)?;
     let mut out = io::stdout().lock();
     if connect.output == OutputFormat::Json || roles.is_empty() {
-        return Ok(roles.iter().try_for_each(|role| writeln!(out, "{}", role_json(role)))?);
+        return Ok(roles
+            .iter()
+            .try_for_each(|role| output::print_json(&mut out, role_json(role)))?);
     }
     let mut rows = vec![vec!["role".to_owned(), "grants".to_owned()]];
     for role in &roles {
@@ -123,7 +125,7 @@ fn show(target: &RoleTarget) -> Result<(), Failure> {
     if target.connect.output == OutputFormat::Json {
         let mut fields = role_json(&role);
         fields["users"] = names.into();
-        return Ok(writeln!(out, "{fields}")?);
+        return Ok(output::print_json(&mut out, fields)?);
     }
     let rows = [
         ("role", role.name.to_string()),

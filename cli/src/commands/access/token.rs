@@ -193,7 +193,10 @@ fn print_dir(user: &AccessName, id: Revision, dir: &Path, format: OutputFormat) 
         ),
         OutputFormat::Json => {
             let name = user.as_str();
-            writeln!(out, "{}", json!({"user": name, "revision": id, "token_id": id, "path": path}))
+            output::print_json(
+                &mut out,
+                json!({"user": name, "revision": id, "token_id": id, "path": path}),
+            )
         }
     }
 }

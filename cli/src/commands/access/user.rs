@@ -8,7 +8,7 @@ use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use std::io::{self, Write};
+use std::io;
 use zabkeeper_core::api::{AccessCommand, AccessName, UserInfo};
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::{AccessOperations, Client};
@@ -216,7 +216,9 @@ fn list(connect: &ConnectOptions) -> Result<(), Failure> {
     let users = AccessClient::open(connect, "users".to_owned())?.call(Client::users)?;
     let mut out = io::stdout().lock();
     if connect.output == OutputFormat::Json || users.is_empty() {
-        return Ok(users.iter().try_for_each(|user| writeln!(out, "{}", user_json(user)))?);
+        return Ok(users
+            .iter()
+            .try_for_each(|user| output::print_json(&mut out, user_json(user)))?);
     }
     let mut rows = vec![COLUMNS.map(str::to_owned).to_vec()];
     rows.extend(users.iter().map(table_row));
@@ -227,7 +229,7 @@ fn show(target: &UserTarget) -> Result<(), Failure> {
     let user = target.client()?.user(&target.name)?;
     let mut out = io::stdout().lock();
     if target.connect.output == OutputFormat::Json {
-        return Ok(writeln!(out, "{}", user_json(&user))?);
+        return Ok(output::print_json(&mut out, user_json(&user))?);
     }
     let cells = COLUMNS.into_iter().zip(table_row(&user));
     let rows: Vec<_> = cells.map(|(name, value)| vec![name.to_owned(), value]).collect();

@@ -128,6 +128,15 @@ impl BackupSource {
         let body = body.into_reader().take(MAX_TEXT_BYTES as u64);
         let body: serde_json::Value = serde_json::from_reader(body).unwrap_or_default();
         Err(match body["error"].as_str() {
+            // The node's own text asks for a header, which users of this command cannot send.
+            Some(_) if head.status == StatusCode::UNAUTHORIZED && self.scheme == "http" => {
+                "it needs valid credentials: name the file of its AdminTokenFile with \
+                 --token-file, or, if access control is on, an admin's directory with --tls"
+                    .to_owned()
+            }
+            Some(reason) if head.status == StatusCode::UNAUTHORIZED => {
+                format!("{reason}; this command takes its credentials from --tls and --token-file")
+            }
             Some(reason) => reason.to_owned(),
             None => format!("it answered {}; is this the admin port of a node?", head.status),
         })

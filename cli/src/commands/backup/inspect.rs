@@ -2,8 +2,9 @@
 
 use super::files::open_backup;
 use crate::exit::{Failure, OTHER_FAILURE, USAGE_ERROR, unreadable_file_error};
-use crate::output::{self, OutputFormat, printable};
+use crate::output::{self, OutputFormat, escape_controls, printable};
 use clap::Args;
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
@@ -47,16 +48,22 @@ pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
                 let roles = output::pluralize(role_count, "role");
                 writeln!(out, "access {access_mode}, {users}, {roles}")?;
             }
+            let cluster = header.cluster.as_deref().unwrap_or("-");
             writeln!(
                 out,
                 "saved by {} of {}",
-                header.node,
-                header.cluster.as_deref().unwrap_or("-")
+                escape_controls(&header.node),
+                escape_controls(cluster)
             )?;
+            let time = i64::try_from(header.time_ms).ok().filter(|millis| *millis > 0);
+            if let Some(time) = time.and_then(|millis| Timestamp::from_millisecond(millis).ok()) {
+                writeln!(out, "last write at {time:.0}")?;
+            }
             for (node, addresses) in &header.members {
                 let addresses =
                     addresses.iter().map(|(purpose, address)| format!("{purpose} {address}"));
-                writeln!(out, "{node}: {}", addresses.collect::<Vec<_>>().join(", "))?;
+                let line = format!("{node}: {}", addresses.collect::<Vec<_>>().join(", "));
+                writeln!(out, "{}", escape_controls(&line))?;
             }
         }
         OutputFormat::Json if !args.values => {
@@ -67,7 +74,7 @@ pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
                 "users": user_count,
                 "roles": role_count,
             });
-            writeln!(out, "{summary}")?;
+            output::print_json(&mut out, summary)?;
         }
         OutputFormat::Json => {}
     }
@@ -91,7 +98,7 @@ fn print_values(
                 if let Some(acl) = acl {
                     fields.insert("acl".to_owned(), acl.into());
                 }
-                writeln!(out, "{}", Value::Object(fields))?;
+                output::print_json(out, Value::Object(fields))?;
             }
             OutputFormat::Text => {
                 let value = printable(entry.value.as_deref().unwrap_or_default());

@@ -3,7 +3,7 @@
 use super::inspect;
 use super::restore::report_ensemble_created;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
-use crate::output::OutputFormat;
+use crate::output::{self, OutputFormat};
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
@@ -104,7 +104,7 @@ fn print_comparison_json(recovery: &EnsembleRecovery) -> Result<(), Failure> {
         "majority": recovery.is_majority(),
         "may_lack_writes": recovery.may_lack_writes(),
     });
-    Ok(writeln!(io::stdout().lock(), "{report}")?)
+    Ok(output::print_json(&mut io::stdout().lock(), report)?)
 }
 
 fn missing_node_names(recovery: &EnsembleRecovery) -> Vec<String> {

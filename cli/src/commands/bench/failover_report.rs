@@ -1,7 +1,7 @@
 //! The results of `zabkeeper bench failover`: a table for people, or JSON.
 
 use super::args::{FailoverArgs, FailureMode, value_name};
-use crate::output::{pluralize, print_table};
+use crate::output::{self, pluralize, print_table};
 use serde_json::json;
 use std::io::{self, Write};
 use std::time::Duration;
@@ -79,7 +79,7 @@ pub(super) fn print_failover_json(
         "median": median,
         "max": max,
     });
-    writeln!(out, "{fields}")
+    output::print_json(out, fields)
 }
 
 /// The minimum, median and maximum time from a leader's failure to the next successful write.

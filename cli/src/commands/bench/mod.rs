@@ -11,12 +11,12 @@ mod target;
 mod zookeeper;
 
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN};
-use crate::output::{OutputFormat, pluralize, print_stderr};
+use crate::output::{self, OutputFormat, pluralize, print_stderr};
 use crate::signals::StopSignals;
 use args::{BenchArgs, BenchCommand, EnsembleArgs, LoadArgs, TargetNodes};
 use credentials::{client_options, load_tls};
 use local::LocalEnsemble;
-use std::io::{self, Write};
+use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +30,12 @@ const PLOT_RATE_PERCENTAGES: [u32; 6] = [10, 25, 50, 75, 90, 100];
 
 pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     let stop = install_stop_flag()?;
+    if cfg!(debug_assertions) {
+        print_stderr(format_args!(
+            "warning: this is an unoptimised build, so the load generator and any nodes that it \
+             starts are many times slower; use `cargo run --release -- bench`"
+        ));
+    }
     if let Some(BenchCommand::Failover(args)) = &args.command {
         return failover::run(args, &stop);
     }
@@ -68,7 +74,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     for level in load_levels(load) {
         let measurement = target.measure(load, level)?;
         if args.connect.output == OutputFormat::Json {
-            writeln!(io::stdout().lock(), "{}", report::measurement_json(load, &measurement))?;
+            output::print_json(
+                &mut io::stdout().lock(),
+                report::measurement_json(load, &measurement),
+            )?;
         }
         measurements.push(measurement);
         write_plot(load, &measurements)?;

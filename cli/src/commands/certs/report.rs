@@ -64,7 +64,7 @@ impl Report {
         let path = output::escape_controls(&path.to_string_lossy());
         match self.0 {
             OutputFormat::Text => writeln!(io::stdout().lock(), "Wrote {path}: {text}."),
-            OutputFormat::Json => writeln!(io::stdout().lock(), "{fields}"),
+            OutputFormat::Json => output::print_json(&mut io::stdout().lock(), fields),
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn run(path: &Path, format: OutputFormat) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     for (index, (file, info)) in certificates.iter().enumerate() {
         if format == OutputFormat::Json {
-            writeln!(out, "{}", certificate_json(file, info))?;
+            output::print_json(&mut out, certificate_json(file, info))?;
             continue;
         }
         if index > 0 {

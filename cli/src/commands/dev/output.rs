@@ -5,7 +5,7 @@ use crate::local_ensemble::child::NodeProcess;
 use crate::local_ensemble::layout::{EnsembleLayout, NodeSpec};
 use crate::local_ensemble::tls::TlsDirs;
 use crate::nonblocking_writer::NonblockingWriter;
-use crate::output::{OutputFormat, pluralize, shell_quote};
+use crate::output::{OutputFormat, escape_for_terminal, escape_json, pluralize, shell_quote};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::io;
@@ -38,13 +38,13 @@ impl DevOutput {
     /// Prints `text`, but only in the text format.
     pub(super) fn print_text(&self, text: &str) {
         if self.format == OutputFormat::Text {
-            self.write_line(text);
+            self.write_line(&escape_for_terminal(text.as_bytes()));
         }
     }
 
     fn print_json(&self, event: &Value) {
         if self.format == OutputFormat::Json {
-            self.write_line(&event.to_string());
+            self.write_line(&escape_json(event));
         }
     }
 

@@ -10,7 +10,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::cmp::Ordering;
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
 use zabkeeper_core::api::{ExpectedState, KeyValue, Path};
@@ -111,7 +111,7 @@ pub(crate) fn report_result(
                     ]),
                 };
                 fields.insert("revision".to_owned(), read.revision.get().into());
-                let written = writeln!(io::stdout().lock(), "{}", Value::Object(fields));
+                let written = output::print_json(&mut io::stdout().lock(), Value::Object(fields));
                 ignore_broken_pipe(written.map_err(Failure::from))?;
             }
             let current_state =

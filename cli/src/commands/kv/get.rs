@@ -2,7 +2,7 @@
 
 use crate::duration;
 use crate::exit::Failure;
-use crate::keys::{key_failure, not_found, parse_path, parse_path_or_root};
+use crate::keys::{not_found, parse_path, parse_path_or_root, read_failure};
 use crate::options::{ConnectOptions, read_level};
 use crate::output::{self, OutputFormat};
 use clap::Args;
@@ -40,8 +40,9 @@ pub(crate) struct GetArgs {
 pub(crate) fn run(args: &GetArgs) -> Result<(), Failure> {
     let path = parse_path_or_root(&args.key).map_err(|error| with_list_hint(error, &args.key))?;
     let mut client = args.connect.client()?;
-    let read = client.get(&path, read_level(args.local, args.max_age));
-    let read = read.map_err(|error| key_failure(&path, error))?;
+    let level = read_level(args.local, args.max_age);
+    let read = client.get(&path, level);
+    let read = read.map_err(|error| read_failure(&mut client, &path, level, error))?;
     let output = args.connect.output;
     let age = if args.local && output == OutputFormat::Json { client.status()?.led } else { None };
     print_read(read, &path, age, output, !args.no_newline)
@@ -78,7 +79,7 @@ pub(crate) fn print_read(
             if let Some(age) = age {
                 fields.insert("age_ms".to_owned(), (age.get() / 1000).into());
             }
-            writeln!(out, "{}", serde_json::Value::Object(fields))?;
+            output::print_json(&mut out, serde_json::Value::Object(fields))?;
         }
         OutputFormat::Text => {
             let value = entry.value.as_deref().unwrap_or_default();

@@ -1,16 +1,19 @@
 //! `list`: prints the keys below a key.
 
 use crate::duration;
-use crate::exit::Failure;
-use crate::keys::{not_found, parse_list_path, printable_path};
+use crate::exit::{Failure, REFUSED};
+use crate::keys::{
+    key_failure, not_found, parse_list_path, printable_path, protected_failure, read_failure,
+};
 use crate::options::{ConnectOptions, read_level};
 use crate::output::{self, OutputFormat, printable};
 use clap::Args;
+use serde_json::Value;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::types::{ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{Client, Listing, Operations};
+use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -20,7 +23,8 @@ Examples:
   zabkeeper list --recursive --output json | jq -r .key
 
 A long listing is read in pages. Each page is consistent, but later pages may contain newer
-writes.")]
+writes. If a ZooKeeper ACL hides a value or a subtree, the command names the key on stderr, lists
+the rest, and exits with 1.")]
 pub(crate) struct ListArgs {
     /// The key whose children are listed
     #[arg(default_value = "/")]
@@ -76,13 +80,14 @@ fn print_count(
         })?;
         revisions.warn_if_inconsistent();
     } else {
-        let entry = client.get(&path, level)?.answer;
+        let read = client.get(&path, level);
+        let entry = read.map_err(|error| read_failure(client, &path, level, error))?.answer;
         count = entry.ok_or_else(|| not_found(&path))?.stat.children;
     }
     let mut out = io::stdout().lock();
     match output {
         OutputFormat::Text => writeln!(out, "{count}")?,
-        OutputFormat::Json => writeln!(out, "{}", serde_json::json!({"count": count}))?,
+        OutputFormat::Json => output::print_json(&mut out, serde_json::json!({"count": count}))?,
     }
     Ok(())
 }
@@ -123,22 +128,61 @@ impl RevisionRange {
     }
 }
 
-/// Calls `visit` for each key of a listing.
+/// Calls `visit` for each key of a listing. If an ACL hides a part of it, continues with the rest,
+/// reports the protected keys, and fails at the end.
 pub(crate) fn for_each_key(
     client: &mut Client,
-    listing: Listing,
+    mut listing: Listing,
     level: ReadLevel,
     mut visit: impl FnMut(&KeyValue) -> io::Result<()>,
 ) -> Result<RevisionRange, Failure> {
     let path = listing.path.clone();
-    let mut iter = client.list_iter(listing, level);
+    // Only a refusal shows that something is missing: a protected key may have no children.
+    let mut iter = client.list_iter(listing.clone(), level);
     for entry in &mut iter {
-        visit(&entry?)?;
+        let entry = match entry {
+            Err(ClientError::PermissionDenied) => {
+                return Err(visit_rest(client, listing, level, visit).unwrap_or_else(|it| it));
+            }
+            entry => entry?,
+        };
+        visit(&entry)?;
+        listing.after = Some(entry.path);
+        listing.limit = listing.limit.saturating_sub(1);
     }
     match iter.revisions() {
         Some((first, last)) if !iter.is_missing() => Ok(RevisionRange { first, last }),
         _ => Err(not_found(&path)),
     }
+}
+
+/// Continues a listing that was refused. Returns the failure that says why it is incomplete.
+fn visit_rest(
+    client: &mut Client,
+    listing: Listing,
+    level: ReadLevel,
+    mut visit: impl FnMut(&KeyValue) -> io::Result<()>,
+) -> Result<Failure, Failure> {
+    let path = listing.path.clone();
+    let mut protected_count = 0_u64;
+    for entry in client.list_iter(listing, level).partial() {
+        let entry = entry.map_err(|error| key_failure(&path, error))?;
+        if entry.path == path {
+            return Ok(protected_failure(&path));
+        }
+        if entry.is_protected() {
+            protected_count += 1;
+            protected_failure(&entry.path).report_code();
+        }
+        visit(&entry)?;
+    }
+    if protected_count == 0 {
+        return Ok(key_failure(&path, ClientError::PermissionDenied));
+    }
+    let keys = output::pluralize(protected_count, "protected key");
+    let remedy = "ACLs do not apply to an admin, or to `zabkeeper inspect` of a backup";
+    let message = format_args!("incomplete: cannot read {keys}, or what is below; {remedy}");
+    Ok(Failure::new(REFUSED, message))
 }
 
 fn print_list_entry(
@@ -148,8 +192,7 @@ fn print_list_entry(
 ) -> io::Result<()> {
     match output {
         OutputFormat::Json => {
-            let fields = output::key_json(entry);
-            writeln!(out, "{}", serde_json::Value::Object(fields))
+            output::print_json(out, Value::Object(output::listed_key_json(entry)))
         }
         OutputFormat::Text => {
             let key = printable_path(&entry.path);

@@ -116,7 +116,11 @@ fn wait_for_change(
                 // So request it again. If this fails, the result is unknown, because the log of the
                 // failed leader may still contain the change.
                 Some(request) => match admin.execute(request) {
-                    Err(error @ (AdminError::NoLeader(_) | AdminError::Unknown(_))) => {
+                    Err(
+                        error @ (AdminError::NoLeader(_)
+                        | AdminError::Unreachable(_)
+                        | AdminError::Unknown(_)),
+                    ) => {
                         return Err(unknown_state_error(id, &error));
                     }
                     sent => sent?,
@@ -170,7 +174,7 @@ pub(super) fn cancel_change(connect: &ConnectOptions, id: Option<u64>) -> Result
     let mut was_sent = false;
     loop {
         let result = admin.execute(&AdminRequest::Cancel(id));
-        was_sent |= !matches!(result, Err(AdminError::NoLeader(_)));
+        was_sent |= !matches!(result, Err(AdminError::NoLeader(_) | AdminError::Unreachable(_)));
         if !was_sent {
             return result.map_err(Failure::from);
         }
@@ -245,7 +249,10 @@ fn print_change_state(
         }
         OutputFormat::Json => {
             let members = cluster_status::members_json(members);
-            writeln!(out, "{}", json!({"change": id, "state": state_name, "members": members}))?;
+            output::print_json(
+                &mut out,
+                json!({"change": id, "state": state_name, "members": members}),
+            )?;
         }
     }
     Ok(())

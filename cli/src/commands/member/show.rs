@@ -40,7 +40,7 @@ pub(super) fn print_members(
             "members": cluster_status::members_json(membership),
             "running_change": incomplete_change(membership).map(ChangeId::get),
         });
-        return writeln!(out, "{fields}");
+        return output::print_json(out, fields);
     }
     let header = ["node", "role", "state", "election", "messages", "requests"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
@@ -133,7 +133,7 @@ pub(super) fn print_change_preview(
                 "absent": absent_voters(members),
             })
         };
-        return writeln!(out, "{}", json!({"now": to_json(current), "then": to_json(next)}));
+        return output::print_json(out, json!({"now": to_json(current), "then": to_json(next)}));
     }
     for (name, members) in [("now", current), ("then", next)] {
         let descriptions = members.members().iter().map(|(node, member)| {

@@ -234,7 +234,7 @@ impl Repl {
                 let status = ClusterStatus::query_with_options(&self.options)?;
                 status::print(&status, self.connect.output, &mut io::stdout().lock())?;
                 if status.leader().is_none() {
-                    return Err(Failure::new(NOT_EXECUTED, status.no_leader_reason()));
+                    return Err(Failure::new(NOT_EXECUTED, status.describe_missing_leader()));
                 }
             }
             "help" | "?" => {

@@ -2,6 +2,7 @@
 
 use super::args::ServerArgs;
 use super::config::{admin_config, load_config};
+use super::listeners::{Listener, check_distinct};
 use rustix::fs::{Access, access};
 use std::ffi::OsStr;
 use std::io;
@@ -9,10 +10,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 use zabkeeper_core::zab::MAX_VOTERS;
-use zabkeeper_runtime_mio::config::{ClientAuth, ServerConfig, TlsConfig, ZooKeeperConfig};
+use zabkeeper_runtime_mio::config::{
+    ClientAuth, ServerConfig, ServerOptions, TlsConfig, ZooKeeperConfig,
+};
+use zabkeeper_runtime_mio::server::{StartError, check_data_dir};
+use zabkeeper_runtime_mio::storage::OpenError;
 
-/// Describes the configuration. Apart from the files for TLS, problems that depend on the machine or
-/// the user are not errors, because the node may run elsewhere.
+/// Describes the configuration. Whatever prevents the start is an error, except for this machine's
+/// addresses and this user's access to the data directory, because the node may run elsewhere.
 pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
     let options = load_config(args, Duration::ZERO).map_err(|failure| failure.message)?;
     let config = options.node();
@@ -48,7 +53,10 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
         text += &format!("an ensemble of {voters} nodes: serves requests while {majority} run\n");
     }
     let mut warnings = config_warnings(config);
-    if let Some(port) = admin_config(args, &options)? {
+    let admin = admin_config(args, &options)?;
+    let listeners = Listener::all(&options, admin.as_ref());
+    check_distinct(&listeners)?;
+    if let Some(port) = admin {
         let changes = if port.token_file.is_some() { "with a token" } else { "not accepted" };
         text += &format!("admin port {} (changes: {changes})\n", port.addr);
         if port.token_file.is_some()
@@ -61,10 +69,12 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
         text += &describe_tls(tls, &mut warnings)?;
     }
     if let Some(port) = options.zookeeper() {
-        text += &describe_zookeeper_port(port, &mut warnings);
+        text += &describe_zookeeper_port(port).map_err(|error| error.to_string())?;
         text += &describe_zookeeper_tls(port, options.tls(), &mut warnings)?;
     }
     let state = data_dir_state(&config.data_dir);
+    let is_running = check_stored_data(&options, state.is_ok(), &mut warnings)?;
+    warnings.extend(listeners.iter().filter_map(|listener| listener.warning(is_running)));
     let is_ok = warnings.is_empty() && state.is_ok();
     let (Ok(state) | Err(state)) = state;
     text += &format!("data directory {} ({state})\n", config.data_dir.display());
@@ -81,7 +91,7 @@ fn describe_tls(tls: &TlsConfig, warnings: &mut Vec<String>) -> Result<String, S
     Ok(format!("TLS mode {}; {certificate}\n", tls.mode()))
 }
 
-fn describe_zookeeper_port(port: &ZooKeeperConfig, warnings: &mut Vec<String>) -> String {
+fn describe_zookeeper_port(port: &ZooKeeperConfig) -> io::Result<String> {
     let super_user = if port.super_digest_file.is_some() { "a" } else { "no" };
     let mut text = format!(
         "ZooKeeper port {} (session timeouts of {} to {} ms; {super_user} super user; four-letter \
@@ -91,15 +101,11 @@ fn describe_zookeeper_port(port: &ZooKeeperConfig, warnings: &mut Vec<String>) -
         port.max_session_millis,
         port.words
     );
-    if let Err(error) = port.read_super_digest() {
-        warnings.push(format!("{error}; the node will not start"));
+    port.read_super_digest()?;
+    if let Some(count) = port.check_sasl_users()? {
+        text += &format!("SASL users of the ZooKeeper port: {count}\n");
     }
-    match port.check_sasl_users() {
-        Ok(Some(count)) => text += &format!("SASL users of the ZooKeeper port: {count}\n"),
-        Ok(None) => {}
-        Err(error) => warnings.push(format!("{error}; the node will not start")),
-    }
-    text
+    Ok(text)
 }
 
 fn describe_zookeeper_tls(
@@ -152,23 +158,44 @@ pub(super) fn config_warnings(config: &ServerConfig) -> Vec<String> {
     warnings
 }
 
+/// Returns true if a node uses the data directory, which then cannot be read.
+fn check_stored_data(
+    options: &ServerOptions,
+    is_accessible: bool,
+    warnings: &mut Vec<String>,
+) -> Result<bool, String> {
+    match check_data_dir(options) {
+        Ok(()) => Ok(false),
+        Err(StartError::Storage(OpenError::InUse { .. })) => Ok(true),
+        Err(StartError::Storage(OpenError::Io { path, source, .. }))
+            if matches!(
+                source.kind(),
+                io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem
+            ) =>
+        {
+            if is_accessible {
+                warnings.push(format!("the data was not checked: {}: {source}", path.display()));
+            }
+            Ok(false)
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}
+
 /// Describes the state of the data directory. `Err` if this user could not start a node with it.
 fn data_dir_state(dir: &Path) -> Result<String, String> {
     match dir.try_exists() {
-        Ok(true) => return Ok("there".to_owned()),
-        Err(error) if error.kind() != io::ErrorKind::NotADirectory => {
-            return Err(format!("cannot be read: {error}"));
+        Ok(true) => {
+            let usable = access(dir, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK);
+            let problem = |error| format!("there, but this user cannot write to it: {error}");
+            return usable.map(|()| "there".to_owned()).map_err(problem);
         }
-        _ => {}
+        Err(error) => return Err(format!("cannot be read: {error}")),
+        Ok(false) => {}
     }
     let ancestor =
         dir.ancestors().skip(1).find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."));
-    let writable = if ancestor.is_dir() {
-        access(ancestor, Access::WRITE_OK | Access::EXEC_OK).map_err(io::Error::from)
-    } else {
-        Err(io::ErrorKind::NotADirectory.into())
-    };
-    match writable {
+    match access(ancestor, Access::WRITE_OK | Access::EXEC_OK) {
         Ok(()) => Ok("not there: a start makes it, and the node begins empty".to_owned()),
         Err(error) => {
             Err(format!("not there, and cannot be created in {}: {error}", ancestor.display()))

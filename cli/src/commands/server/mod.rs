@@ -4,6 +4,7 @@ mod address;
 pub(crate) mod args;
 mod check;
 mod config;
+mod listeners;
 mod logging;
 mod retry;
 mod systemd;

@@ -3,7 +3,7 @@
 mod exec;
 
 use crate::exit::{Failure, OTHER_FAILURE};
-use crate::keys::{parse_list_path, parse_path, printable_path};
+use crate::keys::{parse_list_path, parse_path, printable_path, read_failure};
 use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::Args;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use zabkeeper_core::api::{Path, RevisionChanges, Watch, WatchScope};
 use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{ClusterId, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{Operations, WatchStream};
+use zabkeeper_runtime_mio::client::{ClientError, Operations, WatchStream};
 use zabkeeper_runtime_mio::formats::watch::{ChangeRecord, lost_json, upto_json, whole_json};
 
 /// If no message arrives for this time, the command checks whether the watch still works, and
@@ -83,7 +83,8 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
     let mut has_warned = false;
     let started_at = Instant::now();
     while !handler.is_done() {
-        let event = stream.next_within(IDLE_CHECK_INTERVAL)?;
+        let event = stream.next_within(IDLE_CHECK_INTERVAL);
+        let event = event.map_err(|error| watch_failure(args, &path, error))?;
         if !is_established && (event.is_some() || stream.is_live()) {
             is_established = true;
             output::print_stderr(format_args!("zabkeeper: watching {}", printable_path(&path)));
@@ -110,9 +111,18 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
         };
         has_warned = false;
         let start = Position::new(Revision::ZERO, stream.ensemble());
-        handler.on_event(event, start)?;
+        handler.on_event(event, start, &stream)?;
     }
     handler.check_commands_succeeded()
+}
+
+fn watch_failure(args: &WatchArgs, path: &Path, error: ClientError) -> Failure {
+    if error == ClientError::PermissionDenied
+        && let Ok(mut client) = args.connect.client()
+    {
+        return read_failure(&mut client, path, ReadLevel::Local(Revision::ZERO), error);
+    }
+    error.into()
 }
 
 /// Returns an error if the watch starts at a revision that does not exist yet. Such a watch would
@@ -180,7 +190,12 @@ impl<'a> WatchHandler<'a> {
 
     /// Prints a message of the watch, or runs the command for its changes. `start` is the position
     /// at revision 0, from which a watch receives the whole state.
-    fn on_event(&mut self, event: WatchEvent, start: Position) -> Result<(), Failure> {
+    fn on_event(
+        &mut self,
+        event: WatchEvent,
+        start: Position,
+        stream: &WatchStream,
+    ) -> Result<(), Failure> {
         let position_at = |revision| Position::new(revision, start.ensemble());
         match event {
             WatchEvent::Changes(changes) => self.on_changes(changes, start)?,
@@ -195,7 +210,7 @@ impl<'a> WatchHandler<'a> {
                 }
             }
             WatchEvent::Lost(revision) => self.on_lost(position_at(revision))?,
-            WatchEvent::Whole => self.on_state_complete(start)?,
+            WatchEvent::Whole => self.on_state_complete(start, &stream.protected_keys())?,
             WatchEvent::Upto(revision) => {
                 if self.args.connect.output == OutputFormat::Json {
                     let position =
@@ -251,17 +266,27 @@ impl<'a> WatchHandler<'a> {
         Ok(())
     }
 
-    fn on_state_complete(&mut self, start: Position) -> Result<(), Failure> {
+    fn on_state_complete(
+        &mut self,
+        start: Position,
+        protected_keys: &[Path],
+    ) -> Result<(), Failure> {
         let position = self.resync_position.take().unwrap_or(start);
         if let Some(record) = self.deferred_record.take() {
             self.emit(&ChangeRecord { resume_at: position, ..record })?;
         }
         self.changes_during_resync.clear();
+        for key in protected_keys {
+            output::print_stderr(format_args!(
+                "zabkeeper: {}: left out, because its ZooKeeper ACL forbids reading it",
+                printable_path(key)
+            ));
+        }
         let needs_position = !self.is_initial_state_pending || self.args.count.is_some();
         self.is_initial_state_pending = false;
         let revision = position.revision();
         if self.args.connect.output == OutputFormat::Json {
-            print_json_marker(&whole_json(position))?;
+            print_json_marker(&whole_json(position, protected_keys))?;
         } else if needs_position && self.exec.is_none() && self.last_revision != Some(revision) {
             output::print_stderr(format_args!(
                 "zabkeeper: to continue from here later, use --from {revision}"
@@ -323,7 +348,7 @@ impl<'a> WatchHandler<'a> {
 }
 
 fn print_json_marker(fields: &Value) -> Result<(), Failure> {
-    Ok(writeln!(io::stdout().lock(), "{fields}")?)
+    Ok(output::print_json(&mut io::stdout().lock(), fields)?)
 }
 
 fn print_record(record: &ChangeRecord, format: OutputFormat) -> Result<(), Failure> {
@@ -337,7 +362,7 @@ fn print_record(record: &ChangeRecord, format: OutputFormat) -> Result<(), Failu
             }
             writeln!(out)?;
         }
-        OutputFormat::Json => writeln!(out, "{}", record.to_json())?,
+        OutputFormat::Json => output::print_json(&mut out, record.to_json())?,
     }
     Ok(out.flush()?)
 }

@@ -53,7 +53,7 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), Failure> {
         }
         Failure::usage(format_args!("{last}{}", confusable_hint(&last)))
     })?;
-    writeln!(io::stdout(), "{json}")?;
+    writeln!(io::stdout(), "{}", output::escape_json(json))?;
     for remark in remarks {
         let text = output::shorten(&remark.to_string(), MAX_REMARK_BYTES);
         output::print_stderr(format_args!("{}", output::escape_controls(&text)));

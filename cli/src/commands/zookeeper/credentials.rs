@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use std::path::PathBuf;
-use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host, JavaStore, Location, StoreFormat, TlsPort};
+use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaStore, Location, StoreFormat, TlsPort};
 
 // These names are relative to the node's configuration file.
 const SASL_USERS_FILE: &str = "sasl-users";
@@ -26,13 +26,19 @@ pub(super) struct TlsFields {
 impl TlsFields {
     pub(super) fn new(
         tls: &TlsPort,
-        default_host: &Host,
+        addr: String,
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
         let cert = certificate_file(tls, remarks)?;
         let key = decrypted_key_file(tls, remarks);
         let ca = if tls.client_auth == "none" { None } else { Some(ca_file(tls, remarks)?) };
-        let addr = format!("{}:{}", tls.host.as_ref().unwrap_or(default_host), tls.port);
+        if ca.is_some() {
+            remarks.push(tls.location.diagnostic(
+                "unlike ZooKeeper, the node refuses client certificates with X.509 version 1, \
+                 SHA-1, DSA, P-521, or RSA below 2,048 bits, and expired ones in the trust store; \
+                 check yours with openssl x509 -text, and replace such certificates first",
+            ));
+        }
         Ok(Self { addr, cert, key, ca, client_auth: tls.client_auth })
     }
 }
@@ -67,6 +73,9 @@ fn certificate_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Result<Path
         ),
     };
     remarks.push(command_remark(store, "the key store must be in PEM", &command));
+    remarks.push(store.path.location.diagnostic(
+        "if OpenSSL 3 reports an unsupported algorithm, such as RC2, add -legacy to that command",
+    ));
     Ok(CERTIFICATE_FILE.into())
 }
 

@@ -31,6 +31,11 @@ impl Member {
     pub(super) fn request_addr(&self) -> String {
         format!("{}:{}", self.server.host, self.request_port)
     }
+
+    /// Only on loopback, because without TLS anybody who reaches the port can read the status.
+    pub(super) fn admin_addr(&self) -> String {
+        format!("{}:{}", Ipv4Addr::LOCALHOST, self.request_port + 1)
+    }
 }
 
 pub(super) struct Members {
@@ -75,7 +80,7 @@ impl Members {
             let text = "node ids begin at 1, so each Id is 1 higher than the server's";
             remarks.push(servers[0].location.diagnostic(text));
         }
-        let mut peers = assign_ids_and_ports(&servers, id_offset, config.client_port);
+        let mut peers = assign_ids_and_ports(&servers, id_offset, config);
         let own = peers.remove(own_index);
         for observer in peers.extract_if(.., |peer| peer.server.is_observer) {
             let text = "this observer is left out; it joins the running ensemble as a learner";
@@ -126,16 +131,13 @@ fn check_addresses_differ(servers: &[Server]) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-/// Gives each server the first request port that is free on its machine.
-fn assign_ids_and_ports(
-    servers: &[Server],
-    id_offset: u64,
-    client_port: Option<u16>,
-) -> Vec<Member> {
+/// Gives each server the first request port that is free on its machine, along with the next port.
+fn assign_ids_and_ports(servers: &[Server], id_offset: u64, config: &ZooConfig) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
     for server in servers {
         let is_local = |other: &Server| other.host.is_same_machine(&server.host);
-        let mut used_ports = Vec::from_iter(client_port);
+        let mut used_ports = Vec::from_iter(config.client_port);
+        used_ports.extend(config.tls.as_ref().map(|tls| tls.port));
         for neighbour in servers.iter().filter(|other| is_local(other)) {
             used_ports.push(neighbour.quorum_port);
             used_ports.extend(neighbour.client_port);
@@ -143,7 +145,7 @@ fn assign_ids_and_ports(
         let earlier_neighbours = members.iter().filter(|member| is_local(&member.server));
         used_ports.extend(earlier_neighbours.map(|member| member.request_port));
         let mut request_port = FIRST_REQUEST_PORT;
-        while used_ports.contains(&request_port) {
+        while used_ports.iter().any(|port| (request_port..=request_port + 1).contains(port)) {
             request_port += REQUEST_PORT_STEP;
         }
         let node_id = u64::from(server.id) + id_offset;

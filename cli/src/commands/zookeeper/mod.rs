@@ -19,7 +19,8 @@ use convert::ConvertArgs;
 #[command(after_help = "\
 Examples:
   zabkeeper zookeeper config /etc/zookeeper/conf/zoo.cfg > zabkeeper.json
-  zabkeeper zookeeper convert /etc/zookeeper/conf/zoo.cfg zookeeper.zkb")]
+  zabkeeper zookeeper convert /etc/zookeeper/conf/zoo.cfg zookeeper.zkb
+  zabkeeper zookeeper compare old1:2181 new1:2181")]
 pub(crate) struct ZooKeeperArgs {
     #[command(subcommand)]
     command: ZooKeeperSubcommand,

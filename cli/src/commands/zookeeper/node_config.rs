@@ -5,12 +5,14 @@ use super::members::{Member, Members};
 use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
+use zabkeeper_core::service::Limits;
+use zabkeeper_zookeeper::words::Whitelist;
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host, Location, Property, Server, ZooConfig};
 
 const DEFAULT_CLIENT_PORT: u16 = 2181;
 
-/// The highest value of `Limits.ClientsPerAddress`.
-const MAX_CLIENTS_PER_ADDRESS: u64 = 1 << 20;
+/// The highest value of `Limits.Clients` and `Limits.ClientsPerAddress`.
+const MAX_CLIENTS: u64 = 1 << 20;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -20,6 +22,7 @@ pub(super) struct NodeConfig {
     others: OtherNodes,
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<PathBuf>,
+    admin_addr: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     zoo_keeper_addr: Option<String>,
     zoo_keeper: ZooKeeperFields,
@@ -61,7 +64,10 @@ struct ZooKeeperFields {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct LimitFields {
-    clients_per_address: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clients: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clients_per_address: Option<u64>,
 }
 
 impl NodeConfig {
@@ -77,6 +83,10 @@ impl NodeConfig {
         let mut host = NodeFields::of(own);
         if members.listens_on_all_ips {
             host.listen_ip = Some(wildcard_ip(&own.server));
+            if matches!(own.server.host, Host::Name(_)) {
+                let text = "if the servers reach each other over IPv6, change ListenIp to ::";
+                remarks.push(own.server.location.diagnostic(text));
+            }
         }
         let others = if is_joining {
             // The ensemble assigns the id.
@@ -94,27 +104,51 @@ impl NodeConfig {
             "RequestAddr {} is a new port that needs no password; protect it like the quorum port",
             host.request_addr
         )));
+        let admin_addr = own.admin_addr();
+        remarks.push(file.diagnostic(format!(
+            "AdminAddr {admin_addr} is a new port for metrics, probes, backups and the console; \
+             until you add an AdminTokenFile, every user of this machine can download all data"
+        )));
+        if config.words.is_none() {
+            remarks.push(file.diagnostic(format!(
+                "without a whitelist, the node answers {}; if your monitoring needs stat, cons, \
+                 wchs or dump, which ZooKeeper 3.4 answered, list all words in ZooKeeper.Words",
+                Whitelist::default()
+            )));
+        }
         Ok(Self {
             host,
             others,
             data_dir: data_dir(&config.data_dir, remarks)?,
+            admin_addr,
             zoo_keeper_addr: client_address(config, &own.server, file, remarks)?,
-            zoo_keeper: ZooKeeperFields::new(config, &own.server, remarks)?,
-            limits: config.max_clients_per_address.map(|count| LimitFields {
-                clients_per_address: count.min(MAX_CLIENTS_PER_ADDRESS),
-            }),
+            zoo_keeper: ZooKeeperFields::new(config, remarks)?,
+            limits: LimitFields::new(config, file, remarks),
         })
     }
 }
 
+impl LimitFields {
+    fn new(config: &ZooConfig, file: &Location, remarks: &mut Vec<Diagnostic>) -> Option<Self> {
+        let [clients, clients_per_address] = [config.max_clients, config.max_clients_per_address]
+            .map(|limit| limit.map(|count| count.min(MAX_CLIENTS)));
+        let per_address = match clients_per_address {
+            Some(_) => "",
+            None => ", 15/16 of them from one address,",
+        };
+        remarks.push(file.diagnostic(format!(
+            "a node accepts {} connections{per_address} and about a million watches; if the whole \
+             ensemble has more, raise Limits.Clients or ZooKeeper.WatchBytes",
+            clients.unwrap_or(Limits::default().max_clients as u64)
+        )));
+        clients.or(clients_per_address).map(|_| Self { clients, clients_per_address })
+    }
+}
+
 impl ZooKeeperFields {
-    fn new(
-        config: &ZooConfig,
-        own: &Server,
-        remarks: &mut Vec<Diagnostic>,
-    ) -> Result<Self, Diagnostic> {
-        let any_host = Host::Ip(wildcard_ip(own));
-        let tls = config.tls.as_ref().map(|tls| TlsFields::new(tls, &any_host, remarks));
+    fn new(config: &ZooConfig, remarks: &mut Vec<Diagnostic>) -> Result<Self, Diagnostic> {
+        let tls = config.tls.as_ref();
+        let tls = tls.map(|tls| TlsFields::new(tls, listen_addr(&tls.host, tls.port), remarks));
         Ok(Self {
             min_session_ms: *config.session_millis.start(),
             max_session_ms: *config.session_millis.end(),
@@ -144,7 +178,9 @@ fn join_addresses(
 ) -> Result<Vec<String>, Diagnostic> {
     let own = &members.own;
     if members.peers.is_empty() {
-        return Err(file.diagnostic("there is no other voter to join; add its line server.N"));
+        let text = "there is no other voter to join; for a single server, leave out --join, and \
+                    otherwise add the lines server.N";
+        return Err(file.diagnostic(text));
     }
     let text = if own.server.is_observer {
         "this server is an observer; start its node with `zabkeeper server --learner`".to_owned()
@@ -185,9 +221,13 @@ fn client_address(
         return Ok(Some(address));
     };
     // If one of the two hosts is a wildcard, the other one applies.
-    let hosts = own.client_host.iter().chain(&config.client_host);
-    let host = hosts.min_by_key(|host| host.is_wildcard()).cloned();
-    Ok(Some(format!("{}:{port}", host.unwrap_or(Host::Ip(wildcard_ip(own))))))
+    Ok(Some(listen_addr(own.client_host.iter().chain(&config.client_host), port)))
+}
+
+/// Without a specific host, ZooKeeper listens on IPv4 and IPv6, even for `0.0.0.0`.
+fn listen_addr<'a>(hosts: impl IntoIterator<Item = &'a Host>, port: u16) -> String {
+    let any_host = Host::Ip(Ipv6Addr::UNSPECIFIED.into());
+    format!("{}:{port}", hosts.into_iter().find(|host| !host.is_wildcard()).unwrap_or(&any_host))
 }
 
 /// A directory inside ZooKeeper's, so that the node uses the same disk but none of the files.

@@ -1,8 +1,11 @@
 //! The steps that use the key browser.
 
 use super::Console;
-use crate::admin_port::http_request;
+use crate::support::Http;
+use crate::zookeeper::acls;
 use serde_json::json;
+use zabkeeper_core::api::Permissions;
+use zabkeeper_zookeeper::client::{AclItem, CreateFlags, Request};
 
 impl Console {
     fn go_to_key(&self, key: &str) {
@@ -45,8 +48,7 @@ pub(super) fn shows_changes_live_without_counting_its_reads(console: &Console) {
 }
 
 fn http_read_is_counted(console: &Console, reads_before: u64) {
-    let request = "GET /v1/kv/app/color HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    assert_eq!(http_request(console.dev.admin_addr(0), request).2, "green");
+    assert_eq!(Http::new(console.dev.admin_addr(0)).get("/v1/kv/app/color").text(), "green");
     assert!(console.charted_reads() > reads_before);
 }
 
@@ -164,4 +166,40 @@ pub(super) fn lists_in_pages(console: &Console) {
     browser.wait_for_text("This also deletes its 52 children");
     console.submit("Delete all");
     assert!(!console.run(&["list"]).contains("many"));
+}
+
+pub(super) fn marks_protected_keys(console: &Console) {
+    let browser = &console.browser;
+    console.run(&["set", "team/motto", "onwards"]);
+    console.go_to_key("team");
+    browser.wait_for_text("onwards");
+    // Each step has its own session, because one would expire while the browser is busy.
+    let create_vault = || {
+        let client = &mut acls::connect(&console.dev);
+        acls::create(client, "/team/vault", acls::unreadable(), CreateFlags::Persistent);
+    };
+    create_vault();
+    let page = browser.wait_for_text("Protected by an ACL");
+    assert!(page.contains("onwards") && page.contains("Live") && !page.contains("1970"), "{page}");
+    browser.assert_fits_phone();
+    console.run(&["delete", "team/vault"]);
+    browser.wait_for("!document.body.innerText.includes('vault')");
+
+    create_vault();
+    browser.activate("vault");
+    browser.wait_for_text("This key is protected");
+    let acl = vec![AclItem::new(Permissions::READ | Permissions::WRITE, "world", "anyone")];
+    acls::connect(&console.dev).call(&Request::SetAcl {
+        path: "/team/vault".to_owned(),
+        acl,
+        version: -1,
+    });
+    console.wait_for_value("data");
+
+    browser.activate("Edit");
+    console.run(&["delete", "team/vault"]);
+    browser.activate("Save");
+    browser.wait_for_text("The key had a ZooKeeper ACL");
+    browser.press_escape();
+    browser.wait_for("!document.querySelector('dialog[open]')");
 }

@@ -6,8 +6,8 @@ pub(crate) mod browser;
 mod keys;
 mod proxy;
 
-use crate::admin_port::http_get;
 use crate::cli_support::{DevEnsemble, TestProcess, send_signal};
+use crate::support::http_get;
 use browser::Browser;
 use proxy::PrefixProxy;
 use serde_json::{Value, json};
@@ -58,6 +58,7 @@ fn an_operator_uses_the_console() {
     keys::shows_html_as_text(&console);
     keys::preserves_binary_values(&console);
     keys::lists_in_pages(&console);
+    keys::marks_protected_keys(&console);
     shows_the_locks_of_a_session(&console);
     shows_charts_and_the_log(&console);
     follows_the_color_scheme(&console.browser);

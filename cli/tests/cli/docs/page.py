@@ -1,5 +1,10 @@
-"""Reads the commands and the markers of a page. README.md describes the syntax."""
+#!/usr/bin/env python3
+"""Reads the commands and the markers of a page. README.md describes the syntax.
 
+As a program, it prints the commands for shell scripts, each followed by a NUL byte.
+"""
+
+import argparse
 import re
 import subprocess
 from collections.abc import Iterator
@@ -24,6 +29,13 @@ OTHER_LANGUAGES = [
     "xml",
     "yaml",
 ]
+# The test that reads a page's `run by` blocks. On other pages, nothing would run them.
+OTHER_TESTS = {
+    "README.md": ".ci/readme",
+    "containers.md": ".ci/deploy",
+    "kubernetes.md": ".ci/deploy",
+    "moving-from-zookeeper.md": "conformance/migration/manual.py",
+}
 PROMPT = re.compile(r"(\w*)\$ (.*)")
 
 
@@ -40,6 +52,7 @@ class Markers:
     replacements: list[tuple[str, str]] = field(default_factory=list)
     appended: str | None = None
     interrupt_after: str | None = None
+    numbers_vary: bool = False
     run_by: str | None = None
     check_only: str | None = None
 
@@ -50,6 +63,8 @@ class Command:
     text: str
     # None in `sh` blocks, whose output is not compared.
     output: list[str] | None = None
+    # The word before the `$` of the prompt.
+    machine: str = ""
 
     @property
     def exit_code(self) -> int:
@@ -60,6 +75,7 @@ class Command:
 @dataclass
 class Block:
     line: int
+    heading: str
     markers: Markers
     commands: list[Command]
 
@@ -119,7 +135,7 @@ def parse_console(start: int, lines: list[str], markers: Markers) -> list[Comman
             if prompt[1] and not (markers.run_by or markers.check_only):
                 raise PageError(number, "this test has one shell: use the prompt `$`")
             output = []
-            commands.append(Command(number, prompt[2], output))
+            commands.append(Command(number, prompt[2], output, machine=prompt[1]))
         elif not commands:
             raise PageError(number, "a console block must begin with `$ `")
         elif line.startswith("> ") and not output:
@@ -141,6 +157,8 @@ def add_marker(markers: Markers, line: int, text: str) -> None:
         markers.appended = match[1]
     elif match := re.fullmatch(r"interrupt after (.+)", text):
         markers.interrupt_after = match[1]
+    elif text == "numbers vary":
+        markers.numbers_vary = True
     elif match := re.fullmatch(r"run by (\S+)", text):
         markers.run_by = match[1]
     elif match := re.fullmatch(r"check only, (.+)", text):
@@ -160,7 +178,9 @@ def read_fenced(
     raise PageError(start, "the block does not end")
 
 
-def parse_block(line: int, language: str, body: list[str], markers: Markers) -> Block:
+def parse_commands(
+    line: int, language: str, body: list[str], markers: Markers
+) -> list[Command]:
     if language == "sh":
         commands = parse_sh(line + 1, body)
     else:
@@ -168,13 +188,14 @@ def parse_block(line: int, language: str, body: list[str], markers: Markers) -> 
     for old, _ in markers.replacements:
         if not any(old in command.text for command in commands):
             raise PageError(line, f"the block has no `{old}` to replace")
-    return Block(line, markers, commands)
+    return commands
 
 
 def parse_page(path: Path) -> list[Scenario]:
     scenarios = [Scenario("dev")]
     markers = Markers()
     repeat_with_tls = False
+    heading = ""
     number = 0
     lines = enumerate(path.read_text().splitlines(), 1)
     for number, line in lines:
@@ -182,11 +203,15 @@ def parse_page(path: Path) -> list[Scenario]:
             body = read_fenced(number, fence[1], fence[2], lines)
             language = fence[3]
             if language in ("sh", "console"):
-                block = parse_block(number, language, body, markers)
-                scenarios[-1].blocks.append(block)
+                if markers.run_by not in (None, OTHER_TESTS.get(path.name)):
+                    raise PageError(number, f"{markers.run_by} does not read this page")
+                commands = parse_commands(number, language, body, markers)
+                scenarios[-1].blocks.append(Block(number, heading, markers, commands))
                 markers = Markers()
             elif language.partition(",")[0] not in OTHER_LANGUAGES:
                 raise PageError(number, f"write sh, console or text, not `{language}`")
+        elif title := re.fullmatch(r"#+ (.*)", line):
+            heading = title[1]
         elif marker := re.fullmatch(r" *<!-- test: (.*) -->", line):
             if marker[1] == "repeat with TLS":
                 repeat_with_tls = True
@@ -205,3 +230,27 @@ def parse_page(path: Path) -> list[Scenario]:
             if scenario.setup == "dev"
         ]
     return [scenario for scenario in scenarios if scenario.blocks]
+
+
+def read_sections(path: Path, run_by: str | None) -> dict[str, list[Command]]:
+    """The commands that have this `run by` marker, by their heading."""
+    sections: dict[str, list[Command]] = {}
+    for scenario in parse_page(path):
+        for block in scenario.blocks:
+            if block.markers.run_by == run_by and not scenario.is_repetition:
+                sections.setdefault(block.heading, []).extend(block.commands)
+    return sections
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("page", type=Path)
+    parser.add_argument("--run-by", help="default: the commands without this marker")
+    options = parser.parse_args()
+    for commands in read_sections(options.page, options.run_by).values():
+        for command in commands:
+            print(command.text, end="\0")
+
+
+if __name__ == "__main__":
+    main()

@@ -16,7 +16,6 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import sandbox
-from checks import verify_other_test
 from page import PageError, Scenario, parse_page
 from scenario import Outcome
 
@@ -43,19 +42,6 @@ def parse_arguments() -> argparse.Namespace:
     add("--parse-only", action="store_true", help="check syntax and markers")
     add("--verbose", action="store_true", help="list what did not run as written")
     return parser.parse_args()
-
-
-def read_scenarios(page: Path) -> list[Scenario]:
-    scenarios = parse_page(page)
-    for scenario in scenarios:
-        for block in scenario.blocks:
-            is_sh_block = all(command.output is None for command in block.commands)
-            if page.resolve() == README and is_sh_block:
-                # That script really builds and installs, and refuses unknown blocks.
-                block.markers.run_by = ".ci/readme"
-            if block.markers.run_by:
-                verify_other_test(CHECKOUT, page, block)
-    return scenarios
 
 
 def run_in_sandbox(job: Job, program: Path) -> Job:
@@ -105,7 +91,7 @@ def main() -> int:
     jobs: list[Job] = []
     for page in options.pages or [README, *sorted(CHECKOUT.glob("docs/**/*.md"))]:
         try:
-            jobs += [Job(page, scenario) for scenario in read_scenarios(page)]
+            jobs += [Job(page, scenario) for scenario in parse_page(page)]
         except PageError as error:
             print(f"{os.path.relpath(page)}:{error}")
             failures += 1

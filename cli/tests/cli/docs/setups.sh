@@ -12,9 +12,10 @@ three_nodes_serve() {
     zabkeeper status --output json | jq -e '.nodes | map(select(.serving)) | length == 3'
 }
 
-# is_up_to_date NODE
-is_up_to_date() {
-    zabkeeper member list | grep "^$1 .* up to date "
+# is_settled COMMAND...: its table shows only nodes that are up to date, and no change in progress below them.
+is_settled() {
+    local table
+    table=$("$@" 2>&1) && ! grep -vE '^node | (leads|up to date) | (leading|following) .* 0 +yes +yes ' <<<"$table"
 }
 
 # The machines 2 and 3 have network namespaces of their own, so that each node can listen on 0.0.0.0. All other
@@ -33,25 +34,14 @@ NETWORK
     done
 }
 
-# node_config MACHINE [FIELDS]: prints the configuration of one of three machines.
+# node_config MACHINE [FIELDS]: prints the README's configuration, for one of its three machines.
 node_config() {
     local data_dir=/var/lib/zabkeeper
     [ "$1" = 1 ] || data_dir=/var/lib/n$1
     # With TLS, a node refuses to open a ZooKeeper port without it.
-    [[ $2 = *Tls* ]] || local zookeeper_addr='"ZooKeeperAddr": "0.0.0.0:2181",'
-    cat <<CONFIG
-{
-  "Host": {"ElectionAddr": "10.0.0.$1:5001", "MessageAddr": "10.0.0.$1:5002", "RequestAddr": "10.0.0.$1:5003"},
-  "Peer": [
-    {"ElectionAddr": "10.0.0.1:5001", "MessageAddr": "10.0.0.1:5002"},
-    {"ElectionAddr": "10.0.0.2:5001", "MessageAddr": "10.0.0.2:5002"},
-    {"ElectionAddr": "10.0.0.3:5001", "MessageAddr": "10.0.0.3:5002"}
-  ],
-  "DataDir": "$data_dir", ${2:+$2,} $zookeeper_addr
-  "Timeouts": {"SyncMs": $sync_millis},
-  "AdminAddr": "0.0.0.0:5004"
-}
-CONFIG
+    sed -n '/^{$/,/^}$/p' /run/checkout/README.md | sed "/\"Host\"/s/10\.0\.0\.1/10.0.0.$1/g" |
+        jq ".DataDir = \"$data_dir\" | .Timeouts.SyncMs = $sync_millis | . + {$2} |
+            if .Tls then del(.ZooKeeperAddr) else . end"
 }
 
 # start_machines [FIELDS]: starts n1 as the service of the shell's machine, and n2 and n3 on theirs.
@@ -100,7 +90,7 @@ lose_three_of_five_nodes() {
 copy_zookeeper_data() {
     mkdir -p /etc/zookeeper/conf && cp zoo.cfg /etc/zookeeper/conf/ || return
     local directory
-    for directory in /var/lib/zookeeper zk1 zk2 zk3; do
+    for directory in /srv/zookeeper zk1 zk2 zk3; do
         cp -r zookeeper/tests/data/ensemble-snappy $directory || return
     done
     echo 2 >zk2/myid && echo 3 >zk3/myid

@@ -14,7 +14,6 @@ import sys
 from itertools import pairwise
 from pathlib import Path
 
-from checks import CheckError, check_cargo
 from sandbox import BUILD_DIR, HOME, PROGRAMS, STAND_IN_CALLED
 
 UNIT_FILE = Path("/etc/systemd/system/zabkeeper.service")
@@ -23,9 +22,12 @@ SERVICE_LOG = Path("/run/n1.log")
 NOTIFY_SOCKET = Path("/run/notify")
 
 
+class StandInError(Exception):
+    pass
+
+
 def cargo(arguments: list[str]) -> None:
     """Uses the programs that cargo has built for the tests."""
-    check_cargo([], arguments)
     installed = HOME / ".cargo/bin/zabkeeper"
     values = dict(pairwise(arguments))
     match arguments:
@@ -42,7 +44,7 @@ def cargo(arguments: list[str]) -> None:
                 program = BUILD_DIR / "examples" / values["--example"]
             os.execv(program, [str(program), *arguments[arguments.index("--") + 1 :]])
         case _:
-            raise CheckError("the stand-in does not know these arguments")
+            raise StandInError("the stand-in does not know these arguments")
 
 
 def apt(arguments: list[str]) -> None:
@@ -52,7 +54,7 @@ def apt(arguments: list[str]) -> None:
             subprocess.run(["dpkg-deb", "-x", package, "/run/package"], check=True)
             subprocess.run(["/run/package/usr/bin/zabkeeper", "--version"], check=True)
         case _:
-            raise CheckError("the stand-in installs only a local package")
+            raise StandInError("the stand-in installs only a local package")
 
 
 def useradd(arguments: list[str]) -> None:
@@ -85,7 +87,7 @@ def start_service() -> None:
             if b"READY=1" in notifications.recv(4096):
                 return
     PID_FILE.unlink()
-    raise CheckError(f"the node exited with {node.wait()}")
+    raise StandInError(f"the node exited with {node.wait()}")
 
 
 def stop_service() -> None:
@@ -109,7 +111,7 @@ def systemctl(arguments: list[str]) -> None:
             stop_service()
             start_service()
         case _:
-            raise CheckError("the stand-in does not know these arguments")
+            raise StandInError("the stand-in does not know these arguments")
 
 
 def main() -> None:
@@ -122,7 +124,7 @@ def main() -> None:
     programs = {"apt": apt, "cargo": cargo, "systemctl": systemctl, "useradd": useradd}
     try:
         programs[name](arguments)
-    except CheckError as error:
+    except StandInError as error:
         sys.exit(f"{name}: {error}")
 
 

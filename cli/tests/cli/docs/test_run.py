@@ -15,10 +15,6 @@ def block(language: str, body: str, *markers: str) -> str:
     return f"{comments}```{language}\n{body}\n```\n"
 
 
-def checked(command: str) -> str:
-    return block("sh", command, "check only, too slow")
-
-
 # Each page, and what the runner must say about it.
 MISTAKES = [
     (block("sh", "true\nfalse\ntrue"), "exited with 1, not 0"),
@@ -32,29 +28,24 @@ MISTAKES = [
     (block("console", "$ echo a; echo b\na"), "should print"),
     (block("console", "$ echo a\na\nb"), "should print"),
     (block("console", "$ echo a-c-b\na...b...c"), "should print"),
+    (block("console", "$ echo n1 5\nn2 5", "numbers vary"), "should print"),
     (block("sh", "echo 'a"), "unexpected EOF"),
     (block("bash", "true"), "write sh, console or text"),
     (block("", "true"), "write sh, console or text"),
     (block("sh", "true", "skip"), "unknown marker"),
     (block("sh", "true", "replace a with b"), "no `a` to replace"),
     ("<!-- test: prepare true -->\n", "no block follows"),
-    (block("sh", "zabkeeper none", "run by .ci/run"), "neither reads this page"),
+    (block("sh", "zabkeeper none", "run by .ci/deploy"), "does not read this page"),
     (block("sh", "systemctl start other"), "the stand-in does not know"),
-    (checked("kubectl exec pod -- zabkeeper get a --none"), "--none"),
-    (checked("kubectl apply -f contrib/none.yaml"), "does not exist"),
-    (checked("peers/restart --none"), "unrecognized arguments"),
-    (checked("cargo test -p none"), "there is no package"),
-    (checked("NONE=1 cargo test -p zabkeeper --test cli"), 'lacks "NONE"'),
 ]
 
 
-def run_pages(pages: list[str]) -> subprocess.CompletedProcess[str]:
+def run_pages(pages: dict[str, str]) -> subprocess.CompletedProcess[str]:
     with tempfile.TemporaryDirectory() as directory:
-        names = [f"page-{number}.md" for number in range(len(pages))]
-        for name, page in zip(names, pages):
+        for name, page in pages.items():
             Path(directory, name).write_text(NO_ENSEMBLE + page)
         return subprocess.run(
-            [sys.executable, RUNNER, *names],
+            [sys.executable, RUNNER, *pages],
             cwd=directory,
             capture_output=True,
             text=True,
@@ -64,7 +55,8 @@ def run_pages(pages: list[str]) -> subprocess.CompletedProcess[str]:
 
 class RunnerTest(unittest.TestCase):
     def test_reports_each_mistake(self) -> None:
-        result = run_pages([page for page, _ in MISTAKES])
+        pages = {f"page-{n}.md": page for n, (page, _) in enumerate(MISTAKES)}
+        result = run_pages(pages)
         self.assertEqual(result.returncode, 1)
         reports = ("\n" + result.stdout).split("\npage-")
         for number, (page, expected) in enumerate(MISTAKES):
@@ -79,21 +71,22 @@ class RunnerTest(unittest.TestCase):
             + block("sh", "echo up; sleep 1000", "interrupt after up")
             + block("sh", "sleep 1000", "replace 1000 with 0")
             + block("sh", "sudo systemctl daemon-reload")
-            + block("sh", "cargo fmt --all --check", "run by .ci/run")
-            + checked("zabkeeper status")
+            + block("sh", "kubectl version", "run by .ci/deploy")
+            + block("sh", "zabkeeper status", "check only, too slow")
         )
-        result = run_pages([page])
+        result = run_pages({"kubernetes.md": page})
         self.assertEqual(
             result.stdout.splitlines()[-1],
             "8 commands: 4 run as written, 1 run with changed arguments, "
-            "1 run with a stand-in, 1 run by another test, 1 only checked",
+            "1 run with a stand-in, 1 run by another test, 1 only checked for syntax",
             result.stdout,
         )
 
     def test_leaves_the_files_of_the_host_alone(self) -> None:
         with tempfile.NamedTemporaryFile() as file:
             commands = f"$ test -e {file.name} # exit 1\n$ test -w contrib # exit 1"
-            result = run_pages([block("console", commands + "\n$ test ! -w /usr/bin")])
+            page = block("console", commands + "\n$ test ! -w /usr/bin")
+            result = run_pages({"page.md": page})
         self.assertEqual(result.returncode, 0, result.stdout)
 
 

@@ -1,11 +1,11 @@
 //! Watches as server-sent events.
 
 use super::event_reader::{Event, EventReader};
-use super::failover::{FailoverEnsemble, NODE_COUNT, StopOnDrop, new_agent};
-use crate::admin_port::{expect_ready, http_get};
-use crate::backup::write_node_config;
-use crate::cli_support::{DevEnsemble, TestProcess, free_port, wait_until, zabkeeper_command};
+use super::failover::{NODE_COUNT, StopOnDrop, new_agent, start_ensemble};
+use crate::admin_port::expect_ready;
+use crate::cli_support::{DevEnsemble, TestProcess, wait_until};
 use crate::security::SecureEnsemble;
+use crate::support::{Port, TestNode, http_get};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -189,9 +189,8 @@ fn write_until_stopped(addrs: &[String], acknowledged: &Mutex<Vec<u64>>, is_stop
 
 #[test]
 fn stream_resumes_across_leader_kills_without_gap_or_repeat() {
-    let mut ensemble = FailoverEnsemble::start();
-    let addrs = ensemble.admin_addrs();
-    let mut leader = ensemble.wait_for_leader();
+    let (mut ensemble, addrs) = start_ensemble();
+    let mut leader = ensemble.leader();
     set_all(&addrs[leader], &LOG_KEYS, "x").unwrap();
     let mut stream = EventReader::open(&addrs[leader], "log?watch", None);
     let mut events = Vec::new();
@@ -211,7 +210,8 @@ fn stream_resumes_across_leader_kills_without_gap_or_repeat() {
         wait_for_writes();
         ensemble.restart(leader);
 
-        leader = ensemble.wait_for_leader();
+        ensemble.wait_until_serving();
+        leader = ensemble.leader();
         stream = EventReader::open(&addrs[leader], "log?watch", stream.last_id.as_deref());
         events.extend(stream.take(10 * LOG_KEYS.len()));
         events.retain(|event| event.name != "upto");
@@ -259,20 +259,15 @@ fn assert_complete(events: &[Event], acknowledged: &[u64]) {
 /// The client service knows nothing of this token, so only the stream itself can check it.
 #[test]
 fn stream_ends_when_the_token_in_the_file_is_replaced() {
-    let dir = tempfile::tempdir().unwrap();
-    let addr = format!("127.0.0.1:{}", free_port());
-    fs::write(dir.path().join("token"), "old").unwrap();
-    let settings =
-        json!({"Peer": [], "AdminAddr": addr, "AdminKeyApi": true, "AdminTokenFile": "token"});
-    let (config, _) = write_node_config(dir.path(), settings);
-    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
-    node.wait_for_line(|line| line.starts_with("ready "));
-    wait_until("the node is ready", || http_get(&addr, "/readyz").0 == 200);
+    let settings = json!({"AdminKeyApi": true, "AdminTokenFile": "token"});
+    let node = TestNode::new().with_port(Port::Admin).with(settings);
+    node.write("token", "old");
+    let node = node.start();
 
-    let request = new_agent().get(format!("http://{addr}/v1/kv/app?watch"));
+    let request = new_agent().get(format!("http://{}/v1/kv/app?watch", node.admin_addr));
     let mut response = request.header("Authorization", "Bearer old").call().unwrap();
     assert_eq!(response.status(), 200);
-    fs::write(dir.path().join("token"), "new").unwrap();
+    node.write("token", "new");
     let text = response.body_mut().read_to_string().unwrap();
     assert!(text.contains("event: end\ndata: {\"code\":\"forbidden\""), "{text}");
 }

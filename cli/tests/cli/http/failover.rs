@@ -1,10 +1,8 @@
 //! An ensemble whose leaders a test kills, and an HTTP client that reports broken connections.
 
-use crate::cli_support::{
-    DevEnsemble, ReservedPorts, TEST_TIMEOUT, TestProcess, is_alive, send_signal, wait_until,
-    zabkeeper_command,
-};
-use serde_json::Value;
+use crate::cli_support::TEST_TIMEOUT;
+use crate::support::{Port, TestEnsemble};
+use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use ureq::Agent;
 
@@ -16,52 +14,12 @@ pub(super) fn new_agent() -> Agent {
     config.max_idle_connections(0).timeout_global(Some(2 * TEST_TIMEOUT)).build().into()
 }
 
-pub(super) struct FailoverEnsemble {
-    pub(super) dev: DevEnsemble,
-    pids: Vec<u32>,
-    restarted: Vec<TestProcess>,
-    _ports: ReservedPorts,
-}
-
-impl FailoverEnsemble {
-    pub(super) fn start() -> Self {
-        let ports = ReservedPorts::new();
-        let dev = DevEnsemble::start(&["--base-port", &ports.base]);
-        Self { pids: dev.pids(), dev, restarted: Vec::new(), _ports: ports }
-    }
-
-    pub(super) fn admin_addrs(&self) -> [String; NODE_COUNT] {
-        [0, 1, 2].map(|node| self.dev.admin_addr(node).to_owned())
-    }
-
-    /// Waits until all nodes serve clients, and returns the index of their leader.
-    pub(super) fn wait_for_leader(&self) -> usize {
-        let mut leader = None;
-        wait_until("all nodes serve clients", || {
-            let status = self.dev.run(&["status", "--output", "json"]).stdout;
-            let status: Value = serde_json::from_str(&status).unwrap_or_default();
-            let nodes = self.dev.ready_event["nodes"].as_array().unwrap();
-            leader = nodes.iter().position(|node| node["node"] == status["leader"]);
-            let reports = status["nodes"].as_array().into_iter().flatten();
-            leader.is_some() && reports.filter(|node| node["serving"] == true).count() == NODE_COUNT
-        });
-        leader.unwrap()
-    }
-
-    pub(super) fn kill(&self, node: usize) {
-        send_signal(self.pids[node], "KILL");
-        wait_until("the node has ended", || !is_alive(self.pids[node]));
-    }
-
-    pub(super) fn restart(&mut self, node: usize) {
-        let config = self.dev.ready_event["nodes"][node]["config"].as_str().unwrap();
-        let data_dir = config.strip_suffix(".json").unwrap();
-        let args = ["server", "--config", config, "--data-dir", data_dir];
-        let process = TestProcess::start(&mut zabkeeper_command(&args));
-        process.wait_for_line(|line| line.starts_with("ready "));
-        self.pids[node] = process.child.id();
-        self.restarted.push(process);
-    }
+/// Also returns the addresses of the admin ports.
+pub(super) fn start_ensemble() -> (TestEnsemble, [String; NODE_COUNT]) {
+    let builder = TestEnsemble::builder().default_timeouts().port(Port::Admin);
+    let ensemble = builder.config(json!({"AdminKeyApi": true})).start();
+    let addrs = [0, 1, 2].map(|node| ensemble[node].admin_addr.clone());
+    (ensemble, addrs)
 }
 
 /// Stops the clients of a test even if it fails, because `thread::scope` waits for them.

@@ -1,7 +1,7 @@
 //! Reads, writes, listings, transactions and sessions on one node without access control.
 
-use super::support::Http;
 use crate::cli_support::{DevEnsemble, wait_until};
+use crate::support::Http;
 use crate::zookeeper_client::ZkClient;
 use serde_json::{Value, json};
 use std::thread;
@@ -133,10 +133,9 @@ fn check_malformed_requests(http: &Http) {
         http.request(method, &format!("/v1/{target}"), b"").expect_error(400, "invalid");
     }
     for (name, value) in [
-        ("If-Match", "\"abc\""),
+        ("If-Match", "abc"),
         ("If-Match", ""),
-        ("If-Match", "W/\"1\""),
-        ("If-Match", "\"1\", \"2\""),
+        ("If-Match", "*, \"2\""),
         ("If-None-Match", "\"1\""),
         ("Content-Range", "bytes 0-0/2"),
         ("Content-Encoding", "gzip"),
@@ -146,6 +145,11 @@ fn check_malformed_requests(http: &Http) {
     http.with("If-None-Match", "*").delete("/v1/kv/a").expect_error(400, "invalid");
     let steps = json!({"then": [["set", "a", "x"]]});
     http.with("If-Match", "*").txn(&steps).expect_error(400, "invalid");
+    http.with("If-Match", "*").get("/v1/kv/?list").expect_error(400, "invalid");
+    http.with("host", "localhost").put("/v1/kv/a", "x").expect_error(400, "invalid");
+    let compressed = http.with("Transfer-Encoding", "gzip, chunked");
+    let reply = compressed.send_raw("PUT", "/v1/kv/a", b"1\r\nx\r\n0\r\n\r\n").unwrap().finish();
+    reply.unwrap().expect_error(400, "invalid");
     for (method, path, allowed) in [
         ("POST", "/v1/kv/a", "GET, HEAD, PUT, DELETE"),
         ("GET", "/v1/txn", "POST"),
@@ -161,7 +165,7 @@ fn check_conditions(http: &Http) {
     let if_match = |tag: &str| http.with("If-Match", tag);
     let if_none_match = |tag: &str| http.with("If-None-Match", tag);
     if_match("*").put(KEY, "x").expect_error(412, "precondition_failed");
-    if_match("*").delete(KEY).expect(412);
+    if_match("*").delete(KEY).expect_error(404, "key_not_found");
     let first = if_none_match("*").put(KEY, "1").expect(201);
     if_none_match("*").put(KEY, "x").expect(412);
     let unchanged = if_none_match(&format!("\"0\", W/{}", first.etag())).get(KEY).expect(304);
@@ -174,7 +178,15 @@ fn check_conditions(http: &Http) {
     if_match(second.etag().trim_matches('"')).delete(KEY).expect(200);
     http.put(KEY, "1").expect(201);
     if_match(first.etag()).put(KEY, "x").expect(412);
-    if_match("*").put(KEY, "3").expect(200);
+    let third = if_match("*").put(KEY, "3").expect(200);
+    for unmet in [&format!("W/{}", third.etag()), "\"abc\"", "\"1\", \"2\""] {
+        for method in ["GET", "PUT", "DELETE"] {
+            if_match(unmet).request(method, KEY, b"").expect_error(412, "precondition_failed");
+        }
+    }
+    let fourth = if_match(&format!("{}, \"1\"", third.etag())).put(KEY, "4").expect(200);
+    if_match(&format!("\"1\", {}", fourth.etag())).delete(KEY).expect(200);
+    if_match(fourth.etag()).delete(KEY).expect(404);
 }
 
 fn check_concurrent_increments(http: &Http) {

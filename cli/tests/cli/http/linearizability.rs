@@ -1,7 +1,8 @@
 //! Checks a history of concurrent HTTP requests while leaders are killed.
 
-use super::failover::{FailoverEnsemble, NODE_COUNT, StopOnDrop, new_agent};
+use super::failover::{NODE_COUNT, StopOnDrop, new_agent, start_ensemble};
 use crate::cli_support::wait_until;
+use crate::support::TestEnsemble;
 use rand::RngExt;
 use std::io::ErrorKind;
 use std::sync::Mutex;
@@ -166,11 +167,11 @@ fn resulting_value(kind: KeyOpKind) -> Option<usize> {
     }
 }
 
-fn kill_leaders(ensemble: &mut FailoverEnsemble, workload: &Workload) {
+fn kill_leaders(ensemble: &mut TestEnsemble, workload: &Workload) {
     for kill in 1..=KILL_COUNT {
-        ensemble.wait_for_leader();
+        ensemble.wait_until_serving();
         workload.wait_for_successes(&format!("before kill {kill}"));
-        let leader = ensemble.wait_for_leader();
+        let leader = ensemble.leader();
         ensemble.kill(leader);
         workload.wait_for_successes(&format!("after kill {kill}"));
         ensemble.restart(leader);
@@ -195,9 +196,9 @@ fn with_stale_read(ops: &[KeyOp]) -> Vec<KeyOp> {
 
 #[test]
 fn requests_are_linearizable_while_leaders_are_killed() {
-    let mut ensemble = FailoverEnsemble::start();
+    let (mut ensemble, addrs) = start_ensemble();
     let workload = Workload {
-        addrs: ensemble.admin_addrs(),
+        addrs,
         started_at: Instant::now(),
         next_value: AtomicUsize::new(0),
         history: Mutex::default(),

@@ -9,4 +9,3 @@ mod linearizability;
 mod origins;
 mod outcomes;
 mod overload;
-pub(crate) mod support;

@@ -1,7 +1,6 @@
 //! Keys are served only if configured, and never to a page of another origin.
 
-use super::support::Http;
-use crate::security::https::AdminNode;
+use crate::support::{Http, Port, TestNode};
 use serde_json::json;
 
 const REQUESTS: [(&str, &str); 7] = [
@@ -28,18 +27,16 @@ fn expect_all_refused(http: &Http, status: u16, code: &str) -> String {
 
 #[test]
 fn keys_are_not_served_by_default() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = AdminNode::configure(&dir, json!({"Peer": []})).start();
-    let message = expect_all_refused(&Http::new(&node.admin_addr), 404, "disabled");
+    let node = TestNode::new().with_port(Port::Admin).start();
+    let message = expect_all_refused(&node.http(), 404, "disabled");
     assert!(message.contains("AdminKeyApi"), "{message}");
 }
 
 #[test]
 fn other_origins_and_unknown_host_names_are_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let settings = json!({"Peer": [], "AdminKeyApi": true, "AdminHostNames": ["zk.example"]});
-    let node = AdminNode::configure(&dir, settings).start();
-    let http = Http::new(&node.admin_addr);
+    let settings = json!({"AdminKeyApi": true, "AdminHostNames": ["zk.example"]});
+    let node = TestNode::new().with_port(Port::Admin).with(settings).start();
+    let http = node.http();
     let page_at = |host: &str| {
         let page = http.with("Host", host).with("Origin", &format!("http://{host}"));
         page.with("Sec-Fetch-Site", "same-origin")
@@ -63,5 +60,5 @@ fn other_origins_and_unknown_host_names_are_refused() {
         rebound.get("/readyz").expect(200);
     }
     assert_eq!(http.with("Sec-Fetch-Site", "none").get("/v1/kv/a").text(), "kept");
-    node.wait_for_log("audit: the admin port refused a request for keys by a browser from 127.");
+    node.wait_for_log(&["audit: the admin port refused a request for keys by a browser from 127."]);
 }

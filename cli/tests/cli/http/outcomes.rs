@@ -1,7 +1,7 @@
 //! 503 means that a write was not executed, and 504 that it may have been.
 
-use super::support::Http;
 use crate::cli_support::{DevEnsemble, send_signal, wait_until};
+use crate::support::Http;
 use serde_json::json;
 
 /// Stops processes until it is dropped, so that they can end even if the test fails.

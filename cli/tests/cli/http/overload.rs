@@ -1,9 +1,8 @@
 //! The limits of the node apply to HTTP, and slow clients delay only large requests.
 
-use super::support::Http;
 use crate::admin_port::expect_ready;
 use crate::cli_support::wait_until;
-use crate::security::https::AdminNode;
+use crate::support::{Port, TestNode};
 use serde_json::json;
 use std::net::TcpStream;
 use std::thread;
@@ -12,11 +11,10 @@ use zabkeeper_core::store::MAX_VALUE_BYTES;
 
 #[test]
 fn limits_of_the_node_apply() {
-    let dir = tempfile::tempdir().unwrap();
     let limits = json!({"ValueBytes": 2000, "TreeKeys": 1000, "Clients": 2});
-    let settings = json!({"Peer": [], "AdminKeyApi": true, "Limits": limits});
-    let node = AdminNode::configure(&dir, settings).start();
-    let http = Http::new(&node.admin_addr);
+    let settings = json!({"AdminKeyApi": true, "Limits": limits});
+    let node = TestNode::new().with_port(Port::Admin).with(settings).start();
+    let http = node.http();
     http.put("/v1/kv/a", [0; 2000]).expect(201);
     http.put("/v1/kv/a", [0; 2001]).expect_error(413, "too_large");
 
@@ -34,9 +32,8 @@ fn limits_of_the_node_apply() {
 
 #[test]
 fn concurrent_writers_all_get_a_status() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = AdminNode::configure(&dir, json!({"Peer": [], "AdminKeyApi": true})).start();
-    let http = Http::new(&node.admin_addr);
+    let node = TestNode::new().with_port(Port::Admin).with(json!({"AdminKeyApi": true})).start();
+    let http = node.http();
     let write = |writer: usize| {
         let target = format!("/v1/kv/{writer}");
         let mut connection = http.send("PUT", &target, b"").unwrap();
@@ -56,9 +53,8 @@ fn concurrent_writers_all_get_a_status() {
 
 #[test]
 fn requests_beyond_the_key_slots_are_refused_and_none_is_evicted() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = AdminNode::configure(&dir, json!({"Peer": [], "AdminKeyApi": true})).start();
-    let http = Http::new(&node.admin_addr);
+    let node = TestNode::new().with_port(Port::Admin).with(json!({"AdminKeyApi": true})).start();
+    let http = node.http();
     let uploader = http.with("Content-Length", "1").with("Expect", "100-continue");
     let mut uploads: Vec<_> =
         (0..256).map(|_| uploader.send_raw("PUT", "/v1/kv/a", b"").unwrap()).collect();
@@ -79,9 +75,8 @@ fn requests_beyond_the_key_slots_are_refused_and_none_is_evicted() {
 
 #[test]
 fn stalled_clients_delay_only_large_requests() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = AdminNode::configure(&dir, json!({"Peer": [], "AdminKeyApi": true})).start();
-    let http = Http::new(&node.admin_addr);
+    let node = TestNode::new().with_port(Port::Admin).with(json!({"AdminKeyApi": true})).start();
+    let http = node.http();
     // In JSON, each of these bytes takes six. Three such values exceed the buffers of a socket.
     http.put("/v1/kv/large", vec![1; MAX_VALUE_BYTES]).expect(201);
     let read_thrice = |marker: &str| {
@@ -113,4 +108,43 @@ fn stalled_clients_delay_only_large_requests() {
     }
     http.get("/v1/kv/refused").expect(404);
     http.put("/v1/kv/large", vec![2; MAX_VALUE_BYTES]).expect(200);
+}
+
+#[test]
+fn stalled_chunks_do_not_delay_a_small_transaction_in_chunks() {
+    let node = TestNode::new().with_port(Port::Admin).with(json!({"AdminKeyApi": true})).start();
+    let http = node.http().with("Transfer-Encoding", "chunked");
+    let send_chunks = |method, target, body: &str| {
+        let chunks = format!("{:x}\r\n{body}\r\n0\r\n\r\n", body.len());
+        http.send_raw(method, target, chunks.as_bytes()).unwrap().finish().unwrap()
+    };
+    let mut stalled = http.with("Expect", "100-continue").send_raw("POST", "/v1/txn", b"").unwrap();
+    stalled.read_head().unwrap().expect(100);
+    send_chunks("POST", "/v1/txn", r#"{"then": [["set", "a", "1"]]}"#).expect(200);
+
+    let largest = "x".repeat(MAX_VALUE_BYTES);
+    send_chunks("PUT", "/v1/kv/a", &largest).expect(200);
+    assert_eq!(node.http().get("/v1/kv/a").body, largest.as_bytes());
+    send_chunks("PUT", "/v1/kv/a", &(largest + "x")).expect_error(413, "too_large");
+}
+
+#[test]
+fn client_that_is_still_sending_gets_its_refusal() {
+    let node = TestNode::new().with_port(Port::Admin).with(json!({"AdminKeyApi": true})).start();
+    let http = node.http();
+    // This exceeds the buffers of the sockets, so it is sent only if the node reads it.
+    let body = vec![0; 12 << 20];
+    for (http, method, target, status) in [
+        (&http.with("Authorization", "Bearer wrong"), "PUT", "/v1/kv/a", 401),
+        (&http.with("Origin", "http://example.com"), "PUT", "/v1/kv/a", 403),
+        (&http.with("Cookie", &"x".repeat(20_000)), "PUT", "/v1/kv/a", 431),
+        (&http, "PUT", "/v1/kv/a?tll=1h", 400),
+        (&http, "PUT", "/v1/kv/a", 413),
+        (&http, "POST", "/v1/kv/a", 405),
+        (&http, "POST", "/v1/changes", 403),
+        (&http, "POST", "/v1/unknown", 404),
+    ] {
+        let reply = http.request(method, target, &body).expect(status);
+        assert_eq!(reply.header("connection"), Some("close"), "{method} {target}");
+    }
 }

@@ -1,9 +1,9 @@
 //! Tests who may use the admin port, and what `status` says about security.
 
-use super::https::{AdminNode, Certificates, FILE_TOKEN};
+use super::certificates::{Certificates, FILE_TOKEN};
 use super::{expect_failure, expect_success};
-use crate::admin_port::{http_get, http_request};
 use crate::cli_support::{TEST_TIMEOUT, TestProcess, run, wait_until, zabkeeper_command};
+use crate::support::{Connection, Port, TestNode, http_get, own_host};
 use serde_json::{Value, json};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -15,9 +15,26 @@ use zabkeeper_runtime_mio::certs::{Authority, Validity};
 const ALLOWED: [u16; 4] = [200, 200, 404, 200];
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-fn plain_status(node: &AdminNode, path: &str, token: &str) -> u16 {
+fn plain_status(node: &TestNode, path: &str, token: &str) -> u16 {
     let head = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Bearer {token}");
-    http_request(&node.admin_addr, &format!("{}\r\n\r\n", head.trim_end())).0
+    let mut connection = node.http().send_text(&format!("{}\r\n\r\n", head.trim_end()));
+    connection.read_head().unwrap().status
+}
+
+fn connect_with_token(certs: &Certificates, node: &TestNode, token: &str) -> Connection {
+    certs.https(node, None).with_token(token).connect().unwrap()
+}
+
+/// The status codes of a read, a diagnosis, a change and a backup. The change names a task that
+/// does not exist, so 404 means that it was allowed.
+fn status_codes(connection: &mut Connection) -> [u16; 4] {
+    let requests = [
+        ("GET", "/metrics"),
+        ("GET", "/v1/safe-to-stop?nodes=n1"),
+        ("DELETE", "/v1/tasks/1"),
+        ("GET", "/v1/backup"),
+    ];
+    requests.map(|(method, path)| connection.request(method, path).unwrap().status)
 }
 
 fn counter(metrics: &str, name: &str) -> u64 {
@@ -28,9 +45,7 @@ fn counter(metrics: &str, name: &str) -> u64 {
 #[test]
 fn each_caller_gets_only_what_its_credentials_allow() {
     let certs = Certificates::new();
-    let mut settings = certs.settings("require");
-    settings["AdminTokenFile"] = certs.path("file-token").into();
-    let node = AdminNode::configure(certs.path("n1"), settings).start();
+    let node = certs.node_with_token("require").start();
     check_strangers(&certs, &node);
     check_certificates(&certs, &node);
     check_digests(&certs, &node);
@@ -40,7 +55,7 @@ fn each_caller_gets_only_what_its_credentials_allow() {
     check_stalled_handshakes(&certs, &node);
 }
 
-fn check_strangers(certs: &Certificates, node: &AdminNode) {
+fn check_strangers(certs: &Certificates, node: &TestNode) {
     let mut stranger = certs.connect(node, None);
     for path in ["/livez", "/readyz"] {
         assert_eq!(http_get(&node.admin_addr, path), (200, "ok\n".to_owned()));
@@ -55,7 +70,7 @@ fn check_strangers(certs: &Certificates, node: &AdminNode) {
         let path = path.replace("{id}", "1");
         assert_eq!(plain_status(node, &path, FILE_TOKEN), 403, "{path}");
         for method in ["GET", "POST", "DELETE", "OPTIONS"] {
-            assert_eq!(stranger.request(method, &path).unwrap().0, 401, "{method} {path}");
+            assert_eq!(stranger.request(method, &path).unwrap().status, 401, "{method} {path}");
         }
     }
     let status = run(&["status", "--endpoints", &node.endpoint]);
@@ -64,29 +79,29 @@ fn check_strangers(certs: &Certificates, node: &AdminNode) {
     let foreign = Authority::create("main").unwrap().issue_client("admin", Validity::client());
     foreign.unwrap().write(Path::new(&certs.path("foreign"))).unwrap();
     assert!(certs.connect(node, Some("foreign")).request("GET", "/metrics").is_err());
-    node.wait_for_log("audit: the admin port refused a certificate from 127.0.0.1: ");
+    node.wait_for_log(&["audit: the admin port refused a certificate from 127.0.0.1: "]);
 }
 
-fn check_certificates(certs: &Certificates, node: &AdminNode) {
-    let admin = certs.path("admin");
+fn check_certificates(certs: &Certificates, node: &TestNode) {
     let mut alice = certs.connect(node, Some("alice"));
-    assert_eq!(alice.status_codes(), [200, 200, 403, 403], "access is off");
-    node.execute(&admin, &["access", "on"]);
-    assert_eq!(alice.status_codes(), [403; 4], "she has no record");
-    node.execute(&admin, &["user", "add", "alice", "--no-token"]);
-    assert_eq!(alice.status_codes(), [200, 403, 403, 403]);
-    node.execute(&admin, &["role", "add", "operator", "admin:/"]);
-    node.execute(&admin, &["user", "grant", "alice", "operator"]);
-    assert_eq!(alice.status_codes(), ALLOWED);
-    node.execute(&admin, &["user", "revoke", "alice", "operator"]);
-    assert_eq!(alice.status_codes(), [200, 403, 403, 403]);
-    assert_eq!(certs.connect(node, Some("admin")).status_codes(), ALLOWED);
-    assert_eq!(certs.connect(node, Some("node")).status_codes(), [200, 200, 403, 403]);
+    assert_eq!(status_codes(&mut alice), [200, 200, 403, 403], "access is off");
+    node.succeed(&["access", "on"]);
+    assert_eq!(status_codes(&mut alice), [403; 4], "she has no record");
+    node.succeed(&["user", "add", "alice", "--no-token"]);
+    assert_eq!(status_codes(&mut alice), [200, 403, 403, 403]);
+    node.succeed(&["role", "add", "operator", "admin:/"]);
+    node.succeed(&["user", "grant", "alice", "operator"]);
+    assert_eq!(status_codes(&mut alice), ALLOWED);
+    node.succeed(&["user", "revoke", "alice", "operator"]);
+    assert_eq!(status_codes(&mut alice), [200, 403, 403, 403]);
+    assert_eq!(status_codes(&mut certs.connect(node, Some("admin"))), ALLOWED);
+    assert_eq!(status_codes(&mut certs.connect(node, Some("node"))), [200, 200, 403, 403]);
 }
 
-fn check_digests(certs: &Certificates, node: &AdminNode) {
+fn check_digests(certs: &Certificates, node: &TestNode) {
     for (user, gets_digest) in [("admin", true), ("alice", false)] {
-        let printed = node.execute(&certs.path(user), &["status", "--output", "json"]);
+        let printed =
+            expect_success(node.run_as(certs.path(user), &["status", "--output", "json"]));
         let served = certs.connect(node, Some(user)).get("/v1/status").1;
         for text in [printed, served] {
             let status: Value = serde_json::from_str(&text).unwrap();
@@ -96,35 +111,34 @@ fn check_digests(certs: &Certificates, node: &AdminNode) {
     }
 }
 
-fn check_tokens(certs: &Certificates, node: &AdminNode) {
-    let admin = certs.path("admin");
-    assert_eq!(certs.connect(node, None).with_token(FILE_TOKEN).status_codes(), ALLOWED);
-    let token = node.execute(&admin, &["user", "add", "carol", "--role", "operator"]);
-    let mut carol = certs.connect(node, None).with_token(&token);
-    assert_eq!(carol.status_codes(), ALLOWED);
-    node.execute(&admin, &["user", "delete", "carol"]);
-    assert_eq!(carol.status_codes(), [401; 4]);
-    let mut both = certs.connect(node, Some("admin")).with_token(&token);
-    assert_eq!(both.status_codes(), [401; 4], "a token replaces the certificate");
-    node.wait_for_log("change of members by a client with invalid credentials from 127.0.0.1");
+fn check_tokens(certs: &Certificates, node: &TestNode) {
+    assert_eq!(status_codes(&mut connect_with_token(certs, node, FILE_TOKEN)), ALLOWED);
+    let token = node.succeed(&["user", "add", "carol", "--role", "operator"]);
+    let mut carol = connect_with_token(certs, node, &token);
+    assert_eq!(status_codes(&mut carol), ALLOWED);
+    node.succeed(&["user", "delete", "carol"]);
+    assert_eq!(status_codes(&mut carol), [401; 4]);
+    let mut both = certs.https(node, Some("admin")).with_token(&token).connect().unwrap();
+    assert_eq!(status_codes(&mut both), [401; 4], "a token replaces the certificate");
+    node.wait_for_log(&["change of members by a client with invalid credentials from 127.0.0.1"]);
     assert!(!node.log().contains(token.trim()) && !node.log().contains(FILE_TOKEN));
 }
 
-fn check_other_origins(certs: &Certificates, node: &AdminNode) {
-    let browser = |header: &str| certs.connect(node, Some("admin")).with_header(header);
-    assert_eq!(browser("Sec-Fetch-Site: same-origin").status_codes(), ALLOWED);
-    assert_eq!(browser("Sec-Fetch-Site: cross-site").status_codes(), [403; 4]);
-    assert_eq!(browser("Origin: https://other.example").status_codes(), [403; 4]);
+fn check_other_origins(certs: &Certificates, node: &TestNode) {
+    let admin = certs.https(node, Some("admin"));
+    let browser = |name, value| admin.with(name, value).connect().unwrap();
+    assert_eq!(status_codes(&mut browser("Sec-Fetch-Site", "same-origin")), ALLOWED);
+    assert_eq!(status_codes(&mut browser("Sec-Fetch-Site", "cross-site")), [403; 4]);
+    assert_eq!(status_codes(&mut browser("Origin", "https://other.example")), [403; 4]);
     for (host, status) in [("node.main.zabkeeper.internal", 200), ("other.example", 403)] {
-        let mut page = certs.connect(node, Some("admin"));
-        page.headers = format!("Host: {host}\r\nSec-Fetch-Site: same-origin\r\n");
-        assert_eq!(page.get("/metrics").0, status, "{host}");
+        let page = admin.with("Host", host).with("Sec-Fetch-Site", "same-origin");
+        assert_eq!(page.get("/metrics").status, status, "{host}");
     }
 }
 
-fn check_audit_lines(certs: &Certificates, node: &AdminNode) {
-    assert_ne!(node.run(&certs.path("alice"), &["get", "secret-name"]).exit_code, 0);
-    node.wait_for_log("secret-name");
+fn check_audit_lines(certs: &Certificates, node: &TestNode) {
+    assert_ne!(node.run_as(certs.path("alice"), &["get", "secret-name"]).exit_code, 0);
+    node.wait_for_log(&["secret-name"]);
     let line = "audit: the admin port refused a backup by user alice from 127.0.0.1: lacks the";
     assert_eq!(node.log().matches(line).count(), 1, "repetitions are only counted");
     let mut admin = certs.connect(node, Some("admin"));
@@ -138,7 +152,7 @@ fn check_audit_lines(certs: &Certificates, node: &AdminNode) {
     assert!(log != json!([]) && !log.to_string().contains("secret-name"), "{log}");
 }
 
-fn check_stalled_handshakes(certs: &Certificates, node: &AdminNode) {
+fn check_stalled_handshakes(certs: &Certificates, node: &TestNode) {
     let begin_handshake = |_| {
         let mut stream = TcpStream::connect(&node.admin_addr).unwrap();
         stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
@@ -161,10 +175,10 @@ fn check_stalled_handshakes(certs: &Certificates, node: &AdminNode) {
 #[test]
 fn a_node_that_waits_to_join_tells_only_admins_why_it_is_not_ready() {
     let certs = Certificates::new();
-    let member = AdminNode::configure(certs.path("n1"), certs.settings("require")).start();
-    let settings = json!({"Join": [member.endpoint], "Tls": certs.settings("require")["Tls"]});
-    let node = AdminNode::configure(certs.path("n2"), settings).spawn();
-    node.wait_for_log("waiting to be added");
+    let member = certs.node("require").start();
+    let mut node = certs.node("require").with(json!({"Join": [member.endpoint]}));
+    node.spawn();
+    node.wait_for_log(&["waiting to be added"]);
     assert_eq!(http_get(&node.admin_addr, "/livez"), (200, "ok\n".to_owned()));
     assert_eq!(http_get(&node.admin_addr, "/readyz"), (503, "failed\n".to_owned()));
     assert_eq!(certs.connect(&node, None).get("/readyz"), (503, "failed\n".to_owned()));
@@ -175,26 +189,25 @@ fn a_node_that_waits_to_join_tells_only_admins_why_it_is_not_ready() {
 #[test]
 fn the_port_and_the_status_follow_the_steps_of_a_migration() {
     let certs = Certificates::new();
-    let admin = certs.path("admin");
-    let node = AdminNode::configure(certs.path("n1"), certs.settings("allow")).start();
-    node.execute(&admin, &["role", "add", "operator", "admin:/"]);
-    let token = node.execute(&admin, &["user", "add", "carol", "--role", "operator"]);
+    let node = certs.node("allow").start();
+    node.succeed(&["role", "add", "operator", "admin:/"]);
+    let token = node.succeed(&["user", "add", "carol", "--role", "operator"]);
     let backup = ["backup", &certs.path("backup"), "--admin", &node.admin_addr];
     check_status(&certs, &node);
 
-    node.execute(&admin, &["access", "log-only"]);
-    let mut carol = certs.connect(&node, None).with_token(&token);
-    assert_eq!(carol.status_codes(), ALLOWED);
+    node.succeed(&["access", "log-only"]);
+    let mut carol = connect_with_token(&certs, &node, &token);
+    assert_eq!(status_codes(&mut carol), ALLOWED);
     assert_eq!(counter(&carol.get("/metrics").1, "zabkeeper_admin_would_refuse_total"), 0);
     assert_eq!(http_get(&node.admin_addr, "/metrics").0, 200);
     assert_eq!(run(&backup).exit_code, 0);
     assert_eq!(counter(&carol.get("/metrics").1, "zabkeeper_admin_would_refuse_total"), 2);
-    node.wait_for_log("audit: the admin port would refuse a backup by an anonymous client");
+    node.wait_for_log(&["audit: the admin port would refuse a backup by an anonymous client"]);
 
-    node.execute(&admin, &["access", "on"]);
+    node.succeed(&["access", "on"]);
     assert_eq!(plain_status(&node, "/metrics", &token), 401, "a token needs TLS");
     assert!(run(&backup).stderr.contains("access control is on"));
-    assert_eq!(carol.status_codes(), ALLOWED);
+    assert_eq!(status_codes(&mut carol), ALLOWED);
 
     // A connection loses its identity when its CA is no longer trusted.
     let mut old_admin = certs.connect(&node, Some("admin"));
@@ -204,24 +217,23 @@ fn the_port_and_the_status_follow_the_steps_of_a_migration() {
     wait_until("the old certificate is refused", || old_admin.get("/metrics").0 == 401);
 }
 
-fn check_status(certs: &Certificates, node: &AdminNode) {
-    let admin = certs.path("admin");
-    let text = node.execute(&admin, &["status"]);
+fn check_status(certs: &Certificates, node: &TestNode) {
+    let text = node.succeed(&["status"]);
     assert!(text.contains(" tls ") && text.contains(" allow "), "{text}");
     assert!(text.contains("\naccess: off\n") && !text.contains("expires in"), "{text}");
 
     let now = SystemTime::now();
     let validity = Validity::between(now - 300 * DAY, now + 3 * DAY + DAY / 2);
-    let expiring = certs.authority.issue_node(&["127.0.0.1"], validity).unwrap();
+    let expiring = certs.authority.issue_node(&[&own_host().to_string()], validity).unwrap();
     expiring.write(Path::new(&certs.path("node"))).unwrap();
     let mut watch = zabkeeper_command(&["watch", "key", "--endpoints", &node.endpoint]);
     let _plain_client = TestProcess::start(&mut watch);
     wait_until("the status warns", || {
-        let text = node.execute(&admin, &["status"]);
+        let text = node.succeed(&["status"]);
         text.contains("\nn1: its certificate expires in 3 days: ")
             && text.contains("\nn1: 1 client uses plain text, from 127.0.0.1: ")
     });
-    let printed = node.execute(&admin, &["status", "--output", "json"]);
+    let printed = node.succeed(&["status", "--output", "json"]);
     let served = certs.connect(node, Some("admin")).get("/v1/status").1;
     for text in [printed, served] {
         let status: Value = serde_json::from_str(&text).unwrap();
@@ -235,11 +247,11 @@ fn check_status(certs: &Certificates, node: &AdminNode) {
 #[test]
 fn the_api_reaches_a_leader_that_has_no_certificate_yet() {
     let certs = Certificates::new();
-    let leader = AdminNode::configure(certs.path("n1"), json!({"Peer": []})).start();
-    let settings = json!({"Join": [leader.endpoint], "Tls": certs.settings("allow")["Tls"]});
-    let node = AdminNode::configure(certs.path("n2"), settings).spawn();
+    let leader = TestNode::new().with_port(Port::Admin).start();
+    let mut node = certs.node("allow").with(json!({"Join": [leader.endpoint]}));
+    node.spawn();
     expect_success(run(&["member", "add", &node.endpoint, "--endpoints", &leader.endpoint]));
-    node.wait_until_ready();
+    node.wait_until_serving();
     assert!(http_get(&node.admin_addr, "/v1/topology").1.contains("\"confirmed\":true"));
     let status: Value = serde_json::from_str(&http_get(&node.admin_addr, "/v1/status").1).unwrap();
     let [first, second] = [0, 1].map(|index| &status["nodes"][index]);

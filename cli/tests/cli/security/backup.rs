@@ -1,8 +1,9 @@
 //! Tests `backup`, `inspect`, `restore` and `recover` with TLS and users.
 
-use super::expect_failure;
-use super::https::{AdminNode, Certificates};
+use super::certificates::Certificates;
+use super::{expect_failure, expect_success};
 use crate::cli_support::{run, run_with_input, to_run_output, zabkeeper_command};
+use crate::support::TestNode;
 use serde_json::{Value, json};
 use std::path::Path;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
@@ -11,19 +12,17 @@ use zabkeeper_runtime_mio::certs::{Authority, Validity};
 #[test]
 fn users_and_the_access_mode_survive_a_restore_and_a_recovery() {
     let certs = Certificates::new();
-    let [admin, carol, dave, file] = ["admin", "carol", "dave", "backup"].map(|it| certs.path(it));
-    let mut settings = certs.settings("require");
-    settings["AdminTokenFile"] = certs.path("file-token").into();
-    let mut node = AdminNode::configure(certs.path("old"), settings).start();
-    node.execute(&admin, &["role", "add", "operator", "admin:/"]);
-    node.execute(&admin, &["role", "add", "app", "read,write:/app"]);
-    node.execute(&admin, &["user", "add", "carol", "--role", "operator", "--out", &carol]);
-    node.execute(&admin, &["user", "add", "dave", "--role", "app", "--out", &dave]);
-    node.execute(&admin, &["access", "on"]);
-    node.execute(&dave, &["set", "app/key", "value"]);
+    let [carol, dave, file] = ["carol", "dave", "backup"].map(|it| certs.path(it));
+    let mut node = certs.node_with_token("require").start();
+    node.succeed(&["role", "add", "operator", "admin:/"]);
+    node.succeed(&["role", "add", "app", "read,write:/app"]);
+    node.succeed(&["user", "add", "carol", "--role", "operator", "--out", &carol]);
+    node.succeed(&["user", "add", "dave", "--role", "app", "--out", &dave]);
+    node.succeed(&["access", "on"]);
+    expect_success(node.run_as(&dave, &["set", "app/key", "value"]));
     check_credentials_of_backups(&certs, &node);
     node.stop();
-    let old_data = certs.path("old/data");
+    let old_data = node.data_dir().display().to_string();
     for source in [&file, &old_data] {
         check_inspection(source, &std::fs::read_to_string(certs.path("dave/token")).unwrap());
     }
@@ -31,19 +30,21 @@ fn users_and_the_access_mode_survive_a_restore_and_a_recovery() {
     let restore = ["restore", &file];
     let recover = ["recover", "--data-dir", &old_data, "--new-addresses", "--yes"];
     for command in [&restore[..], &recover] {
-        let node = AdminNode::configure(certs.path(command[0]), certs.settings("require"));
-        let output = run(&[command, &["--config", &node.config]].concat());
+        let node = certs.node("require");
+        let output = run(&[command, &["--config", &node.config_file]].concat());
         assert_eq!(output.exit_code, 0, "{output:#?}");
         let node = node.start();
-        assert_eq!(node.execute(&dave, &["get", "app/key"]).trim(), "value");
-        assert!(node.run(&dave, &["set", "other", "1"]).stderr.contains("permission"));
+        assert_eq!(expect_success(node.run_as(&dave, &["get", "app/key"])).trim(), "value");
+        assert!(node.run_as(&dave, &["set", "other", "1"]).stderr.contains("permission"));
         // The revision is higher now, and with it the ids of new users.
-        node.execute(&carol, &["user", "add", "alice", "--role", "app", "--no-token"]);
-        node.execute(&certs.path("alice"), &["set", "app/key", "new"]);
+        expect_success(
+            node.run_as(&carol, &["user", "add", "alice", "--role", "app", "--no-token"]),
+        );
+        expect_success(node.run_as(certs.path("alice"), &["set", "app/key", "new"]));
     }
 }
 
-fn check_credentials_of_backups(certs: &Certificates, node: &AdminNode) {
+fn check_credentials_of_backups(certs: &Certificates, node: &TestNode) {
     let file = certs.path("backup");
     let backup =
         |args: &[&str]| run(&[&["backup", &file, "--admin", &node.admin_addr], args].concat());
@@ -68,7 +69,7 @@ fn check_credentials_of_backups(certs: &Certificates, node: &AdminNode) {
         backup(&["--tls", &certs.path("dave"), "--token-file", &certs.path("carol/token")]),
         backup(&["--tls", &certs.path("dave"), "--token-file", &certs.path("file-token")]),
         to_run_output(&run_with_input(with_variable.env("ZABKEEPER_TLS", &admin), b"")),
-        run(&["backup", &file, "--config", &node.config]),
+        run(&["backup", &file, "--config", &node.config_file]),
     ] {
         assert!(output.exit_code == 0 && output.stderr.contains("2 keys"), "{output:#?}");
     }

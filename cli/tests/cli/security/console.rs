@@ -1,8 +1,9 @@
 //! Tests in a browser that the console asks for a token, and shows a user only what the roles
 //! allow.
 
-use super::https::{AdminNode, Certificates};
+use super::certificates::Certificates;
 use crate::console::browser::Browser;
+use serde_json::json;
 
 fn sign_in(browser: &Browser, token: &str) {
     browser.fill("Token", token.trim());
@@ -18,16 +19,14 @@ fn go_to_key(browser: &Browser, key: &str) {
 #[ignore = "needs chromium"]
 fn the_console_acts_as_the_user_of_its_token() {
     let certs = Certificates::new();
-    let admin = certs.path("admin");
-    let mut settings = certs.settings("require");
-    let without_keys = AdminNode::configure(certs.path("other"), settings.clone()).spawn();
-    settings["AdminKeyApi"] = true.into();
-    let node = AdminNode::configure(certs.path("n1"), settings).start();
-    node.execute(&admin, &["set", "shared/motto", "first"]);
-    node.execute(&admin, &["set", "private/password", "hunter2"]);
-    node.execute(&admin, &["role", "add", "reader", "read,watch:/shared"]);
-    let token = node.execute(&admin, &["user", "add", "carol", "--role", "reader"]);
-    node.execute(&admin, &["access", "on"]);
+    let mut without_keys = certs.node("require");
+    without_keys.spawn();
+    let node = certs.node("require").with(json!({"AdminKeyApi": true})).start();
+    node.succeed(&["set", "shared/motto", "first"]);
+    node.succeed(&["set", "private/password", "hunter2"]);
+    node.succeed(&["role", "add", "reader", "read,watch:/shared"]);
+    let token = node.succeed(&["user", "add", "carol", "--role", "reader"]);
+    node.succeed(&["access", "on"]);
 
     let url = format!("https://{}/", node.admin_addr);
     let browser = Browser::open(&url);
@@ -47,20 +46,20 @@ fn the_console_acts_as_the_user_of_its_token() {
     assert!(!page.contains("hunter2"), "{page}");
     go_to_key(&browser, "shared/motto");
     browser.wait_for_text("Live");
-    node.execute(&admin, &["set", "shared/motto", "second"]);
+    node.succeed(&["set", "shared/motto", "second"]);
     browser.wait_for_text("second");
     browser.activate("Edit");
     browser.fill("Value", "forbidden");
     browser.activate("Save");
     browser.wait_for_text("No permission to change this key");
-    assert_eq!(node.execute(&admin, &["get", "shared/motto"]), "second\n");
+    assert_eq!(node.succeed(&["get", "shared/motto"]), "second\n");
 
-    node.execute(&admin, &["user", "delete", "carol"]);
+    node.succeed(&["user", "delete", "carol"]);
     let page = browser.wait_for_text("The token was refused");
     assert!(!page.contains("n1") && !page.contains("second"), "{page}");
 
-    without_keys.wait_until_ready();
-    let token = without_keys.execute(&admin, &["user", "add", "dave"]);
+    without_keys.wait_until_serving();
+    let token = without_keys.succeed(&["user", "add", "dave"]);
     browser.navigate(&format!("https://{}/#/keys/", without_keys.admin_addr));
     browser.wait_for_text("Enter the token");
     sign_in(&browser, &token);

@@ -1,14 +1,16 @@
 //! `zabkeeper dev --tls`.
 
 use super::{SecureEnsemble, expect_failure, expect_success, path_str};
-use crate::cli_support::{DevEnsemble, ReservedPorts, TestProcess, run, zabkeeper_command};
+use crate::cli_support::{DevEnsemble, TestProcess, run, zabkeeper_command};
+use crate::support::Addresses;
 
 #[test]
 fn a_data_directory_remembers_tls() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("with space");
-    let ports = ReservedPorts::new();
-    let args = ["--nodes", "1", "--data-dir", path_str(&dir), "--base-port", &ports.base];
+    let ports = Addresses::reserve();
+    let base_port = ports.base_port.to_string();
+    let args = ["--nodes", "1", "--data-dir", path_str(&dir), "--base-port", &base_port];
     let ensemble = SecureEnsemble::start(&args);
     assert!(ensemble.ready_event["zookeeper"].is_null());
     ensemble.succeed(&["set", "answer", "42"]);

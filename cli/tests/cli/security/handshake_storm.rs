@@ -1,7 +1,8 @@
 //! Thousands of clients from one address begin their TLS handshakes at the same time.
 
-use super::configured_ensemble::{ConfiguredEnsemble, NODES, encode};
-use crate::cli_support::{TEST_TIMEOUT, wait_until};
+use super::encode;
+use crate::cli_support::TEST_TIMEOUT;
+use crate::support::TestEnsemble;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::client::Resumption;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
@@ -9,10 +10,8 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use zabkeeper_client::kv;
-use zabkeeper_client::parts::Connector;
 use zabkeeper_client::parts::tls::{client_config_builder, node_name, read_identity, read_roots};
-use zabkeeper_core::api::{Op, RequestResult, Response};
-use zabkeeper_core::zab::{RoleStatus, Status};
+use zabkeeper_core::api::Op;
 
 const CLIENTS: usize = 4_000;
 /// The other clients leave after the node's key exchange and signature, because complete handshakes
@@ -20,7 +19,7 @@ const CLIENTS: usize = 4_000;
 const CLIENTS_PER_COMPLETE_HANDSHAKE: usize = 40;
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 
-fn client_config(ensemble: &ConfiguredEnsemble) -> Arc<ClientConfig> {
+fn client_config(ensemble: &TestEnsemble) -> Arc<ClientConfig> {
     let file = |name| ensemble.tls_dir("admin").join(name);
     let identity = read_identity(&file("client.crt"), &file("client.key")).unwrap();
     let mut config = client_config_builder(read_roots(&file("ca.crt")).unwrap().store)
@@ -53,29 +52,18 @@ fn request_status(tls: ClientConnection, socket: TcpStream) -> io::Result<()> {
     stream.read_exact(&mut [0])
 }
 
-fn statuses(ensemble: &ConfiguredEnsemble) -> [Box<Status>; 3] {
-    let connector = Connector::from(ensemble.tls("admin"));
-    NODES.map(|node| {
-        match connector.request_once(&ensemble.endpoint(node), Op::Status, TEST_TIMEOUT).unwrap() {
-            RequestResult::Done { response: Response::Status(status), .. } => status,
-            other => panic!("{other:?}"),
-        }
-    })
-}
-
 #[test]
+#[ignore = "needs an idle machine"]
 fn four_thousand_handshakes_at_once_are_all_answered_without_an_election() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
-    let ensemble = ConfiguredEnsemble::start(Some("require"));
+    let ensemble = TestEnsemble::builder().default_timeouts().tls("require").start();
     let config = client_config(&ensemble);
     let shared_hello = take_hello(&mut new_connection(&config));
-    let client = kv::Client::open(ensemble.options().tls(ensemble.tls("admin"))).unwrap();
-    client.set("/before", "").unwrap();
-    wait_until("all nodes serve", || statuses(&ensemble).iter().all(|it| it.role.is_serving()));
-    let before = statuses(&ensemble);
-    let leader = before.iter().position(|it| matches!(it.role, RoleStatus::Leading { .. }));
-    let endpoint = ensemble.endpoint(leader.unwrap());
+    let client = kv::Client::open(ensemble.client_options()).unwrap();
+    let epochs = || [0, 1, 2].map(|node| ensemble[node].status().current);
+    let before = epochs();
+    let endpoint = ensemble.endpoint(ensemble.leader());
 
     let connect = |is_complete: bool| {
         let mut tls = is_complete.then(|| new_connection(&config));
@@ -99,5 +87,5 @@ fn four_thousand_handshakes_at_once_are_all_answered_without_an_election() {
         let (tls, socket) = connect(true);
         request_status(tls.unwrap(), socket).unwrap();
     }
-    assert_eq!(statuses(&ensemble).map(|it| it.current), before.map(|it| it.current));
+    assert_eq!(epochs(), before);
 }

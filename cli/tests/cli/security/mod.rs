@@ -3,25 +3,28 @@
 mod admin_port;
 mod admin_port_defaults;
 mod backup;
+pub(crate) mod certificates;
 mod certs_command;
 mod client_commands;
 mod clients;
-mod configured_ensemble;
 mod console;
 mod dev_command;
 mod handshake_storm;
-pub(crate) mod https;
+mod load;
 mod member_commands;
 mod migration;
 mod openssl;
 mod peers;
 mod refusals;
+mod tunnel;
 mod user_commands;
 
 use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use zabkeeper_core::api::Op;
+use zabkeeper_proto::client::{ClientRequest, encode_request};
 use zabkeeper_runtime_mio::certs::{Authority, Validity};
 
 /// An ensemble of `zabkeeper dev --tls`. Its methods without a TLS directory act as `admin`.
@@ -85,6 +88,12 @@ impl Deref for SecureEnsemble {
     fn deref(&self) -> &DevEnsemble {
         &self.0
     }
+}
+
+fn encode(op: Op) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_request(&ClientRequest { id: 1, timeout_ms: 0, op }, &mut bytes);
+    bytes
 }
 
 pub(crate) fn path_str(path: &Path) -> &str {

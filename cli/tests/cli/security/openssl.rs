@@ -1,7 +1,7 @@
 //! Tests nodes whose certificates `openssl` has made, with `openssl` and `curl` as clients.
 
-use super::https::AdminNode;
 use crate::cli_support::{RunOutput, run, run_with_input, to_run_output};
+use crate::support::{Addresses, Port, TestNode};
 use serde_json::json;
 use std::fs;
 use std::process::Command;
@@ -58,30 +58,30 @@ impl Pki {
         self.issue(name, key, Some("clients"), &[&names, "extendedKeyUsage=clientAuth"]);
     }
 
-    /// Configures the node `NAME.example.test`, which joins `member` if there is one.
-    fn configure_node(&self, name: &str, key: &str, member: Option<&AdminNode>) -> AdminNode {
+    /// Configures the node `NAME.example.test`.
+    fn configure_node(&self, name: &str, key: &str) -> TestNode {
         let names = format!("subjectAltName=DNS:{name}.example.test,DNS:localhost");
         let usage = "extendedKeyUsage=serverAuth,clientAuth";
         self.issue(name, key, Some("intermediate"), &[&names, usage]);
         let chain = [name, "intermediate"].map(|it| self.path(&format!("{it}/tls.crt")));
         fs::write(&chain[0], chain.each_ref().map(|it| fs::read(it).unwrap()).concat()).unwrap();
-        let mut settings = json!({"Tls": {
-            "Ca": "ca.crt",
-            "Cert": "tls.crt",
-            "Key": "tls.key",
+        let file = |file| self.path(&format!("{name}/{file}"));
+        let tls = json!({
+            "Ca": file("ca.crt"),
+            "Cert": file("tls.crt"),
+            "Key": file("tls.key"),
             "NodeNames": ["db1.example.test", "db2.example.test"],
             "ClientCa": self.path("clients/tls.crt"),
             "Admins": ["ops.example.test"],
-        }});
-        match member {
-            None => settings["Peer"] = json!([]),
-            Some(member) => settings["Join"] = json!([member.endpoint]),
-        }
-        AdminNode::configure(self.path(name), settings)
+        });
+        // The certificate names `localhost`.
+        let mut node = TestNode::at(Addresses::reserve().on("127.0.0.1")).with_port(Port::Admin);
+        node.credentials = Some(self.path("ops").into());
+        node.with(json!({"Tls": tls}))
     }
 
     /// Returns the body, followed by the status code. That is 000 if TLS has failed.
-    fn curl(&self, node: &AdminNode, host: &str, user: &str, path: &str) -> String {
+    fn curl(&self, node: &TestNode, host: &str, user: &str, path: &str) -> String {
         let line = format!(
             "curl --disable --silent --noproxy * --write-out %{{http_code}} --cacert root/tls.crt \
              --cert {user}/tls.crt --key {user}/tls.key --connect-to ::{} https://{host}{path}",
@@ -106,13 +106,13 @@ fn certificates_of_openssl_work_with_all_clients() {
     pki.issue_client("ops", "ed25519", "DNS:ops.example.test");
     pki.issue_client("billing", RSA_KEY, &format!("URI:{BILLING_NAME}"));
     pki.issue_client("impostor", P256_KEY, "DNS:db1.example.test");
-    let first = pki.configure_node("db1", RSA_KEY, None).start();
-    let second = pki.configure_node("db2", P256_KEY, Some(&first)).spawn();
-    let as_admin = |args: &[&str]| {
-        first.execute(&pki.path("ops"), &[args, &["--tls-server-name", "localhost"]].concat())
-    };
+    let first = pki.configure_node("db1", RSA_KEY).start();
+    let mut second = pki.configure_node("db2", P256_KEY).with(json!({"Join": [first.endpoint]}));
+    second.spawn();
+    let as_admin =
+        |args: &[&str]| first.succeed(&[args, &["--tls-server-name", "localhost"]].concat());
     as_admin(&["member", "add", &second.endpoint]);
-    second.wait_until_ready();
+    second.wait_until_serving();
     as_admin(&["role", "add", "billing", "read:/billing"]);
     as_admin(&["user", "add", "billing", "--role", "billing", "--no-token"]);
     as_admin(&["user", "certificate-names", "billing", BILLING_NAME]);
@@ -125,7 +125,7 @@ fn certificates_of_openssl_work_with_all_clients() {
     }
 }
 
-fn check_own_client(pki: &Pki, node: &AdminNode, host: &str) {
+fn check_own_client(pki: &Pki, node: &TestNode, host: &str) {
     let billing = pki.path("billing");
     let get = |key, options: &[&str]| run(&[&["get", key, "--tls", &billing], options].concat());
     let by_name = node.endpoint.replace("127.0.0.1", "localhost");
@@ -143,22 +143,23 @@ fn check_own_client(pki: &Pki, node: &AdminNode, host: &str) {
     assert_eq!(output.exit_code, 0, "{output:#?}");
 }
 
-fn check_curl(pki: &Pki, node: &AdminNode, host: &str) {
+fn check_curl(pki: &Pki, node: &TestNode, host: &str) {
     let status = pki.curl(node, host, "billing", "/v1/status");
     assert!(status.ends_with("200") && status.matches("\"reached\":true").count() == 2, "{status}");
     assert!(pki.curl(node, host, "billing", "/v1/backup").ends_with("403"));
     assert!(pki.curl(node, host, "ops", "/v1/backup").ends_with("200"));
     assert_eq!(pki.curl(node, host, "impostor", "/v1/status"), "000");
-    node.wait_for_log("the certificate has a node's name, but it is from Tls.ClientCa");
+    node.wait_for_log(&["the certificate has a node's name, but it is from Tls.ClientCa"]);
     assert_eq!(pki.curl(node, "other.example.test", "billing", "/livez"), "000");
 }
 
-fn check_s_client(pki: &Pki, node: &AdminNode, host: &str) {
+fn check_s_client(pki: &Pki, node: &TestNode, host: &str) {
     for address in [&node.endpoint, &node.admin_addr] {
         let output = pki.s_client(address, host, "-brief", "");
         let is_verified = output.stderr.contains("Verification: OK");
         assert!(is_verified && output.stderr.contains("TLSv1.3"), "{output:#?}");
-        assert_ne!(pki.s_client(address, host, "-tls1_2", "").exit_code, 0);
+        let has_tls12 = pki.s_client(address, host, "-tls1_2", "").exit_code == 0;
+        assert_eq!(has_tls12, *address == node.admin_addr);
     }
     let output = pki.s_client(&node.admin_addr, host, "-quiet", "GET /v1/health HTTP/1.0\r\n\r\n");
     assert!(output.exit_code == 0 && output.stdout.contains("\"ready\":true"), "{output:#?}");

@@ -1,8 +1,8 @@
 //! What a node with the mode `require` refuses, and what it logs about it.
 
-use super::configured_ensemble::{ConfiguredEnsemble, encode};
-use super::{expect_failure, expect_success, path_str};
-use crate::cli_support::{TEST_TIMEOUT, TestProcess, run, wait_until, zabkeeper_command};
+use super::{encode, expect_failure, expect_success, path_str};
+use crate::cli_support::{TEST_TIMEOUT, run, wait_until};
+use crate::support::{Port, TestEnsemble, TestNode};
 use rcgen::{CertificateParams, Issuer, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -34,8 +34,8 @@ const ALERT_RECORD_TYPE: u8 = 0x15;
 
 #[test]
 fn strangers_and_wrong_certificates_are_refused_with_the_reason() {
-    let ensemble = ConfiguredEnsemble::start(Some("require"));
-    let admin = kv::Client::open(ensemble.options().tls(ensemble.tls("admin"))).unwrap();
+    let ensemble = TestEnsemble::builder().tls("require").start();
+    let admin = kv::Client::open(ensemble.client_options()).unwrap();
     admin.set("/secret", "kept").unwrap();
     check_late_handshake(&ensemble);
     check_strangers(&ensemble, &ensemble.endpoint(0));
@@ -47,7 +47,7 @@ fn strangers_and_wrong_certificates_are_refused_with_the_reason() {
     check_bad_files(&ensemble);
 }
 
-fn without_certificate(ensemble: &ConfiguredEnsemble, token: Option<Token>) -> Connector {
+fn without_certificate(ensemble: &TestEnsemble, token: Option<Token>) -> Connector {
     let roots = read_roots(&ensemble.tls_dir("ca.crt")).unwrap();
     let config = Arc::new(client_config_builder(roots.store).with_no_client_auth());
     let mut dial = DialConfig::new(config, node_name("main").try_into().unwrap());
@@ -55,7 +55,7 @@ fn without_certificate(ensemble: &ConfiguredEnsemble, token: Option<Token>) -> C
     Connector::from_fn(move |_| dial.clone())
 }
 
-fn check_strangers(ensemble: &ConfiguredEnsemble, endpoint: &str) {
+fn check_strangers(ensemble: &TestEnsemble, endpoint: &str) {
     let path = Path::parse("/secret").unwrap();
     let ops = [
         Op::Status,
@@ -80,12 +80,12 @@ fn check_strangers(ensemble: &ConfiguredEnsemble, endpoint: &str) {
     }
 }
 
-fn authority(ensemble: &ConfiguredEnsemble) -> Authority {
+fn authority(ensemble: &TestEnsemble) -> Authority {
     Authority::load(&ensemble.dir().join("authority")).unwrap()
 }
 
 /// Presents a certificate without the checks that the client library makes on its own files.
-fn connector_with(ensemble: &ConfiguredEnsemble, credentials: &Credentials) -> Connector {
+fn connector_with(ensemble: &TestEnsemble, credentials: &Credentials) -> Connector {
     let chain = CertificateDer::pem_slice_iter(credentials.chain_pem.as_bytes());
     let key = PrivateKeyDer::from_pem_slice(credentials.key_pem.as_bytes()).unwrap();
     let roots = read_roots(&ensemble.tls_dir("ca.crt")).unwrap();
@@ -96,7 +96,7 @@ fn connector_with(ensemble: &ConfiguredEnsemble, credentials: &Credentials) -> C
 }
 
 /// The certificate is from the same CA.
-fn admin_of_other_ensemble(ensemble: &ConfiguredEnsemble) -> Credentials {
+fn admin_of_other_ensemble(ensemble: &TestEnsemble) -> Credentials {
     let read = |name| fs::read_to_string(ensemble.dir().join(name)).unwrap();
     let ca_key = KeyPair::from_pem(&read("authority/ca.key")).unwrap();
     let issuer = Issuer::from_ca_cert_pem(&read("certs/ca.crt"), ca_key).unwrap();
@@ -108,11 +108,11 @@ fn admin_of_other_ensemble(ensemble: &ConfiguredEnsemble) -> Credentials {
     credentials
 }
 
-fn check_wrong_certificates(ensemble: &ConfiguredEnsemble) {
+fn check_wrong_certificates(ensemble: &TestEnsemble) {
     let ca = authority(ensemble);
     let past = Validity::between(SystemTime::UNIX_EPOCH, SystemTime::now() - TEST_TIMEOUT);
     let stranger = Authority::create("main").unwrap();
-    let (client_port, message_port) = (ensemble.endpoint(0), ensemble.addr(0, 1));
+    let (client_port, message_port) = (ensemble.endpoint(0), ensemble[0].addr(Port::Message));
     let cases = [
         (Ok(admin_of_other_ensemble(ensemble)), &client_port, "another ensemble"),
         (ca.issue_client("admin", past), &client_port, "expired on"),
@@ -123,44 +123,45 @@ fn check_wrong_certificates(ensemble: &ConfiguredEnsemble) {
         let connector = connector_with(ensemble, &credentials.unwrap());
         let error = connector.request_once(addr, Op::Status, TEST_TIMEOUT).unwrap_err();
         assert!(error.to_string().contains("our certificate"), "{error}");
-        ensemble.wait_for_log(0, &["WARN", "audit: refused the connection from 127.0.0.1", reason]);
+        ensemble[0].wait_for_log(&["WARN", "audit: refused the connection from 127.0.0.1", reason]);
     }
 }
 
 /// A reply in plain text would make a client that was paused believe that the node has no TLS.
-fn check_late_handshake(ensemble: &ConfiguredEnsemble) {
+fn check_late_handshake(ensemble: &TestEnsemble) {
     let endpoint = ensemble.endpoint(0);
     let mut stream = TcpStream::connect(&endpoint).unwrap();
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let admin = Connector::from(ensemble.tls("admin"));
     wait_until("the silent connection counts as plain text", || {
-        let (_, details) = admin.request_details(&endpoint, TEST_TIMEOUT).unwrap();
+        let (_, details) = admin.request_status(&endpoint, TEST_TIMEOUT).unwrap();
         details.tls.is_some_and(|tls| tls.plain_text_clients > 0)
     });
     stream.write_all(&TLS_1_2_HELLO.concat()).unwrap();
     let mut reply = Vec::new();
     stream.read_to_end(&mut reply).unwrap();
     assert!(reply.is_empty(), "{reply:?}");
-    ensemble.wait_for_log(0, &["silent for too long before its TLS handshake"]);
+    ensemble[0].wait_for_log(&["silent for too long before its TLS handshake"]);
 }
 
-fn check_old_protocol(ensemble: &ConfiguredEnsemble) {
+fn check_old_protocol(ensemble: &TestEnsemble) {
     let mut stream = TcpStream::connect(ensemble.endpoint(0)).unwrap();
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream.write_all(&TLS_1_2_HELLO.concat()).unwrap();
     let mut reply = Vec::new();
     stream.read_to_end(&mut reply).unwrap();
     assert_eq!(reply.first(), Some(&ALERT_RECORD_TYPE));
-    ensemble.wait_for_log(0, &["audit: refused", "does not offer TLS 1.3"]);
+    ensemble[0].wait_for_log(&["audit: refused", "does not offer TLS 1.3"]);
 }
 
-fn check_joining_node(ensemble: &ConfiguredEnsemble) {
-    let (address, data_dir) = (ensemble.endpoint(3), ensemble.dir().join("joining"));
-    let mut command = zabkeeper_command(&["server", "--watch-stdin", "--address", &address]);
-    command.args(["--join", &ensemble.endpoint(0), "--data-dir", path_str(&data_dir)]);
-    let joining =
-        TestProcess::start_reading_stderr(command.env("ZABKEEPER_TLS", ensemble.tls_dir("n0")));
-    joining.wait_for_line(|line| line.contains("waiting to be added"));
+fn check_joining_node(ensemble: &TestEnsemble) {
+    let mut joining = TestNode::new();
+    let address = joining.endpoint.clone();
+    let mut command = joining.server_command(&["--join", &ensemble.endpoint(0), "--address"]);
+    command.args([&address, "--data-dir", path_str(&joining.data_dir())]);
+    command.env("ZABKEEPER_TLS", ensemble.tls_dir("n1"));
+    joining.spawn_command(command);
+    joining.wait_for_log(&["waiting to be added"]);
     check_strangers(ensemble, &address);
     let identify = Op::Operator(Box::new(OperatorRequest::Identify));
     let result =
@@ -168,7 +169,7 @@ fn check_joining_node(ensemble: &ConfiguredEnsemble) {
     assert!(matches!(result, Ok(RequestResult::Done { .. })), "{result:?}");
 }
 
-fn check_expiry_while_connected(ensemble: &ConfiguredEnsemble) {
+fn check_expiry_while_connected(ensemble: &TestEnsemble) {
     let ca = authority(ensemble);
     let mut open_conn = None;
     // On a slow machine, a certificate may expire before its handshake.
@@ -180,23 +181,23 @@ fn check_expiry_while_connected(ensemble: &ConfiguredEnsemble) {
         open_conn = Some(conn);
         reply.is_ok()
     });
-    ensemble.wait_for_log(0, &["audit: disconnected the client", "has expired"]);
+    ensemble[0].wait_for_log(&["audit: disconnected the client", "has expired"]);
     let reply =
         open_conn.unwrap().exchange(&encode(Op::Status), Kind::Reply, TEST_TIMEOUT, |_| Some(()));
     assert!(reply.is_err());
 }
 
-fn check_bad_files(ensemble: &ConfiguredEnsemble) {
-    let config = ensemble.config_file(0);
-    let check = ["server", "--check", "--config", path_str(&config)];
+fn check_bad_files(ensemble: &TestEnsemble) {
+    let config = &ensemble[0].config_file;
+    let check = ["server", "--check", "--config", config];
     let report = expect_success(run(&check));
     assert!(report.contains("TLS mode require; ensemble main"), "{report}");
 
     let key = |name| ensemble.tls_dir(name).join("node.key");
-    fs::copy(key("n1"), key("n0")).unwrap();
+    fs::copy(key("n2"), key("n1")).unwrap();
     expect_failure(&run(&check), 2, "node.key");
-    expect_failure(&run(&["server", "--config", path_str(&config)]), 2, "node.key");
-    ensemble.wait_for_log(0, &["WARN", "cannot reload TLS", "node.key"]);
+    expect_failure(&run(&["server", "--config", config]), 2, "node.key");
+    ensemble[0].wait_for_log(&["WARN", "cannot reload TLS", "node.key"]);
     let admin = Connector::from(Tls::from_dir(ensemble.tls_dir("admin")).unwrap());
     let status = admin.request_once(&ensemble.endpoint(0), Op::Status, TEST_TIMEOUT);
     assert!(matches!(status, Ok(RequestResult::Done { .. })), "the old files stay in use");

@@ -1,10 +1,10 @@
 //! `zookeeper compare`, and `zookeeper convert` from a running server.
 
-use crate::backup::write_node_config;
 use crate::cli_support::{
-    DevEnsemble, RunOutput, TestProcess, closed_pipe, free_port, run, run_with_input,
-    to_run_output, wait_until, zabkeeper_command,
+    DevEnsemble, RunOutput, closed_pipe, run, run_with_input, to_run_output, wait_until,
+    zabkeeper_command,
 };
+use crate::support::{Port, TestNode};
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -24,25 +24,22 @@ const SASL_LOGIN: &str = "bob:second-password";
 struct Node {
     addr: String,
     client: ZkClient,
-    _process: TestProcess,
+    _node: TestNode,
 }
 
 impl Node {
-    fn start(dir: &Path, backup: Option<&str>) -> Self {
-        let addr = format!("127.0.0.1:{}", free_port());
+    fn start(backup: Option<&str>) -> Self {
         let files = json!({"SuperDigestFile": "super", "SaslUsersFile": "users"});
-        let fields = json!({"Peer": [], "ZooKeeperAddr": addr, "ZooKeeper": files});
-        let (config, _) = write_node_config(dir, fields);
-        fs::write(dir.join("super"), digest_id(SUPER_LOGIN.as_bytes())).unwrap();
-        fs::write(dir.join("users"), SASL_LOGIN).unwrap();
+        let mut node = TestNode::new().with_port(Port::ZooKeeper).with(json!({"ZooKeeper": files}));
+        node.write("super", &digest_id(SUPER_LOGIN.as_bytes()));
+        node.write("users", SASL_LOGIN);
         if let Some(backup) = backup {
-            let restored = run(&["restore", backup, "--config", &config]);
-            assert_eq!(restored.exit_code, 0, "{restored:#?}");
+            node.restore(backup);
         }
-        let process = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
-        process.wait_for_line(|line| line.starts_with("ready "));
+        node.restart();
+        let addr = node.addr(Port::ZooKeeper);
         wait_until("the node serves", || send_word(&addr, "isro") == "rw");
-        Self { client: ZkClient::connect(&addr), addr, _process: process }
+        Self { client: ZkClient::connect(&addr), addr, _node: node }
     }
 
     fn write(&mut self, request: &Request) {
@@ -115,7 +112,7 @@ fn proxy(target: &str, path: &'static str, interrupt: impl FnOnce() + Send + 'st
 #[test]
 fn compare_reports_each_difference_and_never_takes_an_unread_node_for_equal() {
     let dir = tempfile::tempdir().unwrap();
-    let [mut a, mut b] = ["a", "b"].map(|name| Node::start(&dir.path().join(name), None));
+    let [mut a, mut b] = [(); 2].map(|()| Node::start(None));
     for node in [&mut a, &mut b] {
         node.create(&["/d", "/d/data", "/d/null", "/d/acl", "/d/counter", "/d/tree", "/d/owner"]);
         node.create(&["/locked", "/locked/masked", "/locked/sasl", "/locked/sasl/child"]);
@@ -226,7 +223,7 @@ fn check_failures_and_changes(a: &Node, b: &Node) {
 fn a_copy_from_a_server_lacks_only_its_ephemeral_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("copy.zkb").to_str().unwrap().to_owned();
-    let mut source = Node::start(&dir.path().join("source"), None);
+    let mut source = Node::start(None);
     fill(&mut source);
 
     let refused = run_zookeeper(&["convert", &source.addr, &file], &[]);
@@ -237,7 +234,7 @@ fn a_copy_from_a_server_lacks_only_its_ephemeral_nodes() {
     let converted = run_as_super(&["convert", &source.addr, &file]);
     assert!(converted.stdout.contains("all sessions, and 1 ephemeral node"), "{converted:#?}");
 
-    let mut copy = Node::start(&dir.path().join("copy"), Some(&file));
+    let mut copy = Node::start(Some(&file));
     let output = run_as_super(&["compare", &source.addr, &copy.addr]);
     let expected = "/app/queue\tnumChildren\t2\t1\n/app/queue\tcversion\t4\t5\n\
                     /app/queue/lock\texists\tyes\tno\n310 nodes, 3 differences\n";

@@ -64,7 +64,8 @@ fn settings_carry_over_and_the_others_are_listed() {
         "Host": node(2, "b"),
         "Peer": [node(1, "a")],
         "DataDir": "/var/lib/zk/zabkeeper",
-        "ZooKeeperAddr": "0.0.0.0:2181",
+        "AdminAddr": "127.0.0.1:5004",
+        "ZooKeeperAddr": "[::]:2181",
         "ZooKeeper": {"MinSessionMs": 4000, "MaxSessionMs": 40000, "Words": ["mntr", "srvr"]},
         "Limits": {"ClientsPerAddress": 100},
     });
@@ -72,6 +73,19 @@ fn settings_carry_over_and_the_others_are_listed() {
     for remark in ["ignored keys: initLimit\n", "zoo.cfg:5: this observer", "3888 now uses UDP"] {
         assert!(remarks.contains(remark), "{remarks}");
     }
+}
+
+#[test]
+fn absent_and_unlimited_settings_are_kept_or_remarked() {
+    let (config, remarks) = ConfigDir::new("dataDir=/d\nclientPort=5004").convert(&[]);
+    assert_eq!(config["AdminAddr"], "127.0.0.1:5014");
+    for remark in ["needs stat", "accepts 4096 connections", "AdminTokenFile"] {
+        assert!(remarks.contains(remark), "{remarks}");
+    }
+    let dir = ConfigDir::new("dataDir=/d\nserver.1=a:2888:3888;0.0.0.0:2181\nmaxCnxns=9000");
+    let (config, _) = dir.convert(&[]);
+    assert_eq!(config["ZooKeeperAddr"], "[::]:2181");
+    assert_eq!(config["Limits"], json!({"Clients": 9000}));
 }
 
 #[test]
@@ -116,10 +130,10 @@ fn standalone_server_opens_only_its_client_port_to_others() {
     let dir = ConfigDir::new("dataDir=/d\nclientPort=2182\nmaxClientCnxns=0");
     let (config, _) = dir.convert(&[]);
     assert_eq!(config["Host"]["RequestAddr"], "127.0.0.1:5003");
-    assert_eq!(config["ZooKeeperAddr"], "0.0.0.0:2182");
+    assert_eq!(config["ZooKeeperAddr"], "[::]:2182");
     assert_eq!((&config["Peer"], config.get("Limits")), (&json!([]), None));
     assert_eq!(dir.convert(&["--host", "a"]).0["Host"]["RequestAddr"], "a:5003");
-    assert!(dir.error(&["--join"]).contains("no other voter"));
+    assert!(dir.error(&["--join"]).contains("leave out --join"));
 }
 
 #[test]
@@ -143,6 +157,7 @@ fn servers_on_one_machine_get_different_request_ports() {
     let (second, _) = dir.convert(&["--id", "2"]);
     assert_eq!(first["Host"]["RequestAddr"], "localhost:5003");
     assert_eq!(second["Host"]["RequestAddr"], "127.0.0.1:5023");
+    assert_ne!(first["AdminAddr"], second["AdminAddr"]);
     assert_eq!((&first["Peer"][0], &second["Peer"][0]), (&second["Host"], &first["Host"]));
 }
 
@@ -167,10 +182,11 @@ fn pem_stores_and_sasl_carry_over_without_opening_a_plain_port() {
         rcgen::generate_simple_self_signed(["zk1".to_owned()]).unwrap();
     let key_store = signing_key.serialize_pem() + &cert.pem();
     let dir = dir.with_file("node.pem", key_store).with_file("ca.crt", cert.pem());
+    let dir = dir.with_file("sasl-users", "kafka:password");
     let (config, remarks) = dir.convert(&[]);
     let base = dir.0.path().canonicalize().unwrap();
     let tls = json!({
-        "Addr": "0.0.0.0:2281",
+        "Addr": "[::]:2281",
         "Cert": base.join("node.pem"),
         "Ca": base.join("ca.crt"),
         "ClientAuth": "want",
@@ -178,6 +194,7 @@ fn pem_stores_and_sasl_carry_over_without_opening_a_plain_port() {
     assert_eq!((&config["ZooKeeper"]["Tls"], config.get("ZooKeeperAddr")), (&tls, None));
     assert_eq!(config["ZooKeeper"]["SaslUsersFile"], "sasl-users");
     assert!(remarks.contains("zoo.cfg:8: create sasl-users"), "{remarks}");
+    assert!(remarks.contains("X.509 version 1"), "{remarks}");
 }
 
 #[test]
@@ -188,6 +205,7 @@ fn remarks_say_how_to_convert_other_stores() {
             "ssl.keyStore.location=/a b.p12",
             "`openssl pkcs12 -nodes -in '/a b.p12' -out zookeeper-tls.pem`",
         ),
+        ("ssl.keyStore.location=/k.p12", "add -legacy"),
         ("ssl.keyStore.location=/k.pem", "`openssl pkey -in /k.pem -out zookeeper-tls.key`"),
         (
             "ssl.trustStore.location=/t.p12",
@@ -202,7 +220,7 @@ fn remarks_say_how_to_convert_other_stores() {
         assert!(output.stderr.contains(expected), "{output:#?}");
         assert!(!format!("{output:?}").contains("hunter2"), "{output:#?}");
         let config: Value = serde_json::from_str(&output.stdout).unwrap();
-        assert_eq!(config["ZooKeeperAddr"], "0.0.0.0:2181");
+        assert_eq!(config["ZooKeeperAddr"], "[::]:2181");
         assert_eq!(config["ZooKeeper"]["Tls"]["Ca"], "zookeeper-ca.pem");
         assert_eq!(config["ZooKeeper"]["Tls"]["ClientAuth"], "need");
     }

@@ -1,7 +1,8 @@
 //! `zookeeper convert`, with data directories that ZooKeeper has written.
 
-use crate::backup::{make_fifo, write_node_config};
-use crate::cli_support::{RunOutput, TestProcess, free_port, run, wait_until, zabkeeper_command};
+use crate::backup::make_fifo;
+use crate::cli_support::{RunOutput, run, wait_until};
+use crate::support::{Port, TestNode};
 use crate::zookeeper_client::{ZkClient, create_request, send_word};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -56,31 +57,20 @@ fn copy_sample(name: &str, prefix: &str, dir: &Path) {
 
 /// The only node of an ensemble that was restored from a backup.
 struct RestoredNode {
-    _process: TestProcess,
-    config: String,
-    endpoint: String,
+    node: TestNode,
     addr: String,
 }
 
 impl RestoredNode {
     fn start(backup: &Path) -> Self {
-        let dir = backup.with_extension("node");
-        let [addr, admin] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-        let fields = json!({
-            "Peer": [],
-            "AdminAddr": admin,
-            "ZooKeeperAddr": addr,
-            "ZooKeeper": {"SuperDigestFile": "super"},
-        });
-        let (config, endpoint) = write_node_config(&dir, fields);
-        fs::write(dir.join("super"), zabkeeper_zookeeper::digest_id(SUPER_CREDENTIALS.as_bytes()))
-            .unwrap();
-        let restored = run(&["restore", text(backup), "--config", &config]);
-        assert_eq!(restored.exit_code, 0, "{restored:#?}");
-        let process = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
-        process.wait_for_line(|line| line.starts_with("ready "));
+        let mut node = TestNode::new().with_port(Port::Admin).with_port(Port::ZooKeeper);
+        node.configure(json!({"ZooKeeper": {"SuperDigestFile": "super"}}));
+        node.write("super", &zabkeeper_zookeeper::digest_id(SUPER_CREDENTIALS.as_bytes()));
+        node.restore(backup);
+        node.restart();
+        let addr = node.addr(Port::ZooKeeper);
         wait_until("the node serves", || send_word(&addr, "isro") == "rw");
-        Self { _process: process, config, endpoint, addr }
+        Self { node, addr }
     }
 
     /// `None` if the node reports that the session has expired.
@@ -161,13 +151,13 @@ fn files_of_a_standalone_server_keep_every_field_and_their_sessions_for_one_rest
     let (node, expected) = check_sample("standalone", dir.path());
     let [resumed, idle] = [0, 1].map(|index| expected["sessions"][index]["id"].as_i64().unwrap());
     let last_zxid = expected["lastZxid"].as_i64().unwrap();
-    assert!(node.resume(idle, last_zxid + 1).is_none(), "this client has seen a lost write");
 
     let backup = dir.path().join("ordinary.zkb");
-    assert_eq!(run(&["backup", text(&backup), "--config", &node.config]).exit_code, 0);
+    assert_eq!(run(&["backup", text(&backup), "--config", &node.node.config_file]).exit_code, 0);
     let restored = RestoredNode::start(&backup);
     assert!(restored.resume(resumed, last_zxid).is_none());
     assert!(restored.resume(idle, last_zxid).is_some());
+    assert!(node.resume(idle, last_zxid + 1).is_none(), "this client has seen a lost write");
 }
 
 #[test]
@@ -369,11 +359,68 @@ fn huge_epochs_and_session_ids_and_unknown_schemes_are_kept() {
     };
     assert_eq!(acl, [AclItem::new(Permissions::ALL, "ldap", "a:b")]);
 
-    let session =
-        |args: &[&str]| run(&[&["session"], args, &["--endpoints", &node.endpoint]].concat());
+    let session = |args: &[&str]| node.node.run(&[&["session"], args].concat());
     let listed: Value =
         serde_json::from_str(&session(&["list", "--output", "json"]).stdout).unwrap();
     assert_eq!(listed["session"], SESSION_ID.cast_unsigned());
     assert_eq!(session(&["kill", &format!("{SESSION_ID:#x}")]).exit_code, 0);
     assert!(node.resume(SESSION_ID, client.last_zxid).is_none());
+}
+
+#[test]
+fn current_files_in_a_forgotten_or_wrong_directory_are_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("out");
+    let arrange = |name: &str, prefixes: &[&str]| {
+        let path = dir.path().join(name);
+        prefixes.iter().for_each(|prefix| copy_sample("ensemble-snappy", prefix, &path));
+        text(&path).to_owned()
+    };
+    let file = text(&file);
+    let data = arrange("data", &["snapshot", "log.1"]);
+    let logs = arrange("logs", &["log.1", "log.2"]);
+    let summary = convert_to_json(&[&data, file, "--log-dir", &logs]);
+    assert_eq!(summary["last_zxid"], 0x2_0000_0063_i64);
+
+    let new_logs = arrange("new-logs", &["snapshot.0", "log.2"]);
+    let new_snapshots = arrange("new-snapshots", &["snapshot.1", "log.1"]);
+    let args = [&new_logs, file, "--force", "--log-dir", &new_snapshots];
+    assert_refused(&args, "has logs up to zxid 0x200000063");
+    let old_snapshots = arrange("old-snapshots", &["snapshot.0"]);
+    let only_snapshots = arrange("only-snapshots", &["snapshot.1"]);
+    let args = [&old_snapshots, file, "--force", "--log-dir", &only_snapshots];
+    assert_refused(&args, "has snapshots up to zxid 0x1000000aa");
+}
+
+#[test]
+fn logs_that_end_before_the_snapshot_need_a_server_that_ends_there_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let [follower, leader, file] = ["follower", "leader", "out"].map(|name| dir.path().join(name));
+    for server in [&follower, &leader] {
+        let mut tree = DataTree::new();
+        tree.set_last_zxid(0x1_0000_0005);
+        write_data_dir(server, tree, &[]);
+        fs::write(server.join("currentEpoch"), "1").unwrap();
+    }
+    fs::rename(follower.join("log.100000006"), follower.join("log.1")).unwrap();
+    assert_refused(&[text(&follower), text(&file)], "with --log-dir");
+    let summary = convert_to_json(&[text(&follower), text(&leader), text(&file)]);
+    assert_eq!(summary["source"], text(&leader));
+    assert!(summary["warnings"].to_string().contains("no transaction follows"), "{summary}");
+}
+
+#[test]
+fn lists_and_sessions_beyond_the_default_limits_are_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, file] = ["data", "out"].map(|name| dir.path().join(name));
+    let mut tree = DataTree::new();
+    tree.set_last_zxid(1);
+    (1..=4097).for_each(|id| tree.insert_session(Session { id, timeout_ms: 60_000 }));
+    let children = (0..12_600).map(|number| format!("/backlog/{number:0>4000}"));
+    let paths = children.chain(["/backlog".to_owned()]);
+    write_data_dir(&data, tree, &paths.map(|it| (it, RawAclEntry::open())).collect::<Vec<_>>());
+    let warnings = convert_to_json(&[text(&data), text(&file)])["warnings"].to_string();
+    for warning in ["getChildren fails for /backlog (", "4097 sessions"] {
+        assert!(warnings.contains(warning), "{warnings}");
+    }
 }

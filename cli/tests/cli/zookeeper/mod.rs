@@ -1,6 +1,6 @@
 //! The ZooKeeper port, and the commands that concern it.
 
-mod acls;
+pub(crate) mod acls;
 mod compare;
 mod config;
 mod convert;

@@ -2,7 +2,7 @@
 
 use super::{TestNode, block_on_tokio, node_options};
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
-use crate::ensemble_support::timed;
+use crate::support::timed;
 use pollster::block_on;
 use std::net::TcpListener;
 use std::pin::{Pin, pin};

@@ -10,7 +10,7 @@ mod interface;
 mod node;
 
 use crate::cli_support::TEST_TIMEOUT;
-use crate::ensemble_support::key;
+use crate::support::key;
 use node::TestNode;
 use std::time::Instant;
 use tokio::net::TcpSocket;

@@ -3,9 +3,9 @@
 
 use super::{Client, Wait, Watch};
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
-use crate::ensemble_support::{Ensemble, key, timed};
 use crate::kv::{TestNode, closed_port, node_options, session_of};
-use crate::machine::run_admin_ok;
+use crate::operator::run_admin_ok;
+use crate::support::{TestEnsemble, key, timed};
 use std::sync::mpsc;
 use std::time::Duration;
 use std::{iter, thread};
@@ -20,9 +20,8 @@ fn start_node() -> (TestNode, Client) {
     (node, client)
 }
 
-fn connect(ensemble: &Ensemble, nodes: &[usize]) -> Client {
-    let endpoints: Vec<_> = nodes.iter().map(|node| ensemble.endpoint(*node)).collect();
-    Client::connect(&endpoints.join(",")).unwrap().with_timeout(TEST_TIMEOUT)
+fn connect(ensemble: &TestEnsemble, nodes: &[usize]) -> Client {
+    Client::connect(&ensemble.endpoints_of(nodes)).unwrap().with_timeout(TEST_TIMEOUT)
 }
 
 fn list_keys(client: &Client, key: &str) -> Vec<String> {
@@ -73,8 +72,7 @@ fn each_refused_request_is_an_error_and_changes_nothing() {
 
 #[test]
 fn concurrent_updates_and_numbered_keys_at_different_nodes_lose_nothing() {
-    // An election would make the outcome of some writes unknown.
-    let ensemble = Ensemble::start(r#""Timeouts": {"SyncMs": 10000}"#);
+    let ensemble = TestEnsemble::start();
     let clients = [0, 1, 2].map(|node| connect(&ensemble, &[node]));
     let increment = |before: Option<&Entry>| {
         let count = before.and_then(|entry| entry.text()?.parse::<u32>().ok());
@@ -265,7 +263,7 @@ fn a_watch_reports_an_error_and_then_tries_again() {
 
 #[test]
 fn a_watch_and_a_standby_outlast_an_outage_and_dropped_guards_do_not_wait_for_its_end() {
-    let mut ensemble = Ensemble::start("");
+    let mut ensemble = TestEnsemble::start();
     let nodes: Vec<_> = (0..3).map(|node| ensemble.endpoint(node)).collect();
     let options = Options::from_endpoints(nodes).session_timeout(TEST_TIMEOUT).unwrap();
     let client = Client::open(options.clone().timeout(TEST_TIMEOUT)).unwrap();
@@ -284,9 +282,7 @@ fn a_watch_and_a_standby_outlast_an_outage_and_dropped_guards_do_not_wait_for_it
     let standby = Client::open(options.hook(hook).timeout(Duration::from_secs(2))).unwrap();
     let standby = thread::spawn(move || standby.elect("leader", "standby").wait());
     assert_eq!(outcomes.recv(), Ok(true), "the standby has seen the holder");
-    for node in 0..3 {
-        ensemble.kill(node);
-    }
+    ensemble.kill_all();
     thread::scope(|scope| {
         for guard in guards {
             scope.spawn(move || assert!(timed(|| drop(guard)).1 < TEST_TIMEOUT / 2));
@@ -298,9 +294,7 @@ fn a_watch_and_a_standby_outlast_an_outage_and_dropped_guards_do_not_wait_for_it
     });
     assert!(outcomes.iter().any(|is_ok| !is_ok), "a request of the standby has timed out");
 
-    for node in 0..3 {
-        ensemble.spawn(node);
-    }
+    ensemble.start_all();
     holder.release().wait().unwrap();
     assert!(standby.join().unwrap().is_ok());
     client.set("app", "back").wait().unwrap();
@@ -312,9 +306,9 @@ fn a_watch_and_a_standby_outlast_an_outage_and_dropped_guards_do_not_wait_for_it
 
 #[test]
 fn a_lock_a_registration_and_a_watch_survive_the_death_of_the_leader() {
-    let mut ensemble = Ensemble::start("");
-    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
-    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let mut ensemble = TestEnsemble::start();
+    let leader = ensemble.leader();
+    let followers = ensemble.others(leader);
     let endpoints = [leader, followers[0], followers[1]].map(|node| ensemble.endpoint(node));
     let options = Options::from_endpoints(endpoints.into()).in_order().timeout(TEST_TIMEOUT);
     let client = Client::open(options.session_timeout(TEST_TIMEOUT).unwrap()).unwrap();
@@ -326,7 +320,7 @@ fn a_lock_a_registration_and_a_watch_survive_the_death_of_the_leader() {
     client.set("app", "before").wait().unwrap();
 
     ensemble.kill(leader);
-    ensemble.wait_for_leader(&followers);
+    ensemble.leader();
     let rival = connect(&ensemble, &followers);
     rival.set("app", "after").wait().unwrap();
     for value in ["before", "after"] {

@@ -50,9 +50,9 @@ impl std::error::Error for ChainTooLong {}
 /// as long as X25519.
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-        #[allow(deprecated, reason = "`ring` has no post-quantum key exchange, but needs no cmake")]
+        #[allow(deprecated, reason = "`ring` has no post-quantum key exchange, but builds faster")]
         let mut provider = rustls::crypto::ring::default_provider();
-        // rustls may have TLS 1.2, which only the ZooKeeper port allows.
+        // rustls may have TLS 1.2, which only the ZooKeeper and admin ports allow.
         provider.cipher_suites.retain(|suite| suite.tls13().is_some());
         provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
         Arc::new(provider)

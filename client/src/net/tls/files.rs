@@ -1,8 +1,8 @@
 //! Reads certificates and keys from PEM files, as other tools and editors write them.
 
 use super::certificate::CertificateInfo;
-use super::config::provider;
 use super::file_error::{FileProblem, TlsFileError};
+use super::key::load_key;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -187,8 +187,8 @@ impl Identity {
     pub fn parse(certificate: &TlsFile, key: &TlsFile) -> Result<Self, TlsFileError> {
         let (mut chain, mut infos): (Vec<_>, Vec<_>) =
             certificate.certificates()?.into_iter().unzip();
-        let signing_key = provider().key_provider.load_private_key(key.private_key()?);
-        let signing_key = signing_key.map_err(|_| key.error(FileProblem::UnsupportedKey))?;
+        let signing_key = load_key(&key.private_key()?, &chain);
+        let signing_key = signing_key.ok_or_else(|| key.error(FileProblem::UnsupportedKey))?;
         let holder_index = infos.iter().position(|info| !info.is_ca);
         let holder_index = holder_index.ok_or(certificate.error(FileProblem::AuthorityAsHolder))?;
         chain[..=holder_index].rotate_right(1);

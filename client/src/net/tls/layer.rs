@@ -29,6 +29,8 @@ pub(crate) struct TlsLayer {
     partial_record_bytes: usize,
     /// An estimate, since rustls does not reveal the size of its receive buffer.
     rustls_buffer_bytes: usize,
+    /// The rest of the current packet, if records end where packets do.
+    packet_bytes_left: Option<usize>,
 }
 
 /// The plain text of a connection, for one call of `Conn::read`.
@@ -49,7 +51,12 @@ impl TlsLayer {
             decrypted_bytes: 0,
             partial_record_bytes: 0,
             rustls_buffer_bytes: RUSTLS_READ_BYTES,
+            packet_bytes_left: None,
         }
+    }
+
+    pub(crate) const fn end_records_with_packets(&mut self) {
+        self.packet_bytes_left = Some(0);
     }
 
     pub(crate) const fn connection(&self) -> &Connection {
@@ -86,8 +93,7 @@ impl TlsLayer {
             if self.connection.is_handshaking() {
                 return Err(ErrorKind::WouldBlock.into());
             }
-            let record = &unsent[..unsent.len().min(MAX_RECORD_BYTES)];
-            self.encrypted_bytes = self.connection.writer().write(record)?;
+            self.encrypt(unsent)?;
         }
         loop {
             let sent_bytes = self.connection.write_tls(socket)?;
@@ -101,6 +107,27 @@ impl TlsLayer {
                 return Ok(count);
             }
         }
+    }
+
+    /// Encrypts as much of `unsent` as fits into the largest record.
+    fn encrypt(&mut self, unsent: &[u8]) -> io::Result<()> {
+        let end = unsent.len().min(MAX_RECORD_BYTES);
+        while self.encrypted_bytes < end {
+            let rest = &unsent[self.encrypted_bytes..];
+            if self.packet_bytes_left == Some(0) {
+                let length = rest.first_chunk().map(|length| u32::from_be_bytes(*length));
+                self.packet_bytes_left = length.map(|it| (it as usize).saturating_add(4));
+            }
+            let record_bytes =
+                self.packet_bytes_left.unwrap_or(end).min(end - self.encrypted_bytes);
+            let count = self.connection.writer().write(&rest[..record_bytes])?;
+            self.encrypted_bytes += count;
+            self.packet_bytes_left = self.packet_bytes_left.map(|left| left - count);
+            if count < record_bytes {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Sends the messages of TLS itself. `WouldBlock` if some remain.

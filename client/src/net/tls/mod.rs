@@ -7,6 +7,7 @@ pub(crate) mod ensemble_name;
 pub(crate) mod failure;
 pub(crate) mod file_error;
 pub(crate) mod files;
+pub(crate) mod key;
 pub(crate) mod layer;
 mod read_ahead;
 pub(crate) mod settings;

@@ -3,6 +3,7 @@
 use super::identity::{CallerId, UserId};
 use super::name::AccessName;
 use super::role::{AccessMode, Grant};
+use crate::api::path::Path;
 use crate::types::Revision;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -98,10 +99,13 @@ impl RoleInfo {
 pub struct Explanation {
     /// The current mode. The other fields do not depend on it.
     pub mode: AccessMode,
-    /// True if the user has the permission.
+    /// True if the user's roles have the permission.
     pub is_allowed: bool,
     /// The user's roles, each with only those grants that cover the key. Empty for `admin`.
     pub roles: Vec<RoleInfo>,
+    /// The key whose ACL refuses the user's native and HTTP requests, although the roles allow them.
+    /// Nodes before release 0.4.0 never report one.
+    pub refusing_acl: Option<Path>,
 }
 
 /// The result of a successful authentication.

@@ -41,6 +41,11 @@ impl Permissions {
     pub(crate) const fn of_anyone(list_id: u32) -> Self {
         Self(!list_id & Self::ALL.0)
     }
+
+    /// True if `world:anyone` has READ in the stored list with this id.
+    pub(crate) const fn is_public(list_id: u32) -> bool {
+        Self::of_anyone(list_id).intersects(Self::READ)
+    }
 }
 
 impl BitOr for Permissions {

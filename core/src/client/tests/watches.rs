@@ -3,20 +3,49 @@
 use super::ms;
 use super::sessions::{done_result, path};
 use crate::api::{
-    Effect, KeyValue, Page, Response, RevisionChanges, Stat, Watch, WatchReport, WatchScope,
-    WatchStatus,
+    Effect, KeyValue, Op, Page, Query, Response, RevisionChanges, Stat, Watch, WatchReport,
+    WatchScope, WatchStatus,
 };
 use crate::client::{Action, Config, Event, WatchEvent, Watcher};
 use crate::types::{ConnId, Revision};
 use alloc::vec;
 use alloc::vec::Vec;
 
+fn key_value(text: &str) -> KeyValue {
+    KeyValue { path: path(text), value: Some(vec![1].into()), stat: Stat::default() }
+}
+
+#[test]
+fn current_state_omits_protected_keys_and_continues_after_them() {
+    let watch = Watch { path: path("a"), reach: WatchScope::Children, values: true };
+    let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(1)), 7, ms(0));
+    let conn = ConnId::new(1);
+    let (mut out, mut events) = (Vec::new(), Vec::new());
+    let mut handle_event = |event| watcher.handle(ms(1), event, &mut out, &mut events);
+    handle_event(Event::Tick);
+    handle_event(Event::Connected(conn));
+    let page = |node, more| Response::List(Some(Page { nodes: vec![node], more }));
+    for response in [
+        Response::Changes(WatchReport { changes: vec![], status: WatchStatus::ChangesLost }),
+        page(KeyValue { value: None, ..key_value("a/1") }, true),
+        page(key_value("a/2"), false),
+    ] {
+        handle_event(Event::Received { conn, result: done_result(10, response) });
+    }
+    let states = [vec![], vec![key_value("a/2")]].map(WatchEvent::State);
+    assert_eq!(events[1..3], states);
+    assert_eq!(watcher.protected_keys(), [path("a/1")]);
+    let Some(Action::Send { op: Op::Read { query, .. }, .. }) = out.pop() else {
+        panic!("{out:?}")
+    };
+    assert!(matches!(query, Query::PartialList { after, .. } if after == Some(path("a/1"))));
+}
+
 #[test]
 fn watch_reports_missed_changes_before_state_is_complete() {
     let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(1)), 7, ms(0));
     let conn = ConnId::new(1);
-    let key_value = |text: &str| KeyValue { path: path(text), value: None, stat: Stat::default() };
     let page = |text: &str, more| Response::List(Some(Page { nodes: vec![key_value(text)], more }));
     let changes = |changes_by_revision, status| {
         Response::Changes(WatchReport { changes: changes_by_revision, status })

@@ -7,7 +7,7 @@ use crate::api::{
 };
 use crate::service::Service;
 use crate::store::AccessTable;
-use crate::types::{ConnId, RequestId};
+use crate::types::{ConnId, RequestId, Revision};
 
 impl Service {
     fn audit_actor(&self, conn_id: ConnId) -> AuditActor {
@@ -71,18 +71,47 @@ impl Service {
             return result;
         };
         let (denial, response) = *audited;
+        self.audit_request(conn_id, request_id, revision, |operation| AuditKind::Denied {
+            operation,
+            missing: Some(Grant { prefix: denial.path, permission: denial.permission }),
+            is_enforced: denial.is_enforced,
+        });
+        RequestResult::Done { revision, response }
+    }
+
+    /// The same for the refusal of an ACL.
+    #[cold]
+    pub(in crate::service) fn extract_acl_denial(
+        &mut self,
+        conn_id: Option<ConnId>,
+        request_id: RequestId,
+        result: RequestResult<Response>,
+    ) -> RequestResult<Response> {
+        let RequestResult::Done { revision, response: Response::AuditedAcl(audited) } = result
+        else {
+            return result;
+        };
+        let (denial, response) = *audited;
+        let kind = |operation| AuditKind::DeniedByAcl { operation, denial };
+        self.audit_request(conn_id, request_id, revision, kind);
+        RequestResult::Done { revision, response }
+    }
+
+    /// `kind` takes the name of the request's operation.
+    fn audit_request(
+        &mut self,
+        conn_id: Option<ConnId>,
+        request_id: RequestId,
+        revision: Revision,
+        kind: impl FnOnce(&'static str) -> AuditKind,
+    ) {
         let conn = conn_id.and_then(|conn_id| self.conns.get(conn_id));
         let request = conn.and_then(|conn| conn.pipeline.find_unanswered(request_id));
         if let Some((conn_id, request)) = conn_id.zip(request) {
-            let kind = AuditKind::Denied {
-                operation: request.operation,
-                missing: Some(Grant { prefix: denial.path, permission: denial.permission }),
-                is_enforced: denial.is_enforced,
-            };
+            let kind = kind(request.operation);
             let actor = self.audit_actor(conn_id);
             self.access.audit.push(AuditEvent { kind, actor, revision });
         }
-        RequestResult::Done { revision, response }
     }
 
     /// The result of a request whose credential was revoked before the store executed it.

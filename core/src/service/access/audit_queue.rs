@@ -1,6 +1,6 @@
 //! The events for the audit log, and their queue, from which the runtime takes them.
 
-use crate::api::{AccessName, AccessResponse, CallerId, Grant, RequestResult, Response};
+use crate::api::{AccessName, AccessResponse, AclDenial, CallerId, Grant, RequestResult, Response};
 use crate::types::{RequestId, Revision};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -61,6 +61,8 @@ pub enum AuditKind {
     Changed { description: String, is_confirmed: bool },
     /// There was no space for this number of events.
     Dropped { count: u64 },
+    /// An ACL has refused a request.
+    DeniedByAcl { operation: &'static str, denial: AclDenial },
 }
 
 /// A change of users, roles or the mode that has no result yet.

@@ -56,7 +56,7 @@ impl Service {
 
 fn listed_path(query: &Query) -> Option<&Path> {
     match query {
-        Query::List { path, .. } => Some(path),
+        Query::List { path, .. } | Query::PartialList { path, .. } => Some(path),
         Query::Watch { watch, .. } => Some(&watch.path),
         Query::ZooKeeper(query) => match &query.read {
             ZkRead::GetChildren(path) | ZkRead::GetAllChildrenNumber(path) => Some(path),

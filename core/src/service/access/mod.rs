@@ -8,9 +8,11 @@
 //!    or sends anything.
 //! 4. A connection whose client may do nothing has no slot and almost no memory, and is soon
 //!    closed. So strangers cannot displace other clients.
+//! 5. Until the node has caught up, its own state decides nothing.
 
 mod audit;
 pub(super) mod audit_queue;
+mod catch_up;
 mod change_text;
 mod estimates;
 pub(super) mod operations;

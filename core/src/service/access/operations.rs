@@ -72,9 +72,9 @@ pub(in crate::service) fn command_name(command: &Command) -> &'static str {
 pub(in crate::service) const fn query_name(query: &Query) -> &'static str {
     match query {
         Query::Get { .. } => "get",
-        Query::List { .. } => "list",
+        Query::List { .. } | Query::PartialList { .. } => "list",
         Query::Watch { .. } => "watch",
-        Query::Session(_) | Query::Sessions { .. } => "session query",
+        Query::Session(_) | Query::Sessions { .. } | Query::SessionKeys { .. } => "session query",
         Query::ZooKeeper(_) => "ZooKeeper read",
         Query::Access(_) => "query of access",
         Query::AsCaller(..) | Query::WithCredential(..) => "read",

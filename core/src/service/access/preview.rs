@@ -4,7 +4,7 @@
 use super::zookeeper::may_watch_node;
 use crate::api::{CallerId, Grant, Path, Permission};
 use crate::service::Service;
-use crate::service::conn::{Conn, ZkStage};
+use crate::service::conn::{Conn, Protocol, ZkStage};
 use crate::store::AccessTable;
 use crate::types::ConnId;
 use alloc::vec::Vec;
@@ -28,9 +28,9 @@ impl Service {
 
 /// False if the client is refused anyway, or may be about to send a token or a public word.
 fn is_in_use(conn: &Conn) -> bool {
-    let has_begun = match &conn.zookeeper {
-        Some(zookeeper) => !matches!(zookeeper.stage, ZkStage::Accepted(_)),
-        None => !conn.input.awaits_first_read(),
+    let has_begun = match &conn.protocol {
+        Protocol::Native(_) => !conn.input.awaits_first_read(),
+        Protocol::ZooKeeper(zookeeper) => !matches!(zookeeper.stage, ZkStage::Accepted(_)),
     };
     has_begun && conn.access.refusal().is_none()
 }
@@ -40,7 +40,7 @@ fn forbidden_watches(conn: &Conn, table: &AccessTable) -> Vec<Path> {
     if table.allows(caller, Permission::Watch, &Path::root()) {
         return Vec::new();
     }
-    if let Some(zookeeper) = &conn.zookeeper {
+    if let Protocol::ZooKeeper(zookeeper) = &conn.protocol {
         let keys = zookeeper.watches.iter().map(|(key, _)| key);
         let forbidden = keys.filter(|key| !may_watch_node(table, caller, key));
         return forbidden
@@ -48,7 +48,7 @@ fn forbidden_watches(conn: &Conn, table: &AccessTable) -> Vec<Path> {
             .map(|key| Path::from_key(key))
             .collect();
     }
-    let paths = conn.watches.iter().map(|(_, active)| &active.watch().path);
+    let paths = conn.protocol.watches().map(|(_, active)| &active.watch().path);
     let forbidden = paths.filter(|path| !table.allows(caller, Permission::Watch, path));
     forbidden.take(MAX_REPORTED_WATCHES_PER_CONN).cloned().collect()
 }

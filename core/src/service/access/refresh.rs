@@ -2,9 +2,10 @@
 
 use super::zookeeper::choose_identity;
 use crate::api::{ACCESS_FEATURE_LEVEL, AccessMode, CallerId, Permission, Refusal, RequestResult};
+use crate::service::conn::Protocol;
 use crate::service::transport::Transport;
 use crate::service::{Service, WatcherId};
-use crate::store::AccessTable;
+use crate::store::{AccessTable, AclChanges};
 use crate::types::{ConnId, Version};
 use alloc::vec::Vec;
 use core::mem;
@@ -18,17 +19,31 @@ impl Service {
         }
     }
 
-    /// Applies changes of users, roles and settings. The methods that read or send do this first.
+    /// Applies changes of users, roles, ACLs and settings. Methods that read or send do this first.
     /// The runtime must call it only before [`Service::submit_local`], which has no transport.
     #[inline]
     pub fn refresh_access(&mut self, transport: &mut impl Transport) {
         self.set_feature_level(transport.feature_level());
+        self.access.freshness = transport.freshness();
+        mutant!(ServeWhileReplaying => self.access.freshness = super::super::Freshness::CaughtUp);
         if self.access.has_new_settings || self.access.table_version != transport.access().version()
         {
             self.check_all_conns(transport);
         }
         if !self.access.new_conns.is_empty() {
             self.check_new_conns(transport);
+        }
+        if transport.acl_changes().last_revision() > self.access.last_acl_change {
+            self.end_watches_after_acl_changes(transport.acl_changes());
+        }
+    }
+
+    /// The clients set their watches again, and learn of the gap if it concerns them.
+    #[cold]
+    fn end_watches_after_acl_changes(&mut self, changes: &AclChanges) {
+        let after = mem::replace(&mut self.access.last_acl_change, changes.last_revision());
+        if let Some(subtree) = changes.subtree_set_after(after) {
+            self.fanout.end_public_watches_below(&subtree, self.applied_revision);
         }
     }
 
@@ -64,8 +79,8 @@ impl Service {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let table = transport.access();
         let policy = self.access.policy;
-        let is_zookeeper = conn.zookeeper.is_some();
-        if let Some(zookeeper) = &conn.zookeeper {
+        let is_zookeeper = conn.protocol.is_zookeeper();
+        if let Protocol::ZooKeeper(zookeeper) = &conn.protocol {
             let configured = &self.access.zookeeper_identity;
             let identity = choose_identity(&zookeeper.certificate, configured, table);
             conn.access.set_zookeeper_identity(identity);
@@ -121,12 +136,14 @@ impl Service {
         mutant!(WatchSurvivesRevocation => return Vec::new());
         let Some(conn) = self.conns.get_mut(conn_id) else { return Vec::new() };
         let caller = conn.access.caller();
-        if conn.access.refusal().is_some() {
-            conn.watches.revoke(|_| true)
-        } else if self.access.policy.is_enforced() {
-            conn.watches.revoke(|watch| !table.allows(caller, Permission::Watch, &watch.path))
-        } else {
-            Vec::new()
-        }
+        let is_refused = conn.access.refusal().is_some();
+        let is_enforced = self.access.policy.is_enforced();
+        let bypasses_acls = table.bypasses_acls(caller);
+        let Some(watches) = conn.protocol.watches_mut() else { return Vec::new() };
+        watches.revoke(|active| {
+            is_refused
+                || active.bypasses_acls() != bypasses_acls
+                || is_enforced && !table.allows(caller, Permission::Watch, &active.watch().path)
+        })
     }
 }

@@ -13,7 +13,7 @@ use crate::service::Service;
 use crate::service::conn::{BlockedOn, Conn, ReceivedRequest};
 use crate::service::transport::{Transport, status_result};
 use crate::store::AccessTable;
-use crate::types::{ConnId, Operation, ReadLevel, slot_index};
+use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
 use alloc::string::ToString;
 
@@ -100,13 +100,23 @@ impl Service {
             *token = None;
         }
         if self.needs_user_lookup(conn_id, op)? {
-            let (slot, level) = (slot_index(conn_id), ReadLevel::Linearizable);
-            let query = self.empty_query();
-            let request_id = self.outbox.submit_read(slot, request.deadline, query, level);
-            return Err(Interruption::Blocked(BlockedOn::UserLookup(request_id)));
+            return Err(self.await_user_lookup(conn_id, request.deadline));
         }
         self.check_caller(conn_id, operation_name(op))?;
+        if self.needs_catch_up(conn_id, op) {
+            if self.backlog.is_leaderless && !op.is_write() {
+                return Err(Refusal::NoLeader.into());
+            }
+            return Err(self.await_user_lookup(conn_id, request.deadline));
+        }
         self.check_operation(conn_id, op, transport.access())
+    }
+
+    fn await_user_lookup(&mut self, conn_id: ConnId, deadline: Instant) -> Interruption {
+        let (slot, level) = (slot_index(conn_id), ReadLevel::Linearizable);
+        let query = self.empty_query();
+        let request_id = self.outbox.submit_read(slot, deadline, query, level);
+        Interruption::Blocked(BlockedOn::UserLookup(request_id))
     }
 
     fn accept_token(
@@ -252,7 +262,8 @@ impl Service {
         transport: &mut impl Transport,
     ) -> RequestResult<Response> {
         let status = transport.status();
-        let may_see_digest = caller == CallerId::Node || transport.access().is_admin(caller);
+        let is_admin = transport.access().is_admin(caller) && !self.has_outdated_roles(caller);
+        let may_see_digest = caller == CallerId::Node || is_admin;
         status_result(if may_see_digest { status } else { self.public_status(status) })
     }
 

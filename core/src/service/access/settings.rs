@@ -2,8 +2,9 @@
 //! service next reads or sends.
 
 use super::audit_queue::AuditEvent;
-use crate::api::{AccessName, VerifiedIdentity};
+use crate::api::{AccessName, CallerId, VerifiedIdentity};
 use crate::service::Service;
+use crate::service::conn::Protocol;
 use crate::types::ConnId;
 use crate::zab::Status;
 use alloc::vec::Vec;
@@ -14,7 +15,7 @@ impl Service {
     /// plain text.
     pub fn set_identity(&mut self, conn_id: ConnId, identity: VerifiedIdentity) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        if let Some(zookeeper) = &mut conn.zookeeper {
+        if let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol {
             zookeeper.certificate = identity;
             conn.access.mark_encrypted();
         } else {
@@ -34,6 +35,12 @@ impl Service {
         }
     }
 
+    /// Sets whether members need a certificate. If they do, the node cannot assume that access is
+    /// `off` until it has caught up.
+    pub const fn set_authenticates_members(&mut self, authenticates: bool) {
+        self.access.authenticates_members = authenticates;
+    }
+
     /// Sets the user whose roles apply to ZooKeeper's clients, unless their certificate names one.
     pub fn set_zookeeper_user(&mut self, user: Option<AccessName>) {
         let identity = user.map_or(VerifiedIdentity::Anonymous, VerifiedIdentity::UserName);
@@ -49,10 +56,10 @@ impl Service {
         self.conns.get(conn_id).is_some_and(|conn| conn.access.refusal().is_none())
     }
 
-    /// The status that every user may see: while access is `on`, it has no digest. Valid directly
-    /// after [`Service::write_replies`].
+    /// The status that every user may see: while access is or may be `on`, it has no digest. Valid
+    /// directly after [`Service::write_replies`].
     pub fn public_status(&self, mut status: Status) -> Status {
-        if self.access.policy.is_enforced() {
+        if self.access.policy.is_enforced() || self.has_outdated_roles(CallerId::Anonymous) {
             status.digest = Status::WITHHELD_DIGEST;
         }
         status

@@ -3,6 +3,7 @@
 use super::audit_queue::AuditQueue;
 use crate::api::{CallerId, Grant, VerifiedIdentity};
 use crate::service::conn::{AccessPolicy, EvictionRank};
+use crate::service::transport::Freshness;
 use crate::types::{ConnId, Revision};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,7 +13,12 @@ pub(in crate::service) struct ServiceAccess {
     pub(in crate::service) policy: AccessPolicy,
     /// The version of the users and roles with which the connections were last checked.
     pub(in crate::service) table_version: Revision,
+    /// The last change of an ACL with which the watches were checked.
+    pub(super) last_acl_change: Revision,
     pub(super) has_new_settings: bool,
+    pub(in crate::service) freshness: Freshness,
+    /// True if only nodes with a certificate can become members, and so receive all data.
+    pub(super) authenticates_members: bool,
     /// Connections whose identity has no caller yet.
     pub(super) new_conns: Vec<ConnId>,
     /// Connections whose clients may do nothing, in the order in which they are closed.

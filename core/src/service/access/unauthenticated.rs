@@ -28,7 +28,7 @@ impl Service {
         } else if self.slots.try_acquire(client_ip) {
             ServiceLevel::Full
         } else {
-            self.status_only_conns.push_back(conn_id);
+            self.slots.add_status_only(conn_id);
             ServiceLevel::StatusOnly
         };
         if let Some(conn) = self.conns.get_mut(conn_id) {

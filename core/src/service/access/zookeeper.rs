@@ -9,7 +9,7 @@ use crate::api::{
     VerifiedIdentity, ZkError, ZkQuery, ZkRead,
 };
 use crate::service::Service;
-use crate::service::conn::{ResultAction, ZkStage};
+use crate::service::conn::{Protocol, ResultAction, ZkStage};
 use crate::service::transport::ClientFault;
 use crate::store::AccessTable;
 use crate::types::ConnId;
@@ -32,7 +32,7 @@ impl Service {
         mutant!(WatchSurvivesRevocation => return);
         let mut has_lost_grant = BTreeMap::new();
         let mut conn_ids = Vec::new();
-        for (conn_id, conn) in self.conns.iter().filter(|(_, conn)| conn.zookeeper.is_some()) {
+        for (conn_id, conn) in self.conns.iter().filter(|(_, conn)| conn.protocol.is_zookeeper()) {
             let user = conn.access.caller();
             let is_lost = |grant: &Grant| {
                 !table.has_grant(user, grant.permission, grant.prefix.to_key().as_bytes())
@@ -55,7 +55,7 @@ impl Service {
         conn_id: ConnId,
         refusal: Option<Refusal>,
     ) {
-        let conn = self.conns.get(conn_id).and_then(|conn| conn.zookeeper.as_deref());
+        let conn = self.conns.get(conn_id).and_then(|conn| conn.protocol.zookeeper());
         if conn.is_some_and(|conn| !matches!(conn.stage, ZkStage::Accepted(_))) {
             let fault = ClientFault::Refused(refusal.unwrap_or(Refusal::PermissionDenied));
             self.abort_zookeeper_conn(conn_id, fault);
@@ -77,6 +77,13 @@ impl Service {
             self.audit_refusal(conn_id, OPERATION, refusal);
             return false;
         }
+        // A node without a leader only answers that it does not serve.
+        if ADMIN_WORDS.contains(&word)
+            && !self.backlog.is_leaderless
+            && self.has_outdated_roles(conn.access.caller())
+        {
+            return false;
+        }
         if ADMIN_WORDS.contains(&word) && !table.is_admin(conn.access.caller()) {
             let missing = Grant { prefix: Path::root(), permission: Permission::Admin };
             return !self.deny_if_enforced(conn_id, OPERATION, Some(missing));
@@ -96,7 +103,7 @@ impl Service {
         let Op::Read { query: Query::ZooKeeper(query), .. } = op else { return };
         let ZkQuery { read, .. } = &mut **query;
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        let Some(zookeeper) = &mut conn.zookeeper else { return };
+        let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol else { return };
         let caller = conn.access.caller();
         let is_forbidden = |path: &Path| !may_watch_node(table, caller, &path.to_key());
         let is_enforced = self.access.policy.mode == AccessMode::On;

@@ -20,7 +20,8 @@ pub(crate) enum ReadState {
 pub(crate) enum BlockedOn {
     /// The connection waits until some of its replies are sent.
     UnsentReplies,
-    /// The next write waits until the disk has caught up, or until other transactions are done.
+    /// The next write waits until the disk has caught up, or until other transactions or bulk
+    /// writes are done.
     Disk,
     /// The next write is costly, and waits until other costly writes are done.
     CostlyWrites,

@@ -6,22 +6,24 @@ mod input;
 mod memory;
 mod output;
 mod pipeline;
+mod protocol;
 mod watches;
 mod zookeeper;
 
 pub(super) use access::AccessPolicy;
 pub(super) use input::{BlockedOn, ReadState, ReceivedRequest};
 pub(super) use memory::MemoryGrantOrder;
-pub(super) use pipeline::PendingRequest;
+pub(super) use pipeline::{PendingRequest, UnansweredTotals};
+pub(super) use protocol::Protocol;
 pub(super) use watches::{ActiveWatch, ReportingTopic};
 pub(super) use zookeeper::{ResultAction, ZkConn, ZkStage};
 
 use super::budget::{MAX_UNRESERVED_BYTES, ResourceCharge};
 use super::limits::Limits;
-use super::transport::{ClientFault, SocketWriteResult};
+use super::transport::{ClientFault, InboundRequest, MAX_REQUEST_TIMEOUT, SocketWriteResult};
+use crate::api::Refusal;
 use crate::types::{Instant, Micros, SessionId};
 use access::ConnAccess;
-use alloc::boxed::Box;
 use core::net::IpAddr;
 use input::ConnInput;
 use memory::ConnMemory;
@@ -68,11 +70,9 @@ pub(super) struct Conn {
     pub(super) last_progress_at: Instant,
     pub(super) input: ConnInput,
     pub(super) pipeline: Pipeline,
-    pub(super) watches: ConnWatches,
     pub(super) output: ConnOutput,
     pub(super) memory: ConnMemory,
-    /// `None` if the client speaks the native protocol.
-    pub(super) zookeeper: Option<Box<ZkConn>>,
+    pub(super) protocol: Protocol,
 }
 
 /// The reservation for which a connection waits.
@@ -94,10 +94,9 @@ impl Conn {
             last_progress_at: now,
             input: ConnInput::default(),
             pipeline: Pipeline::new(),
-            watches: ConnWatches::default(),
             output: ConnOutput::default(),
             memory: ConnMemory::default(),
-            zookeeper: None,
+            protocol: Protocol::Native(ConnWatches::default()),
         }
     }
 
@@ -109,23 +108,9 @@ impl Conn {
         matches!(self.level, ServiceLevel::Unauthenticated(_))
     }
 
-    pub(super) fn has_zookeeper_session(&self) -> bool {
-        self.zookeeper.as_ref().is_some_and(|conn| matches!(conn.stage, ZkStage::Established(_)))
-    }
-
-    /// True if the node reads no further request, and closes the connection after its replies.
-    pub(super) fn is_closing(&self) -> bool {
-        self.zookeeper.as_ref().is_some_and(|conn| conn.is_closing)
-    }
-
-    /// The reason why a connection that [`Self::is_finished`] is closed.
-    pub(super) fn closing_fault(&self) -> Option<ClientFault> {
-        self.zookeeper.as_ref()?.fault
-    }
-
     /// True if an event of a ZooKeeper watch is the next thing to send.
     pub(super) fn has_due_event(&self) -> bool {
-        let Some(conn) = &self.zookeeper else { return false };
+        let Protocol::ZooKeeper(conn) = &self.protocol else { return false };
         conn.has_event_before(self.pipeline.oldest_request_id())
     }
 
@@ -182,18 +167,22 @@ impl Conn {
     pub(super) fn is_finished(&self) -> bool {
         let has_read_everything =
             self.input.has_reached_eof() && self.input.state() == ReadState::AwaitingData;
-        (has_read_everything || self.is_closing()) && self.is_drained()
+        // The client has turned to another node, whose resume this one must not undo.
+        let has_abandoned_handshake = has_read_everything && self.protocol.is_connecting();
+        has_abandoned_handshake
+            || (has_read_everything || self.protocol.is_closing()) && self.is_drained()
     }
 
     pub(super) fn compute_charge(&self, limits: &Limits) -> ResourceCharge {
         let mut charge = ResourceCharge {
             used_bytes: self.memory.buffered_or_reserved_bytes()
                 + self.input.waiting_request_bytes()
-                + self.pipeline.unanswered_request_bytes()
-                + self.watches.memory_bytes(),
+                + self.pipeline.unanswered().request_bytes
+                + self.protocol.watch_bytes(),
             reserved_bytes: self.memory.reserved_in_order_bytes(),
-            watch_bytes: self.watches.memory_bytes(),
+            watch_bytes: self.protocol.watch_bytes(),
             unencoded_reply_bytes: self.pipeline.unencoded_reply_bytes(),
+            list_count: self.pipeline.unanswered().list_count,
             ..ResourceCharge::default()
         };
         // If such a request counted as reserved, it could block the requests on which it depends,
@@ -216,11 +205,14 @@ impl Conn {
             // A send buffer keeps its size until the client has read all of it.
             charge.unsent_bytes = self.memory.buffer_bytes().max(self.output.unsent_bytes());
         }
-        if self.pipeline.unanswered_txn_steps() > MAX_UNTHROTTLED_TXN_STEPS {
-            charge.txn_steps = self.pipeline.unanswered_txn_steps();
+        if self.pipeline.unanswered().txn_steps > MAX_UNTHROTTLED_TXN_STEPS {
+            charge.txn_steps = self.pipeline.unanswered().txn_steps;
         }
-        if self.pipeline.unanswered_implicit_keys() > limits.max_unthrottled_write_keys() {
-            charge.costly_write_key_count = self.pipeline.unanswered_implicit_keys();
+        if self.pipeline.unanswered().implicit_keys > limits.max_unthrottled_write_keys() {
+            charge.costly_write_key_count = self.pipeline.unanswered().implicit_keys;
+        }
+        if self.pipeline.unanswered().write_bytes > limits.large_request_bytes() {
+            charge.bulk_write_bytes = self.pipeline.unanswered().write_bytes;
         }
         charge
     }
@@ -264,16 +256,32 @@ impl Conn {
         self.last_progress_at = now;
     }
 
-    pub(super) const fn on_written(&mut self, written: SocketWriteResult, now: Instant) {
+    pub(super) fn on_written(&mut self, written: SocketWriteResult, now: Instant) {
         if written.bytes > 0 {
             self.last_progress_at = now;
+            if let Protocol::ZooKeeper(conn) = &mut self.protocol {
+                conn.last_served_at = now;
+            }
         }
         self.output.on_written(written, now);
+    }
+
+    /// Returns the deadline of a request that has just arrived. A ZooKeeper client waits for as
+    /// long as it gets other replies, so its requests have none of their own.
+    pub(super) fn on_received(&mut self, request: &InboundRequest, now: Instant) -> Instant {
+        let is_drained = self.is_drained();
+        let Protocol::ZooKeeper(conn) = &mut self.protocol else { return request.deadline(now) };
+        if is_drained {
+            conn.last_served_at = now;
+        }
+        now.after(MAX_REQUEST_TIMEOUT)
     }
 
     /// Returns the reason to close the connection, if there is one. The next call may not report
     /// the same fault again.
     pub(super) fn detect_fault(&mut self, now: Instant, limits: &Limits) -> Option<ClientFault> {
+        let receive_timeout = self.protocol.stall_limit(limits.receive_timeout);
+        let stall_timeout = self.protocol.stall_limit(limits.stall_timeout);
         if let ServiceLevel::Unauthenticated(rank) = self.level
             && now.since(rank.since) > limits.stall_timeout
             && self.pipeline.unanswered_requests().next().is_none()
@@ -281,10 +289,16 @@ impl Conn {
             self.access.refusal().map(ClientFault::Refused)
         } else if self.is_idle_for_too_long(now, limits) {
             Some(ClientFault::Idle)
-        } else if self.input.check_receive_timeout(now, limits.receive_timeout) {
+        } else if self.input.check_receive_timeout(now, receive_timeout) {
             Some(ClientFault::IncompleteRequest)
-        } else if self.output.check_slow_reader(now, limits) {
+        } else if self.output.check_slow_reader(
+            now,
+            stall_timeout,
+            limits.min_read_bytes_per_second,
+        ) {
             Some(ClientFault::SlowReader)
+        } else if self.has_waited_too_long_for_reply(now) {
+            Some(ClientFault::Refused(Refusal::TimedOut))
         } else {
             None
         }
@@ -294,8 +308,18 @@ impl Conn {
     /// `duration`.
     pub(super) fn has_waited_too_long_for_leader(&self, duration: Micros, limits: &Limits) -> bool {
         mutant!(PingWithoutLeader => return false);
-        let Some(conn) = &self.zookeeper else { return false };
-        self.has_zookeeper_session() && duration >= limits.leader_wait.min(conn.ping_interval())
+        let Protocol::ZooKeeper(conn) = &self.protocol else { return false };
+        let has_sent_handshake =
+            !matches!(conn.stage, ZkStage::Accepted(_)) || self.input.has_waiting_request();
+        has_sent_handshake && duration >= limits.leader_wait.min(conn.ping_interval())
+    }
+
+    /// True if a ZooKeeper client has received nothing for its session timeout. It has given up by
+    /// then, but the node may not read the connection, and would keep the session alive.
+    fn has_waited_too_long_for_reply(&self, now: Instant) -> bool {
+        let Protocol::ZooKeeper(conn) = &self.protocol else { return false };
+        let waits_for_node = !self.is_drained() && !self.output.has_unsent_bytes();
+        waits_for_node && now.since(conn.last_served_at) > conn.session_timeout
     }
 
     fn is_idle_for_too_long(&self, now: Instant, limits: &Limits) -> bool {
@@ -303,17 +327,24 @@ impl Conn {
         if self.is_status_only() && idle_time.get() > limits.stall_timeout.get() / 2 {
             return true;
         }
-        if let Some(conn) = &self.zookeeper {
-            let is_overdue = match conn.stage {
-                ZkStage::Accepted(at) => now.since(at) > limits.stall_timeout,
-                ZkStage::Connecting => false,
-                ZkStage::Established(_) => now.since(self.last_keepalive) > conn.session_timeout,
-            };
-            return is_overdue && self.pipeline.is_empty() && !self.input.may_have_unhandled_data();
+        match &self.protocol {
+            Protocol::Native(watches) => {
+                let is_idle = self.is_drained()
+                    && watches.is_empty()
+                    && self.input.state() != ReadState::Queued;
+                is_idle && idle_time > limits.idle_timeout
+            }
+            Protocol::ZooKeeper(conn) => {
+                let is_overdue = match conn.stage {
+                    ZkStage::Accepted(at) => now.since(at) > limits.stall_timeout,
+                    ZkStage::Connecting => false,
+                    ZkStage::Established(_) => {
+                        now.since(self.last_keepalive) > conn.session_timeout
+                    }
+                };
+                is_overdue && self.pipeline.is_empty() && !self.input.may_have_unhandled_data()
+            }
         }
-        let is_idle =
-            self.is_drained() && self.watches.is_empty() && self.input.state() != ReadState::Queued;
-        is_idle && idle_time > limits.idle_timeout
     }
 
     /// True if the node does not read the connection because its client has not read any replies

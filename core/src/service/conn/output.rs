@@ -1,8 +1,7 @@
 //! The sending side of a connection: its send buffer, and how fast the client empties it.
 
-use crate::service::limits::Limits;
 use crate::service::transport::SocketWriteResult;
-use crate::types::Instant;
+use crate::types::{Instant, Micros};
 
 #[derive(Clone, Copy, Debug, Default)]
 enum SendState {
@@ -105,9 +104,9 @@ impl ConnOutput {
     /// Returns true, once for each window, if the node must try to write to find out whether the
     /// client reads too slowly. The socket alone does not show this: it reports free space only
     /// when much of its buffer is free.
-    pub(crate) fn begin_write_probe_if_due(&mut self, now: Instant, limits: &Limits) -> bool {
+    pub(crate) fn begin_write_probe_if_due(&mut self, now: Instant, timeout: Micros) -> bool {
         let SendState::Measuring(window) = self.state else { return false };
-        if self.is_queued_for_write || now.since(window.started_at) <= limits.stall_timeout {
+        if self.is_queued_for_write || now.since(window.started_at) <= timeout {
             return false;
         }
         self.state = SendState::Probing(window);
@@ -115,16 +114,20 @@ impl ConnOutput {
     }
 
     /// If the window is over, begins the next one, and returns true if the client was too slow.
-    pub(crate) fn check_slow_reader(&mut self, now: Instant, limits: &Limits) -> bool {
+    pub(crate) fn check_slow_reader(
+        &mut self,
+        now: Instant,
+        timeout: Micros,
+        min_bytes_per_second: usize,
+    ) -> bool {
         let Some(window) = self.window_if_waiting_for_client() else { return false };
         let elapsed = now.since(window.started_at);
-        if elapsed <= limits.stall_timeout {
+        if elapsed <= timeout {
             return false;
         }
         self.state =
             SendState::Measuring(SendWindow::begin(now, window.unsent_bytes_after_last_write));
-        let min_rate = limits.min_read_bytes_per_second as u128;
-        let min_bytes = min_rate * u128::from(elapsed.get()) / 1_000_000;
+        let min_bytes = min_bytes_per_second as u128 * u128::from(elapsed.get()) / 1_000_000;
         (window.sent_bytes as u128) < min_bytes
     }
 }

@@ -33,15 +33,45 @@ pub(crate) struct PendingRequest {
     pub(crate) txn_steps: usize,
     /// Number of keys that a write touches beyond those that it names.
     pub(crate) implicit_key_count: usize,
+    /// Size of the request, if it is a write.
+    pub(crate) write_bytes: usize,
+    /// True for a ZooKeeper client's read whose reply depends on the number of children or entries.
+    pub(crate) is_list: bool,
+}
+
+/// Running totals over the unanswered requests.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UnansweredTotals {
+    pub(crate) request_bytes: usize,
+    pub(crate) txn_steps: usize,
+    pub(crate) implicit_keys: usize,
+    pub(crate) write_bytes: usize,
+    pub(crate) list_count: usize,
+}
+
+impl UnansweredTotals {
+    const fn add(&mut self, request: &PendingRequest) {
+        self.request_bytes += request.memory_bytes;
+        self.txn_steps += request.txn_steps;
+        self.implicit_keys += request.implicit_key_count;
+        self.write_bytes += request.write_bytes;
+        self.list_count += request.is_list as usize;
+    }
+
+    const fn remove(&mut self, request: &PendingRequest) {
+        self.request_bytes -= request.memory_bytes;
+        self.txn_steps -= request.txn_steps;
+        self.implicit_keys -= request.implicit_key_count;
+        self.write_bytes -= request.write_bytes;
+        self.list_count -= request.is_list as usize;
+    }
 }
 
 /// Pending requests, oldest first, and running totals over them.
 #[derive(Clone, Debug)]
 pub(crate) struct Pipeline {
     requests: VecDeque<PendingRequest>,
-    unanswered_request_bytes: usize,
-    unanswered_txn_steps: usize,
-    unanswered_implicit_keys: usize,
+    unanswered: UnansweredTotals,
     unencoded_reply_bytes: usize,
     /// Moving average of a reply's size.
     average_reply_bytes: usize,
@@ -49,12 +79,10 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    pub(crate) const fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             requests: VecDeque::new(),
-            unanswered_request_bytes: 0,
-            unanswered_txn_steps: 0,
-            unanswered_implicit_keys: 0,
+            unanswered: UnansweredTotals::default(),
             unencoded_reply_bytes: 0,
             average_reply_bytes: INITIAL_REPLY_ESTIMATE_BYTES,
             has_pending_page: false,
@@ -76,13 +104,11 @@ impl Pipeline {
             self.unencoded_reply_bytes += request.memory_bytes;
         } else {
             request.memory_bytes += MESSAGE_OVERHEAD_BYTES;
-            self.unanswered_request_bytes += request.memory_bytes;
+            self.unanswered.add(&request);
         }
         if request.has_paged_reply {
             self.has_pending_page = true;
         }
-        self.unanswered_txn_steps += request.txn_steps;
-        self.unanswered_implicit_keys += request.implicit_key_count;
         self.requests.push_back(request);
     }
 
@@ -103,9 +129,7 @@ impl Pipeline {
     pub(crate) fn set_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
         let Some(index) = self.unanswered_index(request_id) else { return };
         let Some(request) = self.requests.get_mut(index) else { return };
-        self.unanswered_request_bytes -= request.memory_bytes;
-        self.unanswered_txn_steps -= request.txn_steps;
-        self.unanswered_implicit_keys -= request.implicit_key_count;
+        self.unanswered.remove(request);
 
         request.memory_bytes = reply_memory_bytes(&result);
         request.result = Some(result);
@@ -125,7 +149,7 @@ impl Pipeline {
             if request.result.is_some() {
                 self.unencoded_reply_bytes -= request.memory_bytes;
             } else {
-                self.unanswered_request_bytes -= request.memory_bytes;
+                self.unanswered.remove(request);
             }
             let previous = request.result.take();
             replaced.push(PendingRequest { result: previous, ..request.clone() });
@@ -167,9 +191,7 @@ impl Pipeline {
         if request.result.is_some() {
             self.unencoded_reply_bytes -= request.memory_bytes;
         } else {
-            self.unanswered_request_bytes -= request.memory_bytes;
-            self.unanswered_txn_steps -= request.txn_steps;
-            self.unanswered_implicit_keys -= request.implicit_key_count;
+            self.unanswered.remove(&request);
         }
         if request.has_paged_reply {
             self.has_pending_page = false;
@@ -181,16 +203,8 @@ impl Pipeline {
         self.has_pending_page
     }
 
-    pub(crate) const fn unanswered_request_bytes(&self) -> usize {
-        self.unanswered_request_bytes
-    }
-
-    pub(crate) const fn unanswered_txn_steps(&self) -> usize {
-        self.unanswered_txn_steps
-    }
-
-    pub(crate) const fn unanswered_implicit_keys(&self) -> usize {
-        self.unanswered_implicit_keys
+    pub(crate) const fn unanswered(&self) -> &UnansweredTotals {
+        &self.unanswered
     }
 
     pub(crate) const fn unencoded_reply_bytes(&self) -> usize {

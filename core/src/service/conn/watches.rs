@@ -20,18 +20,24 @@ enum WatchStage {
 #[derive(Clone, Debug)]
 pub(crate) struct ActiveWatch {
     watch: Watch,
+    /// True if the client was an admin when it set the watch.
+    bypasses_acls: bool,
     stage: WatchStage,
     /// True if the client has lost the permission. The watch reports nothing but its end.
     is_revoked: bool,
 }
 
 impl ActiveWatch {
-    pub(crate) const fn new(watch: Watch) -> Self {
-        Self { watch, stage: WatchStage::Requested, is_revoked: false }
+    pub(crate) const fn new(watch: Watch, bypasses_acls: bool) -> Self {
+        Self { watch, bypasses_acls, stage: WatchStage::Requested, is_revoked: false }
     }
 
     pub(crate) const fn watch(&self) -> &Watch {
         &self.watch
+    }
+
+    pub(crate) const fn bypasses_acls(&self) -> bool {
+        self.bypasses_acls
     }
 
     pub(crate) const fn on_subscribed(&mut self, topic_id: u64) {
@@ -105,10 +111,10 @@ impl ConnWatches {
     }
 
     /// Marks the forbidden watches, and returns their topics.
-    pub(crate) fn revoke(&mut self, is_forbidden: impl Fn(&Watch) -> bool) -> Vec<u64> {
+    pub(crate) fn revoke(&mut self, is_forbidden: impl Fn(&ActiveWatch) -> bool) -> Vec<u64> {
         let mut topic_ids = Vec::new();
         for active in self.by_wire_id.values_mut() {
-            if is_forbidden(&active.watch) {
+            if is_forbidden(active) {
                 active.is_revoked = true;
                 topic_ids.extend(active.topic_id());
             }

@@ -22,6 +22,8 @@ pub(crate) enum ZkStage {
 #[derive(Clone, Debug)]
 pub(crate) enum ResultAction {
     Establish,
+    /// Tells the client that its session, which the request has ended, has expired.
+    ReportExpiry,
     /// Sets a watch if the read succeeds. [`ZkWatchKind::Exists`] is set on a missing node too.
     SetWatch(Path, ZkWatchKind),
     CheckWatches(Path, ZkWatchFilter),
@@ -49,6 +51,8 @@ pub(crate) struct ZkConn {
     /// When the node sent the last keepalive that the leader had to confirm. The connection waits
     /// for the confirmation, and is closed if there is none.
     pub(crate) confirmed_at: Instant,
+    /// When the node last sent data to the client, or got a request while it owed no reply.
+    pub(crate) last_served_at: Instant,
     pub(crate) ids: ZkIds,
     /// What the client's certificate proves to the node. It never affects ACLs.
     pub(crate) certificate: VerifiedIdentity,
@@ -76,6 +80,7 @@ impl ZkConn {
             stage: ZkStage::Accepted(now),
             session_timeout: Micros::millis(MIN_SESSION_MILLIS),
             confirmed_at: now,
+            last_served_at: now,
             ids: ZkIds::default(),
             certificate: VerifiedIdentity::Anonymous,
             last_sequence: 0,

@@ -21,13 +21,13 @@ fn large_requests_reserve_their_memory_in_order() {
     harness.complete_upload(conns[0], set());
     harness.read_all();
     assert_eq!(
-        harness.service.memory_waiters.front(),
-        Some(&conns[3]),
+        harness.service.memory_waiters.iter().next(),
+        Some(conns[3]),
         "the last one does not overtake"
     );
     harness.complete_upload(conns[1], set());
     harness.read_all();
-    assert_eq!(harness.service.memory_waiters.len(), 0);
+    assert!(harness.service.memory_waiters.is_empty());
     assert_eq!(received(&mut harness)[3..], [40_000, 10_000]);
 }
 
@@ -47,10 +47,10 @@ fn one_large_request_proceeds_when_budget_is_exhausted() {
             harness.complete_upload(conn, set());
             count += 1;
         }
-        for request in harness.read_all() {
-            harness.deliver_result(&request, write_reply());
+        while let requests @ [_, ..] = &harness.read_all()[..] {
+            harness.deliver_result_to_all(requests, &write_reply());
+            harness.flush_replies();
         }
-        harness.flush_replies();
         assert_eq!(harness.advance_and_sweep(100), []);
     }
     assert!(harness.transport.peak_bytes < 66 << 20, "{}", harness.transport.peak_bytes);

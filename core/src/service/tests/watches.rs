@@ -131,7 +131,7 @@ fn replies_do_not_wait_behind_watches_with_a_backlog() {
     for _ in 0..2 {
         harness.service.write_replies(at_millis(0), &mut harness.transport);
     }
-    assert_eq!(harness.service.watch_backlog_queue.len(), 10);
+    assert_eq!(harness.service.write_queue.lens().1, 10);
     harness.transport.is_slow = true;
     harness.send(other, 1, get());
     harness.read_and_answer_all(&ok_reply(Response::KeyValue(None)));

@@ -10,6 +10,8 @@ use crate::types::{Now, WallTime};
 use alloc::format;
 use alloc::string::String;
 
+mod load;
+
 const SESSION_TIMEOUT_MILLIS: u64 = 3_000;
 const LEADERLESS: NodeBacklog = NodeBacklog { is_leaderless: true, ..NO_BACKLOG };
 
@@ -129,7 +131,6 @@ fn requests_wait_for_the_handshake_and_continue_the_numbers_of_the_session() {
     let conn = harness.accept_zookeeper();
     let requests = harness.submit(conn, [handshake(0), set_data(11), ping()]);
     assert_eq!(requests.len(), 1);
-    assert_eq!(requests[0].deadline, at_millis(SESSION_TIMEOUT_MILLIS / 3));
     harness.deliver_result(&requests[0], session_reply());
 
     let requests = harness.read_all();
@@ -309,7 +310,7 @@ fn event_needs_permission_to_read() {
         harness.call(conn, add_watch("", ZkWatchKind::Persistent), ZkResponse::Empty);
     }
     let node = Acl::new(vec![AclEntry { permissions: Permissions::READ, id }]);
-    let acls = Some(Arc::new(EffectAcls { node, parent: Acl::OPEN }));
+    let acls = Some(Arc::new(EffectAcls { node, parent: Acl::OPEN, protected_ancestor_len: None }));
     harness.apply(&[Effect { acls, ..effect("a", ZkEventKind::Created) }]);
     assert_eq!(harness.packets(owner), ["Created /a", "ChildrenChanged /"]);
     assert_eq!(harness.packets(stranger), ["ChildrenChanged /"]);

@@ -1,22 +1,64 @@
 //! What happens to ZooKeeper's clients when the node loses its leader or replaces its state.
 
+use super::lease::ClockJumpDetector;
 use crate::api::ZkWatchCounts;
 use crate::service::Service;
-use crate::service::conn::ZkConn;
+use crate::service::conn::{Protocol, ZkConn};
 use crate::service::transport::ClientFault;
-use crate::types::{ConnId, Now};
+use crate::types::{ConnId, Instant, Micros, Now};
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
+
+/// What decides whether the node may serve ZooKeeper's clients.
+#[derive(Clone, Debug, Default)]
+pub(in crate::service) struct ZkAvailability {
+    conn_count: usize,
+    /// Connections whose next request waits for a leader.
+    leader_waiters: Vec<ConnId>,
+    leaderless_since: Option<Instant>,
+    clock_jumps: ClockJumpDetector,
+}
+
+impl ZkAvailability {
+    pub(in crate::service) const fn conn_count(&self) -> usize {
+        self.conn_count
+    }
+
+    pub(in crate::service) const fn on_closed(&mut self) {
+        self.conn_count -= 1;
+    }
+
+    pub(in crate::service) fn wait_for_leader(&mut self, conn_id: ConnId) {
+        self.leader_waiters.push(conn_id);
+    }
+
+    pub(in crate::service) fn leader_waiters(&self) -> &[ConnId] {
+        &self.leader_waiters
+    }
+
+    pub(in crate::service) fn remove_waiters(&mut self, conn_ids: &BTreeSet<ConnId>) {
+        self.leader_waiters.retain(|conn_id| !conn_ids.contains(conn_id));
+    }
+
+    pub(in crate::service) fn leaderless_for(&self, now: Instant) -> Option<Micros> {
+        self.leaderless_since.map(|since| now.since(since))
+    }
+
+    pub(super) fn has_lease(&self, conn: &ZkConn, now: Instant) -> bool {
+        self.clock_jumps.has_lease(conn, now)
+    }
+}
 
 impl Service {
     /// Declares that a new connection speaks ZooKeeper's protocol. Must directly follow
     /// [`Service::on_opened`].
     pub fn mark_zookeeper(&mut self, conn_id: ConnId) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        if conn.zookeeper.is_none() {
-            conn.zookeeper = Some(Box::new(ZkConn::new(conn.last_progress_at)));
-            self.zookeeper_conn_count += 1;
+        if !conn.protocol.is_zookeeper() {
+            conn.protocol = Protocol::ZooKeeper(Box::new(ZkConn::new(conn.last_progress_at)));
+            self.zookeeper_availability.conn_count += 1;
             self.identify_zookeeper_conn(conn_id);
         }
     }
@@ -24,7 +66,7 @@ impl Service {
     /// Lets the service notice that the machine was suspended. Must precede
     /// [`Service::read_requests`].
     pub fn check_clocks(&mut self, now: Now) {
-        self.clock_jumps.observe(now);
+        self.zookeeper_availability.clock_jumps.observe(now);
     }
 
     /// The watches of ZooKeeper's clients.
@@ -35,11 +77,11 @@ impl Service {
     /// Notes since when the node has no leader, and resumes the requests that wait for one.
     pub(in crate::service) fn track_leader(&mut self) {
         if self.backlog.is_leaderless {
-            self.leaderless_since.get_or_insert(self.now);
+            self.zookeeper_availability.leaderless_since.get_or_insert(self.now);
             return;
         }
-        self.leaderless_since = None;
-        for conn_id in mem::take(&mut self.leader_waiters) {
+        self.zookeeper_availability.leaderless_since = None;
+        for conn_id in mem::take(&mut self.zookeeper_availability.leader_waiters) {
             self.queue_for_reading(conn_id);
         }
     }
@@ -48,7 +90,8 @@ impl Service {
     /// missed ones with setWatches.
     pub(in crate::service) fn close_zookeeper_conns_after_snapshot(&mut self) {
         mutant!(KeepConnectionOverSnapshot => return);
-        let with_session = self.conns.iter().filter(|(_, conn)| conn.has_zookeeper_session());
+        let with_session =
+            self.conns.iter().filter(|(_, conn)| conn.protocol.has_zookeeper_session());
         let conn_ids: Vec<ConnId> = with_session.map(|(conn_id, _)| conn_id).collect();
         for conn_id in conn_ids {
             self.abort_zookeeper_conn(conn_id, ClientFault::Unavailable);

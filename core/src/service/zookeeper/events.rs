@@ -7,6 +7,7 @@ use crate::api::{
 };
 use crate::service::Service;
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
+use crate::service::conn::Protocol;
 use crate::service::transport::{ClientFault, Reply, Transport};
 use crate::types::ConnId;
 use alloc::vec::Vec;
@@ -62,7 +63,7 @@ impl Service {
         matched.dedup();
         let mut last_notified = None;
         for MatchedWatch { conn_id, kind } in matched.drain(..) {
-            let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
+            let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.protocol.zookeeper_mut());
             let Some(conn) = conn.filter(|conn| !conn.watches.is_empty()) else {
                 self.zookeeper_watches.remove_abandoned(conn_id, key, kind);
                 continue;
@@ -102,7 +103,7 @@ impl Service {
         let mut by_usage: Vec<(Reverse<usize>, ConnId)> = self
             .conns
             .iter()
-            .filter_map(|(id, conn)| Some((Reverse(conn.zookeeper.as_ref()?.memory_bytes()), id)))
+            .filter_map(|(id, conn)| Some((Reverse(conn.protocol.zookeeper()?.memory_bytes()), id)))
             .collect();
         by_usage.sort_unstable();
         for (_, conn_id) in by_usage {
@@ -125,7 +126,7 @@ impl Service {
         if !conn.has_due_event() || conn.output.unsent_bytes() >= buffer_limit {
             return false;
         }
-        let Some(zookeeper) = &mut conn.zookeeper else { return false };
+        let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol else { return false };
         let Some((event, bytes)) = zookeeper.pop_event() else { return false };
         self.zookeeper_watches.counts.bytes -= bytes;
         let response = Response::ZooKeeper(ZkResponse::Event(event));

@@ -14,7 +14,7 @@ const MAX_UNNOTICED_CLOCK_JUMP_MILLIS: u64 = 100;
 
 /// Notices suspensions of the machine. They stop the monotonic clock, but not the wall clock.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::service) struct ClockJumpDetector {
+pub(super) struct ClockJumpDetector {
     /// The wall clock minus the monotonic clock, as of the last jump.
     offset_millis: Option<i128>,
     last_jump_at: Option<Instant>,

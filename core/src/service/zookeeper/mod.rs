@@ -9,9 +9,9 @@
 //! 4. Without a leader, no request starts. Otherwise, a client could rely on a session that the
 //!    other nodes have ended.
 
-mod availability;
+pub(super) mod availability;
 mod events;
-pub(super) mod lease;
+mod lease;
 pub(super) mod requests;
 mod results;
 pub(super) mod watches;

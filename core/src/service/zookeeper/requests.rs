@@ -7,7 +7,7 @@ use crate::api::{
 };
 use crate::service::Service;
 use crate::service::conn::{
-    BlockedOn, PendingRequest, ReceivedRequest, ResultAction, ZkConn, ZkStage,
+    BlockedOn, PendingRequest, Protocol, ReceivedRequest, ResultAction, ZkConn, ZkStage,
 };
 use crate::service::limits::Limits;
 use crate::service::transport::{ClientFault, Transport};
@@ -36,7 +36,7 @@ impl Service {
         request: &mut ReceivedRequest,
         transport: &mut impl Transport,
     ) -> Result<(), ZkInterruption> {
-        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
+        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.protocol.zookeeper_mut());
         let Some(conn) = conn else { return Ok(()) };
         let Ok(op) = &mut request.inbound.op else { return Ok(()) };
         let must_wait_for_leader = self.backlog.is_leaderless;
@@ -52,7 +52,7 @@ impl Service {
         match (conn.stage, mem::replace(packet, ZkRequest::Disconnect)) {
             (ZkStage::Established(attachment), packet) => {
                 *op = translate_in_session(conn, attachment, packet, &self.limits);
-                let has_lease = self.clock_jumps.has_lease(conn, self.now);
+                let has_lease = self.zookeeper_availability.has_lease(conn, self.now);
                 mutant!(PingWithoutLeader: has_lease = true);
                 // The leader receives the keepalives before a write or a linearizable read.
                 if let Op::Read { level, .. } = op
@@ -70,7 +70,6 @@ impl Service {
                 *op = translate_handshake(conn, connect, transport)
                     .map_err(ZkInterruption::Failed)?;
                 conn.confirmed_at = self.now;
-                request.deadline = self.now.after(conn.ping_interval());
             }
             (_, ZkRequest::FourLetterWord(word)) => {
                 conn.next_action = Some(ResultAction::Close);
@@ -112,10 +111,10 @@ impl Service {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let request_id = request.request_id;
         conn.add_request(request);
-        let Some(zookeeper) = &mut conn.zookeeper else { return };
+        let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol else { return };
         let Some(action) = zookeeper.next_action.take() else { return };
         let is_last = matches!(action, ResultAction::Close);
-        if matches!(action, ResultAction::Establish) {
+        if matches!(action, ResultAction::Establish | ResultAction::ReportExpiry) {
             zookeeper.stage = ZkStage::Connecting;
         }
         zookeeper.actions.push_back((request_id, action));
@@ -132,7 +131,7 @@ impl Service {
         fault: Option<ClientFault>,
     ) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        let Some(zookeeper) = &mut conn.zookeeper else { return };
+        let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol else { return };
         zookeeper.is_closing = true;
         zookeeper.fault = zookeeper.fault.or(fault);
         conn.session = None;
@@ -174,7 +173,7 @@ impl Service {
 
     /// Closes a connection without any further reply or event.
     pub(in crate::service) fn abort_zookeeper_conn(&mut self, conn_id: ConnId, fault: ClientFault) {
-        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
+        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.protocol.zookeeper_mut());
         let Some(conn) = conn else { return };
         self.zookeeper_watches.abandon(conn_id, conn);
         self.close_before(conn_id, RequestId::default(), fault);

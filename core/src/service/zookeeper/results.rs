@@ -6,8 +6,7 @@ use crate::api::{
     Refusal, RequestResult, Response, SessionError, SessionInfo, ZkError, ZkResponse, ZkWatchKind,
 };
 use crate::service::Service;
-use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
-use crate::service::conn::{BlockedOn, ResultAction, ZkStage};
+use crate::service::conn::{BlockedOn, Protocol, ResultAction, ZkStage};
 use crate::service::transport::ClientFault;
 use crate::types::{ConnId, RequestId};
 
@@ -20,7 +19,7 @@ impl Service {
         request_id: RequestId,
         result: RequestResult<Response>,
     ) -> Option<RequestResult<Response>> {
-        let action = self.conns.get_mut(conn_id)?.zookeeper.as_mut()?.take_action(request_id);
+        let action = self.conns.get_mut(conn_id)?.protocol.zookeeper_mut()?.take_action(request_id);
         let fault = fault_of_uncertain_result(&result);
         mutant!(ContinueAfterRefusal => if let Some(reply) = self.continue_after_refusal(conn_id, request_id, &result) { return Some(reply) });
         let RequestResult::Done { revision, response } = result else {
@@ -28,11 +27,12 @@ impl Service {
             return None;
         };
         let response = match response {
-            Response::ZooKeeper(response) => {
-                self.on_response(conn_id, request_id, action, response)
-            }
+            Response::ZooKeeper(response) => Ok(self.on_response(conn_id, action, response)),
             Response::Session(Ok(info)) if matches!(action, Some(ResultAction::Establish)) => {
                 Ok(self.establish(conn_id, &info))
+            }
+            Response::Session(Ok(_)) if matches!(action, Some(ResultAction::ReportExpiry)) => {
+                self.on_session_error(conn_id, request_id, SessionError::Gone)
             }
             Response::Session(Ok(_)) => Ok(ZkResponse::Empty),
             Response::Session(Err(error)) => self.on_session_error(conn_id, request_id, error),
@@ -41,7 +41,7 @@ impl Service {
         };
         match response {
             Ok(response) => {
-                self.conns.get_mut(conn_id)?.zookeeper.as_mut()?.last_answered = request_id;
+                self.conns.get_mut(conn_id)?.protocol.zookeeper_mut()?.last_answered = request_id;
                 Some(RequestResult::Done { revision, response: Response::ZooKeeper(response) })
             }
             Err(fault) => {
@@ -54,7 +54,7 @@ impl Service {
     fn establish(&mut self, conn_id: ConnId, info: &SessionInfo) -> ZkResponse {
         let session = info.attachment.session;
         if let Some(conn) = self.conns.get_mut(conn_id)
-            && let Some(zookeeper) = &mut conn.zookeeper
+            && let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol
         {
             zookeeper.stage = ZkStage::Established(info.attachment);
             zookeeper.last_sequence = info.last;
@@ -95,44 +95,15 @@ impl Service {
     fn on_response(
         &mut self,
         conn_id: ConnId,
-        request_id: RequestId,
         action: Option<ResultAction>,
         response: ZkResponse,
-    ) -> Result<ZkResponse, ClientFault> {
-        if self.is_unaffordable_list(conn_id, request_id, &response) {
-            return Err(ClientFault::MemoryPressure);
-        }
+    ) -> ZkResponse {
         if action.is_none() && !matches!(response, ZkResponse::WatchesRestored { .. }) {
-            return Ok(response);
+            return response;
         }
         let response = self.change_watches(conn_id, action, response);
         self.enforce_watch_budget();
-        Ok(response)
-    }
-
-    /// True for a list that has grown far beyond its estimate since its request started, while the
-    /// clients have used up their memory. A pipeline of such lists would have no bound.
-    fn is_unaffordable_list(
-        &self,
-        conn_id: ConnId,
-        request_id: RequestId,
-        response: &ZkResponse,
-    ) -> bool {
-        if !self.budget.is_exceeded() {
-            return false;
-        }
-        let is_list = matches!(
-            response,
-            ZkResponse::Children(..)
-                | ZkResponse::Paths(_)
-                | ZkResponse::Acl(..)
-                | ZkResponse::Multi(_)
-        );
-        let pipeline = self.conns.get(conn_id).map(|conn| &conn.pipeline);
-        let request = pipeline.and_then(|pipeline| pipeline.find_unanswered(request_id));
-        is_list
-            && request.is_some_and(|request| !request.has_paged_reply)
-            && response.memory_bytes(MESSAGE_OVERHEAD_BYTES) > self.limits.large_request_bytes()
+        response
     }
 
     fn change_watches(
@@ -141,7 +112,7 @@ impl Service {
         action: Option<ResultAction>,
         response: ZkResponse,
     ) -> ZkResponse {
-        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
+        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.protocol.zookeeper_mut());
         let Some(conn) = conn else { return response };
         let index = &mut self.zookeeper_watches;
         if let ZkResponse::WatchesRestored { missed, watches } = response {
@@ -177,7 +148,8 @@ impl Service {
                     has_watch |= index.remove(conn_id, conn, &path.to_key(), kind);
                 }
             }
-            Some(ResultAction::Establish | ResultAction::Close) | None => return response,
+            Some(ResultAction::Establish | ResultAction::ReportExpiry | ResultAction::Close)
+            | None => return response,
         }
         if has_watch { ZkResponse::Empty } else { ZkResponse::Error(ZkError::NoWatcher) }
     }
@@ -195,7 +167,7 @@ impl Service {
         if !matches!(result, RequestResult::Refused(_)) || request.session.is_none() {
             return None;
         }
-        let zookeeper = conn.zookeeper.as_mut()?;
+        let zookeeper = conn.protocol.zookeeper_mut()?;
         zookeeper.last_sequence = zookeeper.last_sequence.saturating_sub(1);
         let response = Response::ZooKeeper(ZkResponse::Error(ZkError::BadArguments));
         Some(RequestResult::Done { revision: self.applied_revision, response })

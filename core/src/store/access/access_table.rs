@@ -157,6 +157,11 @@ impl AccessTable {
         self.has_grant(caller, Permission::Admin, b"")
     }
 
+    /// True if ACLs do not apply to the caller's native requests.
+    pub(crate) fn bypasses_acls(&self, caller: CallerId) -> bool {
+        caller != CallerId::Process && self.is_admin(caller)
+    }
+
     /// The grants of all roles of a caller.
     pub(crate) fn grants_of_caller(&self, caller: CallerId) -> Vec<Grant> {
         match caller {
@@ -211,6 +216,13 @@ impl AccessTable {
                 roles.any(|role| role.allows(permission, key))
             }),
         }
+    }
+
+    /// True if a user has `read` or `write` on a prefix that is this key, or is below it.
+    pub(crate) fn has_grant_within(&self, caller: CallerId, key: &[u8]) -> bool {
+        let CallerId::User(id) = caller else { return false };
+        let names = self.users.get(&id).into_iter().flat_map(|user| &user.roles);
+        names.filter_map(|name| self.roles.get(name)).any(|role| role.has_grant_within(key))
     }
 
     pub(crate) const fn memory_bytes(&self) -> usize {

@@ -2,7 +2,8 @@
 
 use super::access_table::AccessTable;
 use crate::api::{
-    AccessDenial, AccessMode, CallerId, CommandError, Path, Permission, Response, SEPARATOR,
+    AccessDenial, AccessMode, AclDenial, CallerId, CommandError, Path, Permission, Permissions,
+    Response, SEPARATOR,
 };
 use crate::types::SessionId;
 use alloc::boxed::Box;
@@ -12,11 +13,12 @@ use core::cell::OnceCell;
 pub(crate) struct RoleChecker {
     caller: CallerId,
     first_denial: OnceCell<Box<AccessDenial>>,
+    first_acl_denial: OnceCell<Box<AclDenial>>,
 }
 
 impl RoleChecker {
     pub(crate) const fn new(caller: CallerId) -> Self {
-        Self { caller, first_denial: OnceCell::new() }
+        Self { caller, first_denial: OnceCell::new(), first_acl_denial: OnceCell::new() }
     }
 
     pub(crate) const fn caller(&self) -> CallerId {
@@ -113,13 +115,26 @@ impl RoleChecker {
         if is_enforced { Err(CommandError::PermissionDenied) } else { Ok(()) }
     }
 
+    /// Records that the ACL of an existing key has refused the request.
+    #[cold]
+    pub(crate) fn record_acl_denial(&self, key: &str, permissions: Permissions) {
+        let denial = || Box::new(AclDenial { path: Path::from_key(key), permissions });
+        self.first_acl_denial.get_or_init(denial);
+    }
+
     pub(crate) fn has_denial(&self) -> bool {
         self.first_denial.get().is_some()
     }
 
-    /// Adds the first missing permission, if any, to the response.
+    /// Adds the first missing permission of a role, if any, to the response, and stores that of an
+    /// ACL in `acl_denial`.
     #[inline]
-    pub(crate) fn finish(self, response: Response) -> Response {
+    pub(crate) fn finish(
+        self,
+        response: Response,
+        acl_denial: &mut Option<Box<AclDenial>>,
+    ) -> Response {
+        *acl_denial = self.first_acl_denial.into_inner();
         match self.first_denial.into_inner() {
             None => response,
             Some(denial) => Response::Audited(Box::new((*denial, response))),

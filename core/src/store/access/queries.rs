@@ -20,6 +20,7 @@ impl AccessTable {
         &self,
         roles: &RoleChecker,
         query: &AccessQuery,
+        refusing_acl: impl FnOnce(Permission, &Path) -> Option<Path>,
     ) -> Result<AccessResponse, CommandError> {
         Ok(match query {
             AccessQuery::Users { from, limit } => {
@@ -40,7 +41,8 @@ impl AccessTable {
                 if self.caller_named(user) != Some(roles.caller()) {
                     roles.require_admin(self)?;
                 }
-                let explanation = self.explain(user, *permission, path);
+                let explanation =
+                    self.explain(user, *permission, path, refusing_acl(*permission, path));
                 explanation.map_or_else(AccessResponse::Failed, AccessResponse::Explanation)
             }
             AccessQuery::Identify(identity) => self
@@ -54,14 +56,17 @@ impl AccessTable {
         name: &AccessName,
         permission: Permission,
         path: &Path,
+        refusing_acl: Option<Path>,
     ) -> Result<Explanation, AccessError> {
         let caller = self.caller_named(name).ok_or(AccessError::UserNotFound)?;
         let role_names = self.user_named(name).into_iter().flat_map(|(_, user)| &user.roles);
         let covers_key = |grant: &Grant| path.starts_with(&grant.prefix);
+        let is_allowed = self.allows(caller, permission, path);
         Ok(Explanation {
             mode: self.mode(),
-            is_allowed: self.allows(caller, permission, path),
+            is_allowed,
             roles: role_names.map(|role| self.role_info(role, covers_key)).collect(),
+            refusing_acl: refusing_acl.filter(|_| is_allowed && !self.bypasses_acls(caller)),
         })
     }
 

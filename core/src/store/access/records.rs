@@ -90,6 +90,11 @@ impl Role {
             }
     }
 
+    /// True if the role has `read` or `write` on a prefix that is this key, or is below it.
+    pub(super) fn has_grant_within(&self, key: &[u8]) -> bool {
+        self.readable.has_top_within(key) || self.writable.has_top_within(key)
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         let prefixes = self.grants.iter().map(|grant| grant.prefix.as_str());
         size_of::<Self>() + prefixes.map(entry_bytes).sum::<usize>()
@@ -112,6 +117,11 @@ impl Subtrees {
         let mut tops: Vec<Key> = grants.map(|grant| grant.prefix.to_key()).collect();
         tops.dedup_by(|key, earlier| is_in_subtree(key.as_bytes(), earlier.as_bytes()));
         Self(tops)
+    }
+
+    fn has_top_within(&self, key: &[u8]) -> bool {
+        let start = self.0.partition_point(|top| top.as_bytes() < key);
+        self.0.get(start).is_some_and(|top| is_in_subtree(top.as_bytes(), key))
     }
 
     fn contains(&self, key: &[u8]) -> bool {

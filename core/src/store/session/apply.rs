@@ -103,7 +103,7 @@ impl Store {
     }
 
     /// Checks the secret of a session. Returns the session as it is once it belongs to the caller.
-    fn claimed_native_session(
+    pub(super) fn claimed_native_session(
         &self,
         roles: &RoleChecker,
         id: SessionId,

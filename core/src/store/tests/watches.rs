@@ -7,6 +7,7 @@ use crate::api::{
     WatchStatus, common_ancestor, total_effect_bytes,
 };
 use crate::replica::application::Application;
+use crate::store::watch::history::Visibility;
 use crate::store::{
     HISTORY_BYTES, MAX_EVENT_BYTES_PER_ENTRY, Store, WatchFanout, WatchIndex, exceeds_event_limits,
 };
@@ -29,6 +30,12 @@ fn revisions(report: &WatchReport) -> Vec<u64> {
     report.changes.iter().map(|entry| entry.revision.get()).collect()
 }
 
+/// What the history alone reports.
+fn history_after(tree: &Store, watch: &Watch, after: Revision) -> WatchReport {
+    let report = tree.history.changes_after(watch, after, |_, _| Visibility::Reported);
+    report.unwrap_or(WatchReport { changes: Vec::new(), status: WatchStatus::ChangesLost })
+}
+
 #[test]
 fn watch_reports_later_changes_in_its_scope() {
     let mut tree = Store::empty();
@@ -40,18 +47,17 @@ fn watch_reports_later_changes_in_its_scope() {
         (WatchScope::Children, &[2]),
         (WatchScope::Subtree, &[1, 2, 3, 5]),
     ] {
-        let report = tree.history.changes_after(&watch("a", scope), Some(Revision::ZERO));
+        let report = history_after(&tree, &watch("a", scope), Revision::ZERO);
         assert_eq!(
             (revisions(&report).as_slice(), report.status),
             (expected, WatchStatus::Live),
             "{scope:?}"
         );
     }
-    let report =
-        tree.history.changes_after(&watch("a", WatchScope::Subtree), Some(Revision::new(3)));
+    let report = history_after(&tree, &watch("a", WatchScope::Subtree), Revision::new(3));
     assert_eq!(revisions(&report), [5]);
     let without_values = Watch { values: false, ..watch("a", WatchScope::Subtree) };
-    let report = tree.history.changes_after(&without_values, Some(Revision::new(3)));
+    let report = history_after(&tree, &without_values, Revision::new(3));
     assert_eq!(report.changes[0].effects[0].value, None);
 }
 
@@ -66,9 +72,8 @@ fn history_starts_after_a_loaded_snapshot() {
     items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
     loaded.finish_load(Revision::new(3)).unwrap();
     write(&mut loaded, 4, "a", "2");
-    let resume = |after| {
-        loaded.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)))
-    };
+    let resume =
+        |after| history_after(&loaded, &watch("a", WatchScope::Node), Revision::new(after));
     assert_eq!(
         (revisions(&resume(2)).as_slice(), resume(2).status),
         ([].as_slice(), WatchStatus::ChangesLost)
@@ -112,8 +117,7 @@ fn a_state_from_a_checkpoint_has_the_saved_history() {
         (loaded, stored.len())
     };
     let resume = |tree: &Store, after| {
-        let report =
-            tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)));
+        let report = history_after(tree, &watch("a", WatchScope::Node), Revision::new(after));
         (revisions(&report), report.status)
     };
     let (loaded, elements) = checkpoint(3, 10);
@@ -132,9 +136,7 @@ fn watch_history_is_bounded_and_paginated() {
     for number in 1..=20 {
         write(&mut tree, number, "a", &value);
     }
-    let resume = |after| {
-        tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)))
-    };
+    let resume = |after| history_after(&tree, &watch("a", WatchScope::Node), Revision::new(after));
     let oldest = 20 - (HISTORY_BYTES >> 20) as u64;
     assert_eq!(resume(oldest - 2).status, WatchStatus::ChangesLost);
     let report = resume(oldest - 1);
@@ -147,7 +149,7 @@ fn watch_history_is_bounded_and_paginated() {
     let mut after = Revision::new(20);
     let mut requests = 0;
     loop {
-        let report = tree.history.changes_after(&watch("a", WatchScope::Node), Some(after));
+        let report = history_after(&tree, &watch("a", WatchScope::Node), after);
         requests += 1;
         assert!(report.changes.iter().all(|entry| entry.effects.is_empty()));
         match report.changes.last() {
@@ -168,9 +170,8 @@ fn history_retains_cold_key_changes_under_write_flood() {
             _ => write(&mut tree, number, &format!("app/jobs/{}", number % 100), &value),
         }
     }
-    let resume = |key, after| {
-        tree.history.changes_after(&watch(key, WatchScope::Subtree), Some(Revision::new(after)))
-    };
+    let resume =
+        |key, after| history_after(&tree, &watch(key, WatchScope::Subtree), Revision::new(after));
     let report = resume("app/config", 1);
     assert_eq!((revisions(&report), report.status), (vec![5, 700, 2_490], WatchStatus::Live));
     assert_eq!(resume("app/jobs", 1_000).status, WatchStatus::ChangesLost);
@@ -187,7 +188,7 @@ fn a_change_too_large_to_report_leaves_a_gap() {
     tree.apply(entry_meta(7), &delete_all.encode());
     drop(tree.drain_effects());
     let resume = |tree: &Store, key| {
-        tree.history.changes_after(&watch(key, WatchScope::Subtree), Some(Revision::new(6))).status
+        history_after(tree, &watch(key, WatchScope::Subtree), Revision::new(6)).status
     };
     assert_eq!(resume(&tree, "a"), WatchStatus::Live, "deletions have no values");
     let step = |number| Step::Set {
@@ -203,7 +204,7 @@ fn a_change_too_large_to_report_leaves_a_gap() {
     assert_eq!(["b", "b/3", ""].map(|key| resume(&tree, key)), [WatchStatus::ChangesLost; 3]);
     assert_eq!(resume(&tree, "a"), WatchStatus::Live, "other keys are not affected");
     write(&mut tree, 9, "a", "v");
-    let report = tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(6)));
+    let report = history_after(&tree, &watch("a", WatchScope::Node), Revision::new(6));
     assert_eq!(revisions(&report), [7, 9]);
 }
 

@@ -6,8 +6,8 @@ use super::Store;
 use super::acl_table::AclTable;
 use super::node::Node;
 use crate::api::{
-    Acl, CommandError, Key, KeyValue, Path, Permission, Permissions, Stat, ZkIds, is_below,
-    parent_key,
+    AccessMode, Acl, CommandError, Key, KeyValue, Path, Permission, Permissions, Stat, ZkIds,
+    is_below, parent_key,
 };
 use crate::store::access::checker::RoleChecker;
 use crate::store::codec::acl::EncodedIds;
@@ -30,7 +30,7 @@ pub(crate) enum Principal<'a> {
 
 /// Checks the ACLs for one request.
 pub(super) struct AccessChecker<'a> {
-    principal: Principal<'a>,
+    pub(super) principal: Principal<'a>,
     /// The principal's permissions in each list that was searched. A multi can refer to the same
     /// large list thousands of times.
     permissions_by_list: RefCell<BTreeMap<u32, Permissions>>,
@@ -108,8 +108,26 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
     pub(crate) fn read(&self, key: &Key) -> Result<Option<&Node>, CommandError> {
         self.require(Permission::Read, key.as_bytes())?;
         let Some(node) = self.store.node(key) else { return Ok(None) };
-        self.check(node, Permissions::READ)?;
+        self.enforce(key, node, Permissions::READ)?;
         Ok(Some(node))
+    }
+
+    /// True if the caller lacks a permission on a key that leads to one of its grants. Recipes create
+    /// their missing parents, so the caller may still learn whether such a key exists.
+    pub(crate) fn only_leads_to_grant(&self, permission: Permission, key: &Key) -> bool {
+        !self.is_granted(permission, key.as_bytes())
+            && self.store.access().has_grant_within(self.roles.caller(), key.as_bytes())
+    }
+
+    /// Like [`Self::read`], but for ZooKeeper's exists. The node is `None` if the caller may only
+    /// know that it exists.
+    pub(crate) fn find(&self, key: &Key) -> Result<Option<&Node>, CommandError> {
+        if !self.only_leads_to_grant(Permission::Read, key) {
+            return self.read(key)?.ok_or(CommandError::NotFound).map(Some);
+        }
+        let node = self.store.node(key).ok_or(CommandError::NotFound)?;
+        self.enforce(key, node, Permissions::READ)?;
+        Ok((self.store.access().mode() != AccessMode::On).then_some(node))
     }
 
     /// Like [`Self::read`], but returns a copy for a response.
@@ -127,7 +145,7 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
         let is_read = wanted == Permissions::READ;
         self.require(if is_read { Permission::Read } else { Permission::Write }, key.as_bytes())?;
         let node = self.store.node(key).ok_or(CommandError::NotFound)?;
-        self.check(node, wanted)?;
+        self.enforce(key, node, wanted)?;
         Ok(node.stat())
     }
 
@@ -135,7 +153,7 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
     pub(crate) fn read_acl(&self, key: &Key) -> Result<(Acl, &Node), CommandError> {
         self.require(Permission::Read, key.as_bytes())?;
         let node = self.store.node(key).ok_or(CommandError::NotFound)?;
-        self.check(node, Permissions::READ | Permissions::ADMIN)?;
+        self.enforce(key, node, Permissions::READ | Permissions::ADMIN)?;
         let acl = self.store.indexes.acls.get(node.stat().access.list);
         let is_admin = self.check(node, Permissions::ADMIN).is_ok();
         Ok((if is_admin { acl.clone() } else { acl.with_masked_digests() }, node))
@@ -181,6 +199,7 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
                 Ok(()) => Ok((key, Some(node))),
                 Err(_) if !recursive || node.stat().children == 0 => Ok((key, None)),
                 Err(error) => {
+                    self.roles.record_acl_denial(key, Permissions::READ);
                     nodes = None;
                     Err(error)
                 }
@@ -197,9 +216,20 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
         let ancestors = core::iter::successors(Some(after), |key| parent_key(key));
         ancestors
             .take_while(|key| is_below(key, parent))
-            .filter_map(|key| self.store.node_by_str(key))
-            .filter(|node| node.stat().children > 0)
-            .try_for_each(|node| self.check(node, Permissions::READ))
+            .filter_map(|key| Some((key, self.store.node_by_str(key)?)))
+            .filter(|(_, node)| node.stat().children > 0)
+            .try_for_each(|(key, node)| self.enforce(key, node, Permissions::READ))
+    }
+
+    /// Like [`Self::check`], but records a refusal for the audit log.
+    #[inline]
+    pub(super) fn enforce(
+        &self,
+        key: &str,
+        node: &Node,
+        wanted: Permissions,
+    ) -> Result<(), CommandError> {
+        self.check(node, wanted).inspect_err(|_| self.roles.record_acl_denial(key, wanted))
     }
 
     /// Fails unless the principal has at least one of the permissions `wanted` on a node.
@@ -209,5 +239,22 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
             return Ok(());
         }
         self.checker.check(&self.store.indexes.acls, &node.stat(), wanted)
+    }
+}
+
+impl Store {
+    /// The key whose ACL keeps `world:anyone` from getting, watching or setting a key.
+    pub(crate) fn acl_refusing_anyone(&self, permission: Permission, path: &Path) -> Option<Path> {
+        let key = path.to_key();
+        let mut keys = core::iter::successors(Some(&*key), |key| parent_key(key));
+        let (closest, node) = keys.find_map(|key| Some((key, self.node_by_str(key)?)))?;
+        let wanted = match (permission, closest.len() == key.len()) {
+            (Permission::Read | Permission::Watch, true) => Permissions::READ,
+            (Permission::Write, true) => Permissions::WRITE,
+            (Permission::Write, false) => Permissions::CREATE,
+            (Permission::Read | Permission::Watch, false) | (Permission::Admin, _) => return None,
+        };
+        let is_permitted = Permissions::of_anyone(node.stat().access.list).intersects(wanted);
+        (!is_permitted).then(|| Path::from_key(closest))
     }
 }

@@ -146,7 +146,9 @@ impl AuthorizedTree<'_, &mut Store> {
 
     fn count_new_child(&mut self, meta: EntryMeta, parent: &str) -> WriteResult {
         self.store.update_stat(&parent.into(), |stat, acls| {
-            self.checker.check(acls, stat, Permissions::CREATE)?;
+            self.checker
+                .check(acls, stat, Permissions::CREATE)
+                .inspect_err(|_| self.roles.record_acl_denial(parent, Permissions::CREATE))?;
             if matches!(stat.owner, Owner::Session(_)) {
                 return Err(CommandError::EphemeralParent);
             }
@@ -170,7 +172,8 @@ impl AuthorizedTree<'_, &mut Store> {
     }
 
     /// The stat of the parent of a new node. `child_key` computes the key of that node from the
-    /// stat. Needs CREATE.
+    /// stat. Needs CREATE. If that key exists and leads to one of the caller's grants, the error
+    /// says so, even without `write`.
     pub(crate) fn authorize_parent(
         &self,
         parent: &Key,
@@ -178,12 +181,19 @@ impl AuthorizedTree<'_, &mut Store> {
     ) -> Result<Stat, CommandError> {
         let node = self.store.node(parent);
         let stat = node.map(Node::stat).unwrap_or_default();
+        let mut is_taken = false;
         if !self.is_granted(Permission::Write, parent.as_bytes()) {
-            self.require(Permission::Write, child_key(&stat).as_bytes())?;
-            self.require_existing_parent(parent)?;
+            let child = child_key(&stat);
+            is_taken = child != *parent
+                && self.only_leads_to_grant(Permission::Write, &child)
+                && self.store.node(&child).is_some();
+            if !is_taken {
+                self.require(Permission::Write, child.as_bytes())?;
+                self.require_existing_parent(parent)?;
+            }
         }
-        self.check(node.ok_or(CommandError::NotFound)?, Permissions::CREATE)?;
-        Ok(stat)
+        self.enforce(parent, node.ok_or(CommandError::NotFound)?, Permissions::CREATE)?;
+        if is_taken { Err(CommandError::Exists) } else { Ok(stat) }
     }
 
     /// Checks the caller's roles for the next sequential child of a native client. Changes nothing.
@@ -229,7 +239,9 @@ impl AuthorizedTree<'_, &mut Store> {
     ) -> WriteResult {
         self.require(Permission::Write, key.as_bytes())?;
         self.store.set_value(meta, key, value, |stat, acls| {
-            self.checker.check(acls, stat, Permissions::WRITE)?;
+            self.checker
+                .check(acls, stat, Permissions::WRITE)
+                .inspect_err(|_| self.roles.record_acl_denial(key, Permissions::WRITE))?;
             condition(stat)
         })
     }
@@ -319,7 +331,7 @@ impl AuthorizedTree<'_, &mut Store> {
         if self.store.indexes.acls.is_empty() {
             return Ok(());
         }
-        self.store.node_by_str(key).map_or(Ok(()), |node| self.check(node, wanted))
+        self.store.node_by_str(key).map_or(Ok(()), |node| self.enforce(key, node, wanted))
     }
 }
 

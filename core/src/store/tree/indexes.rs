@@ -1,8 +1,10 @@
 //! Indexes that are derived from the state: ephemeral keys by session, expiring keys by their last
-//! change, sessions by their last attachment, and the decoded ACLs, users and roles.
+//! change, sessions by their last attachment, the sizes of long names, and the decoded ACLs, users
+//! and roles.
 
 use super::acl_table::AclTable;
 use super::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
+use super::long_names::LongNames;
 use crate::api::{Key, Owner, Stat};
 use crate::store::access::access_table::AccessTable;
 use crate::types::{Revision, SessionId, WallTime};
@@ -19,6 +21,7 @@ pub(crate) struct DerivedIndexes {
     sessions_by_attachment: BTreeMap<Revision, SessionId>,
     /// Number of elements of the state that are not nodes of the tree, such as sessions.
     pub(super) internal_key_count: usize,
+    pub(crate) long_names: LongNames,
     pub(crate) acls: AclTable,
     pub(crate) access: AccessTable,
 }

@@ -6,9 +6,11 @@ pub(super) mod apply_limits;
 pub(super) mod cost;
 pub(super) mod edit;
 pub(super) mod indexes;
+pub(super) mod long_names;
 pub(super) mod metadata;
 pub(super) mod node;
 mod node_map;
+mod partial_listing;
 mod read;
 mod sequential;
 pub(super) mod view;
@@ -19,9 +21,11 @@ use super::expiry::earlier_timeouts::EarlierTimeouts;
 use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
 
 use super::snapshot::frozen::FrozenSnapshot;
+use super::watch::acl_changes::{AclChangeKind, AclChanges};
 use super::watch::history::History;
-use crate::api::{Effect, Key, Path, Stat};
+use crate::api::{AclDenial, Effect, Key, Path, Stat};
 use crate::types::{ConnId, Digest, Payload, Revision, SessionId, Version};
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use indexes::DerivedIndexes;
@@ -50,10 +54,14 @@ pub struct Store {
     pub(super) current_command: Option<Payload>,
     /// Changes made by the last command.
     pub(super) effects: Vec<Effect>,
+    /// Changes of what `world:anyone` may read, made by the last command.
+    pub(super) changed_acls: Vec<(Key, AclChangeKind)>,
     /// Recent changes, from which interrupted watches can resume.
     pub(super) history: History,
     /// If the last command was a duplicate, the revision at which the original command was applied.
     pub(super) duplicate_of_revision: Option<Revision>,
+    /// The ACL that has refused the last command.
+    pub(super) acl_denial: Option<Box<AclDenial>>,
     pub(super) indexes: DerivedIndexes,
     /// `None` outside of transactions.
     undo_log: Option<UndoLog>,
@@ -96,6 +104,17 @@ impl Store {
     /// The users, the roles and the access mode.
     pub const fn access(&self) -> &AccessTable {
         &self.indexes.access
+    }
+
+    /// The latest changes of what `world:anyone` may read.
+    #[doc(hidden)]
+    pub const fn acl_changes(&self) -> &AclChanges {
+        &self.history.acl_changes
+    }
+
+    /// True if a key has an ACL other than the open one.
+    pub(crate) fn has_acls(&self) -> bool {
+        !self.indexes.acls.is_empty()
     }
 
     /// Number of open sessions.
@@ -158,8 +177,10 @@ impl Default for Store {
             suffix_search_skip_count: 0,
             current_command: None,
             effects: Vec::new(),
+            changed_acls: Vec::new(),
             history: History::default(),
             duplicate_of_revision: None,
+            acl_denial: None,
             indexes: DerivedIndexes::default(),
             undo_log: None,
             dirty_keys: DirtyKeys::default(),

@@ -3,7 +3,7 @@
 
 use super::acl_table::OPEN_ACL_ID;
 use super::metadata::{FLAG_ACL_CHANGED, FLAG_ZOOKEEPER_CONTAINER, NodeRevisions, PrivateStat};
-use crate::api::{Key, Owner, Stat};
+use crate::api::{Key, Owner, Permissions, Stat};
 use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader, put_varint};
 use crate::store::codec::stat::{put_stat, read_stat_fields};
 use crate::types::{Digest, Digester, Payload, Revision, WallTime};
@@ -223,6 +223,11 @@ impl Node {
         let stat = self.stat();
         let last_change = stat.last_change().max(self.private_stat().acl_changed);
         NodeRevisions { created: stat.created, last_change }
+    }
+
+    /// True if `world:anyone` may read the node.
+    pub(crate) fn is_public(&self) -> bool {
+        self.has_open_acl() || Permissions::is_public(self.stat().access.list)
     }
 
     pub(super) fn has_open_acl(&self) -> bool {

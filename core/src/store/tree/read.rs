@@ -30,15 +30,20 @@ impl Store {
         after: Option<&Path>,
         recursive: bool,
     ) -> impl Iterator<Item = (&'a Key, &'a Node)> + use<'a> {
+        let after = after.map(Path::to_key);
+        self.descendants_from(parent, listing_start(parent, after.as_deref()), recursive)
+    }
+
+    /// Like [`Store::descendants`], but begins at `start`, which must not precede the first child.
+    pub(super) fn descendants_from<'a>(
+        &'a self,
+        parent: &'a str,
+        start: Bound<&[u8]>,
+        recursive: bool,
+    ) -> impl Iterator<Item = (&'a Key, &'a Node)> + use<'a> {
         let iter_from =
             |start: Bound<&[u8]>| self.nodes.range::<[u8], _>((start, Bound::Unbounded));
-        let after = after.map(Path::to_key);
-        // Skips sessions and other elements that are not nodes. They sort between the root and its
-        // first child.
-        let mut nodes = match after.as_deref().map_or(parent, |after| after.max(parent)) {
-            "" => iter_from(Bound::Included(FIRST_CHILD_KEY)),
-            start => iter_from(Bound::Excluded(start.as_bytes())),
-        };
+        let mut nodes = iter_from(start);
         core::iter::from_fn(move || {
             loop {
                 let (key, node) = nodes.next().filter(|(key, _)| is_below(key, parent))?;
@@ -94,6 +99,16 @@ impl Store {
     /// Number of nodes and other elements.
     pub(crate) fn total_element_count(&self) -> usize {
         self.nodes.len()
+    }
+}
+
+/// Where the nodes below `parent` and after `after` begin.
+pub(super) fn listing_start<'a>(parent: &'a str, after: Option<&'a str>) -> Bound<&'a [u8]> {
+    // Skips sessions and other elements that are not nodes. They sort between the root and its
+    // first child.
+    match after.map_or(parent, |after| after.max(parent)) {
+        "" => Bound::Included(FIRST_CHILD_KEY),
+        start => Bound::Excluded(start.as_bytes()),
     }
 }
 

@@ -6,16 +6,21 @@ use super::metadata::{NodeRevisions, PrivateStat};
 use super::node::{Node, element_bytes};
 use super::{Store, UndoLog};
 use crate::api::{
-    CommandError, Effect, EffectAcls, Key, Owner, Permissions, Stat, WriteResult, parent_key,
+    CommandError, Effect, EffectAcls, Key, Owner, Permissions, Stat, WriteResult,
+    common_ancestor_key, parent_key,
 };
 use crate::store::snapshot::checkpoint::CheckpointCursor;
 use crate::store::snapshot::format::is_internal_key;
 use crate::store::snapshot::frozen::FrozenSnapshot;
+use crate::store::watch::acl_changes::AclChangeKind;
 use crate::types::{ConnId, EntryMeta, Revision};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
+
+/// Number of ancestors that can be looked up in the time it takes to change one node.
+const ANCESTORS_PER_COST_UNIT: usize = 4;
 
 impl Store {
     /// Sets the value of an element if `check` accepts its stat, and returns the new stat. `None`
@@ -78,6 +83,11 @@ impl Store {
         node.set_stat(key.as_bytes(), after);
         if after.access != before.access {
             node.set_acl_changed(key.as_bytes(), self.last_revision);
+            if Permissions::is_public(after.access.list)
+                != Permissions::is_public(before.access.list)
+            {
+                self.changed_acls.push((key.clone(), AclChangeKind::Set));
+            }
         }
         self.memory_bytes += node.heap_bytes();
         self.digest = self.digest.plus(node.digest());
@@ -119,6 +129,9 @@ impl Store {
         let stat = old.stat();
         self.update_indexes(key, Some(&stat), None);
         self.record_effect(key, Some(&stat), None, None);
+        if stat.children_version > 0 && !Permissions::is_public(stat.access.list) {
+            self.changed_acls.push((key.clone(), AclChangeKind::Deleted));
+        }
         self.record_change(key, Some(old.revisions()), Some(old));
     }
 
@@ -137,9 +150,12 @@ impl Store {
         if acl_id(before) != acl_id(after) {
             self.indexes.acls.move_user(acl_id(before), acl_id(after));
         }
-        if before.is_some() != after.is_some() && is_internal_key(key) {
-            let count = self.indexes.internal_key_count;
-            self.indexes.internal_key_count = if after.is_some() { count + 1 } else { count - 1 };
+        match (before, after) {
+            (None, Some(_)) if is_internal_key(key) => self.indexes.internal_key_count += 1,
+            (Some(_), None) if is_internal_key(key) => self.indexes.internal_key_count -= 1,
+            (None, Some(_)) => self.indexes.long_names.add(key),
+            (Some(_), None) => self.indexes.long_names.remove(key),
+            _ => {}
         }
     }
 
@@ -173,15 +189,49 @@ impl Store {
     }
 
     /// The ACLs that decide who learns of a change. `None` if everybody may.
-    fn effect_acls(&self, key: &Key, acl_id: u32, changes_parent: bool) -> Option<Arc<EffectAcls>> {
+    fn effect_acls(
+        &mut self,
+        key: &Key,
+        acl_id: u32,
+        changes_parent: bool,
+    ) -> Option<Arc<EffectAcls>> {
         let parent = parent_key(key).filter(|_| changes_parent).and_then(|it| self.node_by_str(it));
         let parent_acl_id = parent.map_or(OPEN_ACL_ID, |parent| parent.stat().access.list);
-        let is_public = |id| Permissions::of_anyone(id).intersects(Permissions::READ);
-        if is_public(acl_id) && is_public(parent_acl_id) {
+        let protected_ancestor_len = self.protected_ancestor_len(key);
+        if Permissions::is_public(acl_id) && protected_ancestor_len.is_none() {
             return None;
         }
         let acl = |id| self.indexes.acls.get(id).clone();
-        Some(Arc::new(EffectAcls { node: acl(acl_id), parent: acl(parent_acl_id) }))
+        Some(Arc::new(EffectAcls {
+            node: acl(acl_id),
+            parent: acl(parent_acl_id),
+            protected_ancestor_len,
+        }))
+    }
+
+    /// See [`EffectAcls::protected_ancestor_len`]. A command can change thousands of keys with the
+    /// same long chain of ancestors, so the search reuses the result of the previous change.
+    fn protected_ancestor_len(&mut self, key: &Key) -> Option<usize> {
+        let parent = parent_key(key)?;
+        let has_same_acls = self.changed_acls.is_empty();
+        let known = self.effects.last().filter(|_| has_same_acls).and_then(|previous| {
+            let shared_len = common_ancestor_key(parent_key(&previous.key)?, parent).len();
+            let found = previous.protected_ancestor_len();
+            found.is_none_or(|len| len <= shared_len).then_some((shared_len, found))
+        });
+        let ancestors = core::iter::successors(Some(parent), |key| parent_key(key));
+        for (depth, ancestor) in (1..).zip(ancestors) {
+            if let Some((shared_len, found)) = known
+                && ancestor.len() <= shared_len
+            {
+                return found;
+            }
+            self.apply_cost_in_nodes += usize::from(depth % ANCESTORS_PER_COST_UNIT == 0);
+            if self.node_by_str(ancestor).is_some_and(|node| !node.is_public()) {
+                return Some(ancestor.len());
+            }
+        }
+        None
     }
 
     /// Records a change for the next checkpoint. Keeps the node's old version for a rollback, and
@@ -245,6 +295,7 @@ impl Store {
     /// contain the versions that this function restores.
     pub(super) fn roll_back(&mut self) {
         self.effects.clear();
+        self.changed_acls.clear();
         mutant!(UndoPart => drop(self.undo_log.as_mut().map(|undo| undo.old_nodes.pop())));
         for (key, old) in self.undo_log.take().unwrap_or_default().old_nodes.into_iter().rev() {
             let undone = match old {

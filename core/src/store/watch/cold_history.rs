@@ -50,7 +50,6 @@ impl ColdHistory {
         Self { base_revision, ..Self::default() }
     }
 
-    #[cfg(feature = "mutants")]
     pub(crate) const fn start_revision(&self) -> Revision {
         self.base_revision
     }

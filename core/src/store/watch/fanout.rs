@@ -7,7 +7,8 @@
 use super::history::exceeds_event_limits;
 use super::index::WatchIndex;
 use crate::api::{
-    Effect, Path, RevisionChanges, SEPARATOR, Watch, common_ancestor, total_effect_bytes,
+    Effect, Path, Permissions, RevisionChanges, SEPARATOR, Watch, WatchScope, common_ancestor,
+    total_effect_bytes,
 };
 use crate::types::Revision;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -76,6 +77,8 @@ impl PendingTopics {
 #[derive(Clone, Debug)]
 struct Topic<T> {
     watch: Watch,
+    /// True if the watches belong to admins.
+    bypasses_acls: bool,
     /// For each watch, the sequence number of the next change that it must report.
     watchers: BTreeMap<T, u64>,
     changes: VecDeque<QueuedChange>,
@@ -123,16 +126,23 @@ impl<T: Copy + Ord> WatchFanout<T> {
         self.pending.by_revision.first().is_none_or(|(first, _)| *first > revision)
     }
 
-    /// Adds a watch for future changes. Returns the id of its topic.
+    /// Adds a watch for future changes of the keys that everybody may read. Returns the id of its
+    /// topic.
     pub fn add(&mut self, watch: &Watch, watcher: T) -> u64 {
+        self.subscribe(watch, false, watcher)
+    }
+
+    /// Like [`Self::add`], but with `bypasses_acls`, the watch also reports protected keys.
+    pub(crate) fn subscribe(&mut self, watch: &Watch, bypasses_acls: bool, watcher: T) -> u64 {
         self.subtrees_with_ended_watches.retain(|subtree| !watch.overlaps(subtree));
-        let is_same_watch =
-            |id: &u64| self.topics.get(id).is_some_and(|topic| topic.watch == *watch);
+        let is_same =
+            |topic: &Topic<T>| topic.watch == *watch && topic.bypasses_acls == bypasses_acls;
+        let is_same_watch = |id: &u64| self.topics.get(id).is_some_and(is_same);
         let existing = self.index.watchers_like(watch).find(is_same_watch);
         let id = existing.unwrap_or_else(|| {
             self.last_topic_id += 1;
             self.index.add(watch, self.last_topic_id);
-            self.topics.insert(self.last_topic_id, Topic::new(watch.clone()));
+            self.topics.insert(self.last_topic_id, Topic::new(watch.clone(), bypasses_acls));
             self.last_topic_id
         });
         if let Some(topic) = self.topics.get_mut(&id) {
@@ -181,13 +191,17 @@ impl<T: Copy + Ord> WatchFanout<T> {
         for (ids, matched) in self.index.matching(effects) {
             // Copies the values, since a shared value would keep the whole command in memory.
             let matched = matched.iter().filter_map(|position| effects.get(*position));
-            let public = matched.filter(|effect| effect.is_public());
-            let with_values: Arc<[Effect]> = public.map(Effect::with_unshared_value).collect();
-            if with_values.is_empty() {
-                continue;
-            }
+            let (mut all, mut public) = (None, None);
             for id in ids {
                 let Some(topic) = self.topics.get_mut(id) else { continue };
+                let shared = if topic.bypasses_acls { &mut all } else { &mut public };
+                let with_values: &Arc<[Effect]> = shared.get_or_insert_with(|| {
+                    let readable = matched.clone().filter(|effect| topic.may_report(effect));
+                    readable.map(Effect::with_unshared_value).collect()
+                });
+                if with_values.is_empty() {
+                    continue;
+                }
                 let effects = if topic.watch.values {
                     with_values.clone()
                 } else {
@@ -199,6 +213,31 @@ impl<T: Copy + Ord> WatchFanout<T> {
                 self.pending.begin_round(*id, topic, revision);
             }
         }
+        for effect in effects {
+            if effect.before.is_none() && !Permissions::is_public(effect.access) {
+                self.end_public_watches_on(effect.path(), revision);
+            }
+        }
+    }
+
+    /// Ends the watches that waited for a key, but may not read it. Their clients set them again,
+    /// and are refused.
+    fn end_public_watches_on(&mut self, path: Path, revision: Revision) {
+        let mut watch = Watch { path, reach: WatchScope::Node, values: false };
+        for reach in [WatchScope::Node, WatchScope::Children, WatchScope::Subtree] {
+            watch.reach = reach;
+            for id in self.index.watchers_like(&watch) {
+                if let Some(topic) = self.topics.get_mut(&id).filter(|it| !it.bypasses_acls) {
+                    self.bytes -= topic.clear();
+                    self.pending.begin_round(id, topic, revision);
+                }
+            }
+        }
+    }
+
+    /// Ends the watches for which keys at or below `subtree` may have become readable or unreadable.
+    pub(crate) fn end_public_watches_below(&mut self, subtree: &Path, revision: Revision) {
+        self.end_topics(revision, |topic| !topic.bypasses_acls && topic.watch.overlaps(subtree));
     }
 
     /// Upper bound for the searches that these changes need. Cheap changes do not count.
@@ -264,8 +303,12 @@ impl<T: Copy + Ord> WatchFanout<T> {
     /// Ends all watches for which `is_affected` returns true. Called when the replica cannot report
     /// the individual changes up to `revision`.
     pub fn end_watches(&mut self, revision: Revision, is_affected: impl Fn(&Watch) -> bool) {
+        self.end_topics(revision, |topic| is_affected(&topic.watch));
+    }
+
+    fn end_topics(&mut self, revision: Revision, is_affected: impl Fn(&Topic<T>) -> bool) {
         for (id, topic) in &mut self.topics {
-            if is_affected(&topic.watch) {
+            if is_affected(topic) {
                 self.bytes -= topic.clear();
                 self.pending.begin_round(*id, topic, revision);
             }
@@ -324,9 +367,10 @@ impl<T: Copy + Ord> WatchFanout<T> {
 }
 
 impl<T: Copy + Ord> Topic<T> {
-    fn new(watch: Watch) -> Self {
+    fn new(watch: Watch, bypasses_acls: bool) -> Self {
         Self {
             watch,
+            bypasses_acls,
             watchers: BTreeMap::new(),
             changes: VecDeque::new(),
             first_sequence: 1,
@@ -335,6 +379,10 @@ impl<T: Copy + Ord> Topic<T> {
             round_revision: Revision::ZERO,
             next_round_revision: None,
         }
+    }
+
+    fn may_report(&self, effect: &Effect) -> bool {
+        self.bypasses_acls || effect.is_public_in(&self.watch.path)
     }
 
     /// Sequence number that the next new change will receive.

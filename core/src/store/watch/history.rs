@@ -6,17 +6,18 @@
 //! The history has all of the latest changes. [`ColdHistory`] keeps older changes of cold
 //! subtrees.
 
+use super::acl_changes::{AclChangeKind, AclChanges};
 use super::cold_history::ColdHistory;
-use super::history_block::HistoryBlock;
+use super::history_block::{EffectRef, HistoryBlock};
 use super::history_checkpoint::HistoryWriter;
 use crate::api::{
-    Effect, Path, RevisionChanges, Watch, WatchReport, WatchStatus, common_ancestor,
+    Effect, Key, Path, RevisionChanges, Watch, WatchReport, WatchStatus, common_ancestor,
     total_effect_bytes,
 };
 use crate::replica::LoadError;
 use crate::types::{Revision, WallTime};
 use crate::zab::ItemChange;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
@@ -63,6 +64,7 @@ pub(crate) struct History {
     /// The newest block of the history, to which changes are added.
     open_block: HistoryBlock,
     gaps: Vec<Gap>,
+    pub(crate) acl_changes: AclChanges,
     /// Changes that are being written to a checkpoint.
     checkpoint_writer: Option<HistoryWriter>,
     /// Number of history elements in the last checkpoint.
@@ -80,18 +82,28 @@ struct Gap {
     subtree: Path,
 }
 
+/// What a watch does with a past change of a key that it covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Visibility {
+    Reported,
+    /// The watch would not have reported it at the time either.
+    Omitted,
+    /// The watch would have reported it at the time, but may not now.
+    Lost,
+}
+
 impl History {
     /// Clears the history, which then begins after the revision `revision`.
     pub(crate) fn reset_after(&mut self, revision: Revision) {
         self.sealed_blocks.clear();
         self.gaps.clear();
+        self.acl_changes = AclChanges::default();
         self.sealed_bytes = 0;
         self.open_block = HistoryBlock::empty_after(revision);
         self.cold = ColdHistory::empty_after(revision);
     }
 
     /// Revision after which the history begins.
-    #[cfg(feature = "mutants")]
     pub(crate) const fn start_revision(&self) -> Revision {
         self.cold.start_revision()
     }
@@ -175,6 +187,33 @@ impl History {
         self.open_block.add(revision, effects);
     }
 
+    /// Adds the changes of what `world:anyone` may read that the log entry at this revision made.
+    pub(crate) fn add_acl_changes(&mut self, revision: Revision, keys: Vec<(Key, AclChangeKind)>) {
+        mutant!(HistoryIgnoresLaterAcl => return);
+        for (key, kind) in keys {
+            self.acl_changes.add(revision, &key, kind);
+        }
+    }
+
+    /// The deletions of keys that `world:anyone` could not read at one of their changes, in a
+    /// history that was just loaded.
+    pub(super) fn protected_deletions(&self) -> Vec<(Revision, Key)> {
+        let blocks = self.sealed_blocks.iter().map(|block| &**block).chain([&self.open_block]);
+        let mut protected = BTreeSet::new();
+        let mut deletions = Vec::new();
+        for entry in blocks.flat_map(|block| block.iter_after(Revision::ZERO)) {
+            for effect in entry.effects {
+                if !effect.is_public() {
+                    protected.insert(effect.key.clone());
+                }
+                if effect.is_deletion() && protected.remove(&effect.key) {
+                    deletions.push((entry.revision, effect.key));
+                }
+            }
+        }
+        deletions
+    }
+
     /// Records that the changes of a log entry were too large to keep. All changed keys are at or
     /// below `subtree`, so watches that cover no key in this subtree can still resume.
     fn record_gap(&mut self, revision: Revision, subtree: Path) {
@@ -207,15 +246,16 @@ impl History {
     }
 
     /// Returns the changes that a watch must report to a client that has received all changes up to
-    /// `after`. If `after` is `None`, the client wants only future changes, so the result contains
-    /// none.
-    pub(crate) fn changes_after(&self, watch: &Watch, after: Option<Revision>) -> WatchReport {
-        let Some(after) = after else {
-            return WatchReport { changes: Vec::new(), status: WatchStatus::Live };
-        };
+    /// `after`. `None` if some of them are lost.
+    pub(crate) fn changes_after(
+        &self,
+        watch: &Watch,
+        after: Revision,
+        mut visibility: impl FnMut(Revision, &EffectRef<'_>) -> Visibility,
+    ) -> Option<WatchReport> {
         let affects_watch = |gap: &Gap| gap.revision > after && watch.overlaps(&gap.subtree);
         if self.cold.may_lack_changes(watch, after) || self.gaps.iter().any(affects_watch) {
-            return WatchReport { changes: Vec::new(), status: WatchStatus::ChangesLost };
+            return None;
         }
         let subtree = watch.path.to_key();
         let first = self.sealed_blocks.partition_point(|block| block.last_revision <= after);
@@ -228,12 +268,16 @@ impl History {
         let mut bytes = 0;
         for entry in blocks.flat_map(|block| block.iter_after(after)) {
             scanned += entry.effects.len();
-            let covered = entry
-                .effects
-                .into_iter()
-                .filter(|effect| watch.reach.covers(&subtree, &effect.key) && effect.is_public());
-            let effects: Vec<Effect> =
-                covered.map(|effect| effect.into_effect(watch.values)).collect();
+            let mut effects = Vec::new();
+            for effect in
+                entry.effects.into_iter().filter(|it| watch.reach.covers(&subtree, &it.key))
+            {
+                match visibility(entry.revision, &effect) {
+                    Visibility::Reported => effects.push(effect.into_effect(watch.values)),
+                    Visibility::Omitted => {}
+                    Visibility::Lost => return None,
+                }
+            }
             bytes += total_effect_bytes(&effects);
             // If the limit of examined changes is reached, the response contains the last examined
             // revision, even if the watch covers none of its changes. The client can then continue
@@ -246,10 +290,10 @@ impl History {
             if !is_last
                 && (scanned >= MAX_CHANGES_SCANNED_PER_RESPONSE || bytes >= MAX_RESPONSE_BYTES)
             {
-                return WatchReport { changes, status: WatchStatus::MustResume };
+                return Some(WatchReport { changes, status: WatchStatus::MustResume });
             }
         }
-        WatchReport { changes, status: WatchStatus::Live }
+        Some(WatchReport { changes, status: WatchStatus::Live })
     }
 }
 

@@ -285,9 +285,13 @@ impl<'a> EffectRef<'a> {
         Ok(Self { key: key.into(), old_version, new_version, acl_id, value })
     }
 
-    /// See [`Effect::is_public`].
+    /// True if `world:anyone` could read the key at the time of the change.
     pub(super) const fn is_public(&self) -> bool {
-        Permissions::of_anyone(self.acl_id).intersects(Permissions::READ)
+        Permissions::is_public(self.acl_id)
+    }
+
+    pub(super) const fn is_deletion(&self) -> bool {
+        self.new_version.is_none()
     }
 
     /// Converts the change to an [`Effect`], with its value only if `with_value` is true.

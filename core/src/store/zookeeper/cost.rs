@@ -1,17 +1,15 @@
 //! The memory and time that the requests of ZooKeeper's clients need.
 
-use crate::api::{CallerId, Path, ZkOp, ZkQuery, ZkRead, ZkResponse};
+use crate::api::{CallerId, Key, Path, SEPARATOR, ZkOp, ZkQuery, ZkRead, ZkResponse};
 use crate::store::codec::zookeeper::{ZkOpRef, ZkWriteRef};
 use crate::store::tree::Store;
+use crate::types::SessionId;
 
 /// Size of a result in a multiRead without its data or names: a header, a length and a Stat.
 pub(super) const RESULT_OVERHEAD_BYTES: usize = 9 + 4 + 68;
 
 /// Approximate size of an ACL's entry in a reply, without its id.
 pub(super) const ACL_ENTRY_OVERHEAD_BYTES: usize = 18;
-
-/// Assumed size of a name or path in a reply. Measuring it would take as long as the read itself.
-pub(super) const ESTIMATED_NAME_BYTES: usize = 64;
 
 /// Number of names that can be listed in the time of the cheapest read.
 const NAMES_PER_COST_UNIT: usize = 4;
@@ -73,19 +71,36 @@ impl Store {
         })
     }
 
-    /// Estimated size of the reply to a query in the current state, in bytes.
+    /// The session's ephemeral keys whose paths, with their leading `/`, begin with `prefix`.
+    pub(super) fn ephemeral_keys_with_prefix(
+        &self,
+        session: SessionId,
+        prefix: &str,
+    ) -> impl Iterator<Item = &Key> {
+        let prefix = if prefix.trim().is_empty() { Some("") } else { prefix.strip_prefix('/') };
+        let prefix = prefix.filter(|prefix| !prefix.contains(SEPARATOR)).map(Key::from_path);
+        prefix.into_iter().flat_map(move |prefix| {
+            let keys = self.indexes.ephemeral_keys_from(session, prefix.clone());
+            keys.take_while(move |key| key.as_bytes().starts_with(prefix.as_bytes()))
+        })
+    }
+
+    /// An upper bound for the size of the reply to a query in the current state, in bytes.
     pub(crate) fn zk_reply_bytes(&self, query: &ZkQuery) -> usize {
         let node = |path: &Path| self.all_elements().get(&path.to_key());
         let content_bytes = |read: &ZkRead| match read {
             ZkRead::GetData(path) => node(path).map_or(0, |node| node.value().len()),
             ZkRead::GetChildren(path) => {
-                node(path).map_or(0, |node| node.stat().children as usize * ESTIMATED_NAME_BYTES)
+                let key = path.to_key();
+                let count = self.all_elements().get(&key).map_or(0, |node| node.stat().children);
+                self.indexes.long_names.list_bytes(&key, count as usize)
             }
             ZkRead::GetAcl(path) => node(path)
                 .map_or(0, |node| self.indexes.acls.get(node.stat().access.list).memory_bytes()),
-            ZkRead::GetEphemerals(_) => {
-                self.indexes.ephemeral_key_count(query.attachment.session) * ESTIMATED_NAME_BYTES
-            }
+            ZkRead::GetEphemerals(prefix) => self
+                .ephemeral_keys_with_prefix(query.attachment.session, prefix)
+                .map(|key| size_of::<i32>() + "/".len() + key.len())
+                .sum(),
             _ => 0,
         };
         let reads = match &query.read {

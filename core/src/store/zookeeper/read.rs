@@ -1,6 +1,6 @@
 //! Execution of reads.
 
-use super::cost::{ACL_ENTRY_OVERHEAD_BYTES, ESTIMATED_NAME_BYTES, RESULT_OVERHEAD_BYTES};
+use super::cost::{ACL_ENTRY_OVERHEAD_BYTES, RESULT_OVERHEAD_BYTES};
 use super::stat::{to_zk_error, zk_stat_of};
 use super::system_nodes::{SYSTEM_NODE_COUNT, SYSTEM_ROOT_NAME, SystemNode, is_reserved};
 use crate::api::{
@@ -10,6 +10,7 @@ use crate::api::{
 use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
 use crate::store::tree::access::{AuthorizedTree, Principal};
+use crate::store::tree::long_names::ESTIMATED_NAME_BYTES;
 use crate::store::tree::node::Node;
 use crate::types::{Payload, Revision, SessionId};
 use alloc::format;
@@ -102,7 +103,7 @@ impl QueryRunner<'_> {
     fn read(&self, read: &ZkRead, budget: &mut ReplyBudget) -> Result<ZkResponse, ReadFailure> {
         match read {
             ZkRead::Nothing => Ok(ZkResponse::Empty),
-            ZkRead::Exists(path) => Ok(ZkResponse::Stat(self.stat(path)?)),
+            ZkRead::Exists(path) => Ok(ZkResponse::Stat(self.exists(path)?)),
             ZkRead::GetData(path) => self.get_data(path, budget),
             ZkRead::GetChildren(path) => self.get_children(path, budget),
             ZkRead::GetAcl(path) => self.get_acl(path, budget),
@@ -121,17 +122,18 @@ impl QueryRunner<'_> {
         self.tree.read(key).map_err(to_zk_error)?.ok_or(ZkError::NoNode)
     }
 
-    fn stat(&self, path: &Path) -> Result<ZkStat, ZkError> {
+    fn exists(&self, path: &Path) -> Result<ZkStat, ZkError> {
         if is_reserved(path.as_str()) {
             return SystemNode::find(path.as_str()).map(SystemNode::stat);
         }
         let key = path.to_key();
-        Ok(zk_stat_of(&key, self.node(&key)?))
+        let node = self.tree.find(&key).map_err(to_zk_error)?;
+        Ok(node.map(|node| zk_stat_of(&key, node)).unwrap_or_default())
     }
 
     fn get_data(&self, path: &Path, budget: &mut ReplyBudget) -> Result<ZkResponse, ReadFailure> {
         if is_reserved(path.as_str()) {
-            return Ok(ZkResponse::Data(Some(Payload::from(Vec::new())), self.stat(path)?));
+            return Ok(ZkResponse::Data(Some(Payload::from(Vec::new())), self.exists(path)?));
         }
         let key = path.to_key();
         let node = self.node(&key)?;
@@ -194,13 +196,8 @@ impl QueryRunner<'_> {
         budget: &mut ReplyBudget,
     ) -> Result<ZkResponse, ReadFailure> {
         let mut paths = NameList::default();
-        let prefix = if prefix.trim().is_empty() { Some("") } else { prefix.strip_prefix('/') };
-        if let Some(prefix) = prefix.filter(|prefix| !prefix.contains(SEPARATOR)) {
-            let prefix = Key::from_path(prefix);
-            let keys = self.store.indexes.ephemeral_keys_from(self.session, prefix.clone());
-            for key in keys.take_while(|key| key.as_bytes().starts_with(prefix.as_bytes())) {
-                budget.push_name(&mut paths, &format!("/{}", key.replace(SEPARATOR, "/")))?;
-            }
+        for key in self.store.ephemeral_keys_with_prefix(self.session, prefix) {
+            budget.push_name(&mut paths, &format!("/{}", key.replace(SEPARATOR, "/")))?;
         }
         Ok(ZkResponse::Paths(paths))
     }
@@ -228,7 +225,7 @@ impl QueryRunner<'_> {
     fn missed_event(&self, since: Revision, watch: &ZkWatch) -> Option<ZkEventKind> {
         let is_later = |zxid: i64| zxid.cast_unsigned() > since.get();
         mutant!(SetWatchesIgnoresChildren => if watch.kind == ZkWatchKind::Children { return None });
-        match (watch.kind, self.stat(&watch.path)) {
+        match (watch.kind, self.exists(&watch.path)) {
             (ZkWatchKind::Data | ZkWatchKind::Children, Err(ZkError::NoNode)) => {
                 Some(ZkEventKind::Deleted)
             }

@@ -225,6 +225,10 @@ impl Node {
         self.state.requests.write_bytes()
     }
 
+    pub(crate) fn pending_write_count(&self) -> usize {
+        self.state.requests.write_count()
+    }
+
     /// The pending writes of this node's clients that can no longer be stopped.
     pub(crate) fn sent_writes(&self) -> impl Iterator<Item = (RequestId, &Payload)> {
         self.state.requests.sent_writes()

@@ -7,7 +7,8 @@ use crate::convert::{decode_repeated, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
 use zabkeeper_core::api::{
-    AccessError, AccessResponse, Authentication, CallerId, Explanation, RoleInfo, UserId, UserInfo,
+    AccessError, AccessResponse, Authentication, CallerId, Explanation, Path, RoleInfo, UserId,
+    UserInfo,
 };
 use zabkeeper_core::types::Revision;
 
@@ -31,6 +32,7 @@ pub(crate) fn response_to_wire(
             mode: mode_to_wire(explanation.mode),
             allowed: explanation.is_allowed,
             roles: roles_to_wire(&explanation.roles),
+            refusing_acl: explanation.refusing_acl.as_ref().map(|path| path.as_str().to_owned()),
         }),
         AccessResponse::Authenticated(authentication) => Wire::Authenticated(authentication.into()),
         _ => unknown_variant(),
@@ -57,6 +59,8 @@ impl TryFrom<wire::access_result::Result> for AccessResponse {
                 explanation.mode = mode_from_wire(wire.mode)?;
                 explanation.is_allowed = wire.allowed;
                 explanation.roles = decode_repeated(wire.roles)?;
+                explanation.refusing_acl =
+                    wire.refusing_acl.as_deref().map(Path::parse).transpose()?;
                 Self::Explanation(explanation)
             }
             Wire::Authenticated(authenticated) => Self::Authenticated(authenticated.try_into()?),

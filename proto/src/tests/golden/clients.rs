@@ -99,7 +99,27 @@ pub(super) fn requests() -> Vec<ClientRequest> {
         },
     ];
     let request = |op| ClientRequest { id: 7, timeout_ms: 5000, op };
-    ops.into_iter().chain(access::ops()).map(request).collect()
+    ops.into_iter().chain(access::ops()).chain(partial_listings()).map(request).collect()
+}
+
+fn partial_listings() -> [Op; 2] {
+    let after = || Some(path("a/b"));
+    [
+        Query::PartialList {
+            path: path("a"),
+            recursive: true,
+            after: after(),
+            limit: 9,
+            with_values: true,
+        },
+        Query::SessionKeys {
+            session: ATTACHMENT.session,
+            path: path("a"),
+            after: after(),
+            limit: 9,
+        },
+    ]
+    .map(|query| Op::Read { query, level: ReadLevel::Linearizable })
 }
 
 fn watch_op(scope: WatchScope, after: Option<Revision>) -> Op {

@@ -1,17 +1,15 @@
 //! Writes the admin port's refusals to the log, at a limited rate.
 
-use std::collections::BTreeMap;
+use crate::event_log::{AUDIT_SUMMARY_INTERVAL, AuditLimiter};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
 
-const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 /// Further addresses share one line for each event.
 const MAX_SUBJECTS_WITH_ADDRESS: usize = 256;
 
-/// For each subject that was logged recently, the number of lines suppressed since then.
-type SuppressedCounts = Mutex<BTreeMap<String, u64>>;
+type SuppressedCounts = Mutex<AuditLimiter<String, ()>>;
 
 #[derive(Debug, Default)]
 pub(super) struct AuditLog {
@@ -24,19 +22,17 @@ impl AuditLog {
     pub(super) fn record(&self, event: &str, from: IpAddr, reason: &str) {
         let mut suppressed = self.suppressed.lock().unwrap_or_else(PoisonError::into_inner);
         let mut subject = format!("{event} from {from}");
-        if suppressed.len() >= MAX_SUBJECTS_WITH_ADDRESS && !suppressed.contains_key(&subject) {
+        if suppressed.len() >= MAX_SUBJECTS_WITH_ADDRESS && !suppressed.contains(&subject) {
             subject = format!("{event} from other addresses");
         }
-        if let Some(count) = suppressed.get_mut(&subject) {
-            *count += 1;
+        if suppressed.admit(subject.clone(), 1, ()).is_none() {
             return;
         }
         log::warn!("audit: {event} from {from}: {reason}");
-        suppressed.insert(subject.clone(), 0);
         let suppressed = Arc::clone(&self.suppressed);
         tokio::spawn(async move {
             loop {
-                sleep(SUMMARY_INTERVAL).await;
+                sleep(Duration::from_micros(AUDIT_SUMMARY_INTERVAL.get())).await;
                 let Some(count) = take_count(&suppressed, &subject) else { return };
                 log::warn!("audit: {subject}: {count} more in the last minute");
             }
@@ -44,12 +40,9 @@ impl AuditLog {
     }
 }
 
-/// Resets the count of `subject`. Forgets the subject if nothing was suppressed.
 fn take_count(suppressed: &SuppressedCounts, subject: &str) -> Option<u64> {
     let mut suppressed = suppressed.lock().unwrap_or_else(PoisonError::into_inner);
-    let count = suppressed.remove(subject).filter(|count| *count > 0)?;
-    suppressed.insert(subject.to_owned(), 0);
-    Some(count)
+    suppressed.take_summary(subject).map(|summary| summary.count)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use crate::admin_port::node::NodeMonitor;
 use crate::admin_port::response::HttpError;
 use crate::config::AdminConfig;
 use crate::metrics::Counter;
-use crate::tls::{NodeTls, describe_refusal};
+use crate::tls::{NodeTls, describe_refusal_with_tls12};
 use hyper::http::request::Parts;
 use std::io;
 use std::net::SocketAddr;
@@ -79,7 +79,7 @@ impl AccessControl {
                 rustls::Error::InvalidCertificate(_) => "the admin port refused a certificate",
                 _ => "a TLS handshake failed on the admin port",
             };
-            self.audit_log.record(event, client_addr.ip(), &describe_refusal(error));
+            self.audit_log.record(event, client_addr.ip(), &describe_refusal_with_tls12(error));
         }
     }
 }

@@ -73,7 +73,8 @@ const keyUrl = key => `v1/kv/${encodeKey(key)}`;
 
 /**
  * Opens an event stream. Returns like `attempt`, once the node has accepted or refused the watch.
- * The promise `value.ended` resolves at the first change, or when the stream breaks.
+ * The promise `value.ended` resolves at the first change, or when the stream breaks, and `value.progressed` once the
+ * ensemble has reached a later revision.
  */
 async function watchOnce(url, signal) {
   const stream = new AbortController();
@@ -92,21 +93,27 @@ async function watchOnce(url, signal) {
   try {
     // `EventSource` cannot send a token.
     const reply = await send(url, { signal: stream.signal });
-    return { value: { ended: readUntilChange(reply.body, onData).then(close, close), close } };
+    let onProgress;
+    const progressed = new Promise(resolve => { onProgress = resolve; });
+    return { value: { ended: readUntilChange(reply.body, onData, onProgress).then(close, close), progressed, close } };
   } catch (error) {
     close();
     return { error };
   }
 }
 
-async function readUntilChange(body, onData) {
+async function readUntilChange(body, onData, onProgress) {
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
   let partialLine = "";
+  let uptoCount = 0;
   for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
     onData();
     const lines = (partialLine + chunk.value).split("\n");
     partialLine = lines.pop();
     if (lines.some(line => line.startsWith("event: ") && line !== "event: upto")) return;
+    uptoCount += lines.filter(line => line === "event: upto").length;
+    // The first one only confirms the watch.
+    if (uptoCount > 1) onProgress();
   }
 }
 

@@ -39,7 +39,7 @@ const isSubmitting = dialog => byId(`${dialog}-submit`).hasAttribute("aria-disab
 
 function openEditor(key, entry) {
   if (isSubmitting("editor")) return byId("editor").showModal();
-  draft = { key, revision: entry?.modified ?? null, format: "text" };
+  draft = { key, revision: entry?.modified ?? null, hasAcl: entry?.has_acl, format: "text" };
   const bytes = entry ? valueBytes(entry) : new Uint8Array();
   setEditorValue(bytes, editableText(bytes) === null ? "hex" : "text");
   byId("editor-key").value = key;
@@ -102,6 +102,7 @@ async function showEditConflict() {
   const { value: entry, error } = await attempt(`${keyUrl(draft.key)}?meta`);
   if (entry) {
     draft.revision = entry.modified;
+    draft.hasAcl ||= entry.has_acl;
     render(byId("editor-submit"), "Overwrite");
     showDialogNotice("editor", notice("warn", "The key has changed since you opened it",
       "This attempt saved nothing. The value is now:", valueView(entry)));
@@ -109,7 +110,8 @@ async function showEditConflict() {
     draft.revision = null;
     render(byId("editor-submit"), "Create again");
     showDialogNotice("editor", notice("warn", "The key was deleted since you opened it",
-      "This attempt saved nothing."));
+      "This attempt saved nothing.",
+      draft.hasAcl && " The key had a ZooKeeper ACL. If you create it again, everybody can read and change it."));
   } else {
     showDialogNotice("editor", notice("warn", "The key has changed since you opened it",
       "This attempt saved nothing, and the new value cannot be read. ", sentence(error.message)));

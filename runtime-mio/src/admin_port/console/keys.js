@@ -3,7 +3,7 @@
 const KEYS_PER_PAGE = 50;
 /** Limits the load that an open console causes while keys change all the time. */
 const MIN_RELOAD_INTERVAL_MS = 500;
-/** Applies if the node refuses a watch or a read. */
+/** Applies if the node refuses a watch or a read, and to the changes that no watch reports. */
 const KEY_POLL_INTERVAL_MS = 3000;
 const MAX_PREVIEW_CHARS = 120;
 const MAX_SHOWN_CHARS = 65536;
@@ -22,6 +22,7 @@ async function followKey(key, after, signal) {
     if (result.error?.isDenied) denied.set(url, result);
     return result;
   };
+  let wasProtected = false;
   while (!signal.aborted) {
     const pause = sleep(MIN_RELOAD_INTERVAL_MS);
     // The watch begins before the reads, so no change falls between them. It ends at the first change, because a
@@ -31,20 +32,35 @@ async function followKey(key, after, signal) {
     const [detail, listing] =
       await Promise.all([unlessDenied(`${keyUrl(key)}?meta`), listChildren(key, after, unlessDenied)]);
     if (signal.aborted) return;
+    const isProtected = isKeyProtected(key, listing);
+    const mayBeReadableAgain = wasProtected && !isProtected;
+    wasProtected = isProtected;
+    if (mayBeReadableAgain) {
+      denied.clear();
+      watch?.close();
+      continue;
+    }
     showKey(key, after, detail, listing);
     const hasFailed = ({ error }) => error && !error.isMissingKey;
     const isLive = watch && [detail, listing].every(result => !hasFailed(result) || result.error.isDenied);
-    render(byId("live-state"), !hasFailed(detail) && (isLive ? badge("good", "Live") : badge("neutral", "Polling")));
-    await Promise.all([pause, isLive ? watch.ended : sleep(KEY_POLL_INTERVAL_MS)]);
+    const hasState = isProtected || !hasFailed(detail);
+    render(byId("live-state"), hasState && (isLive ? badge("good", "Live") : badge("neutral", "Polling")));
+    // No event tells of a new ACL or of a protected key, so any progress of the ensemble may have changed the page.
+    const poll = sleep(KEY_POLL_INTERVAL_MS);
+    await Promise.all([pause, isLive ? Promise.race([watch.ended, Promise.all([watch.progressed, poll])]) : poll]);
     watch?.close();
   }
 }
 
-async function listChildren(key, after, read) {
-  const url = `${keyUrl(key)}?list&limit=${KEYS_PER_PAGE}${after ? `&after=${encodeURIComponent(after)}` : ""}`;
-  const listing = await read(`${url}&values`);
-  // An ACL may hide the value of a child, but not its name.
-  return listing.error?.isDenied ? read(url) : listing;
+function listChildren(key, after, read) {
+  const start = after ? `&after=${encodeURIComponent(after)}` : "";
+  return read(`${keyUrl(key)}?list&values&partial&limit=${KEYS_PER_PAGE}${start}`);
+}
+
+/** The listing of a key that an ACL protects has that key in place of its children. */
+function isKeyProtected(key, listing) {
+  const first = listing.value?.keys[0];
+  return Boolean(first?.protected) && keyNames(first.key).length === keyNames(key).length;
 }
 
 function clearKey(key) {
@@ -62,20 +78,26 @@ function clearKey(key) {
 }
 
 function showKey(key, after, detail, listing) {
-  const entry = detail.value;
+  const isProtected = isKeyProtected(key, listing);
+  const entry = isProtected ? undefined : detail.value;
+  const page = isProtected ? undefined : listing.value;
   shownKey = { key, entry };
   const error = detail.error ?? listing.error;
   const subject = detail.error ? printable(key) : `the keys below ${printable(key)}`;
-  render(byId("keys-notice"), error && (error.isMissingKey
+  const failureNotice = error && (error.isMissingKey
     ? notice("neutral", "This key does not exist", "It appears here as soon as it is created.")
-    : readFailureNotice(error, subject)));
+    : readFailureNotice(error, subject));
+  render(byId("keys-notice"), isProtected
+    ? notice("warn", "This key is protected", "Its ZooKeeper ACL, not a role, hides its value, its metadata and the ",
+      "keys below it. ACLs do not apply to an admin.")
+    : failureNotice);
   byId("key-tools").hidden = byId("breadcrumbs").hidden = Boolean(error?.isApiOff);
   const isRoot = key === "/";
   byId("detail").hidden = !entry || (isRoot && valueBytes(entry).length === 0);
   byId("delete-key").hidden = isRoot;
   if (entry) showDetail(entry);
-  byId("children").hidden = !listing.value || (listing.value.keys.length === 0 && !isRoot && !after);
-  if (listing.value) showChildren(key, after, listing.value);
+  byId("children").hidden = !page || (page.keys.length === 0 && !isRoot && !after);
+  if (page) showChildren(key, after, page);
 }
 
 function valuePreview(entry) {
@@ -85,13 +107,15 @@ function valuePreview(entry) {
 }
 
 function showChildren(key, after, { keys, next }) {
-  const row = entry => [
+  const protectedRow = entry => [keyLink(entry.key, keyNames(entry.key).at(-1)), badge("neutral", "Protected by an ACL")];
+  const readableRow = entry => [
     [keyLink(entry.key, keyNames(entry.key).at(-1) + (entry.children > 0 ? "/" : "")),
       entry.owner?.session && hint("ephemeral")],
     valuePreview(entry),
     entry.children > 0 && hint(formatCount(entry.children, "key")),
     html("time", { class: "hint", title: formatTime(entry.modified_at_ms) }, shortTime(entry.modified_at_ms)),
   ];
+  const row = entry => entry.protected ? protectedRow(entry) : readableRow(entry);
   render(byId("children-table"), keys.length > 0
     ? table(["Name", "Value", "Children", "Modified"], keys.map(row))
     : emptyState(after ? "There are no further keys." : "There are no keys yet. Create one with “New key”."));

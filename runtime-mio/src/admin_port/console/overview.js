@@ -60,7 +60,7 @@ function showTotals({ leader, nodes }) {
 
 function nodeProblems(node) {
   if (!node.reached) return [`${node.node ?? node.address} does not answer: ${node.error}`];
-  const texts = [...node.obstacles.map(obstacle => obstacle.text), ...node.tls?.warnings ?? []];
+  const texts = [...node.obstacles.map(obstacle => obstacle.text), ...node.warnings, ...node.tls?.warnings ?? []];
   if (node.same === false) texts.push("its data differs from that of another node");
   return texts.map(text => `${node.node}: ${text}`);
 }

@@ -1,24 +1,19 @@
 //! Bodies of requests and responses, within the memory budget.
 
-use crate::admin_port::budget::{MemoryPool, MemoryReservation};
+use crate::admin_port::budget::{MAX_UNRESERVED_BYTES, MemoryPool, MemoryReservation};
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
-use hyper::header::EXPECT;
-use hyper::http::request::Parts;
 use serde_json::Value;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use zabkeeper_core::api::KeyValue;
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Many clients read the response only after they have sent the whole body. They would miss the
-/// error if the connection were closed earlier.
-const MAX_DISCARDED_BYTES: usize = 16 << 20;
 /// hyper copies each chunk into a buffer of its own, which no reservation covers.
 const CHUNK_BYTES: usize = 16 << 10;
 /// JSON needs up to six bytes for one, as in `\u0001`.
@@ -39,72 +34,52 @@ pub(super) struct BodyLimit {
 /// Reads the body of a request. The caller must keep the reservation until the request has ended.
 pub(super) async fn read(
     pool: &MemoryPool,
-    head: &Parts,
-    mut body: Incoming,
+    body: &mut Incoming,
     limit: BodyLimit,
 ) -> Result<(Vec<u8>, MemoryReservation), HttpError> {
     let declared_bytes = body.size_hint().exact().map(|it| it.try_into().unwrap_or(usize::MAX));
     let max_bytes = declared_bytes.unwrap_or(limit.max_bytes);
-    let reserved = if max_bytes > limit.max_bytes {
-        Err(too_large(limit))
-    } else {
-        pool.reserve(max_bytes * limit.memory_factor).await
-    };
-    let mut reservation = match reserved {
-        Ok(reservation) => reservation,
-        // Reading would invite this client to send the body.
-        Err(error) if head.headers.contains_key(EXPECT) => return Err(error),
-        Err(error) => {
-            discard(body).await;
-            return Err(error);
-        }
-    };
-    let mut bytes = Vec::with_capacity(declared_bytes.unwrap_or(0));
-    match timeout(BODY_TIMEOUT, read_up_to(&mut body, max_bytes, &mut bytes)).await {
-        Ok(Ok(true)) => {
-            reservation.shrink_to(bytes.len() * limit.memory_factor);
-            bytes.shrink_to_fit();
-            Ok((bytes, reservation))
-        }
-        Ok(Ok(false)) => {
-            drop((bytes, reservation));
-            discard(body).await;
-            Err(too_large(limit))
-        }
-        Ok(Err(error)) => Err(HttpError::invalid(format!("cannot read the request: {error}"))),
-        Err(_) => Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete")),
+    if max_bytes > limit.max_bytes {
+        return Err(too_large(limit));
     }
+    let mut bytes = Vec::new();
+    let started_at = Instant::now();
+    // A small body in chunks must not wait for the memory that the largest one would need.
+    if declared_bytes.is_none()
+        && read_up_to(body, MAX_UNRESERVED_BYTES, &mut bytes, BODY_TIMEOUT).await?
+    {
+        let reservation = pool.reserve(bytes.len() * limit.memory_factor).await?;
+        return Ok((bytes, reservation));
+    }
+    let time_left = BODY_TIMEOUT.saturating_sub(started_at.elapsed());
+    let mut reservation = pool.reserve(max_bytes * limit.memory_factor).await?;
+    bytes.reserve_exact(declared_bytes.unwrap_or(0));
+    if !read_up_to(body, max_bytes, &mut bytes, time_left).await? {
+        return Err(too_large(limit));
+    }
+    reservation.shrink_to(bytes.len() * limit.memory_factor);
+    bytes.shrink_to_fit();
+    Ok((bytes, reservation))
 }
 
-/// Returns false if the body has more than `max_bytes`.
+/// Appends to `bytes`. Returns false as soon as they are more than `max_bytes`.
 async fn read_up_to(
     body: &mut Incoming,
     max_bytes: usize,
     bytes: &mut Vec<u8>,
-) -> hyper::Result<bool> {
-    while let Some(frame) = body.frame().await {
-        let Ok(chunk) = frame?.into_data() else { continue };
-        if bytes.len() + chunk.len() > max_bytes {
-            return Ok(false);
+    time_limit: Duration,
+) -> Result<bool, HttpError> {
+    let read = async {
+        while bytes.len() <= max_bytes {
+            let Some(frame) = body.frame().await else { return Ok(true) };
+            let frame = frame
+                .map_err(|error| HttpError::invalid(format!("cannot read the request: {error}")))?;
+            bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
-        bytes.extend_from_slice(&chunk);
-    }
-    Ok(true)
-}
-
-pub(super) async fn discard(mut body: Incoming) {
-    if body.size_hint().lower() > MAX_DISCARDED_BYTES as u64 {
-        return;
-    }
-    let read_all = async {
-        let mut discarded_bytes = 0;
-        while discarded_bytes < MAX_DISCARDED_BYTES
-            && let Some(Ok(frame)) = body.frame().await
-        {
-            discarded_bytes += frame.data_ref().map_or(0, Bytes::len);
-        }
+        Ok(false)
     };
-    let _ = timeout(BODY_TIMEOUT, read_all).await;
+    let incomplete = |_| HttpError::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete");
+    timeout(time_limit, read).await.map_err(incomplete)?
 }
 
 fn too_large(limit: BodyLimit) -> HttpError {
@@ -119,7 +94,7 @@ pub(super) fn max_json_bytes(entry: &KeyValue) -> usize {
 }
 
 pub(super) fn encode_json(value: &Value) -> Vec<u8> {
-    let mut bytes = format!("{value}\n").into_bytes();
+    let mut bytes = (crate::formats::escape::escape_json(value) + "\n").into_bytes();
     bytes.shrink_to_fit();
     bytes
 }

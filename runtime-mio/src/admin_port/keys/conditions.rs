@@ -21,26 +21,36 @@ pub(super) fn set_revision(response: &mut HttpResponse, revision: Revision) {
     response.headers_mut().insert(REVISION_HEADER, revision.get().into());
 }
 
-/// The condition of a `PUT`.
-pub(super) fn put_condition(headers: &HeaderMap) -> Result<Option<ExpectedState>, HttpError> {
+/// The condition of a `PUT`: the states of which the key must have one.
+pub(super) fn put_condition(headers: &HeaderMap) -> Result<Option<Vec<ExpectedState>>, HttpError> {
     match (if_match(headers)?, single_value(headers, &IF_NONE_MATCH)?) {
         (expected, None) => Ok(expected),
-        (None, Some("*")) => Ok(Some(ExpectedState::Absent)),
+        (None, Some("*")) => Ok(Some(vec![ExpectedState::Absent])),
         (None, Some(_)) => Err(HttpError::invalid("a write supports only If-None-Match: *")),
         (Some(_), Some(_)) => Err(HttpError::invalid("send If-Match or If-None-Match, not both")),
     }
 }
 
-/// The quotes of the tag are optional, because a shell easily removes them.
-pub(super) fn if_match(headers: &HeaderMap) -> Result<Option<ExpectedState>, HttpError> {
-    let Some(tag) = single_value(headers, &IF_MATCH)? else { return Ok(None) };
-    if tag == "*" {
-        return Ok(Some(ExpectedState::Present));
+/// The states of which the key must have one. Weak tags, and those of other servers, match none.
+/// The quotes of a tag are optional, because a shell easily removes them.
+pub(super) fn if_match(headers: &HeaderMap) -> Result<Option<Vec<ExpectedState>>, HttpError> {
+    let invalid = || HttpError::invalid("If-Match takes * or ETags, such as \"17\"");
+    let lists = headers.get_all(IF_MATCH).iter().map(HeaderValue::to_str);
+    let lists: Vec<_> = lists.collect::<Result<_, _>>().map_err(|_| invalid())?;
+    let tags: Vec<_> = lists.iter().flat_map(|list| list.split(',')).map(str::trim).collect();
+    let is_tag = |tag: &&str| {
+        let is_quoted =
+            tag.strip_prefix("W/").unwrap_or(tag).starts_with('"') && tag.ends_with('"');
+        is_quoted || parse_tag(tag).is_some()
+    };
+    match tags[..] {
+        [] => Ok(None),
+        ["*"] => Ok(Some(vec![ExpectedState::Present])),
+        _ if tags.iter().all(is_tag) => {
+            Ok(Some(tags.into_iter().filter_map(parse_tag).map(ExpectedState::Revision).collect()))
+        }
+        _ => Err(invalid()),
     }
-    let revision = parse_tag(tag).ok_or_else(|| {
-        HttpError::invalid("If-Match takes * or one ETag of this API, such as \"17\"")
-    })?;
-    Ok(Some(ExpectedState::Revision(revision)))
 }
 
 /// Refuses a condition that the request would otherwise ignore.

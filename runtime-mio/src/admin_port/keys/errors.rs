@@ -5,6 +5,7 @@
 
 use crate::admin_port::response::HttpError;
 use hyper::StatusCode;
+use zabkeeper_client::ClientError;
 use zabkeeper_core::api::{CommandError, Path, Refusal, Response};
 use zabkeeper_core::store::MAX_KEYS_PER_DELETE;
 
@@ -32,6 +33,17 @@ pub(super) fn key_not_found(path: &Path) -> HttpError {
 pub(super) fn precondition_failed(path: &Path) -> HttpError {
     let text = format!("{path}: the key does not meet If-Match or If-None-Match; read it again");
     HttpError::new(StatusCode::PRECONDITION_FAILED, text).with_code("precondition_failed")
+}
+
+pub(super) fn has_acl(path: &Path) -> HttpError {
+    let text = format!("{path}: {}", ClientError::HasAcl);
+    HttpError::new(StatusCode::CONFLICT, text).with_code("has_acl")
+}
+
+/// The write was executed, and every other status of an error would say that it was not.
+pub(super) fn acl_removed(path: &Path) -> HttpError {
+    let text = format!("{path}: {}", ClientError::AclRemoved);
+    HttpError::new(StatusCode::GATEWAY_TIMEOUT, text).with_code("acl_removed")
 }
 
 pub(super) fn refusal(refusal: Refusal) -> HttpError {

@@ -7,11 +7,11 @@ use super::target::parse_path;
 use super::{conditions, errors};
 use crate::admin_port::budget::MemoryReservation;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
-use crate::formats::json::{key_json, read_json};
+use crate::formats::json::{listed_key_json, read_json};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use zabkeeper_client::{Completion, Read};
-use zabkeeper_core::api::{KeyValue, Op, Page, Path, Query, Response};
+use zabkeeper_core::api::{CommandError, KeyValue, Op, Page, Path, Query, Response};
 use zabkeeper_core::types::{ReadLevel, Revision};
 
 const DEFAULT_PAGE_KEYS: u32 = 1000;
@@ -30,7 +30,7 @@ pub(super) async fn get_key(
     let Read { revision, answer } = read_key(&mut connection, &path).await?;
     let Some(entry) = answer else { return Ok(not_found(&path, revision)) };
     let stat = entry.stat;
-    if expected.is_some_and(|expected| !conditions::is_met(&expected, Some(&stat))) {
+    if expected.is_some_and(|states| !states.iter().any(|it| conditions::is_met(it, Some(&stat)))) {
         return Err(errors::precondition_failed(&path));
     }
     // The metadata changes with the key's children, so the entity tag does not validate it.
@@ -61,6 +61,9 @@ pub(super) async fn read_key(
         Completion { revision, response: Response::KeyValue(answer), .. } => {
             Ok(Read { revision, answer })
         }
+        Completion { response: Response::PermissionDenied, .. } => {
+            Err(errors::command_error(path, CommandError::PermissionDenied))
+        }
         other => Err(errors::failed_read(&other.response)),
     }
 }
@@ -70,22 +73,33 @@ pub(super) async fn get_listing(
     path: Path,
 ) -> Result<HttpResponse, HttpError> {
     let params = &request.params;
-    params.allow_only(&["list", "recursive", "values", "limit", "after"])?;
+    params.allow_only(&["list", "recursive", "values", "partial", "limit", "after"])?;
     let after = params.text("after").filter(|key| !key.is_empty()).map(parse_path).transpose()?;
     if after.as_ref().is_some_and(|after| !after.starts_with(&path)) {
         let text = format!("after takes the whole name of a key below {path}, as in \"next\"");
         return Err(HttpError::invalid(text));
     }
-    let query = Query::List {
+    let (recursive, with_values) = (params.flag("recursive"), params.flag("values"));
+    let limit = params.limit(DEFAULT_PAGE_KEYS, MAX_PAGE_KEYS)?;
+    let read = |query| Op::Read { query, level: ReadLevel::Linearizable };
+    let partial = Query::PartialList {
         path: path.clone(),
-        recursive: params.flag("recursive"),
-        after,
-        limit: params.limit(DEFAULT_PAGE_KEYS, MAX_PAGE_KEYS)?,
-        with_values: params.flag("values"),
+        recursive,
+        after: after.clone(),
+        limit,
+        with_values,
     };
     let mut connection = request.connect().await?;
-    let Completion { revision, response, .. } =
-        connection.execute(Op::Read { query, level: ReadLevel::Linearizable }).await?;
+    let Completion { revision, response, .. } = if params.flag("partial") {
+        connection.execute(read(partial)).await?
+    } else {
+        let query = Query::List { path: path.clone(), recursive, after, limit, with_values };
+        let listed = connection.execute(read(query)).await?;
+        if listed.response == Response::PermissionDenied {
+            return Err(explain_refusal(&connection.execute(read(partial)).await?.response));
+        }
+        listed
+    };
     let page = match response {
         Response::List(Some(page)) => page,
         Response::List(None) => return Ok(not_found(&path, revision)),
@@ -99,10 +113,24 @@ pub(super) async fn get_listing(
     Ok(response)
 }
 
+/// The error for a refused listing. `partial` is the response to the same listing with `partial`.
+fn explain_refusal(partial: &Response) -> HttpError {
+    let mut error = errors::permission_denied();
+    if let Response::List(Some(page)) = partial
+        && let Some(KeyValue { path, .. }) = page.nodes.iter().find(|entry| entry.is_protected())
+    {
+        error.message = format!(
+            "{path}: an ACL, not a role, forbids reading this key; add the parameter partial to \
+             list the rest"
+        );
+    }
+    error
+}
+
 fn page_json(page: &Page, revision: Revision) -> Value {
     let next = page.nodes.last().filter(|_| page.more).map(|entry| entry.path.to_string());
     let mut fields = json!({"revision": revision.get(), "next": next});
-    fields["keys"] = page.nodes.iter().map(key_json).collect();
+    fields["keys"] = page.nodes.iter().map(listed_key_json).collect();
     fields
 }
 

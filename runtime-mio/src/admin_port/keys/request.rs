@@ -28,10 +28,10 @@ impl KeyRequest<'_> {
 
     pub(super) async fn read_body(
         &self,
-        body: Incoming,
+        body: &mut Incoming,
         limit: BodyLimit,
     ) -> Result<(Vec<u8>, MemoryReservation), HttpError> {
-        body::read(&self.state.key_budget.requests, self.head, body, limit).await
+        body::read(&self.state.key_budget.requests, body, limit).await
     }
 
     /// The response to a read, whose JSON has at most `max_bytes`.

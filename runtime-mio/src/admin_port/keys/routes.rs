@@ -2,14 +2,14 @@
 
 use super::request::KeyRequest;
 use super::target::{KeyParams, KeyText};
-use super::{body, errors, events, read, sessions, txn, write};
+use super::{conditions, errors, events, read, sessions, txn, write};
 use crate::admin_port::access::Permit;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use crate::admin_port::state::AdminPortState;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_SECURITY_POLICY, EXPECT, HeaderValue};
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, IF_MATCH};
 use hyper::http::request::Parts;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, StatusCode};
 use std::sync::Arc;
 
 const KEYS_PATH: &str = "/v1/kv";
@@ -34,18 +34,14 @@ pub(in crate::admin_port) async fn route_request(
     state: &Arc<AdminPortState>,
     permit: &Permit<'_>,
     head: &Parts,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> HttpResponse {
     finish_response(route(state, permit, head, body).await)
 }
 
 /// Answers a request for which no key slot is free. Its connection is closed, because the listener
 /// could otherwise replace it just when the client sends the next request.
-pub(in crate::admin_port) async fn refuse_as_busy(request: Request<Incoming>) -> HttpResponse {
-    // Reading would invite a client with this header to send the body.
-    if !request.headers().contains_key(EXPECT) {
-        body::discard(request.into_body()).await;
-    }
+pub(in crate::admin_port) fn refuse_as_busy() -> HttpResponse {
     let text = "too many connections are sending requests for keys; try again, or try another node";
     let mut response = finish_response(Err(errors::unavailable(text).with_code("busy")));
     response::close_connection(&mut response);
@@ -65,7 +61,7 @@ async fn route(
     state: &Arc<AdminPortState>,
     permit: &Permit<'_>,
     head: &Parts,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<HttpResponse, HttpError> {
     if !state.has_key_api {
         let text = "keys are not served over HTTP; set \"AdminKeyApi\": true in the configuration \
@@ -89,13 +85,15 @@ async fn route(
 async fn route_key(
     request: &KeyRequest<'_>,
     key: &KeyText,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<HttpResponse, HttpError> {
     match request.head.method {
         Method::GET | Method::HEAD if request.params.flag("watch") => {
+            conditions::reject(&request.head.headers, &IF_MATCH)?;
             events::get_watch(request, key.for_subtree()?).await
         }
         Method::GET | Method::HEAD if request.params.flag("list") => {
+            conditions::reject(&request.head.headers, &IF_MATCH)?;
             read::get_listing(request, key.for_subtree()?).await
         }
         Method::GET | Method::HEAD => read::get_key(request, key.for_read()?).await,

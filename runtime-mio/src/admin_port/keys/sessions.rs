@@ -1,8 +1,4 @@
 //! Lists the sessions, with the ephemeral keys that they own.
-//!
-//! No query returns the keys of a session, and a search of the whole tree would be too slow for a
-//! page that refreshes itself. So the names come from the node's index, and each is shown only if
-//! the client may list the key's parent.
 
 use super::body::{MAX_JSON_EXPANSION, MAX_METADATA_JSON_BYTES};
 use super::request::KeyRequest;
@@ -12,8 +8,6 @@ use crate::admin_port::response::{HttpError, HttpResponse};
 use crate::formats::json::session_json;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
-use tokio::time::timeout;
 use zabkeeper_client::Completion;
 use zabkeeper_core::api::{MAX_PATH_BYTES, Op, Path, Query, Response, SessionInfo};
 use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
@@ -23,7 +17,6 @@ const MAX_PAGE_SESSIONS: u32 = 1000;
 /// A page ends before the session with which it would have more keys. Of a session that has more
 /// keys itself, only this number is shown.
 const MAX_PAGE_KEYS: u64 = 1000;
-const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn get_sessions(request: &KeyRequest<'_>) -> Result<HttpResponse, HttpError> {
     request.params.allow_only(&["limit", "after"])?;
@@ -41,11 +34,14 @@ pub(super) async fn get_sessions(request: &KeyRequest<'_>) -> Result<HttpRespons
     let has_more = has_more || page_len < sessions.len();
     sessions.truncate(page_len);
     let key_count = sessions.iter().map(|it| it.keys).sum::<u64>().min(MAX_PAGE_KEYS) as usize;
-    // The length of the keys and their parents is not known before they are in memory.
+    // The length of the keys is not known before they are in memory.
     let budget = &request.state.key_budget;
-    let _reservation = budget.requests.reserve(key_count * 2 * MAX_PATH_BYTES).await?;
-    let mut owned = owned_keys(request, &sessions, key_count).await?;
-    remove_hidden_keys(&mut connection, &mut owned, revision).await?;
+    let _reservation = budget.requests.reserve(key_count * MAX_PATH_BYTES).await?;
+    let mut owned = BTreeMap::new();
+    for session in &sessions {
+        let keys = owned_keys(&mut connection, session, revision).await?;
+        owned.insert(session.attachment.session, keys);
+    }
     let key_bytes: usize = owned.values().flatten().map(|path| path.as_str().len() + 1).sum();
     let max_bytes = MAX_METADATA_JSON_BYTES * (page_len + 1) + MAX_JSON_EXPANSION * key_bytes;
     let render = move || page_json(&sessions, &owned, has_more, revision);
@@ -63,36 +59,34 @@ fn page_len(sessions: &[SessionInfo]) -> usize {
     first_excess.map_or(sessions.len(), |index| index.max(1))
 }
 
+/// No more keys than the session had at `revision`, since the memory was reserved for those.
 async fn owned_keys(
-    request: &KeyRequest<'_>,
-    sessions: &[SessionInfo],
-    limit: usize,
-) -> Result<BTreeMap<SessionId, Vec<Path>>, HttpError> {
-    let unresponsive = || errors::unavailable("the node does not answer; try another node");
-    let node = request.state.node.attached_node().ok_or_else(unresponsive)?;
-    let ids = sessions.iter().map(|session| session.attachment.session).collect();
-    let reply = node.handle.ephemeral_keys(ids, limit);
-    timeout(INDEX_TIMEOUT, reply).await.ok().and_then(Result::ok).ok_or_else(unresponsive)
-}
-
-async fn remove_hidden_keys(
     connection: &mut ServiceConnection,
-    owned: &mut BTreeMap<SessionId, Vec<Path>>,
+    info: &SessionInfo,
     revision: Revision,
-) -> Result<(), HttpError> {
-    let parents = owned.values().flatten().filter_map(Path::parent);
-    let mut may_list: BTreeMap<Path, bool> = parents.map(|parent| (parent, false)).collect();
-    for (parent, is_allowed) in &mut may_list {
-        let path = parent.clone();
-        let query =
-            Query::List { path, recursive: false, after: None, limit: 1, with_values: false };
-        let listed = connection.execute(Op::Read { query, level: ReadLevel::Local(revision) });
-        *is_allowed = matches!(listed.await?.response, Response::List(Some(_)));
+) -> Result<Vec<Path>, HttpError> {
+    let max_keys = info.keys.min(MAX_PAGE_KEYS) as usize;
+    let mut keys: Vec<Path> = Vec::new();
+    while keys.len() < max_keys {
+        let query = Query::SessionKeys {
+            session: info.attachment.session,
+            path: Path::root(),
+            after: keys.last().cloned(),
+            limit: (max_keys - keys.len()) as u32,
+        };
+        let read = Op::Read { query, level: ReadLevel::Local(revision) };
+        let page = match connection.execute(read).await?.response {
+            Response::List(Some(page)) => page,
+            // The session has ended meanwhile.
+            Response::List(None) => break,
+            other => return Err(errors::failed_read(&other)),
+        };
+        keys.extend(page.nodes.into_iter().map(|entry| entry.path));
+        if !page.more {
+            break;
+        }
     }
-    for keys in owned.values_mut() {
-        keys.retain(|key| key.parent().is_some_and(|it| may_list.get(&it) == Some(&true)));
-    }
-    Ok(())
+    Ok(keys)
 }
 
 /// Ids are also given as text, because those from ZooKeeper are too large for JavaScript's numbers.

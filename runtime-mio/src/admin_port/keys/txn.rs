@@ -22,7 +22,7 @@ const MAX_RESULT_BYTES: usize = 4 * MAX_VALUE_BYTES;
 
 pub(super) async fn post_txn(
     request: &KeyRequest<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<HttpResponse, HttpError> {
     request.params.allow_only(&[])?;
     conditions::reject(&request.head.headers, &IF_MATCH)?;

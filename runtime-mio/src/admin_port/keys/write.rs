@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, IF_NONE_MATCH};
 use std::time::Instant;
-use zabkeeper_client::parts::{expect_unchanged, ttl_steps};
+use zabkeeper_client::parts::{expect_unchanged, has_removed_acl, ttl_steps, would_remove_acl};
 use zabkeeper_client::{Completion, Written};
 use zabkeeper_core::api::{
     Check, Command, ExpectedState, Op, ParentPolicy, Path, Refusal, Response, Step, StepResult, Txn,
@@ -27,7 +27,7 @@ const VALUE_LIMIT: BodyLimit =
 pub(super) async fn put_key(
     request: &KeyRequest<'_>,
     path: Path,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<HttpResponse, HttpError> {
     request.params.allow_only(&["ttl"])?;
     let ttl_millis = request.params.text("ttl").map(parse_ttl_millis).transpose()?;
@@ -39,6 +39,7 @@ pub(super) async fn put_key(
     let (value, _reservation) = request.read_body(body, VALUE_LIMIT).await?;
     let value = Payload::from(value);
     let connection = &mut request.connect().await?;
+    let expected = choose_condition(connection, &path, expected).await?;
     let written = match (ttl_millis, expected) {
         (Some(ttl_millis), expected) => {
             set_with_ttl(connection, &path, expected, &value, ttl_millis).await?
@@ -71,15 +72,55 @@ pub(super) async fn delete_key(
     conditions::reject(&request.head.headers, &IF_NONE_MATCH)?;
     let expected = conditions::if_match(&request.head.headers)?;
     let connection = &mut request.connect().await?;
-    let written = if let Some(expected) = expected {
-        let delete = Step::Delete { path: path.clone(), recursive };
-        let written = write_if(connection, &path, expected, vec![delete]).await;
-        written.and_then(|written| written.ok_or_else(|| errors::precondition_failed(&path)))
+    let written = if let Some(states) = expected {
+        delete_if(connection, &path, states, recursive).await
     } else {
         write(connection, &path, Command::Delete { path: path.clone(), recursive }).await
     };
     let written = written.map_err(|error| explain_children(error, "delete it with ?recursive"))?;
     Ok(write_response(&path, &written))
+}
+
+/// A missing key is reported as without a condition (RFC 9110, section 13.2.1).
+async fn delete_if(
+    connection: &mut ServiceConnection,
+    path: &Path,
+    states: Vec<ExpectedState>,
+    recursive: bool,
+) -> Result<Written, HttpError> {
+    let delete = Step::Delete { path: path.clone(), recursive };
+    if let Some(expected) = choose_state(connection, path, states).await?
+        && let Some(written) = write_if(connection, path, expected, vec![delete]).await?
+    {
+        return Ok(written);
+    }
+    match read_key(connection, path).await {
+        Ok(read) if read.answer.is_none() => Err(errors::key_not_found(path)),
+        _ => Err(errors::precondition_failed(path)),
+    }
+}
+
+async fn choose_condition(
+    connection: &mut ServiceConnection,
+    path: &Path,
+    states: Option<Vec<ExpectedState>>,
+) -> Result<Option<ExpectedState>, HttpError> {
+    let Some(states) = states else { return Ok(None) };
+    let state = choose_state(connection, path, states).await?;
+    state.ok_or_else(|| errors::precondition_failed(path)).map(Some)
+}
+
+/// A transaction can test only one of several states, so this finds the one that the key has now.
+async fn choose_state(
+    connection: &mut ServiceConnection,
+    path: &Path,
+    mut states: Vec<ExpectedState>,
+) -> Result<Option<ExpectedState>, HttpError> {
+    if states.len() != 1 {
+        let stat = read_key(connection, path).await?.answer.map(|entry| entry.stat);
+        states.retain(|state| conditions::is_met(state, stat.as_ref()));
+    }
+    Ok(states.pop())
 }
 
 fn parse_ttl_millis(text: &str) -> Result<u64, HttpError> {
@@ -128,6 +169,7 @@ async fn write_if(
     let steps = result.steps.map_err(|failure| errors::command_error(path, failure.error))?;
     match steps.last() {
         _ if !result.checks_passed => Ok(None),
+        _ if has_removed_acl(&steps) => Err(errors::acl_removed(path)),
         Some(StepResult::Written(stat)) => Ok(Some(Written { revision, stat: *stat })),
         _ => Err(errors::unknown_outcome()),
     }
@@ -148,6 +190,9 @@ async fn set_with_ttl(
         let stat = current.as_ref().map(|entry| &entry.stat);
         if expected.as_ref().is_some_and(|it| !conditions::is_met(it, stat)) {
             return Err(errors::precondition_failed(path));
+        }
+        if would_remove_acl(current.as_ref(), ttl_millis) {
+            return Err(errors::has_acl(path));
         }
         let unchanged = expect_unchanged(current.as_ref());
         let steps = ttl_steps(path.clone(), current.as_ref(), value.clone(), ttl_millis);

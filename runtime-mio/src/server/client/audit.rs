@@ -2,20 +2,24 @@
 //!
 //! The lines name keys, so they go only to the log, and never to the console.
 
+use crate::event_log::{AUDIT_SUMMARY_INTERVAL, AuditLimiter, Suppressed};
 use crate::metrics::{Counter, Metrics};
 use log::Level;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
-use zabkeeper_core::api::{AccessName, CallerId, Grant, Permission};
+use zabkeeper_core::api::{AccessName, CallerId, Grant, Path, Permission, Permissions};
 use zabkeeper_core::service::{AuditActor, AuditEvent, AuditKind};
-use zabkeeper_core::types::{Instant, Micros};
+use zabkeeper_core::types::Instant;
 
-/// After the first refusal of a source, further ones are only counted for this time.
-const SUMMARY_INTERVAL: Micros = Micros::millis(60_000);
 /// Further addresses of clients without a user share one line.
 const MAX_TRACKED_ADDRS: usize = 256;
 /// Further users share one line.
 const MAX_TRACKED_USERS: usize = 4096;
+/// In `log-only`, this number of users get a line for each grant that they lack.
+const MAX_USERS_WITH_MISSING_GRANTS: usize = 64;
+const MAX_MISSING_GRANTS_PER_USER: usize = 64;
+/// The many keys of one queue or directory must not hide a user's other missing grants.
+const MAX_MISSING_GRANTS_PER_PARENT: usize = 8;
 
 /// Whose refusals share a line.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -25,13 +29,8 @@ enum RefusalSource {
     Others,
 }
 
-/// The refusals of one kind and source since its last line.
-#[derive(Debug)]
-struct RefusalWindow {
-    ends_at: Instant,
-    count: u64,
-    last_event: Option<AuditEvent>,
-}
+/// Refusals of one kind and source share their lines.
+type WindowKey = (Counter, RefusalSource);
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct AuditLine {
@@ -41,9 +40,12 @@ pub(super) struct AuditLine {
 
 #[derive(Debug, Default)]
 pub(super) struct AuditLog {
-    windows: BTreeMap<(Counter, RefusalSource), RefusalWindow>,
+    windows: AuditLimiter<WindowKey, AuditEvent>,
+    /// The end of each window, in order.
+    window_ends: VecDeque<(Instant, WindowKey)>,
     tracked_user_count: usize,
-    next_summary_at: Option<Instant>,
+    /// The grants that `log-only` has named for each user that has a window.
+    missing_grants: BTreeMap<AccessName, Vec<Grant>>,
 }
 
 impl AuditLog {
@@ -64,20 +66,46 @@ impl AuditLog {
             });
         }
         let key = self.window_key(counter, &event.actor);
-        if let Some(window) = self.windows.get_mut(&key) {
-            window.count += count;
-            window.last_event = Some(event);
-            return None;
+        let has_window = self.windows.contains(&key);
+        if !has_window {
+            self.tracked_user_count += usize::from(matches!(key.1, RefusalSource::User(_)));
+            self.window_ends.push_back((now.after(AUDIT_SUMMARY_INTERVAL), key.clone()));
         }
-        let ends_at = now.after(SUMMARY_INTERVAL);
-        self.tracked_user_count += usize::from(matches!(key.1, RefusalSource::User(_)));
-        self.windows.insert(key, RefusalWindow { ends_at, count: 0, last_event: None });
-        self.next_summary_at.get_or_insert(ends_at);
+        let event = if self.note_missing_grant(&key.1, &event.kind) && has_window {
+            event
+        } else {
+            self.windows.admit(key, count, event)?
+        };
         Some(AuditLine { level: Level::Warn, text: format!("audit: {}", describe(&event)) })
     }
 
+    /// True if a refusal in `log-only` gets its own line, because it names a further grant that a
+    /// user lacks. One run of a job should show all that its role needs.
+    fn note_missing_grant(&mut self, source: &RefusalSource, kind: &AuditKind) -> bool {
+        let AuditKind::Denied { missing: Some(grant), is_enforced: false, .. } = kind else {
+            return false;
+        };
+        let RefusalSource::User(user) = source else { return false };
+        if self.missing_grants.len() >= MAX_USERS_WITH_MISSING_GRANTS
+            && !self.missing_grants.contains_key(user)
+        {
+            return false;
+        }
+        let named = self.missing_grants.entry(user.clone()).or_default();
+        let is_same_permission = |other: &&Grant| other.permission == grant.permission;
+        let others = named.iter().filter(is_same_permission).map(|other| &other.prefix);
+        let siblings = others.filter(|other| are_siblings(other, &grant.prefix));
+        let is_new = named.len() < MAX_MISSING_GRANTS_PER_USER
+            && siblings.count() < MAX_MISSING_GRANTS_PER_PARENT
+            && !named.contains(grant);
+        if is_new {
+            named.push(grant.clone());
+        }
+        is_new
+    }
+
     /// Strangers with many addresses must not crowd out the lines of users.
-    fn window_key(&self, counter: Counter, actor: &AuditActor) -> (Counter, RefusalSource) {
+    fn window_key(&self, counter: Counter, actor: &AuditActor) -> WindowKey {
         let tracked_addr_count = self.windows.len() - self.tracked_user_count;
         let (source, has_space) = match &actor.name {
             Some(name) => {
@@ -86,46 +114,52 @@ impl AuditLog {
             None => (RefusalSource::Addr(actor.addr), tracked_addr_count < MAX_TRACKED_ADDRS),
         };
         let key = (counter, source);
-        if has_space || self.windows.contains_key(&key) {
+        if has_space || self.windows.contains(&key) {
             key
         } else {
             (counter, RefusalSource::Others)
         }
     }
 
-    pub(super) const fn next_summary_at(&self) -> Option<Instant> {
-        self.next_summary_at
+    pub(super) fn next_summary_at(&self) -> Option<Instant> {
+        self.window_ends.front().map(|(at, _)| *at)
     }
 
     /// Returns the summaries that are due, and forgets the sources that had no further refusal.
     pub(super) fn take_summaries(&mut self, now: Instant) -> Vec<AuditLine> {
         let mut lines = Vec::new();
-        if self.next_summary_at.is_none_or(|at| now < at) {
-            return lines;
-        }
-        self.windows.retain(|_, window| {
-            if now < window.ends_at {
-                return true;
+        while let Some((_, key)) = self.window_ends.pop_front_if(|(at, _)| *at <= now) {
+            let summary = self.windows.take_summary(&key);
+            if let (counter, RefusalSource::User(user)) = &key {
+                self.tracked_user_count -= usize::from(summary.is_none());
+                // A user whose refusals never pause must not keep a full list forever.
+                let is_full = |named: &Vec<Grant>| named.len() >= MAX_MISSING_GRANTS_PER_USER;
+                if *counter == Counter::AuditUnenforced
+                    && (summary.is_none() || self.missing_grants.get(user).is_some_and(is_full))
+                {
+                    self.missing_grants.remove(user);
+                }
             }
-            let Some(event) = window.last_event.take() else { return false };
-            let text =
-                format!("audit: {} more in a minute; the last: {}", window.count, describe(&event));
+            let Some(Suppressed { count, last }) = summary else { continue };
+            let text = format!("audit: {count} more in a minute; the last: {}", describe(&last));
             lines.push(AuditLine { level: Level::Warn, text });
-            window.count = 0;
-            window.ends_at = now.after(SUMMARY_INTERVAL);
-            true
-        });
-        let users =
-            self.windows.keys().filter(|(_, source)| matches!(source, RefusalSource::User(_)));
-        self.tracked_user_count = users.count();
-        self.next_summary_at = self.windows.values().map(|window| window.ends_at).min();
+            self.window_ends.push_back((now.after(AUDIT_SUMMARY_INTERVAL), key));
+        }
         lines
     }
 }
 
+/// Keys at the top level usually need a grant each, so they do not count as siblings.
+fn are_siblings(a: &Path, b: &Path) -> bool {
+    let [a, b] = [a, b].map(|path| path.as_str().rsplit_once('/').map(|(parent, _)| parent));
+    a.is_some() && a == b
+}
+
 const fn counter_for(kind: &AuditKind) -> Counter {
     match kind {
-        AuditKind::Denied { is_enforced: true, .. } => Counter::AuditDenied,
+        AuditKind::Denied { is_enforced: true, .. } | AuditKind::DeniedByAcl { .. } => {
+            Counter::AuditDenied
+        }
         AuditKind::Denied { is_enforced: false, .. } => Counter::AuditUnenforced,
         AuditKind::InvalidCredentials => Counter::AuditInvalidCredentials,
         AuditKind::MissingCredentials { .. } => Counter::AuditMissingCredentials,
@@ -144,6 +178,11 @@ fn describe(event: &AuditEvent) -> String {
             let reason = describe_missing(missing.as_ref());
             format!("{verb} {operation} of {actor} at revision {revision}: {reason}")
         }
+        AuditKind::DeniedByAcl { operation, denial } => format!(
+            "denied {operation} of {actor} at revision {revision}: the ACL of {:?} lacks {}",
+            format!("/{}", denial.path.as_str()),
+            describe_permissions(denial.permissions)
+        ),
         AuditKind::InvalidCredentials => format!(
             "refused {actor} at revision {revision}: its token or certificate belongs to no user, \
              or to several; see `zabkeeper user list`"
@@ -176,6 +215,18 @@ fn describe_missing(missing: Option<&Grant>) -> String {
     }
 }
 
+fn describe_permissions(permissions: Permissions) -> String {
+    let names = [
+        (Permissions::READ, "READ"),
+        (Permissions::WRITE, "WRITE"),
+        (Permissions::CREATE, "CREATE"),
+        (Permissions::DELETE, "DELETE"),
+        (Permissions::ADMIN, "ADMIN"),
+    ];
+    let needed = names.into_iter().filter(|(permission, _)| permissions.intersects(*permission));
+    needed.map(|(_, name)| name).collect::<Vec<_>>().join(" or ")
+}
+
 fn describe_actor(actor: &AuditActor) -> String {
     let Some(addr) = actor.addr else { return "this process".to_owned() };
     match (&actor.name, actor.caller) {
@@ -188,7 +239,7 @@ fn describe_actor(actor: &AuditActor) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::Path;
+    use zabkeeper_core::api::AclDenial;
     use zabkeeper_core::types::Revision;
 
     fn second(second: u64) -> Instant {
@@ -201,6 +252,14 @@ mod tests {
         let [high, low] = host.to_be_bytes();
         actor.addr = Some(IpAddr::from([10, 0, high, low]));
         AuditEvent::new(kind, actor, Revision::new(7))
+    }
+
+    #[test]
+    fn refusal_by_an_acl_counts_as_denied_and_names_the_permission() {
+        let denial = AclDenial::new(Path::parse("a/b").unwrap(), Permissions::CREATE);
+        let event = event(None, 1, AuditKind::DeniedByAcl { operation: "set", denial });
+        assert_eq!(counter_for(&event.kind), Counter::AuditDenied);
+        assert!(describe(&event).ends_with(r#"at revision 7: the ACL of "/a/b" lacks CREATE"#));
     }
 
     fn denial(user: &str, key: &str) -> AuditEvent {
@@ -232,6 +291,35 @@ mod tests {
         assert_eq!(log.take_summaries(second(122)), []);
         assert_eq!(log.next_summary_at(), None);
         assert!(log.record(second(123), denial("ann", "a"), &metrics).is_some());
+    }
+
+    #[test]
+    fn log_only_names_a_bounded_number_of_distinct_missing_grants() {
+        let (mut log, metrics) = (AuditLog::default(), Metrics::default());
+        let count_lines = |log: &mut AuditLog, at, user: &str, pattern: &str, count: usize| {
+            let events = (0..count).map(|number| {
+                let prefix = Path::parse(&pattern.replace('#', &number.to_string())).unwrap();
+                let missing = Some(Grant { prefix, permission: Permission::Write });
+                let kind = AuditKind::Denied { operation: "set", missing, is_enforced: false };
+                event(Some(user), 1, kind)
+            });
+            events.filter_map(|event| log.record(second(at), event, &metrics)).count()
+        };
+        assert_eq!(count_lines(&mut log, 0, "job", "same", 100), 1);
+        assert_eq!(count_lines(&mut log, 0, "job", "queue/#", 100), MAX_MISSING_GRANTS_PER_PARENT);
+        assert_eq!(count_lines(&mut log, 0, "job", "top#", 20), 20);
+        assert_eq!(count_lines(&mut log, 0, "scan", "a/#/b", 1000), MAX_MISSING_GRANTS_PER_USER);
+        assert_eq!(log.take_summaries(second(60)).len(), 2);
+        assert_eq!(count_lines(&mut log, 61, "job", "top#", 21), 1);
+        assert_eq!(count_lines(&mut log, 61, "scan", "other", 2), 1);
+        for user in 0..1000 {
+            count_lines(&mut log, 61, &format!("user{user}"), "a", 1);
+        }
+        assert_eq!(log.missing_grants.len(), MAX_USERS_WITH_MISSING_GRANTS);
+        for at in [121, 181] {
+            log.take_summaries(second(at));
+        }
+        assert_eq!((log.missing_grants.len(), log.tracked_user_count), (0, 0));
     }
 
     #[test]

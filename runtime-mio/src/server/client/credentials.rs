@@ -59,7 +59,8 @@ impl CertificateChecker {
                         gets when it connects again",
             );
         }
-        Err("the reloaded CA or names no longer accept its certificate; issue a new one")
+        Err("the reloaded CA or names no longer accept its certificate, or its CA has expired; \
+             issue a new one")
     }
 }
 
@@ -68,18 +69,21 @@ impl CertificateChecker {
 pub(super) struct PlainTextClients {
     counts: BTreeMap<IpAddr, u64>,
     total: u64,
+    zookeeper_total: u64,
 }
 
 impl PlainTextClients {
-    pub(super) fn add(&mut self, addr: IpAddr) {
+    pub(super) fn add(&mut self, addr: IpAddr, is_zookeeper: bool) {
         *self.counts.entry(addr).or_default() += 1;
         self.total += 1;
+        self.zookeeper_total += u64::from(is_zookeeper);
     }
 
-    pub(super) fn remove(&mut self, addr: IpAddr) {
+    pub(super) fn remove(&mut self, addr: IpAddr, is_zookeeper: bool) {
         let Some(count) = self.counts.get_mut(&addr) else { return };
         *count -= 1;
         self.total -= 1;
+        self.zookeeper_total -= u64::from(is_zookeeper);
         if *count == 0 {
             self.counts.remove(&addr);
         }
@@ -87,6 +91,10 @@ impl PlainTextClients {
 
     pub(super) const fn total(&self) -> u64 {
         self.total
+    }
+
+    pub(super) const fn zookeeper_total(&self) -> u64 {
+        self.zookeeper_total
     }
 
     pub(super) fn some_addrs(&self) -> Vec<String> {

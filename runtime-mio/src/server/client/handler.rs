@@ -2,20 +2,21 @@
 //! when. See [`zabkeeper_core::service`].
 
 use super::audit::{AuditLine, AuditLog};
-use super::codec::ClientCodec;
 use super::credentials::CertificateChecker;
 use super::local_requests::LocalRequests;
 use super::native_codec::NativeCodec;
+use super::protocol::Protocol;
 use super::sockets::{ClientSockets, InProcessClient};
 use super::transport::ClientTransport;
 use super::zookeeper::codec::new_codec;
 use super::zookeeper::faults::report_missing_x509_id;
 use super::zookeeper::port::ZooKeeperPort;
+use super::zookeeper::stats::SocketStats;
 use crate::metrics::Counter;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
 use crate::server::ports::Port;
-use crate::tls::{Established, TlsSession, unix_time};
+use crate::tls::{Established, TlsMode, TlsSession, unix_time};
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
@@ -70,12 +71,13 @@ impl PortHandler for ClientHandler {
     fn on_tls_check(&mut self, cx: &mut Context) {
         if let Some(tls) = &cx.tls {
             self.service.set_requires_authentication(tls.mode().requires_client_tls());
+            self.service.set_authenticates_members(tls.mode() != TlsMode::Allow);
         }
         let [native_generation, zookeeper_generation] = [Port::Requests, Port::ZooKeeperTls]
             .map(|port| cx.port_tls(port).map_or(0, |tls| tls.generation()));
         let now = unix_time();
         let unchecked = self.sockets.iter().filter(|socket| {
-            let is_zookeeper = socket.tls_port().is_zookeeper();
+            let is_zookeeper = socket.protocol.is_zookeeper();
             let generation = if is_zookeeper { zookeeper_generation } else { native_generation };
             socket.certificate.as_ref().is_some_and(|it| it.needs_check(generation, now))
         });
@@ -177,8 +179,8 @@ impl ClientHandler {
         let x509_id = x509_id
             .and_then(|id| id.map_err(|reason| report_missing_x509_id(cx, from, reason)).ok());
         let opened = self
-            .new_codec(cx, port, from, x509_id)
-            .and_then(|codec| self.sockets.open(cx, id, stream, from, codec, session));
+            .new_protocol(cx, port, from, x509_id)
+            .and_then(|protocol| self.sockets.open(cx, id, stream, from, protocol, session));
         self.finish_opening(cx, id, from, has_slot, opened);
     }
 
@@ -193,8 +195,8 @@ impl ClientHandler {
         if let Some(identity) = &client.identity {
             self.service.set_identity(id, identity.clone());
         }
-        let codec = Box::new(NativeCodec::new(cx.shared.max_command_bytes));
-        let opened = self.sockets.open_in_process(cx, id, client, codec);
+        let protocol = Protocol::Native(NativeCodec::new(cx.shared.max_command_bytes));
+        let opened = self.sockets.open_in_process(cx, id, client, protocol);
         let is_open = opened.is_ok();
         self.finish_opening(cx, id, from, has_slot, opened);
         is_open
@@ -261,18 +263,19 @@ impl ClientHandler {
         self.sockets.status_details(cx)
     }
 
-    fn new_codec(
+    fn new_protocol(
         &self,
         cx: &Context,
         port: Port,
         from: SocketAddr,
         x509_id: Option<String>,
-    ) -> io::Result<Box<dyn ClientCodec>> {
+    ) -> io::Result<Protocol> {
         match &self.sockets.zookeeper_port {
-            Some(zookeeper) if port.is_zookeeper() => {
-                new_codec(Arc::clone(&zookeeper.codec_config), from.ip(), x509_id)
-            }
-            _ => Ok(Box::new(NativeCodec::new(cx.shared.max_command_bytes))),
+            Some(zookeeper) if port.is_zookeeper() => Ok(Protocol::ZooKeeper {
+                codec: new_codec(Arc::clone(&zookeeper.codec_config), from.ip(), x509_id)?,
+                stats: Box::new(SocketStats::new(cx.now.wall)),
+            }),
+            _ => Ok(Protocol::Native(NativeCodec::new(cx.shared.max_command_bytes))),
         }
     }
 

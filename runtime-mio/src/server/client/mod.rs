@@ -5,13 +5,13 @@
 //! so clients with different protocols can share the service, its limits and its memory budget.
 
 mod audit;
-mod codec;
 mod credentials;
 pub(super) mod handler;
 mod latency;
 mod local_requests;
 mod native_codec;
 mod operator;
+mod protocol;
 pub(super) mod sockets;
 mod transport;
 pub(super) mod zookeeper;

@@ -1,6 +1,6 @@
 //! The codec for Zabkeeper's own client protocol.
 
-use super::codec::{ClientCodec, DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
+use super::protocol::{DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
 use crate::metrics::Counter;
 use crate::server::protocol_error::ProtocolError;
 use crate::tls::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
@@ -34,8 +34,16 @@ pub(super) struct NativeCodec {
     members_subscription_id: Option<u64>,
 }
 
-impl ClientCodec for NativeCodec {
-    fn decode_request(&mut self, input: &[u8]) -> Result<DecodedRequest, InvalidInput> {
+impl NativeCodec {
+    pub(super) const fn new(max_command_bytes: usize) -> Self {
+        Self {
+            max_request_bytes: max_command_bytes + REQUEST_OVERHEAD_BYTES,
+            bytes_to_skip: 0,
+            members_subscription_id: None,
+        }
+    }
+
+    pub(super) fn decode_request(&mut self, input: &[u8]) -> Result<DecodedRequest, InvalidInput> {
         let (skipped, input) = input.split_at(self.bytes_to_skip.min(input.len()));
         self.bytes_to_skip -= skipped.len();
         let mut decoded = if self.bytes_to_skip > 0 {
@@ -48,7 +56,7 @@ impl ClientCodec for NativeCodec {
         Ok(decoded)
     }
 
-    fn encode_reply(&mut self, reply: Reply<'_>, cache: &mut EncodingCache, output: &mut Vec<u8>) {
+    pub(super) fn encode_reply(reply: Reply<'_>, cache: &mut EncodingCache, output: &mut Vec<u8>) {
         match reply.result {
             RequestResult::Done { response: Response::Status(status), .. } => {
                 encode_status(reply.id, status, &cache.status_details, output);
@@ -57,24 +65,16 @@ impl ClientCodec for NativeCodec {
         }
     }
 
-    fn encode_members_change(
-        &mut self,
+    /// Appends a notification of new members to `output`, if the client has subscribed to them.
+    /// `status` is the result that a status request would get.
+    pub(super) fn encode_members_change(
+        &self,
         status: &RequestResult<Response>,
         cache: &mut EncodingCache,
         output: &mut Vec<u8>,
     ) {
         if let Some(id) = self.members_subscription_id {
             cache.native.encode_result(id, status, output);
-        }
-    }
-}
-
-impl NativeCodec {
-    pub(super) const fn new(max_command_bytes: usize) -> Self {
-        Self {
-            max_request_bytes: max_command_bytes + REQUEST_OVERHEAD_BYTES,
-            bytes_to_skip: 0,
-            members_subscription_id: None,
         }
     }
 

@@ -1,10 +1,10 @@
 //! The sockets of all clients, each with its codec.
 
-use super::codec::{ClientCodec, EncodingCache, InvalidInput, RequestProgress};
 use super::credentials::{ClientCertificate, PlainTextClients};
 use super::latency::LatencyTracker;
+use super::protocol::{EncodingCache, InvalidInput, Protocol, RequestProgress};
 use super::zookeeper::port::ZooKeeperPort;
-use super::zookeeper::stats::{PortStats, SocketStats};
+use super::zookeeper::stats::PortStats;
 use crate::build_info;
 use crate::net::Conn;
 use crate::server::context::Context;
@@ -51,24 +51,26 @@ pub(super) struct ClientSockets {
 
 pub(super) struct ClientSocket {
     pub(super) id: ConnId,
-    pub(super) codec: Box<dyn ClientCodec>,
+    pub(super) protocol: Protocol,
     pub(super) conn: Conn,
     pub(super) latency: LatencyTracker,
-    /// `None` on the request port.
-    pub(super) zookeeper_stats: Option<Box<SocketStats>>,
     pub(super) certificate: Option<Box<ClientCertificate>>,
     is_plain_text: bool,
 }
 
 impl ClientSocket {
+    fn identity(&self) -> VerifiedIdentity {
+        self.certificate.as_ref().map(|it| it.identity.clone()).unwrap_or_default()
+    }
+
     /// The port whose TLS has verified the certificate of this socket, if it has one.
     pub(super) const fn tls_port(&self) -> Port {
-        if self.zookeeper_stats.is_some() { Port::ZooKeeperTls } else { Port::Requests }
+        if self.protocol.is_zookeeper() { Port::ZooKeeperTls } else { Port::Requests }
     }
 
     /// Decodes the next request, and removes it from the receive buffer.
     pub(super) fn decode_request(&mut self) -> Result<RequestProgress, InvalidInput> {
-        let decoded = self.codec.decode_request(self.conn.unread())?;
+        let decoded = self.protocol.decode_request(self.conn.unread())?;
         if decoded.consumed_bytes > 0 {
             self.conn.consume(decoded.consumed_bytes);
         }
@@ -108,7 +110,7 @@ impl ClientSockets {
         id: ConnId,
         stream: TcpStream,
         addr: SocketAddr,
-        codec: Box<dyn ClientCodec>,
+        protocol: Protocol,
         session: Option<Box<TlsSession>>,
     ) -> io::Result<()> {
         let mut conn = Conn::new(stream, addr, Port::Requests.token(id), cx.registry())?;
@@ -117,11 +119,14 @@ impl ClientSockets {
         if let Some(session) = session {
             let TlsSession { connection, identity, generation, expires_at, .. } = *session;
             conn.start_tls(connection);
+            if protocol.is_zookeeper() {
+                conn.end_records_with_packets();
+            }
             certificate = expires_at
                 .map(|expires_at| Box::new(ClientCertificate { identity, generation, expires_at }));
         }
         let is_plain_text = conn.tls().is_none();
-        self.insert(cx, id, conn, codec, certificate, is_plain_text);
+        self.insert(cx, id, conn, protocol, certificate, is_plain_text);
         Ok(())
     }
 
@@ -130,12 +135,12 @@ impl ClientSockets {
         cx: &Context,
         id: ConnId,
         client: InProcessClient,
-        codec: Box<dyn ClientCodec>,
+        protocol: Protocol,
     ) -> io::Result<()> {
         // `Conn` only reads and writes this socket, which works for every stream socket.
         let stream = TcpStream::from_std(OwnedFd::from(client.socket).into());
         let conn = Conn::new(stream, client.addr, Port::Requests.token(id), cx.registry())?;
-        self.insert(cx, id, conn, codec, None, client.identity.is_none());
+        self.insert(cx, id, conn, protocol, None, client.identity.is_none());
         if let Some(socket) = self.get_mut(id) {
             socket.latency.is_console = client.is_console;
         }
@@ -147,30 +152,33 @@ impl ClientSockets {
         cx: &Context,
         id: ConnId,
         conn: Conn,
-        codec: Box<dyn ClientCodec>,
+        protocol: Protocol,
         certificate: Option<Box<ClientCertificate>>,
         is_plain_text: bool,
     ) {
         if is_plain_text && cx.tls.is_some() {
-            self.plain_text_clients.add(conn.peer().ip());
+            self.plain_text_clients.add(conn.peer().ip(), protocol.is_zookeeper());
         }
         let index = slot_index(id);
         if self.slots.len() <= index {
             self.slots.resize_with(index + 1, || None);
         }
         if let Some(slot) = self.slots.get_mut(index) {
-            let zookeeper_stats =
-                codec.as_zookeeper().map(|_| self.zookeeper_stats.on_opened(cx.now.wall));
             let latency = LatencyTracker::default();
-            *slot = Some(ClientSocket {
+            let socket = slot.insert(ClientSocket {
                 id,
-                codec,
+                protocol,
                 conn,
                 latency,
-                zookeeper_stats,
                 certificate,
                 is_plain_text,
             });
+            if socket.protocol.is_zookeeper()
+                && let Some(port) = &mut self.zookeeper_port
+            {
+                self.zookeeper_stats.connections += 1;
+                port.identities.add(socket.identity());
+            }
         }
     }
 
@@ -192,11 +200,14 @@ impl ClientSockets {
 
     pub(super) fn remove(&mut self, id: ConnId) -> Option<ClientSocket> {
         let socket = self.slots.get_mut(slot_index(id))?.take_if(|socket| socket.id == id)?;
-        if let Some(stats) = &socket.zookeeper_stats {
+        if let Protocol::ZooKeeper { stats, .. } = &socket.protocol {
             self.zookeeper_stats.on_closed(stats);
+            if let Some(port) = &mut self.zookeeper_port {
+                port.identities.remove(&socket.identity());
+            }
         }
         if socket.is_plain_text {
-            self.plain_text_clients.remove(socket.conn.peer().ip());
+            self.plain_text_clients.remove(socket.conn.peer().ip(), socket.protocol.is_zookeeper());
         }
         Some(socket)
     }
@@ -216,6 +227,20 @@ impl ClientSockets {
             status.plain_text_members = cx.plain_text_members.iter().copied().collect();
             status.plain_text_clients = self.plain_text_clients.total();
             status.plain_text_client_addrs = self.plain_text_clients.some_addrs();
+            status.plain_text_zookeeper_clients = self.plain_text_clients.zookeeper_total();
+            details.expiry_warnings.extend(tls.certificate().client_ca_warning());
+            details.refused_reloads.extend(tls.reload_failures().current());
+        }
+        if let Some(tls) = &cx.zookeeper_tls {
+            details.expiry_warnings.extend(tls.certificate().expiry_warning());
+            details.refused_reloads.extend(tls.reload_failures().current());
+        }
+        if let Some(port) = &self.zookeeper_port {
+            details.refused_reloads.extend(port.sasl_reload_failures.current());
+            if cx.tls.is_some() {
+                let table = cx.replica.app().access();
+                details.zookeeper_clients_without_user = port.identities.count_without_user(table);
+            }
         }
         details
     }
@@ -233,7 +258,7 @@ impl ClientSockets {
     ) -> Option<(&mut ClientSocket, &mut PortStats)> {
         let socket = find_socket(&mut self.slots, id)?;
         append_without_spare_capacity(socket.conn.output(), |output| {
-            socket.codec.encode_reply(reply, &mut self.encoding_cache, output);
+            socket.protocol.encode_reply(reply, &mut self.encoding_cache, output);
         });
         Some((socket, &mut self.zookeeper_stats))
     }
@@ -251,7 +276,9 @@ impl ClientSockets {
             revision: status.revision,
             response: Response::Status(Box::new(status)),
         };
-        for ClientSocket { id, codec, conn, .. } in self.slots.iter_mut().flatten() {
+        for ClientSocket { id, protocol, conn, .. } in self.slots.iter_mut().flatten() {
+            // ZooKeeper's clients keep their configured addresses.
+            let Protocol::Native(codec) = protocol else { continue };
             // The codec records a subscription even if the service refuses its request.
             if !service.may_see_status(*id) {
                 continue;

@@ -1,6 +1,6 @@
 //! Lets the service read and write the clients' sockets, and counts what passes through them.
 
-use super::codec::{InvalidInput, RequestProgress};
+use super::protocol::{InvalidInput, Protocol, RequestProgress};
 use super::sockets::{ClientSocket, ClientSockets};
 use super::zookeeper::{faults, words};
 use super::{latency, operator};
@@ -13,14 +13,14 @@ use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_client::parts::tls::digest_token;
 use zabkeeper_core::api::{
-    Command, OperatorRequest, Query, RequestResult, Response, Token, TokenDigest, ZkResponse,
-    ZkWatchCounts,
+    OperatorRequest, RequestResult, Response, Token, TokenDigest, ZkWatchCounts,
 };
+use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::{
-    ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport, ZkNodeState,
+    ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
 };
-use zabkeeper_core::store::AccessTable;
-use zabkeeper_core::types::{ConnId, Payload, Version};
+use zabkeeper_core::store::Store;
+use zabkeeper_core::types::{ConnId, Payload};
 use zabkeeper_core::zab::Status;
 
 /// Approximate maximum time per iteration of the event loop for reading from clients. The same
@@ -54,12 +54,15 @@ impl Transport for ClientTransport<'_> {
         max_bytes: usize,
         expected_bytes: usize,
     ) -> Option<SocketReadResult> {
-        let conn = &mut self.sockets.get_mut(id)?.conn;
+        let ClientSocket { conn, protocol, .. } = self.sockets.get_mut(id)?;
         if expected_bytes > 0 {
             conn.expect_message(expected_bytes);
         }
         let unread_before = conn.unread().len();
-        let status = conn.read(max_bytes).ok()?;
+        let status = match conn.read(max_bytes) {
+            Err(error) if protocol.is_end_of_input(&error) => ReadStatus::Eof,
+            result => result.ok()?,
+        };
         let bytes = conn.unread().len() - unread_before;
         self.cx.telemetry.metrics().add(Counter::ClientBytesReceived, bytes as u64);
         Some(SocketReadResult {
@@ -90,7 +93,7 @@ impl Transport for ClientTransport<'_> {
         }
         let timer = request.op.as_ref().map_or(Timer::ClientRead, latency::timer_for);
         socket.latency.on_request(self.cx.now.at, timer);
-        if let Some(stats) = &mut socket.zookeeper_stats {
+        if let Protocol::ZooKeeper { stats, .. } = &mut socket.protocol {
             port_stats.on_request(stats, &request, metrics);
         }
         NextRequest::Request(request)
@@ -101,16 +104,16 @@ impl Transport for ClientTransport<'_> {
         let metrics = self.cx.telemetry.metrics();
         if !reply.is_event {
             let latency = socket.latency.on_reply(self.cx.now.at, reply.result, metrics);
-            if let Some(stats) = &mut socket.zookeeper_stats {
+            if let Protocol::ZooKeeper { stats, .. } = &mut socket.protocol {
                 port_stats.on_reply(stats, latency, self.cx.now.wall, metrics);
             }
-        } else if socket.zookeeper_stats.is_some() {
+        } else if socket.protocol.is_zookeeper() {
             metrics.increment(Counter::ZooKeeperEvents);
         }
         match reply.result {
             RequestResult::Refused(_) => metrics.increment(Counter::ClientRefused),
-            RequestResult::Done { response: Response::ZooKeeper(ZkResponse::TooLarge), .. } => {
-                faults::report_oversized_reply(self.cx, socket.conn.peer());
+            RequestResult::Done { response: Response::ZooKeeper(response), .. } => {
+                faults::report_exceeded_limit(self.cx, socket.conn.peer(), response);
             }
             _ => {}
         }
@@ -131,9 +134,15 @@ impl Transport for ClientTransport<'_> {
     }
 
     fn write(&mut self, id: ConnId) -> Option<SocketWriteResult> {
-        let conn = &mut self.sockets.get_mut(id)?.conn;
+        let ClientSocket { conn, protocol, .. } = self.sockets.get_mut(id)?;
         let written_before = conn.total_written();
-        conn.write().ok()?;
+        match conn.write() {
+            Err(error) if protocol.is_end_of_input(&error) => {
+                conn.discard_output();
+                return Some(SocketWriteResult { bytes: 0, unsent: 0 });
+            }
+            result => result.ok()?,
+        }
         let bytes = conn.total_written() - written_before;
         self.cx.telemetry.metrics().add(Counter::ClientBytesSent, bytes);
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -151,9 +160,9 @@ impl Transport for ClientTransport<'_> {
     fn close(&mut self, id: ConnId, fault: Option<ClientFault>) {
         let Some(mut socket) = self.sockets.remove(id) else { return };
         socket.conn.deregister(self.cx.registry());
-        if let Some(stats) = &socket.zookeeper_stats {
+        if let Protocol::ZooKeeper { codec, stats } = &socket.protocol {
             faults::report_close(self.cx, socket.conn.peer(), stats, fault);
-            if let Some(failure) = socket.codec.as_zookeeper().and_then(|it| it.auth_failure()) {
+            if let Some(failure) = codec.auth_failure() {
                 faults::report_auth_failure(self.cx, socket.conn.peer(), failure);
             }
             socket.conn.announce_close();
@@ -162,7 +171,7 @@ impl Transport for ClientTransport<'_> {
         }
         // ZooKeeper's clients may send more after their last request, such as a newline after a
         // four-letter word.
-        let is_native = socket.zookeeper_stats.is_none();
+        let is_native = !socket.protocol.is_zookeeper();
         if let Some(fault) = fault {
             log_disconnect(self.cx, &socket, fault);
         } else if is_native && !socket.conn.unread().is_empty() {
@@ -175,28 +184,12 @@ impl Transport for ClientTransport<'_> {
         self.cx.status()
     }
 
-    fn access(&self) -> &AccessTable {
-        self.cx.replica.app().access()
-    }
-
-    fn feature_level(&self) -> Version {
-        self.cx.replica.app().feature_level()
+    fn replica(&self) -> Option<&Replica<Store>> {
+        Some(&self.cx.replica)
     }
 
     fn digest_token(&self, token: &Token) -> Option<TokenDigest> {
         Some(digest_token(token))
-    }
-
-    fn page_bytes(&mut self, query: &Query) -> usize {
-        self.cx.replica.app().page_bytes(query)
-    }
-
-    fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
-        self.cx.replica.app().implicit_key_count(command, limit)
-    }
-
-    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
-        ZkNodeState::of(&self.cx.replica)
     }
 
     fn four_letter_word(&mut self, _: ConnId, word: [u8; 4], watches: ZkWatchCounts) -> Payload {
@@ -217,7 +210,7 @@ impl Transport for ClientTransport<'_> {
 /// Prepares a connection for being closed because of invalid input.
 fn reject_input(cx: &mut Context, socket: &mut ClientSocket, invalid: &InvalidInput) {
     let is_late_hello = cx.tls.is_some()
-        && socket.zookeeper_stats.is_none()
+        && !socket.protocol.is_zookeeper()
         && is_client_hello(socket.conn.unread()) == Some(true);
     // A reply would tell the client that this node has no TLS, and the client would give up.
     if !is_late_hello {
@@ -228,7 +221,7 @@ fn reject_input(cx: &mut Context, socket: &mut ClientSocket, invalid: &InvalidIn
     let _ = socket.conn.write();
     // Discard the input, so that it does not also count as a truncated request.
     socket.conn.consume(usize::MAX);
-    if let Some(stats) = &mut socket.zookeeper_stats {
+    if let Protocol::ZooKeeper { stats, .. } = &mut socket.protocol {
         stats.has_sent_invalid_packet = true;
     }
     let client_addr = socket.conn.peer();

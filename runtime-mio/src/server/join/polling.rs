@@ -1,7 +1,6 @@
 //! Polls the addresses in `Join` for the members. Each address has its own thread, so that a dead
 //! one delays no other.
 
-use crate::admin_client::{describe_cause, transport::request_status};
 use crate::client::{Client, ClientError, Operations, Options};
 use crate::net::Connector;
 use std::collections::BTreeMap;
@@ -9,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{io, thread};
+use zabkeeper_client::parts::StatusError;
 use zabkeeper_core::types::RefuseReason;
 use zabkeeper_core::zab::Membership;
 
@@ -90,19 +90,22 @@ fn poll_endpoint(connector: &Connector, endpoint: &str, replies: &Sender<(String
     let mut fail_fast = true;
     loop {
         let status = if fail_fast {
-            request_status(connector, endpoint, REQUEST_TIMEOUT)
+            connector.request_status(endpoint, REQUEST_TIMEOUT).map(|(status, _)| status)
         } else {
             let options = Options::from_endpoints(vec![endpoint.to_owned()])
                 .timeout(REQUEST_TIMEOUT)
                 .connector(connector.clone());
-            Client::open(options).and_then(|mut client| client.status())
+            Client::open(options).and_then(|mut client| client.status()).map_err(StatusError::from)
         };
         // After a quick failure, let the client retry: it allows more time for each new attempt.
         let has_failed_fast = fail_fast && status.is_err();
         fail_fast = !has_failed_fast;
         let reply = status.map(|status| status.membership).map_err(|error| match error {
-            ClientError::Refused(RefuseReason::NoLeader) => "not a member yet".to_owned(),
-            error => describe_cause(&error),
+            StatusError::NotJoined
+            | StatusError::Client(ClientError::Refused(RefuseReason::NoLeader)) => {
+                "not a member yet".to_owned()
+            }
+            error => error.to_string(),
         });
         if replies.send((endpoint.to_owned(), reply)).is_err() {
             return;

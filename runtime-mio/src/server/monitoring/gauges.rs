@@ -35,7 +35,11 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
                 let of_zookeeper = cx.zookeeper_tls.iter().map(|it| it.certificate_expires_at());
                 return of_zookeeper.chain(tls.map(|it| it.certificate_expires_at)).min();
             }
-            Gauge::TlsCaExpiry => return Some(tls?.ca_expires_at),
+            Gauge::TlsCaExpiry => {
+                let of_zookeeper = cx.zookeeper_tls.iter().filter_map(|it| it.ca_expires_at());
+                return of_zookeeper.chain(cx.tls.iter().map(|it| it.ca_expires_at())).min();
+            }
+            Gauge::ReloadRefused => usize::from(!details.refused_reloads.is_empty()),
         };
         Some(count as u64)
     };

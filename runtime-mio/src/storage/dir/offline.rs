@@ -1,7 +1,9 @@
 //! Reads the data directory of a stopped node without changing it.
 
+use super::identity::{BootstrapConfig, check_identity};
 use super::lock::DirLock;
 use super::markers::has_unfinished_restore;
+use super::open::has_never_joined_ensemble;
 use crate::storage::error::{Corruption, OpenError};
 use crate::storage::journal::fs::DirFs;
 use crate::storage::journal::recovery;
@@ -34,11 +36,23 @@ pub(crate) struct StoredState {
 impl OfflineDir {
     /// Reads and checks the journal.
     pub(crate) fn open(dir: &Path) -> Result<Self, OpenError> {
+        Self::open_as(dir, None)
+    }
+
+    /// Also fails if the node that `bootstrap` describes would not accept the directory as its own.
+    pub(crate) fn open_as(
+        dir: &Path,
+        bootstrap: Option<&BootstrapConfig>,
+    ) -> Result<Self, OpenError> {
         let lock = DirLock::acquire_shared(dir)?;
         if has_unfinished_restore(dir) {
             return Err(OpenError::Partial(dir.to_path_buf()));
         }
         let scan = recovery::scan_journal(&DirFs::new(dir), dir)?;
+        if let Some(bootstrap) = bootstrap.filter(|_| !has_never_joined_ensemble(&scan)) {
+            let members = scan.state.log.membership_at(scan.state.log.last().txid);
+            check_identity(dir, bootstrap, scan.head(), &members)?;
+        }
         let identity = scan.head().identity;
         Ok(Self { dir: dir.to_path_buf(), identity, journal_state: scan.state, _lock: lock })
     }

@@ -255,7 +255,7 @@ pub(crate) fn clear_dir_if_never_joined(dir: &Path) -> Result<bool, OpenError> {
 
 /// True if the node has never taken part in an ensemble. A node that was added to an existing
 /// ensemble counts as taking part, even if it has not promised an epoch yet.
-fn has_never_joined_ensemble(scan: &recovery::JournalScan) -> bool {
+pub(super) fn has_never_joined_ensemble(scan: &recovery::JournalScan) -> bool {
     scan.state.is_blank() && scan.head().initial_membership.cluster().is_none()
 }
 
@@ -288,7 +288,7 @@ fn is_node_file(name: &str) -> bool {
 }
 
 /// Fails if a directory without a journal contains other data of a node.
-fn check_no_orphaned_data(dir: &Path) -> Result<(), OpenError> {
+pub(crate) fn check_no_orphaned_data(dir: &Path) -> Result<(), OpenError> {
     let interrupted = dir.join(INITIALISING_MARKER).exists();
     let names = list_dir(dir).map_err(OpenError::io("list", dir))?;
     // Ignore files that no node creates, such as a configuration file. Only a node's own files show

@@ -1,36 +1,28 @@
 //! Decides which certificates the listener accepts, and what they prove to the node.
 
-use super::refusal::check_supported;
-use crate::tls::trust::{Issuers, Trust, Verdict, describe_refusal, refuse_certificate};
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use crate::tls::error::{describe_refusal, refuse_certificate};
+use crate::tls::issuers::{Issuers, TrustedCa, ca_names};
+use crate::tls::lifetime::Deadline;
+use crate::tls::trust::Trust;
+use crate::tls::verifiers::{TrustPolicy, Verdict};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    SignatureScheme,
-};
-use std::collections::{BTreeSet, HashMap};
-use std::iter;
+use rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use x509_parser::parse_x509_certificate;
 use zabkeeper_client::parts::tls::CertificateInfo;
 use zabkeeper_core::api::VerifiedIdentity;
 
-/// Java refuses handshake messages above 32 KiB.
-const MAX_ISSUER_HINT_BYTES: usize = 16 << 10;
+pub(super) const CA_FIELD: &str = "ZooKeeper.Tls.Ca";
 
 /// The contents of `ZooKeeper.Tls.Ca`, which corresponds to a Java trust store.
 #[derive(Debug)]
 pub(super) struct OwnTrust {
     issuers: Option<Issuers>,
-    /// The same CAs as in `issuers`, which ignores their dates.
-    cas: Vec<(CertificateDer<'static>, CertificateInfo)>,
     /// Each of these stands for itself. Only those that are CAs can also issue others.
     listed: HashMap<CertificateDer<'static>, CertificateInfo>,
-    /// Java chooses among the keys of its key store by these names.
-    issuer_hints: Vec<DistinguishedName>,
+    ca_names: Vec<DistinguishedName>,
 }
 
 impl OwnTrust {
@@ -38,26 +30,25 @@ impl OwnTrust {
         certificates: Vec<(CertificateDer<'static>, CertificateInfo)>,
     ) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
-        let mut hints = BTreeSet::new();
+        let mut deadlines = Vec::new();
+        let mut names = Vec::new();
         for (der, info) in &certificates {
             let (_, parsed) =
                 parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?;
             if info.is_ca {
                 roots.add(der.clone())?;
-                hints.insert(parsed.subject().as_raw().to_vec());
+                deadlines.push(Deadline::of(info));
+                names.push(parsed.subject().as_raw().to_vec());
             } else {
-                hints.insert(parsed.issuer().as_raw().to_vec());
+                names.push(parsed.issuer().as_raw().to_vec());
             }
         }
-        // Without hints, clients offer any certificate.
-        if hints.iter().map(Vec::len).sum::<usize>() > MAX_ISSUER_HINT_BYTES {
-            hints.clear();
-        }
+        let cas = roots.roots.into_iter().zip(deadlines);
+        let cas = cas.map(|(anchor, deadline)| TrustedCa { anchor, deadline });
         Ok(Self {
-            issuers: Issuers::new(roots),
-            cas: certificates.iter().filter(|(_, info)| info.is_ca).cloned().collect(),
+            issuers: Issuers::new(CA_FIELD, cas),
             listed: certificates.into_iter().collect(),
-            issuer_hints: hints.into_iter().map(Into::into).collect(),
+            ca_names: ca_names(names.iter().map(Vec::as_slice)),
         })
     }
 
@@ -65,37 +56,18 @@ impl OwnTrust {
         let holder = chain.first().ok_or(Error::NoCertificatesPresented)?;
         match (self.listed.get(holder), &self.issuers) {
             (Some(info), _) => check_validity(info, now),
-            (None, Some(issuers)) => {
-                issuers.verify(chain, now)?;
-                self.check_ca_validity(chain, now)
-            }
+            (None, Some(issuers)) => issuers.verify(chain, now),
             (None, None) => Err(CertificateError::UnknownIssuer.into()),
         }
     }
 
-    /// Otherwise, the holder of an expired CA could still issue certificates to itself.
-    fn check_ca_validity(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
-        if self.valid_cas(now).count() == self.cas.len() {
-            return Ok(());
-        }
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(self.valid_cas(now).cloned());
-        if Issuers::new(roots).is_some_and(|issuers| issuers.verify(chain, now).is_ok()) {
-            return Ok(());
-        }
-        let reason = "the CA of its certificate has expired, or is not valid yet; renew the CA in \
-                      ZooKeeper.Tls.Ca";
-        Err(refuse_certificate(reason.to_owned()))
-    }
-
-    /// True if a CA has expired or become valid between the two times.
     pub(super) fn have_valid_cas_changed(&self, before: UnixTime, now: UnixTime) -> bool {
-        !self.valid_cas(before).eq(self.valid_cas(now))
+        self.issuers.as_ref().is_some_and(|issuers| issuers.have_valid_cas_changed(before, now))
     }
 
-    fn valid_cas(&self, time: UnixTime) -> impl Iterator<Item = &CertificateDer<'static>> {
-        let valid = self.cas.iter().filter(move |(_, info)| check_validity(info, time).is_ok());
-        valid.map(|(der, _)| der)
+    /// The deadline after which no client is accepted.
+    pub(super) fn deadline(&self) -> Deadline {
+        Deadline::latest(self.listed.values().map(Deadline::of))
     }
 }
 
@@ -119,11 +91,10 @@ pub(super) struct ClientTrust {
     pub(super) node: Option<Arc<Trust>>,
 }
 
-impl ClientTrust {
-    /// Never returns [`VerifiedIdentity::Anonymous`]. The names in a certificate count only if the
-    /// node trusts it too. Otherwise, the listener's CA could issue users and admins.
-    pub(super) fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
-        chain.first().map_or(Ok(()), check_supported)?;
+impl TrustPolicy for ClientTrust {
+    /// The names in a certificate count only if the node trusts it too. Otherwise, the listener's
+    /// CA could issue users and admins.
+    fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
         let identify_for_node = || match &self.node {
             Some(node) => node.identify(chain, now),
             None => Err(CertificateError::UnknownIssuer.into()),
@@ -143,54 +114,13 @@ impl ClientTrust {
             Ok(VerifiedIdentity::CertificateNames(Vec::new()))
         })
     }
-}
 
-#[derive(Debug)]
-pub(super) struct ClientVerifier {
-    pub(super) trust: ClientTrust,
-    pub(super) algorithms: WebPkiSupportedAlgorithms,
-    pub(super) is_mandatory: bool,
-}
-
-impl ClientCertVerifier for ClientVerifier {
-    fn client_auth_mandatory(&self) -> bool {
-        self.is_mandatory
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.trust.own.as_ref().map_or(&[], |own| &own.issuer_hints)
-    }
-
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let chain: Vec<_> = iter::once(end_entity).chain(intermediates).cloned().collect();
-        self.trust.identify(&chain, now).map(|_| ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+    fn ca_names(&self) -> &[DistinguishedName] {
+        match (&self.own, &self.node) {
+            (Some(own), _) => &own.ca_names,
+            (None, Some(node)) => &node.all_ca_names,
+            (None, None) => &[],
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The values of the field `ZooKeeper.Tls` in a configuration file.
 
-use std::fmt;
+use crate::tls::listener::ClientAuth;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -34,36 +34,5 @@ impl ZooKeeperTlsConfig {
             client_auth: ClientAuth::Need,
             reload_interval: None,
         }
-    }
-}
-
-/// Whether clients need a certificate, like ZooKeeper's `ssl.clientAuth`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum ClientAuth {
-    /// Every client must present a trusted certificate.
-    Need,
-    /// A client may present none, but not an untrusted one.
-    Want,
-    /// The listener asks for no certificate.
-    None,
-}
-
-impl ClientAuth {
-    pub(crate) const ALL: [Self; 3] = [Self::Need, Self::Want, Self::None];
-
-    /// The name in the configuration file.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Need => "need",
-            Self::Want => "want",
-            Self::None => "none",
-        }
-    }
-}
-
-impl fmt::Display for ClientAuth {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }

@@ -1,12 +1,12 @@
 //! One generation of the listener's certificate and CAs.
 
-use super::client_trust::OwnTrust;
-use super::config::{ClientAuth, ZooKeeperTlsConfig};
-use super::key::load_key;
+use super::client_trust::{CA_FIELD, OwnTrust};
+use super::config::ZooKeeperTlsConfig;
 use crate::tls::config::TlsConfig;
 use crate::tls::credentials::CredentialFiles;
 use crate::tls::error::TlsError;
 use crate::tls::lifetime::{Deadline, describe_remaining};
+use crate::tls::listener::ClientAuth;
 use crate::tls::names::{RESERVED_SUFFIX, quote};
 use crate::tls::trust::unix_time;
 use rustls::pki_types::CertificateDer;
@@ -15,11 +15,10 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use x509_parser::parse_x509_certificate;
-use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile};
+use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile, load_key};
 
 const CERT_FIELD: &str = "ZooKeeper.Tls.Cert";
 const KEY_FIELD: &str = "ZooKeeper.Tls.Key";
-const CA_FIELD: &str = "ZooKeeper.Tls.Ca";
 
 /// The contents of the listener's files.
 #[derive(PartialEq, Eq)]
@@ -59,7 +58,7 @@ impl ListenerFiles {
     }
 
     /// Unlike a node's certificate, this one may be self-signed, and needs no particular name.
-    fn parse_identity(&self) -> Result<(CertifiedKey, CertificateInfo), TlsError> {
+    fn parse_identity(&self) -> Result<(CertifiedKey, CertificateInfo, Deadline), TlsError> {
         let certificates = self.cert.certificates().map_err(|it| TlsError::new(CERT_FIELD, it))?;
         let (mut chain, mut infos): (Vec<_>, Vec<_>) = certificates.into_iter().unzip();
         let key = self.key.private_key().map_err(|error| TlsError::new(KEY_FIELD, error))?;
@@ -82,7 +81,10 @@ impl ListenerFiles {
             return Err(TlsError::new(CERT_FIELD, message));
         }
         chain.split_at_mut(holder_index + 1).0.rotate_right(1);
-        Ok((CertifiedKey::new(chain, key), holder))
+        // Clients may not need the rest of the chain, but they need the holder's CA.
+        let own_cas = infos.iter().filter(|info| info.subject == holder.issuer);
+        let deadline = Deadline::of(&holder).earliest(Deadline::latest(own_cas.map(Deadline::of)));
+        Ok((CertifiedKey::new(chain, key), holder, deadline))
     }
 }
 
@@ -96,18 +98,31 @@ pub(super) struct ListenerCredentials {
 
 impl ListenerCredentials {
     pub(super) fn new(files: ListenerFiles, config: &ZooKeeperTlsConfig) -> Result<Self, TlsError> {
-        let (certified_key, holder) = files.parse_identity()?;
+        let (certified_key, holder, deadline) = files.parse_identity()?;
         let trusted = files.ca.as_ref().map(TlsFile::certificates).transpose();
         let trusted = trusted.map_err(|error| TlsError::new(CA_FIELD, error))?;
         let own_trust = trusted.map(OwnTrust::new).transpose().map_err(|error| {
             TlsError::new(CA_FIELD, format_args!("a CA is not usable ({error}); copy it again"))
         })?;
+        let trust_in_use = own_trust.as_ref().filter(|_| config.client_auth != ClientAuth::None);
+        let summary = ZooKeeperCertificate {
+            hosts: host_names(&holder),
+            // The node checks its own certificate, and warns of it.
+            deadline: if config.cert.is_some() { deadline } else { Deadline::NEVER },
+            holder_expires_at: Deadline::of(&holder).expires_at,
+            client_ca: trust_in_use.map_or(Deadline::NEVER, OwnTrust::deadline),
+        };
         Ok(Self {
             files,
             certified_key: Arc::new(certified_key),
-            summary: ZooKeeperCertificate::new(&holder, config.cert.is_none()),
+            summary,
             own_trust: own_trust.map(Arc::new),
         })
+    }
+
+    pub(super) fn check_replaces(&self, current: &Self) -> Result<(), TlsError> {
+        let (new, current) = (self.summary.deadline, current.summary.deadline);
+        new.check_replaces(&current, CERT_FIELD, "the certificate or its CA", unix_time())
     }
 }
 
@@ -126,25 +141,27 @@ impl ZooKeeperTlsConfig {
 pub struct ZooKeeperCertificate {
     hosts: Vec<String>,
     pub(super) deadline: Deadline,
-    belongs_to_node: bool,
+    pub(super) holder_expires_at: u64,
+    pub(super) client_ca: Deadline,
+}
+
+fn host_names(holder: &CertificateInfo) -> Vec<String> {
+    let names = holder.dns_names.iter().filter(|name| !name.ends_with(RESERVED_SUFFIX));
+    names.cloned().chain(holder.ip_addresses.iter().map(ToString::to_string)).collect()
 }
 
 impl ZooKeeperCertificate {
-    fn new(holder: &CertificateInfo, belongs_to_node: bool) -> Self {
-        let names = holder.dns_names.iter().filter(|name| !name.ends_with(RESERVED_SUFFIX));
-        let addresses = holder.ip_addresses.iter().map(ToString::to_string);
-        let hosts = names.cloned().chain(addresses).collect();
-        Self { hosts, deadline: Deadline::of(holder), belongs_to_node }
-    }
-
-    /// A warning with its remedy, if the certificate expires soon. The node warns of its own.
+    /// A warning with its remedy, if the certificate or the CA of clients expires soon. The node
+    /// warns of its own.
     pub fn expiry_warning(&self) -> Option<String> {
         let now = unix_time();
-        if self.belongs_to_node || now < self.deadline.announced_at {
-            return None;
+        if let Some(when) = self.deadline.describe_problem(now) {
+            return Some(format!(
+                "the certificate of the ZooKeeper port {when}; replace {CERT_FIELD}"
+            ));
         }
-        let when = describe_remaining(self.deadline.expires_at, now);
-        Some(format!("the certificate of the ZooKeeper port {when}; replace {CERT_FIELD}"))
+        let when = self.client_ca.describe_problem(now)?;
+        Some(format!("the last certificate in {CA_FIELD} {when}; add a new one"))
     }
 
     /// A warning with its remedy, if the certificate names no host.
@@ -159,7 +176,7 @@ impl ZooKeeperCertificate {
 impl fmt::Display for ZooKeeperCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hosts = if self.hosts.is_empty() { "no host".to_owned() } else { quote(&self.hosts) };
-        let when = describe_remaining(self.deadline.expires_at, unix_time());
+        let when = describe_remaining(self.holder_expires_at, unix_time());
         write!(f, "the certificate for {hosts} {when}")
     }
 }

@@ -1,23 +1,20 @@
 //! The current credentials of the listener, and the thread that reloads them.
 
-use super::client_trust::{ClientTrust, ClientVerifier};
-use super::config::{ClientAuth, ZooKeeperTlsConfig};
+use super::client_trust::ClientTrust;
+use super::config::ZooKeeperTlsConfig;
 use super::credentials::{ListenerCredentials, ListenerFiles, ZooKeeperCertificate};
+use crate::reload::{ReloadFailures, Reminder, spawn_reloader};
 use crate::tls::error::TlsError;
+use crate::tls::listener::{ClientAuth, Listener};
 use crate::tls::node::NodeTls;
-use crate::tls::reload::Reminder;
 use crate::tls::settings::{DEFAULT_RELOAD_INTERVAL, MIN_RELOAD_INTERVAL};
-use crate::tls::trust::Verdict;
+use crate::tls::verifiers::{TrustPolicy, Verdict};
 use rustls::ServerConfig;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::NoServerSessionStorage;
-use rustls::sign::SingleCertAndKey;
-use rustls::version::{TLS12, TLS13};
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{io, thread};
 
 /// The TLS state of the listener, which the event loop and other threads share.
 #[derive(Clone)]
@@ -29,7 +26,7 @@ struct ListenerShared {
     credentials: Mutex<Arc<ListenerCredentials>>,
     generation: AtomicU64,
     check_count: AtomicU64,
-    failed_reloads: AtomicU64,
+    reload_failures: ReloadFailures,
 }
 
 impl ZooKeeperTls {
@@ -44,35 +41,29 @@ impl ZooKeeperTls {
             credentials: Mutex::new(Arc::new(credentials)),
             generation: AtomicU64::new(0),
             check_count: AtomicU64::new(0),
-            failed_reloads: AtomicU64::new(0),
+            reload_failures: ReloadFailures::default(),
         })))
     }
 
     /// Starts a thread that calls `notify` whenever [`Self::check_count`] changes. It ends one
     /// interval after the last clone of this value is dropped.
     pub(crate) fn spawn_reloader(&self, notify: impl Fn() + Send + 'static) -> io::Result<()> {
-        let [mut failure, mut expiry]: [Reminder; 2] = Default::default();
+        let mut expiry = Reminder::default();
         expiry.update(self.certificate().expiry_warning());
         let weak = Arc::downgrade(&self.0);
         let mut checked_at = UnixTime::now();
-        let run = move || {
-            while let Some(interval) = weak.upgrade().map(|it| it.reload_interval()) {
-                thread::sleep(interval);
-                let Some(tls) = weak.upgrade().map(Self) else { return };
-                let problem = tls.load_if_changed().err();
-                if problem.is_some() {
-                    tls.0.failed_reloads.fetch_add(1, Ordering::Relaxed);
-                }
-                failure.update(problem.map(|problem| {
-                    format!("cannot reload TLS, so the previous files stay in use: {problem}")
-                }));
-                expiry.update(tls.certificate().expiry_warning());
-                checked_at = tls.check_ca_dates(checked_at);
-                tls.0.check_count.fetch_add(1, Ordering::AcqRel);
-                notify();
-            }
+        let reload = move || {
+            let tls = Self(weak.upgrade()?);
+            tls.reload_failures().record(tls.load_if_changed().err().map(|problem| {
+                format!("cannot reload TLS, so the previous files stay in use: {problem}")
+            }));
+            expiry.update(tls.certificate().expiry_warning());
+            checked_at = tls.check_ca_dates(checked_at);
+            tls.0.check_count.fetch_add(1, Ordering::AcqRel);
+            notify();
+            Some(tls.0.reload_interval())
         };
-        thread::Builder::new().name("zookeeper tls".to_owned()).spawn(run).map(drop)
+        spawn_reloader("zookeeper tls", self.0.reload_interval(), reload)
     }
 
     /// Has the open connections verified again if a CA has expired. Returns the time of this check.
@@ -90,6 +81,7 @@ impl ZooKeeperTls {
         let files = read_files(&self.0.config, self.0.node.as_ref())?;
         if files != self.credentials().files {
             let credentials = Arc::new(ListenerCredentials::new(files, &self.0.config)?);
+            credentials.check_replaces(&self.credentials())?;
             let summary = credentials.summary.clone();
             *self.0.credentials.lock().unwrap_or_else(PoisonError::into_inner) = credentials;
             self.0.generation.fetch_add(1, Ordering::AcqRel);
@@ -104,7 +96,13 @@ impl ZooKeeperTls {
 
     /// The Unix time at which the listener's certificate expires.
     pub(crate) fn certificate_expires_at(&self) -> u64 {
-        self.credentials().summary.deadline.expires_at
+        let summary = &self.credentials().summary;
+        summary.deadline.expires_at.min(summary.holder_expires_at)
+    }
+
+    /// The Unix time at which the last certificate in `ZooKeeper.Tls.Ca` expires, if that is in use.
+    pub(crate) fn ca_expires_at(&self) -> Option<u64> {
+        Some(self.credentials().summary.client_ca.expires_at).filter(|at| *at < u64::MAX)
     }
 
     pub(crate) fn client_auth(&self) -> ClientAuth {
@@ -122,8 +120,8 @@ impl ZooKeeperTls {
         self.0.check_count.load(Ordering::Acquire)
     }
 
-    pub(crate) fn failed_reloads(&self) -> u64 {
-        self.0.failed_reloads.load(Ordering::Relaxed)
+    pub(crate) fn reload_failures(&self) -> &ReloadFailures {
+        &self.0.reload_failures
     }
 
     pub(in crate::tls) fn identify(&self, chain: &[CertificateDer<'_>]) -> Verdict {
@@ -132,25 +130,9 @@ impl ZooKeeperTls {
 
     /// The configuration for one handshake. Sessions are not resumed, so it has no lasting state.
     pub(in crate::tls) fn accept_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
-        #[allow(deprecated, reason = "`ring` has no post-quantum key exchange, but needs no cmake")]
-        static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-            LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
         let credentials = self.credentials();
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
-            .with_protocol_versions(&[&TLS13, &TLS12])?;
-        let builder = match self.client_auth() {
-            ClientAuth::None => builder.with_no_client_auth(),
-            client_auth => builder.with_client_cert_verifier(Arc::new(ClientVerifier {
-                trust: self.trust(&credentials),
-                algorithms: PROVIDER.signature_verification_algorithms,
-                is_mandatory: client_auth == ClientAuth::Need,
-            })),
-        };
-        let resolver = SingleCertAndKey::from(Arc::clone(&credentials.certified_key));
-        let mut config = builder.with_cert_resolver(Arc::new(resolver));
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.send_tls13_tickets = 0;
-        Ok(Arc::new(config))
+        Listener::ZooKeeper(self.client_auth())
+            .accept_config(&credentials.certified_key, self.trust(&credentials))
     }
 
     fn trust(&self, credentials: &ListenerCredentials) -> ClientTrust {

@@ -2,6 +2,8 @@
 //!
 //! AuthorizedRead (91): a reply or watch event shows only what its receiver may read at that
 //! revision, and a receiver with the permission is not refused.
+//!
+//! CurrentPermissions (95): only `admin` and nodes read a state that a node replays after its start.
 
 use super::reads::{is_correct_read, is_refused_keepalive};
 use super::state::AccessState;
@@ -10,7 +12,7 @@ use super::{
 };
 use crate::check::global_log::GlobalLog;
 use crate::check::sessions::is_same_response;
-use crate::check::watches::WatchChecker;
+use crate::check::watches::{AclScope, WatchChecker};
 use crate::clients::access::credentials::Credentials;
 use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, Violation, ensure, fail};
@@ -21,7 +23,7 @@ use zabkeeper_core::api::{
     WatchStatus,
 };
 use zabkeeper_core::client::WatchEvent;
-use zabkeeper_core::types::{Operation, ReadLevel, Revision};
+use zabkeeper_core::types::{NodeId, Operation, ReadLevel, Revision};
 use zabkeeper_proto::client::ClientReply;
 
 const LATEST_REVISION: Revision = Revision::new(u64::MAX);
@@ -43,6 +45,8 @@ struct ActiveWatch {
 
 #[derive(Debug)]
 pub(crate) struct ReplyChecker {
+    /// The node, and the number of its starts.
+    process: (NodeId, u64),
     credentials: Credentials,
     requires_authentication: bool,
     /// True if the connection is older than the feature level from which commands have a caller.
@@ -53,11 +57,13 @@ pub(crate) struct ReplyChecker {
 
 impl ReplyChecker {
     pub(crate) fn new(
+        process: (NodeId, u64),
         credentials: Credentials,
         requires_authentication: bool,
         log: &GlobalLog,
     ) -> Self {
         Self {
+            process,
             credentials,
             requires_authentication,
             predates_users: log.membership().level() < ACCESS_FEATURE_LEVEL,
@@ -91,12 +97,14 @@ impl ReplyChecker {
                 {
                     self.check_credential(&request, *revision, log)?;
                 }
+                let acl_scope = self.acl_scope(&request, log);
                 if let (
                     Op::Read { query: Query::Watch { watch, after }, .. },
-                    Response::Changes(_),
+                    Response::Changes(report),
                 ) = (request.op, response)
                 {
-                    let checker = WatchChecker::new(watch.clone(), after);
+                    let checker = WatchChecker::new(watch.clone(), after).with_acl_scope(acl_scope);
+                    checker.check_history(*revision, report, log)?;
                     let mut watch = ActiveWatch { watch, checker };
                     watch.check_report(*revision, response, log)?;
                     self.watches.insert(reply.id, watch);
@@ -128,6 +136,19 @@ impl ReplyChecker {
     /// The caller with which the node accepts requests in this state, if it does.
     fn admitted_caller(&self, state: &AccessState) -> Option<CallerId> {
         state.admitted_caller(&self.credentials.identity()?, self.requires_authentication)
+    }
+
+    fn acl_scope(&self, request: &PendingRequest, log: &GlobalLog) -> AclScope {
+        let is_admin = |state: &AccessState| {
+            self.admitted_caller(state).is_some_and(|caller| state.bypasses_acls(caller))
+        };
+        if Self::lookup_states(request, log).all(is_admin) {
+            AclScope::All
+        } else if Self::lookup_states(request, log).any(is_admin) {
+            AclScope::Either
+        } else {
+            AclScope::Public
+        }
     }
 
     fn credential(&self, state: &AccessState) -> Option<Credential> {
@@ -212,6 +233,15 @@ impl ReplyChecker {
                         || is_refused_keepalive(response),
                     "Linearizable (23)",
                     "{request:?} is answered at {at}"
+                );
+                let caught_up_at = log.access.caught_up_at.get(&self.process);
+                ensure!(
+                    caught_up_at.is_some_and(|caught_up_at| at >= *caught_up_at)
+                        || matches!(callers[..], [CallerId::Admin | CallerId::Node])
+                        || is_refused_keepalive(response),
+                    "CurrentPermissions (95)",
+                    "{:?} gets {response:?} at {at} from a node that has caught up at {caught_up_at:?}",
+                    self.credentials
                 );
                 let is_correct =
                     |caller: &CallerId| is_correct_read(log, *caller, query, at, response);

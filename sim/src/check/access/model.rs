@@ -12,12 +12,13 @@ use crate::check::sessions::{AppliedEntry, SessionChecker, to_session_command};
 use crate::check::zookeeper::model::ZkModel;
 use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, Violation, ensure};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use zabkeeper_core::api::{
     AccessCommand, AccessError, AccessResponse, CallerId, Command, Response, SessionCommand,
     SessionError, VerifiedIdentity, ZkCommand,
 };
-use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_core::types::{NodeId, Revision, SessionId};
 
 /// Users, roles and the access mode at every revision.
 #[derive(Debug)]
@@ -26,12 +27,14 @@ pub(crate) struct AccessModel {
     states: Vec<(Revision, AccessState)>,
     /// Newest change of users, roles or the mode whose reply a client has received.
     pub(crate) last_acknowledged: Revision,
+    /// For each start of a node, the revision that it knew to be committed when it began to serve.
+    pub(crate) caught_up_at: BTreeMap<(NodeId, u64), Revision>,
 }
 
 impl Default for AccessModel {
     fn default() -> Self {
         let states = vec![(Revision::ZERO, AccessState::default())];
-        Self { states, last_acknowledged: Revision::ZERO }
+        Self { states, last_acknowledged: Revision::ZERO, caught_up_at: BTreeMap::new() }
     }
 }
 

@@ -20,11 +20,15 @@ pub(crate) fn is_correct_read(
 ) -> bool {
     let state = log.access.state_at(at);
     let is_refused = match query {
-        Query::Get { path } | Query::List { path, .. } => {
+        Query::Get { path } | Query::List { path, .. } | Query::PartialList { path, .. } => {
             let is_hidden = log.zookeeper.is_hidden(path, at) && !state.bypasses_acls(caller);
             is_hidden || state.refuses(caller, Permission::Read, path)
         }
-        Query::Watch { watch, .. } => state.refuses_watch(caller, &watch.path),
+        Query::Watch { watch, .. } => {
+            let is_hidden =
+                log.zookeeper.is_hidden(&watch.path, at) && !state.bypasses_acls(caller);
+            is_hidden || state.refuses_watch(caller, &watch.path)
+        }
         Query::Sessions { .. } => state.refuses_caller(caller),
         Query::Session(_) => false,
         Query::Access(query) => {

@@ -127,6 +127,15 @@ impl AccessState {
         self.mode == AccessMode::On && !self.allows(caller, permission, path)
     }
 
+    /// True if the caller may only learn whether a key exists, because it leads to a grant.
+    fn only_leads_to_grant(&self, caller: CallerId, permission: Permission, path: &Path) -> bool {
+        let is_within = |grant: &Grant| {
+            matches!(grant.permission, Permission::Read | Permission::Write)
+                && grant.prefix.starts_with(path)
+        };
+        self.refuses(caller, permission, path) && self.grants_of(caller).any(is_within)
+    }
+
     pub(crate) fn refuses_watch(&self, caller: CallerId, path: &Path) -> bool {
         self.refuses(caller, Permission::Read, path)
             || self.refuses(caller, Permission::Watch, path)
@@ -252,6 +261,10 @@ pub(crate) struct CallerRoles<'a> {
 impl CallerRoles<'_> {
     pub(crate) fn refuse(self, permission: Permission, path: &Path) -> bool {
         self.state.refuses(self.caller, permission, path)
+    }
+
+    pub(crate) fn only_lead_to_grant(&self, permission: Permission, path: &Path) -> bool {
+        self.state.only_leads_to_grant(self.caller, permission, path)
     }
 
     pub(crate) fn refuse_watch(self, path: &Path) -> bool {

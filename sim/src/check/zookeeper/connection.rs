@@ -123,7 +123,10 @@ impl ConnectionChecker {
         let roles = log.access.state_at(zxid).roles_of_user(ZOOKEEPER_USER);
         let view = TreeView { history: &model.tree, at: zxid, session, ids: &pending.ids, roles };
         let mut expected = self.execute(pending, &view, model);
-        if model.client_memory_bytes.is_some_and(|bytes| limited_bytes(&expected) > bytes / 4) {
+        if model
+            .client_memory_bytes
+            .is_some_and(|bytes| limited_bytes(&expected) > bytes - bytes / 4)
+        {
             expected = ZkResponse::Error(ZkError::Marshalling);
         }
         ensure!(

@@ -1,7 +1,7 @@
 //! Follows the committed log. ZooKeeperWriteOrder (83): the writes of a connection take effect in
 //! order and without gaps. AclEnforced (84): native clients change only what an ACL permits.
 
-use super::tree::{LATEST_REVISION, TreeDraft, TreeHistory, TreeUpdate};
+use super::tree::{LATEST_REVISION, TreeDraft, TreeHistory, TreeUpdate, Znode};
 use super::writes::{WriteExecution, sequential_path};
 use crate::check::access::state::CallerRoles;
 use crate::check::sessions::AppliedEntry;
@@ -62,8 +62,13 @@ impl ZkModel {
 
     /// True if the key exists, but native clients may not read it.
     pub(crate) fn is_hidden(&self, path: &Path, at: Revision) -> bool {
-        let node = self.tree.node_at(path, at);
-        node.is_some_and(|node| !node.acl.permits(&ZkIds::default(), Permissions::READ))
+        self.tree.node_at(path, at).is_some_and(Znode::is_hidden)
+    }
+
+    /// True if a native client could not reach the key by listing from `top` downwards.
+    pub(crate) fn is_hidden_below(&self, top: &Path, path: &Path, at: Revision) -> bool {
+        let keys = std::iter::successors(Some(path.clone()), Path::parent);
+        keys.take_while(|key| key.starts_with(top)).any(|key| self.is_hidden(&key, at))
     }
 
     /// True if native clients may not read some key at or below `path`.
@@ -79,12 +84,18 @@ impl ZkModel {
             .any(|path| self.tree.was_ever_hidden(&path))
     }
 
-    /// Those effects of the entry `at` that native clients may see.
-    pub(crate) fn public_effects(&self, at: Revision, effects: &Arc<[Effect]>) -> Arc<[Effect]> {
+    /// Those effects of the entry `at` that native clients may see with a watch on `top`.
+    pub(crate) fn public_effects(
+        &self,
+        top: &Path,
+        at: Revision,
+        effects: &Arc<[Effect]>,
+    ) -> Arc<[Effect]> {
         let changes = self.tree.changes_between(Revision::new(at.get() - 1), at);
         let changes = changes.filter(|(_, it)| it.event.kind != ZkEventKind::ChildrenChanged);
-        let is_public: Vec<bool> =
-            changes.map(|(_, it)| it.acl.permits(&ZkIds::default(), Permissions::READ)).collect();
+        let is_public: Vec<bool> = changes
+            .map(|(_, it)| it.hidden_by.as_ref().is_none_or(|key| !key.starts_with(top)))
+            .collect();
         if !is_public.contains(&false) {
             return effects.clone();
         }

@@ -28,6 +28,8 @@ pub(super) struct Znode {
 pub(super) struct Change {
     pub(super) event: ZkEvent,
     pub(super) acl: Acl,
+    /// The closest key at or above the changed one that `world:anyone` could not read.
+    pub(super) hidden_by: Option<Path>,
 }
 
 #[derive(Debug)]
@@ -77,7 +79,7 @@ impl TreeHistory {
     pub(super) fn was_ever_hidden(&self, path: &Path) -> bool {
         let states = self.nodes.get(path).into_iter().flatten();
         let mut nodes = states.filter_map(|(_, node)| node.as_ref());
-        nodes.any(|node| !node.acl.permits(&ZkIds::default(), Permissions::READ))
+        nodes.any(Znode::is_hidden)
     }
 
     pub(super) fn commit(&mut self, update: TreeUpdate) {
@@ -179,7 +181,10 @@ impl<'a> TreeDraft<'a> {
 
     fn record_change(&mut self, kind: ZkEventKind, path: &Path) {
         let acl = self.node(path).expect("only existing nodes are changed").acl.clone();
-        self.update.changes.push(Change { event: ZkEvent { kind, path: path.clone() }, acl });
+        let hidden_by = std::iter::successors(Some(path.clone()), Path::parent)
+            .find(|path| self.node(path).is_some_and(Znode::is_hidden));
+        let event = ZkEvent { kind, path: path.clone() };
+        self.update.changes.push(Change { event, acl, hidden_by });
     }
 }
 
@@ -206,6 +211,10 @@ impl TreeView<'_> {
         let readable = |path| self.permitted_node(path, Permissions::READ);
         Ok(match read {
             ZkRead::Nothing | ZkRead::SetWatches { .. } => ZkResponse::Empty,
+            ZkRead::Exists(path) if self.roles.only_lead_to_grant(Permission::Read, path) => {
+                permitted(self.history.node_at(path, self.at), self.ids, Permissions::READ)?;
+                ZkResponse::Stat(ZkStat::default())
+            }
             ZkRead::Exists(path) => ZkResponse::Stat(readable(path)?.stat),
             ZkRead::GetData(path) => {
                 let node = readable(path)?;
@@ -254,6 +263,10 @@ impl TreeView<'_> {
 }
 
 impl Znode {
+    pub(super) fn is_hidden(&self) -> bool {
+        !self.acl.permits(&ZkIds::default(), Permissions::READ)
+    }
+
     pub(super) fn is_owned_by(&self, session: SessionId) -> bool {
         self.stat.ephemeral_owner == session.get() as i64
     }

@@ -84,7 +84,11 @@ impl WriteExecution<'_> {
             false => parent.child(name).expect("a plain segment"),
         };
         // Reporting a missing or ephemeral parent needs `write` on that parent.
-        self.require(Permission::Write, if node.is_some() { &path } else { parent })?;
+        if self.draft.node(&path).is_none()
+            || !self.roles.only_lead_to_grant(Permission::Write, &path)
+        {
+            self.require(Permission::Write, if node.is_some() { &path } else { parent })?;
+        }
         permitted(node, self.ids, Permissions::CREATE)?;
         if self.draft.node(&path).is_some() {
             return Err(ZkError::NodeExists);

@@ -375,13 +375,8 @@ impl World {
     pub(crate) fn node_backlog(&self, node: NodeId) -> NodeBacklog {
         let host = self.host(node);
         let Some(process) = &host.process else { return NodeBacklog::default() };
-        NodeBacklog {
-            disk_bytes: usize::try_from(host.disk.queue(DiskFile::Journal).bytes())
-                .unwrap_or(usize::MAX),
-            pending_write_bytes: process.replica.node().pending_write_bytes(),
-            deferred_reads: process.replica.deferred_reads(),
-            is_leaderless: !process.replica.node().is_serving(),
-        }
+        let disk_bytes = host.disk.queue(DiskFile::Journal).bytes();
+        NodeBacklog::of(&process.replica, usize::try_from(disk_bytes).unwrap_or(usize::MAX))
     }
 
     pub(crate) fn connections_mut(&mut self, node: NodeId) -> Option<&mut ClientConnections> {

@@ -10,7 +10,9 @@ use crate::model::net::pipe::{Packet, client_of};
 use crate::plan::bandwidth::transfer_micros;
 use crate::violation::{CheckResult, Violation, ensure};
 use crate::world::World;
-use zabkeeper_core::api::{CallerId, Command, Effect, Query, Response, Txn, TxnResult};
+use zabkeeper_core::api::{
+    CallerId, Command, Effect, Query, Response, SessionCommand, Txn, TxnResult,
+};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Input, Request};
@@ -191,7 +193,9 @@ impl World {
             }
             if let Some(conn) = origin.and_then(|(conn, _)| process.connections.by_id.get(&conn?)) {
                 let revisions = conn.opened_at..=process.status.revision;
-                self.checks.log.access.check_caller(caller, &conn.identity, revisions)?;
+                if !ends_session_for_node(&request.request) {
+                    self.checks.log.access.check_caller(caller, &conn.identity, revisions)?;
+                }
                 if let ClientKind::Regular(net_conn) = conn.client
                     && let Some(client) = self.net.peer(net_conn).and_then(client_of)
                 {
@@ -287,6 +291,13 @@ fn is_barrier(request: &Request<Query>) -> bool {
         if matches!(query.split_caller().1, Query::Sessions { limit: 0, .. }))
 }
 
+/// True for the command that replaces the resume of a session from a backup.
+fn ends_session_for_node(request: &Request<Query>) -> bool {
+    matches!(request, Request::Write(body) if Command::decode(body).is_ok_and(|command| {
+        matches!(command.split_caller(), (CallerId::Process, Command::Session(SessionCommand::End(_))))
+    }))
+}
+
 fn caller_of(request: &Request<Query>) -> CallerId {
     match request {
         Request::Write(body) => {
@@ -305,6 +316,7 @@ fn read_requests(
     transport: &mut SimTransport<'_>,
 ) -> CheckResult {
     let before = service.txn_steps_in_flight();
+    transport.memory_was_short |= service.used_bytes() > service.limits().memory_bytes / 2;
     service.read_requests(now, backlog, transport);
     let after = service.txn_steps_in_flight();
     // A closed connection makes room for others.

@@ -136,7 +136,8 @@ impl World {
         self.accept_client(node, server_conn, id, &credentials);
         let token = credentials.token;
         let requires_authentication = self.plan.options.requires_authentication();
-        let checker = ReplyChecker::new(credentials, requires_authentication, &self.checks.log);
+        let checker =
+            ReplyChecker::new(server, credentials, requires_authentication, &self.checks.log);
         // These requests belong to no planned call.
         let last_request_id = INTERNAL_ID_OFFSET;
         let link = UserLink { node, net_conn, checker, last_request_id, last_sent_at: self.now };

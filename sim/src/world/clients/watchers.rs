@@ -1,7 +1,7 @@
 //! Simulated clients that watch keys with the production client. Every reported event is checked.
 
-use crate::check::watches::WatchChecker;
-use crate::clients::processes::{ClientMachine, FIRST_WATCHER_ID};
+use crate::check::watches::{AclScope, WatchChecker};
+use crate::clients::processes::{ClientMachine, FIRST_WATCHER_ID, is_application_client};
 use crate::model::event::WorldEvent;
 use crate::world::World;
 use zabkeeper_core::api::{Path, Watch, WatchScope};
@@ -37,8 +37,10 @@ impl World {
             config.attempt_timeout = config.attempt_timeout.max(Micros::millis(700));
             let started_at = Instant::from_micros(at);
             let machine = Watcher::new(config, watch.clone(), after, seed, started_at);
-            let machine =
-                ClientMachine::Watcher(Box::new(machine), WatchChecker::new(watch, after));
+            let is_admin = self.plan.options.security.is_some() && !is_application_client(client);
+            let acl_scope = if is_admin { AclScope::All } else { AclScope::Public };
+            let checker = WatchChecker::new(watch, after).with_acl_scope(acl_scope);
+            let machine = ClientMachine::Watcher(Box::new(machine), checker);
             self.clients.insert(client, machine, endpoints, at);
             self.queue.push(at, WorldEvent::ClientTick { client, at });
         }

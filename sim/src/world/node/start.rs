@@ -66,6 +66,7 @@ impl World {
         let mut connections = ClientConnections::new(options.service_limits(), node, boot);
         if options.security.is_some() {
             connections.service.set_requires_authentication(options.requires_authentication());
+            connections.service.set_authenticates_members(true);
             connections.service.set_zookeeper_user(Some(access_name(ZOOKEEPER_USER)));
         }
         connections

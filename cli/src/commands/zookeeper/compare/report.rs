@@ -45,7 +45,7 @@ impl Report {
             }
             self.print_line(&match self.format {
                 OutputFormat::Text => finding.to_text(),
-                OutputFormat::Json => finding.to_json().to_string(),
+                OutputFormat::Json => output::escape_json(finding.to_json()),
             })?;
         }
         if self.last_progress_at.elapsed() >= PROGRESS_INTERVAL {

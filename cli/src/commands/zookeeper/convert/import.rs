@@ -1,6 +1,7 @@
 //! Turns ZooKeeper's tree into Zabkeeper's, and counts what is kept.
 
 use super::acls::AclConverter;
+use super::lists::ListSizes;
 use super::progress::Progress;
 use super::source::{SourceState, multiline_failure};
 use super::summary::{KeptCounts, Summary};
@@ -8,6 +9,7 @@ use crate::exit::Failure;
 use crate::output::{excerpt, pluralize};
 use std::time::{SystemTime, UNIX_EPOCH};
 use zabkeeper_core::api::Secret;
+use zabkeeper_core::service::Limits;
 use zabkeeper_core::store::{
     ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder,
 };
@@ -98,8 +100,11 @@ pub(super) fn build_tree(
     let mut acls = AclConverter::default();
     let mut dropped = DroppedNodes::default();
     let mut refused = BoundedList::default();
+    let limits = Limits::default();
+    let mut lists = ListSizes::new(limits.memory_bytes / 4 * 3);
     for (index, (path, node)) in tree.into_iter().enumerate() {
         progress.report(format_args!("converting: {index} of {total} znodes"));
+        lists.add(&path);
         let acl = acls.convert(&path, node.acl);
         let stat = to_imported_stat(&node.stat);
         match builder.add_node(&path, node.data.as_deref(), acl, &stat) {
@@ -116,6 +121,14 @@ pub(super) fn build_tree(
         )));
     }
     dropped.report(summary);
+    report_oversized_lists(lists, summary);
+    if summary.kept.sessions > limits.max_clients {
+        summary.warnings.push(format!(
+            "there are {} sessions, but by default a node accepts {} connections, and the first \
+             one serves all clients; raise Limits.Clients",
+            summary.kept.sessions, limits.max_clients
+        ));
+    }
     summary.warnings.extend(acls.warnings());
     let tree = builder.finish().map_err(invalid_source)?;
     if tree.raised_counter_count > 0 {
@@ -123,6 +136,20 @@ pub(super) fn build_tree(
         summary.warnings.push(format!("the cversion of {nodes} was too low, and was raised"));
     }
     Ok(tree)
+}
+
+fn report_oversized_lists(lists: ListSizes, summary: &mut Summary) {
+    let mut paths = BoundedList::default();
+    for (path, bytes) in lists.finish() {
+        paths.push(|| format!("{} ({bytes} bytes)", excerpt(&path)));
+    }
+    if paths.count > 0 {
+        summary.warnings.push(format!(
+            "a list of children may take three quarters of Limits.ClientsBytes; raise that, or \
+             getChildren fails for {}",
+            paths.join(", ")
+        ));
+    }
 }
 
 fn count_node(kept: &mut KeptCounts, stat: &ImportedStat, has_acl: bool) {

@@ -2,6 +2,7 @@
 
 mod acls;
 mod import;
+mod lists;
 mod progress;
 mod server_files;
 mod source;

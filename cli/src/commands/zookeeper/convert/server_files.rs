@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use zabkeeper_zookeeper::files::{
-    FileOpener, has_log_prefix, has_snapshot_prefix, is_log, is_snapshot,
+    FileOpener, has_log_prefix, has_snapshot_prefix, highest_zxid, is_log, is_snapshot,
 };
 
 /// The subdirectory of `dataDir` and `dataLogDir` in which ZooKeeper keeps its files.
@@ -60,6 +60,7 @@ impl ServerFiles {
             current_epoch: None,
         };
         server.listing = server.list()?;
+        server.check_misplaced_files()?;
         if !server.listing.keys().any(|name| is_snapshot(name) || is_log(name)) {
             return Err(Failure::usage(format_args!(
                 "{} has no snapshots or logs of ZooKeeper; name the dataDir of its zoo.cfg, or \
@@ -96,6 +97,38 @@ impl ServerFiles {
         let listing = self.list()?;
         let mut names = listing.keys().chain(self.listing.keys());
         Ok(names.find(|name| listing.get(*name) != self.listing.get(*name)).cloned())
+    }
+
+    /// True if the logs are looked for next to the snapshots.
+    pub(super) fn has_one_dir(&self) -> bool {
+        self.canonical_dirs().is_ok_and(|dirs| dirs.len() == 1)
+    }
+
+    /// Old logs stay in `dataDir` when a `dataLogDir` is added, which is harmless. But ZooKeeper
+    /// 3.4.11 swapped the two directories, so the current files can be in the wrong one.
+    fn check_misplaced_files(&self) -> Result<(), Failure> {
+        if self.has_one_dir() {
+            return Ok(());
+        }
+        for (dir, is_misplaced, kind) in [
+            (&self.data_dir, is_log as fn(&str) -> bool, "logs"),
+            (&self.log_dir, is_snapshot, "snapshots"),
+        ] {
+            let dir = version_dir(dir);
+            let names: Vec<String> = list_dir(&dir, is_misplaced)?.into_keys().collect();
+            let zxid = highest_zxid(&names, &DiskOpener).map_err(Failure::usage)?;
+            // Damage in the regular files is reported when they are read.
+            if zxid > 0 && highest_zxid(&self.names(), &DiskOpener).is_ok_and(|it| zxid > it) {
+                return Err(Failure::usage(format_args!(
+                    "{} has {kind} up to zxid {zxid:#x}, which are newer than the snapshots in \
+                     dataDir and the logs in dataLogDir; check both settings and --log-dir. If the \
+                     directories were swapped, as by ZooKeeper 3.4.11, copy the files of both into \
+                     one directory, and convert that",
+                    dir.display()
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn list(&self) -> Result<Listing, Failure> {

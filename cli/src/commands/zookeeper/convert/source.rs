@@ -166,6 +166,16 @@ fn pick_newest<'a>(
     // Of equal servers, `max_by_key` returns the last.
     let newest = readable.into_iter().rev().max_by_key(|(_, position)| *position);
     for (server, error) in unreadable {
+        // A follower logs nothing of the snapshot that it gets from its leader.
+        if let (Problem::NoLogs { next_zxid }, Some((_, (epoch, last_zxid)))) =
+            (&error.problem, newest)
+            && next_zxid - 1 == last_zxid
+            && server.current_epoch.is_some_and(|own| i64::from(own) == epoch)
+        {
+            let source = server.source.display().to_string();
+            summary.servers.push(ServerPosition { source, epoch, last_zxid });
+            continue;
+        }
         // Whatever its files contain, a server with a lower epoch loses the election.
         let epochs = server.current_epoch.zip(newest.map(|(_, (epoch, _))| epoch));
         let Some((epoch, _)) = epochs.filter(|(own, newest)| i64::from(*own) < *newest) else {
@@ -198,6 +208,11 @@ fn read(
     summary.logs = report.logs;
     summary.transactions = report.transactions;
     summary.warnings.extend(report.notes.iter().map(ToString::to_string));
+    if summary.transactions == 0 && server.has_one_dir() {
+        let text = "no transaction follows the snapshot; if the server has a dataLogDir, its later \
+                    writes are missing, so name that directory with --log-dir";
+        summary.warnings.push(text.to_owned());
+    }
     // A new leader shows the first zxid of its epoch, although no transaction has this zxid.
     let epoch_start = i64::from(server.current_epoch.unwrap_or(0)) << 32;
     Ok(SourceState { last_visible_zxid: tree.last_zxid().max(epoch_start), tree })

@@ -1,6 +1,6 @@
 //! What a conversion has read, kept and dropped.
 
-use crate::output::{OutputFormat, escape_controls, pluralize, shell_quote};
+use crate::output::{OutputFormat, escape_controls, pluralize, print_json, shell_quote};
 use serde::Serialize;
 use std::io::{self, Write};
 use std::path::Path;
@@ -78,7 +78,7 @@ impl Summary {
     pub(super) fn print(&self, format: OutputFormat) -> io::Result<()> {
         let mut out = io::stdout().lock();
         match format {
-            OutputFormat::Json => writeln!(out, "{}", serde_json::to_string(self)?),
+            OutputFormat::Json => print_json(&mut out, serde_json::to_string(self)?),
             OutputFormat::Text => self.rows().iter().try_for_each(|(label, text)| {
                 writeln!(out, "{label:<9} {}", escape_controls(text))
             }),

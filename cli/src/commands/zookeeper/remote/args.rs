@@ -127,7 +127,9 @@ fn load_login(file: Option<&Path>, env_var: &str, side: usize) -> Result<Option<
         File::open(file)
             .and_then(|opened| opened.take(MAX_LOGIN_BYTES as u64 + 1).read_to_end(&mut bytes))
             .map_err(|error| unreadable_file_error(file, error))?;
-        return parse_login(&bytes).map(Some).map_err(|error| unreadable_file_error(file, error));
+        // An editor does not show blanks at the end. A password that has some needs the variable.
+        let line = if bytes.len() > MAX_LOGIN_BYTES { &bytes } else { bytes.trim_ascii_end() };
+        return parse_login(line).map(Some).map_err(|error| unreadable_file_error(file, error));
     }
     for name in [&format!("{env_var}{}", ENV_VAR_SUFFIX[side]), env_var] {
         // `env::read_var` would remove blanks and quotes, which a password may contain.
@@ -153,6 +155,14 @@ fn parse_login(bytes: &[u8]) -> Result<Login, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blanks_at_the_end_of_a_file_are_ignored() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "user:a b \t\r\n  \n").unwrap();
+        let login = load_login(Some(file.path()), DIGEST_ENV_VAR, ALL_SIDES).unwrap().unwrap();
+        assert_eq!(login.password, "a b");
+    }
 
     #[test]
     fn password_keeps_everything_but_the_end_of_its_line() {

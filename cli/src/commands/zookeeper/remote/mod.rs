@@ -5,6 +5,7 @@ mod connection;
 mod copy;
 mod error;
 mod node;
+mod server_trust;
 mod session;
 mod tls;
 mod walk;

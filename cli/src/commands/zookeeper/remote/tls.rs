@@ -1,13 +1,16 @@
 //! The client's TLS settings, from PEM files.
 
+use super::server_trust::{ServerTrust, parse};
 use crate::exit::{Failure, unreadable_file_error};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ClientConnection};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
+use zabkeeper_runtime_mio::client::parts::tls::load_key;
 
 /// A system's bundle of all public CAs has a few hundred KiB.
 const MAX_PEM_BYTES: u64 = 16 << 20;
@@ -37,24 +40,22 @@ impl TlsOptions {
             }
             return Ok(None);
         };
-        let mut roots = RootCertStore::empty();
-        for certificate in read_certificates(ca_file)? {
-            roots.add(certificate).map_err(|error| unreadable_file_error(ca_file, error))?;
-        }
         // The native port's provider lacks TLS 1.2, which is all that many Java servers offer.
-        #[allow(deprecated, reason = "`ring` has no post-quantum key exchange, but needs no cmake")]
+        #[allow(deprecated, reason = "`ring` has no post-quantum key exchange, but builds faster")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let algorithms = provider.signature_verification_algorithms;
+        let trust = ServerTrust::new(read_certificates(ca_file)?, algorithms)
+            .map_err(|error| unreadable_file_error(ca_file, error))?;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("ring supports TLS 1.2 and 1.3")
-            .with_root_certificates(roots);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(trust));
         let config = match files.cert.zip(files.key) {
-            Some((cert_file, key_file)) => builder
-                .with_client_auth_cert(read_certificates(cert_file)?, read_key(key_file)?)
-                .map_err(|error| {
-                    let reason = format!("cannot use it with {}: {error}", cert_file.display());
-                    unreadable_file_error(key_file, reason)
-                })?,
+            Some((cert_file, key_file)) => {
+                let identity = SingleCertAndKey::from(read_identity(cert_file, key_file)?);
+                builder.with_client_cert_resolver(Arc::new(identity))
+            }
             None => builder.with_no_client_auth(),
         };
         let server_name = server_name.map(parse_server_name).transpose().map_err(Failure::usage)?;
@@ -69,6 +70,26 @@ impl TlsOptions {
         };
         ClientConnection::new(self.config.clone(), server_name).map_err(io::Error::other)
     }
+}
+
+/// Unlike rustls, this accepts X.509 version 1, and the keys and unordered chains of key stores.
+fn read_identity(cert_file: &Path, key_file: &Path) -> Result<CertifiedKey, Failure> {
+    let mut chain = read_certificates(cert_file)?;
+    let key = load_key(&read_key(key_file)?, &chain).ok_or_else(|| {
+        let reason = "the key is damaged, or of an unsupported type; use P-256, P-384, Ed25519, or \
+                      RSA with 2048 to 4096 bits";
+        unreadable_file_error(key_file, reason)
+    })?;
+    let has_key = |der: &CertificateDer<'_>| {
+        let pair = parse(der).ok().zip(key.public_key());
+        pair.is_some_and(|(certificate, key)| certificate.public_key().raw == key.as_ref())
+    };
+    let holder_index = chain.iter().position(has_key).ok_or_else(|| {
+        let reason = format!("it is not the key of a certificate in {}", cert_file.display());
+        unreadable_file_error(key_file, reason)
+    })?;
+    chain[..=holder_index].rotate_right(1);
+    Ok(CertifiedKey::new(chain, key))
 }
 
 fn parse_server_name(name: &str) -> io::Result<ServerName<'static>> {

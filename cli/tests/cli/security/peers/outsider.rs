@@ -1,13 +1,14 @@
 //! What the tests send to their nodes in the name of a member.
 
-use super::nodes::{Nodes, own_host};
+use super::id_of;
 use crate::cli_support::TEST_TIMEOUT;
+use crate::support::{Port, TestEnsemble, TestNode, own_host};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use zabkeeper_client::parts::Connector;
 use zabkeeper_client::{Status, Tls};
-use zabkeeper_core::types::{BootToken, Epoch, Instant, NodeId, Round, Txid, Version};
+use zabkeeper_core::types::{BootToken, Epoch, Instant, Round, Txid, Version};
 use zabkeeper_core::zab::{
     BootTokens, Candidate, FollowerInfo, Message, PeerState, RecordedToken, ReplayStamp,
     SUPPORTED_VERSIONS, Vote,
@@ -22,10 +23,10 @@ pub(super) struct Mailbox(UdpSocket);
 
 impl Mailbox {
     pub(super) fn new() -> Self {
-        Self::at((own_host(), 0).into())
+        Self::at(&format!("{}:0", own_host()))
     }
 
-    pub(super) fn at(addr: SocketAddr) -> Self {
+    pub(super) fn at(addr: &str) -> Self {
         let socket = UdpSocket::bind(addr).unwrap();
         socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         Self(socket)
@@ -35,7 +36,7 @@ impl Mailbox {
         self.0.local_addr().unwrap()
     }
 
-    pub(super) fn send(&self, bytes: &[u8], to: SocketAddr) {
+    pub(super) fn send(&self, bytes: &[u8], to: &str) {
         self.0.send_to(bytes, to).unwrap();
     }
 
@@ -55,25 +56,26 @@ impl Mailbox {
 
 /// Exchanges a key with the node `to` in the name of `from`, as `docs/internals/wire.md` describes.
 pub(super) fn exchange_key(
-    nodes: &Nodes,
+    node: &TestNode,
     certificates: &Path,
-    from: u32,
-    to: u32,
+    from: usize,
+    to: usize,
 ) -> io::Result<KeyTable> {
+    let (from, to) = (id_of(from), id_of(to));
     let connector = Connector::from(Tls::from_dir(certificates).unwrap());
-    let mut conn = connector.connect(&nodes.message_addr(to).to_string(), TEST_TIMEOUT)?;
+    let mut conn = connector.connect(&node.addr(Port::Message), TEST_TIMEOUT)?;
     let mut message = Vec::new();
-    encode_key_exchange(NodeId::new(from), &mut message);
+    encode_key_exchange(from, &mut message);
     let owner = conn.exchange(&message, Kind::Peer, TEST_TIMEOUT, decode_key_exchange)?;
-    assert_eq!(owner.get(), to);
-    let context = [from.to_be_bytes(), to.to_be_bytes()].concat();
+    assert_eq!(owner, to);
+    let context = [from.get().to_be_bytes(), to.get().to_be_bytes()].concat();
     let secret = conn.conn().tls().unwrap().export_keying_material(
         [0; SECRET_BYTES],
         b"EXPORTER-zabkeeper-votes",
         Some(&context),
     );
     conn.send_and_close(&message)?;
-    let key = VoteKey::from_secret(&secret.unwrap(), Side::Dialer, NodeId::new(from), owner);
+    let key = VoteKey::from_secret(&secret.unwrap(), Side::Dialer, from, owner);
     let (id, mut table) = (key.id(), KeyTable::default());
     table.insert(owner, key, Instant::default());
     table.confirm(id);
@@ -81,23 +83,23 @@ pub(super) fn exchange_key(
 }
 
 /// A directory with which a client presents the nodes' certificate.
-pub(super) fn node_certificate_dir(nodes: &Nodes) -> std::path::PathBuf {
-    let dir = nodes.path("as-node");
+pub(super) fn node_certificate_dir(nodes: &TestEnsemble) -> std::path::PathBuf {
+    let dir = nodes.tls_dir("as-node");
     std::fs::create_dir_all(&dir).unwrap();
     for (from, to) in [("ca.crt", "ca.crt"), ("node.crt", "tls.crt"), ("node.key", "tls.key")] {
-        std::fs::copy(nodes.path("node").join(from), dir.join(to)).unwrap();
+        std::fs::copy(nodes.tls_dir("n1").join(from), dir.join(to)).unwrap();
     }
     dir
 }
 
-pub(super) fn seal(keys: &mut KeyTable, to: u32, datagram: &[u8]) -> Vec<u8> {
-    keys.seal(NodeId::new(to), datagram, Instant::default()).unwrap()
+pub(super) fn seal(keys: &mut KeyTable, to: usize, datagram: &[u8]) -> Vec<u8> {
+    keys.seal(id_of(to), datagram, Instant::default()).unwrap()
 }
 
 /// A vote that anybody can build from a status. Unless `from` is a member, the receiver sends a
 /// rejection to the vote's source.
-pub(super) fn vote_of(from: u32, status: &Status) -> Vec<u8> {
-    let from = NodeId::new(from);
+pub(super) fn vote_of(from: usize, status: &Status) -> Vec<u8> {
+    let from = id_of(from);
     let member = status.membership.members().get(&from);
     let candidate = Candidate { epoch: Epoch::ZERO, txid: Txid::ZERO, node: from };
     encode_datagram(&Datagram::Vote(Vote {
@@ -120,12 +122,12 @@ pub(super) fn vote_of(from: u32, status: &Status) -> Vec<u8> {
 /// Connects to a leader in plain text as the member `from`, with only the data of a status. Returns
 /// the answer.
 pub(super) fn follow_as(
-    from: u32,
+    from: usize,
     accepted: Epoch,
     status: &Status,
-    leader: SocketAddr,
+    leader: &str,
 ) -> Option<Message> {
-    let node = NodeId::new(from);
+    let node = id_of(from);
     // A later record than the leader's passes the check for old disks.
     let at = Txid::first(Epoch::new(1 << 30));
     let info = FollowerInfo {

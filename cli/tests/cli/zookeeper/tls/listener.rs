@@ -1,42 +1,28 @@
 //! The listener on a node without `Tls`, with the certificates that Java's users have.
 
 use super::pki::{Dialer, KeyStore, SelfSigned, params};
-use super::{ADMIN_PORT, PLAIN_PORT, TLS_PORT, TestNode};
+use super::{check_config, new_node, restart};
 use crate::cli_support::wait_until;
 use crate::security::{expect_failure, expect_success};
+use crate::support::{Port, TestNode};
 use crate::zookeeper_client::{ZkClient, send_word};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::version::{TLS12, TLS13};
 use serde_json::json;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use zabkeeper_core::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
 /// Also opens the plain port. The listener's key and certificate are in one file.
 fn start_node(ca: &SelfSigned, trusted: &str, client_auth: &str) -> (TestNode, Dialer) {
-    let mut node = TestNode::new();
+    let mut node = new_node();
     let KeyStore { cert, key } = ca.issue("zk", &["localhost"]);
     node.write("store.pem", &(key + &cert));
     node.write("trusted.pem", trusted);
     let tls = json!({"Cert": "store.pem", "Ca": "trusted.pem", "ClientAuth": client_auth, "ReloadMs": 20});
-    node.configure(json!({"ZooKeeperAddr": node.addr(PLAIN_PORT), "ZooKeeper": {"Tls": tls}}));
-    node.start("".as_ref());
-    let dialer = Dialer::new(node.addr(TLS_PORT), &ca.store.cert);
+    node.configure(json!({"ZooKeeperAddr": node.addr(Port::ZooKeeper), "ZooKeeper": {"Tls": tls}}));
+    restart(&mut node);
+    let dialer = Dialer::new(node.addr(Port::ZooKeeperTls), &ca.store.cert);
     (node, dialer)
-}
-
-/// Waits for the event loop, because the gauges are missing if it does not answer in time.
-fn metric(node: &TestNode, name: &str) -> Option<String> {
-    let mut text = String::new();
-    wait_until("the node answers", || {
-        let mut stream = TcpStream::connect(node.addr(ADMIN_PORT)).unwrap();
-        stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
-        text.clear();
-        stream.read_to_string(&mut text).unwrap();
-        text.lines().any(|line| line == "zabkeeper_up 1")
-    });
-    text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
 }
 
 #[test]
@@ -45,7 +31,7 @@ fn both_listeners_are_one_port_and_a_subject_is_an_id() {
     let (node, dialer) = start_node(&ca, &ca.store.cert, "want");
     let kafka = ca.issue("kafka", &[]);
     let mut owner = Dialer { version: &TLS12, ..dialer.clone() }.connect(Some(&kafka)).unwrap();
-    let mut plain = ZkClient::connect(node.addr(PLAIN_PORT));
+    let mut plain = ZkClient::connect(node.addr(Port::ZooKeeper));
     let acl = vec![AclItem::new(Permissions::ALL, "x509", r"CN=kafka,O=Example\, Inc.")];
     let create = Create { acl, ..Create::new("/a", Some(b"x".to_vec()), CreateFlags::Persistent) };
     assert!(matches!(plain.call(&Request::Create(create)), Response::Created(..)));
@@ -57,18 +43,19 @@ fn both_listeners_are_one_port_and_a_subject_is_an_id() {
     }
     dialer.expect_alert(Some(&SelfSigned::ca("other").issue("kafka", &[])));
 
-    assert_eq!(metric(&node, "zabkeeper_zookeeper_connections").as_deref(), Some("4"));
-    assert!(metric(&node, "zabkeeper_tls_certificate_expiry_seconds").is_some());
+    assert_eq!(node.metric("zookeeper_connections"), 4);
+    assert!(node.metric("tls_certificate_expiry_seconds") > 0);
     let connections = dialer.send_word(None, "cons").unwrap();
     for session in [&owner.session, &plain.session] {
         assert!(connections.contains(&format!("sid={:#x}", session.session_id)), "{connections}");
     }
-    let settings = send_word(node.addr(PLAIN_PORT), "conf");
-    for (name, offset) in [("clientPort", PLAIN_PORT), ("secureClientPort", TLS_PORT)] {
-        let line = node.addr(offset).replace("127.0.0.1:", &format!("{name}="));
+    let settings = send_word(node.addr(Port::ZooKeeper), "conf");
+    for (name, port) in [("clientPort", Port::ZooKeeper), ("secureClientPort", Port::ZooKeeperTls)]
+    {
+        let line = format!("{name}={}", node.addresses.port(port));
         assert!(settings.lines().any(|it| it == line), "{settings}");
     }
-    assert!(ZkClient::try_connect(node.addr(TLS_PORT)).is_none());
+    assert!(ZkClient::try_connect(node.addr(Port::ZooKeeperTls)).is_none());
     node.wait_for_log(&["plain text", "zookeeper.client.secure=true", "(ZooKeeper.Tls.Addr)"]);
 }
 
@@ -144,16 +131,16 @@ fn version_1_certificate() -> KeyStore {
 
 #[test]
 fn check_verifies_the_files_and_warns_of_the_certificate() {
-    let node = TestNode::new();
+    let mut node = new_node();
     let mut nameless = params("zk", &[]);
     nameless.not_after = rcgen::date_time_ymd(2000, 1, 1);
     let store = SelfSigned::new(nameless).store;
     node.write("cert", &store.cert);
     node.write("key", &store.key);
     node.write("other", &SelfSigned::ca("other").store.key);
-    let check = |tls| {
+    let mut check = |tls| {
         node.configure(json!({"ZooKeeper": {"Tls": tls}}));
-        node.check()
+        check_config(&node)
     };
     for (tls, message) in [
         (json!({}), "ZooKeeper.Tls.Cert: missing"),
@@ -163,6 +150,8 @@ fn check_verifies_the_files_and_warns_of_the_certificate() {
     ] {
         expect_failure(&check(tls), 2, message);
     }
-    let report = expect_success(check(json!({"Cert": "cert", "Key": "key", "ClientAuth": "none"})));
+    let report = expect_success(check(
+        json!({"Cert": "cert", "Key": "key", "Ca": null, "ClientAuth": "none"}),
+    ));
     assert!(report.contains("has no host name") && report.contains("port has expired"), "{report}");
 }

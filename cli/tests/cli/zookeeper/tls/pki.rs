@@ -5,6 +5,7 @@ use crate::zookeeper_client::ZkClient;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
 };
+use rustls::client::ResolvesClientCert;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -13,6 +14,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned, SupportedProtocolVersi
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
+use zabkeeper_client::parts::tls::provider;
 use zabkeeper_runtime_mio::certs::Credentials;
 
 pub(super) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
@@ -49,8 +51,12 @@ impl SelfSigned {
     }
 
     pub(super) fn issue(&self, common_name: &str, names: &[&str]) -> KeyStore {
+        self.sign(params(common_name, names))
+    }
+
+    pub(super) fn sign(&self, params: CertificateParams) -> KeyStore {
         let key = KeyPair::generate().unwrap();
-        let cert = params(common_name, names).signed_by(&key, &self.issuer).unwrap().pem();
+        let cert = params.signed_by(&key, &self.issuer).unwrap().pem();
         KeyStore { cert, key: key.serialize_pem() }
     }
 }
@@ -79,23 +85,26 @@ impl Dialer {
     }
 
     pub(super) fn open(&self, store: Option<&KeyStore>) -> TlsStream {
+        self.open_with(store.map(|KeyStore { cert, key }| {
+            let cert = CertificateDer::from_pem_slice(cert.as_bytes()).unwrap();
+            let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
+            let key = provider().key_provider.load_private_key(key).unwrap();
+            // Unlike `with_client_auth_cert`, this presents any certificate.
+            Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![cert], key))) as _
+        }))
+    }
+
+    pub(super) fn open_with(&self, resolver: Option<Arc<dyn ResolvesClientCert>>) -> TlsStream {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.ca.as_bytes()).unwrap()).unwrap();
         #[allow(deprecated, reason = "the program uses `ring`")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
+        let builder = ClientConfig::builder_with_provider(provider);
         let builder = builder.with_protocol_versions(&[self.version]).unwrap();
         let builder = builder.with_root_certificates(roots);
-        let config = match store {
+        let config = match resolver {
             None => builder.with_no_client_auth(),
-            Some(KeyStore { cert, key }) => {
-                let cert = CertificateDer::from_pem_slice(cert.as_bytes()).unwrap();
-                let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-                let key = provider.key_provider.load_private_key(key).unwrap();
-                // Unlike `with_client_auth_cert`, this presents any certificate.
-                let resolver = SingleCertAndKey::from(CertifiedKey::new(vec![cert], key));
-                builder.with_client_cert_resolver(Arc::new(resolver))
-            }
+            Some(resolver) => builder.with_client_cert_resolver(resolver),
         };
         let socket = TcpStream::connect(&self.addr).unwrap();
         socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();

@@ -1,9 +1,11 @@
 //! The listener on a node with `Tls`: users, and that neither port is a back door to the other.
 
+use super::all_listeners::wait_for_refused_reloads;
 use super::pki::{Dialer, KeyStore, SelfSigned};
-use super::{ADMIN_PORT, MESSAGE_PORT, PLAIN_PORT, REQUEST_PORT, TLS_PORT, TestNode};
+use super::{check_config, new_node, restart};
 use crate::security::{SecureEnsemble, expect_failure, expect_success};
-use crate::zookeeper_client::{create_request, set_request};
+use crate::support::{Port, TestNode};
+use crate::zookeeper_client::{ZkClient, create_request, set_request};
 use rustls::version::TLS12;
 use serde_json::{Value, json};
 use zabkeeper_core::api::{Permissions, ZkError};
@@ -24,7 +26,10 @@ struct SecureNode {
 
 impl SecureNode {
     fn new() -> Self {
-        let node = TestNode::new();
+        let tls = json!({"Ca": "node/ca.crt", "Cert": "node/node.crt", "Key": "node/node.key",
+            "ClientCa": "clients.crt", "ReloadMs": 20});
+        let mut node = new_node().with(json!({"Tls": tls}));
+        node.credentials = Some(node.path("admin"));
         let authority = Authority::create("main").unwrap();
         let [client_ca, foreign_ca] = ["clients", "foreign"].map(SelfSigned::ca);
         let own = authority.issue_node(&["localhost"], Validity::node()).unwrap();
@@ -36,24 +41,18 @@ impl SecureNode {
             "all.crt",
             &(authority.ca_pem() + &client_ca.store.cert + &foreign_ca.store.cert),
         );
-        let dialer = Dialer::new(node.addr(TLS_PORT), &authority.ca_pem());
+        let dialer = Dialer::new(node.addr(Port::ZooKeeperTls), &authority.ca_pem());
         Self { node, authority, client_ca, foreign_ca, dialer }
     }
 
-    fn config(zookeeper: &Value) -> Value {
-        let tls = json!({"Ca": "node/ca.crt", "Cert": "node/node.crt", "Key": "node/node.key",
-            "ClientCa": "clients.crt", "ReloadMs": 20});
-        json!({"Tls": tls, "ZooKeeper": zookeeper})
-    }
-
     fn start(&mut self, zookeeper: &Value) {
-        self.node.configure(Self::config(zookeeper));
-        self.node.start(&self.node.path("admin"));
+        self.node.configure(json!({"ZooKeeper": zookeeper}));
+        restart(&mut self.node);
     }
 
     fn succeed(&self, command: &str) {
         let args: Vec<_> = command.split(' ').collect();
-        expect_success(self.node.run_as(&self.node.path("admin"), &args));
+        self.node.succeed(&args);
     }
 
     fn user(&self, name: &str) -> KeyStore {
@@ -115,7 +114,8 @@ fn certificate_names_a_user_only_if_the_node_trusts_it() {
 
     secure.start(&json!({"User": "guest", "Tls": {"Ca": "all.crt", "ClientAuth": "want"}}));
     assert!(
-        expect_success(secure.node.check()).contains("no certificate to act as the user guest")
+        expect_success(check_config(&secure.node))
+            .contains("no certificate to act as the user guest")
     );
     let node = secure.authority.issue_node(&[], Validity::node()).unwrap().into();
     for store in [Some(&false_bob), Some(&node), Some(&bob), None] {
@@ -150,21 +150,21 @@ fn expect_acls_to_bind(secure: &SecureNode, store: &KeyStore) {
 }
 
 #[test]
-fn other_ports_accept_neither_the_ca_of_the_listener_nor_tls_1_2() {
+fn other_ports_do_not_accept_the_ca_of_the_listener() {
     let mut secure = SecureNode::new();
-    let zookeeper = json!({"Tls": {"Ca": "all.crt"}});
-    let mut with_plain_port = SecureNode::config(&zookeeper);
-    with_plain_port["ZooKeeperAddr"] = secure.node.addr(PLAIN_PORT).into();
-    secure.node.configure(with_plain_port);
-    expect_failure(&secure.node.check(), 2, "ZooKeeperAddr has no TLS");
-    secure.start(&zookeeper);
+    secure.node.open_port(Port::ZooKeeper);
+    expect_failure(&check_config(&secure.node), 2, "ZooKeeperAddr has no TLS");
+    secure.node.configure(json!({"ZooKeeperAddr": null}));
+    secure.start(&json!({"Tls": {"Ca": "all.crt"}}));
     let node: KeyStore = secure.authority.issue_node(&[], Validity::node()).unwrap().into();
-    for port in [MESSAGE_PORT, REQUEST_PORT, ADMIN_PORT] {
+    for port in [Port::Message, Port::Request, Port::Admin] {
         let dialer = Dialer { addr: secure.node.addr(port), ..secure.dialer.clone() };
         for store in &secure.impostors() {
             dialer.expect_alert(Some(store));
         }
-        Dialer { version: &TLS12, ..dialer }.expect_alert(Some(&node));
+        let with_tls12 = Dialer { version: &TLS12, ..dialer };
+        let [impostor, ..] = &secure.impostors();
+        with_tls12.expect_alert(Some(if port == Port::Admin { impostor } else { &node }));
     }
     for store in [&node, &secure.user("admin")] {
         expect_acls_to_bind(&secure, store);
@@ -184,4 +184,50 @@ fn dev_accepts_the_certificates_that_the_native_port_accepts() {
     assert!(dialer.send_word(Some(&alice), "conf").unwrap().starts_with("clientPort=-1\n"));
     dialer.expect_alert(None);
     dialer.expect_alert(Some(&SelfSigned::ca("foreign").issue("alice", &["alice.example"])));
+}
+
+#[test]
+fn each_step_to_tls_warns_of_what_it_does_to_zookeepers_clients() {
+    let mut secure = SecureNode::new();
+    let mode = |mode| json!({"Tls": {"Mode": mode}});
+    secure.node.write("users", "app:secret");
+    secure.node.open_port(Port::ZooKeeper);
+    secure.node.configure(mode("require-internode"));
+    secure.start(&json!({"SaslUsersFile": "users"}));
+    let status = |node: &TestNode| node.succeed(&["status"]);
+    let mut plain = ZkClient::connect(secure.node.addr(Port::ZooKeeper));
+    let text = status(&secure.node);
+    assert!(text.contains("to ZooKeeper.Tls") && !text.contains("ZABKEEPER_TLS"), "{text}");
+
+    secure.node.configure(mode("require"));
+    wait_for_refused_reloads(&secure.node, 1);
+    assert!(status(&secure.node).contains("remove ZooKeeperAddr, serve its clients"));
+    secure.node.write("users", "no password");
+    wait_for_refused_reloads(&secure.node, 2);
+    secure.node.write("users", "app:secret");
+    secure.node.configure(mode("require-internode"));
+    wait_for_refused_reloads(&secure.node, 0);
+
+    secure.succeed("user add ann --no-token");
+    let [_with_user, _without_record] =
+        ["ann", "bob"].map(|name| secure.dialer.connect(Some(&secure.user(name))).unwrap());
+    secure.succeed("access log-only");
+    let warning = "disconnects 2 ZooKeeper clients without a user";
+    assert!(status(&secure.node).contains(warning));
+    expect_failure(&secure.node.run(&["access", "on"]), 0, warning);
+    plain.expect_close();
+
+    secure.succeed("access off");
+    secure.start(&json!({"User": "ann"}));
+    let _plain = ZkClient::connect(secure.node.addr(Port::ZooKeeper));
+    let output = secure.node.run(&["access", "on"]);
+    assert_eq!((output.exit_code, output.stderr.as_str()), (0, ""));
+}
+
+#[test]
+fn admin_port_ends_an_idle_connection_with_close_notify() {
+    let mut secure = SecureNode::new();
+    secure.start(&json!({}));
+    let dialer = Dialer { addr: secure.node.addr(Port::Admin), ..secure.dialer.clone() };
+    assert_eq!(dialer.send_word(None, "").unwrap(), "");
 }

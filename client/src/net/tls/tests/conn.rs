@@ -194,3 +194,20 @@ fn both_sides_name_a_wrong_ca_and_held_output_is_never_sent() {
     assert!(pair.end_of(1).unwrap_err().to_string().contains("does not trust the CA"));
     assert_eq!((pair.conns[0].total_written(), pair.conns[1].unread()), (0, &[][..]));
 }
+
+#[test]
+fn records_can_end_where_packets_do() {
+    const RECORD_OVERHEAD_BYTES: usize = 22;
+    let mut pair = ConnPair::connected();
+    pair.conns[0].end_records_with_packets();
+    let packets = [&[0, 0, 0, 1, 7][..], &[0, 0, 0, 2, 8, 9]];
+    pair.conns[0].output().extend_from_slice(&packets.concat());
+    pair.conns[0].write().unwrap();
+    pair.server_socket.set_nonblocking(false).unwrap();
+    for packet in packets {
+        let mut record = vec![0; packet.len() + RECORD_OVERHEAD_BYTES];
+        io::Read::read_exact(&mut pair.server_socket, &mut record[..5]).unwrap();
+        assert_eq!(usize::from(u16::from_be_bytes([record[3], record[4]])), record.len() - 5);
+        io::Read::read_exact(&mut pair.server_socket, &mut record[5..]).unwrap();
+    }
+}

@@ -8,7 +8,9 @@ use crate::api::{
 use crate::replica::application::Application;
 use crate::types::{EntryMeta, WallTime};
 
+mod acls;
 mod authentication;
+mod catch_up;
 mod credentials;
 mod embedded;
 mod permissions;
@@ -99,7 +101,7 @@ impl AccessHarness {
         self.revision += 1;
         let meta = EntryMeta { revision: Revision::new(self.revision), time: WallTime::default() };
         let store = &mut self.node.transport.store;
-        let response = store.apply_command(meta, command);
+        let response = store.apply_audited(meta, &command.into());
         let effects: Vec<Effect> = store.drain_effects().collect();
         self.node.service.on_applied(meta.revision, &effects);
         response
@@ -120,7 +122,7 @@ impl AccessHarness {
         for ClientRequest { ticket, request, .. } in requests {
             let response = match request {
                 Request::Write(command) => self.apply(&command),
-                Request::Read { query, .. } => self.node.transport.store.query(&query),
+                Request::Read { query, .. } => self.node.transport.store.query_audited(&query),
             };
             let revision = Revision::new(self.revision);
             self.node.service.on_result(ticket, RequestResult::Done { revision, response });

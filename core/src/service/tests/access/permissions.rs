@@ -5,12 +5,12 @@ use crate::api::{
     AccessError, AccessQuery, CommandError, Credential, Secret, SessionCommand, Txn, UserId,
 };
 
-fn watch_op(key: &str) -> Op {
+pub(super) fn watch_op(key: &str) -> Op {
     let watch = Watch { path: path(key), reach: WatchScope::Subtree, values: true };
     Op::Read { query: Query::Watch { watch, after: None }, level: ReadLevel::Linearizable }
 }
 
-fn watch_end() -> Response {
+pub(super) fn watch_end() -> Response {
     Response::Changes(WatchReport { changes: Vec::new(), status: WatchStatus::MustResume })
 }
 

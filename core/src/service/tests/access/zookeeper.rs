@@ -27,20 +27,20 @@ impl AccessHarness {
         conn
     }
 
-    fn open_zookeeper_session(&mut self) -> ConnId {
+    pub(super) fn open_zookeeper_session(&mut self) -> ConnId {
         let conn = self.accept_zookeeper(Some("ann"));
         response(self.call(conn, handshake()));
         conn
     }
 
-    fn call_zookeeper(&mut self, conn: ConnId, packet: ZkRequest) -> ZkResponse {
+    pub(super) fn call_zookeeper(&mut self, conn: ConnId, packet: ZkRequest) -> ZkResponse {
         match response(self.call(conn, Op::ZooKeeper(packet))) {
             Response::ZooKeeper(response) => response,
             response => panic!("{response:?}"),
         }
     }
 
-    fn answers_word(&mut self, user: Option<&str>, word: [u8; 4]) -> bool {
+    pub(super) fn answers_word(&mut self, user: Option<&str>, word: [u8; 4]) -> bool {
         let conn = self.accept_zookeeper(user);
         let response = self.call_zookeeper(conn, ZkRequest::FourLetterWord(word));
         response == ZkResponse::Text(word.as_slice().into())

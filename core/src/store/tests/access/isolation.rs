@@ -2,6 +2,8 @@
 //! stores, which differ in everything that the user may not know. The test checks:
 //!
 //! - Confidentiality: the user's replies and watches are the same in both stores.
+//! - Confidentiality also holds for the values that an ACL protects. A watch reports no past change
+//!   of a key that an ACL has hidden since.
 //! - Integrity: nothing changes that the user may not write, except for child counts.
 //! - Precision: a refusal has a reason, and `log-only` reports it, but behaves like `off`.
 
@@ -10,9 +12,10 @@ use super::fixture::{
 };
 use super::strategies::{self, NEXT_SEQUENCE, NUMBERED_NAME, Sessions};
 use crate::api::{
-    AccessCommand, AccessDenial, AccessMode, Acl, Attachment, CallerId, Command, Effect, Grant,
-    KeyValue, Owner, Path, Permission, Query, Response, Secret, SessionError, Stat, Txn, Watch,
-    WatchStatus,
+    ANY_VERSION, AccessCommand, AccessDenial, AccessMode, Acl, Attachment, CallerId, Command,
+    Effect, Grant, KeyValue, Owner, Path, Permission, Permissions, Query, Response, Secret,
+    SessionError, Stat, Txn, Watch, WatchScope, WatchStatus, ZkCommand, ZkIds, ZkOp, ZkResponse,
+    ZkStat,
 };
 use crate::replica::Request;
 use crate::replica::application::Application;
@@ -27,6 +30,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseResult, TestRunner};
 
@@ -38,6 +42,8 @@ enum Action {
     Read(Query),
     /// An admin applies one command to each store, unless the user may know the difference.
     Change(Command, Command),
+    /// An admin sets a key in both stores, and then gives it a private ACL.
+    Protect(Path),
     /// Both stores are replaced by their snapshots.
     Reload,
 }
@@ -93,6 +99,7 @@ fn actions() -> impl Strategy<Value = Vec<Action>> {
         12 => strategies::command(&sessions).prop_map(Action::Write),
         12 => strategies::query(&sessions).prop_map(Action::Read),
         6 => admin_action.clone(),
+        1 => strategies::any_path().prop_map(Action::Protect),
         1 => Just(Action::Reload),
     ];
     (prop::collection::vec(admin_action, 0..8), prop::collection::vec(action, 0..40))
@@ -128,11 +135,18 @@ fn all_keys(fixture: &TreeFixture) -> Vec<(KeyValue, Acl)> {
     keys.map(|key| (key.clone(), tree.acl(&key.path).unwrap())).collect()
 }
 
+fn hidden_keys(fixture: &TreeFixture) -> impl Iterator<Item = KeyValue> {
+    let keys = all_keys(fixture).into_iter();
+    keys.filter(|(_, acl)| !acl.permits(&ZkIds::default(), Permissions::READ)).map(|(key, _)| key)
+}
+
 /// The user, and what it may do. Shares no code with the checks of the store.
 struct Subject {
     caller: CallerId,
     grants: Vec<Grant>,
     foreign_sessions: Vec<Attachment>,
+    /// Each key that an ACL has hidden, with the revisions from its creation until then.
+    hidden: Vec<(Path, RangeInclusive<Revision>)>,
 }
 
 impl Subject {
@@ -147,11 +161,21 @@ impl Subject {
     /// Everything that the user's replies may depend on.
     fn knowledge(&self, fixture: &TreeFixture, effects: &[Effect]) -> Vec<String> {
         let readable = effects.iter().filter(|effect| self.may(Permission::Read, &effect.path()));
-        let mut facts: Vec<String> = readable.map(|effect| format!("{effect:?}")).collect();
+        let describe = |effect: &Effect| match Permissions::of_anyone(effect.access) {
+            Permissions::NONE => format!("{:?}", effect.without_value()),
+            _ => format!("{effect:?}"),
+        };
+        let mut facts: Vec<String> = readable.map(describe).collect();
         for (KeyValue { path, value, stat }, acl) in all_keys(fixture) {
-            if self.may(Permission::Read, &path) {
+            let leads_to_grant = |grant: &Grant| {
+                grant.permission != Permission::Watch && grant.prefix.starts_with(&path)
+            };
+            if self.grants.iter().any(leads_to_grant) {
+                facts.push(format!("{path} {acl:?}"));
+            }
+            if self.may(Permission::Read, &path) && acl != strategies::private_acl() {
                 facts.push(format!("{path} {stat:?} {acl:?} {value:?}"));
-            } else if self.may(Permission::Write, &path) {
+            } else if self.may(Permission::Read, &path) || self.may(Permission::Write, &path) {
                 facts.push(format!("{path} {stat:?} {acl:?} {:?}", value.map(|it| it.len())));
             }
             // A user learns whether it can create the topmost key of a grant.
@@ -241,8 +265,26 @@ impl Subject {
                     sessions.iter().all(|it| !self.foreign_sessions.contains(&it.attachment))
                 );
             }
-            (Query::Watch { watch, .. }, Response::Changes(_)) => {
+            (Query::Watch { watch, .. }, Response::Changes(report)) => {
                 prop_assert!(self.may(Permission::Watch, &watch.path));
+                for changes in &report.changes {
+                    for path in changes.effects.iter().map(Effect::path) {
+                        let is_on_path =
+                            |key: &Path| path.starts_with(key) && key.starts_with(&watch.path);
+                        let was_hidden_since =
+                            |(key, during): &(Path, RangeInclusive<Revision>)| {
+                                is_on_path(key) && during.contains(&changes.revision)
+                            };
+                        prop_assert!(
+                            !self.hidden.iter().any(was_hidden_since),
+                            "{path} was hidden"
+                        );
+                        prop_assert!(
+                            !hidden_keys(fixture).any(|it| is_on_path(&it.path)),
+                            "{path} is hidden"
+                        );
+                    }
+                }
             }
             (_, Response::Access(response)) => {
                 prop_assert!(!format!("{response:?}").contains("bob"), "another user is shown")
@@ -290,7 +332,12 @@ impl Subject {
         let reason = |denial: Option<AccessDenial>| denial.map(|it| (it.permission, it.path));
         prop_assert_eq!(reason(log_only.0), reason(on.0.clone()), "log-only predicts refusals");
         let Some(AccessDenial { permission, path, .. }) = on.0 else {
-            prop_assert_eq!(on.1, off.1, "a permitted request is executed as with off");
+            let only_exists = on.1.0 == Response::ZooKeeper(ZkResponse::Stat(ZkStat::default()));
+            if only_exists {
+                prop_assert!(matches!(off.1.0, Response::ZooKeeper(ZkResponse::Stat(_))));
+            } else {
+                prop_assert_eq!(on.1, off.1, "a permitted request is executed as with off");
+            }
             return Ok(());
         };
         prop_assert!(!self.may(permission, &path), "{permission} on {path} is granted");
@@ -311,10 +358,14 @@ fn is_session_refusal(response: &Response) -> bool {
 
 fn check_isolation((grants, actions): (Vec<Grant>, Vec<Action>)) -> TestCaseResult {
     let InitialState { fixture, user, sessions } = initial_state(grants.clone());
-    let subject = Subject { caller: user, grants, foreign_sessions: sessions.foreign };
+    let admin_session = sessions.foreign[1];
+    let mut subject =
+        Subject { caller: user, grants, foreign_sessions: sessions.foreign, hidden: Vec::new() };
     let mut stores = [fixture.clone(), fixture];
     let mut watches: Vec<Watch> = Vec::new();
     for action in actions {
+        let now = Revision::new(stores[0].applied_revision);
+        subject.hidden.extend(hidden_keys(&stores[0]).map(|it| (it.path, it.stat.created..=now)));
         match action {
             Action::Write(command) => {
                 let command = numbered(&stores[0], command);
@@ -325,7 +376,10 @@ fn check_isolation((grants, actions): (Vec<Grant>, Vec<Action>)) -> TestCaseResu
             Action::Read(query) => {
                 let send =
                     |store: &mut TreeFixture| (store.query_as(user, query.clone()), Arc::default());
-                subject.check_precision(&stores[1], send)?;
+                // Roles shorten this listing, instead of refusing it.
+                if !matches!(query, Query::SessionKeys { .. }) {
+                    subject.check_precision(&stores[1], send)?;
+                }
                 let response = subject.read(&stores[0], &query)?;
                 prop_assert_eq!(
                     &response,
@@ -349,6 +403,28 @@ fn check_isolation((grants, actions): (Vec<Grant>, Vec<Action>)) -> TestCaseResu
                             watch.filter_effects(&effects_b)
                         );
                     }
+                }
+            }
+            Action::Protect(path) => {
+                let acl = strategies::private_acl();
+                let ops =
+                    Vec::from([ZkOp::SetAcl { path: path.clone(), acl, version: ANY_VERSION }]);
+                let set_acl = Command::ZooKeeper(ZkCommand::Write { ids: ZkIds::default(), ops });
+                let set_acl = sequenced(admin_session, NEXT_SEQUENCE, set_acl);
+                let mut known = Vec::new();
+                let mut changed = stores.clone();
+                for store in &mut changed {
+                    let (_, effects) = apply(store, CallerId::Admin, set(path.as_str(), "1"));
+                    let set_acl = numbered(store, set_acl.clone());
+                    apply(store, CallerId::Admin, set_acl);
+                    known.push(subject.knowledge(store, &effects));
+                }
+                if known[0] == known[1] {
+                    stores = changed;
+                }
+                for top in core::iter::successors(path.parent(), Path::parent) {
+                    let watch = Watch { path: top, reach: WatchScope::Subtree, values: true };
+                    subject.read(&stores[0], &Query::Watch { watch, after: Some(now) })?;
                 }
             }
             Action::Reload => {
@@ -387,6 +463,7 @@ fn the_property_test_finds_each_planted_bug() {
         Mutant::RecreatedUserInheritsSessions,
         Mutant::SnapshotOmitsPermissions,
         Mutant::LogOnlyModeRefuses,
+        Mutant::HistoryIgnoresLaterAcl,
     ] {
         let mut runner = TestRunner::deterministic();
         let failing_case = (0..256)

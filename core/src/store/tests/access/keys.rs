@@ -4,7 +4,8 @@ use super::fixture::{grant, name, open_native, open_zookeeper, sent_by, sequence
 use crate::api::{
     AccessCommand, AccessDenial, AccessMode, Acl, AclEntry, CallerId, Command, CommandError,
     CreateMode, ParentPolicy, Permission, Permissions, Query, Response, Step, Txn, ZkCommand,
-    ZkError, ZkId, ZkIds, ZkOp, ZkOpFailure, ZkQuery, ZkRead, ZkResponse, ZkWatch, ZkWatchKind,
+    ZkError, ZkId, ZkIds, ZkLifetime, ZkOp, ZkOpFailure, ZkQuery, ZkRead, ZkResponse, ZkStat,
+    ZkWatch, ZkWatchKind,
 };
 use crate::replica::application::Application;
 use crate::store::tests::fixture::{SECRET, TreeFixture, add, add_sequential, txn, txn_failure};
@@ -149,4 +150,54 @@ fn estimates_of_costs_see_through_the_caller() {
         Query::List { path: path("a"), recursive: true, after: None, limit: 9, with_values: true };
     let list = Query::AsCaller(user, Box::new(list));
     assert!(list.is_paged() && fixture.tree.page_bytes(&list) > "value".len());
+}
+
+#[test]
+fn recipes_learn_only_whether_the_ancestors_of_a_grant_exist() {
+    let (mut fixture, user) =
+        with_user(&[(Permission::Write, "teams/billing/locks"), (Permission::Read, "missing/a")]);
+    for key in ["teams/billing", "teams/search", "team"] {
+        fixture.apply_as(CallerId::Admin, set(key, "secret"));
+    }
+    let attachment = fixture.open_as(user, open_zookeeper(SECRET));
+    let read = |read| {
+        let ids = ZkIds::default();
+        let query = ZkQuery { attachment, after_sequence: 0, ids, max_reply_bytes: 999, read };
+        match split_audit(fixture.query_as(user, Query::ZooKeeper(Box::new(query)))) {
+            (denial, Response::ZooKeeper(response)) => (denial.is_some(), response),
+            other => panic!("{other:?}"),
+        }
+    };
+    let refusal = (true, ZkResponse::Error(ZkError::NoAuth));
+    for key in ["", "teams", "teams/billing"] {
+        assert_eq!(read(ZkRead::Exists(path(key))), (false, ZkResponse::Stat(ZkStat::default())));
+        assert_eq!(read(ZkRead::GetData(path(key))), refusal);
+        assert_eq!(read(ZkRead::GetChildren(path(key))), refusal);
+    }
+    assert_eq!(read(ZkRead::Exists(path("missing"))), (false, ZkResponse::Error(ZkError::NoNode)));
+    for key in ["teams/search", "teams/absent", "team"] {
+        assert_eq!(read(ZkRead::Exists(path(key))), refusal);
+    }
+
+    for (sequence, (parent, name, error)) in (1..).zip([
+        ("", "teams", ZkError::NodeExists),
+        ("teams", "billing", ZkError::NodeExists),
+        ("teams", "search", ZkError::NoAuth),
+        ("", "missing", ZkError::NoAuth),
+    ]) {
+        let ops = vec![ZkOp::Create {
+            parent: path(parent),
+            name: name.into(),
+            data: None,
+            acl: Acl::OPEN,
+            lifetime: ZkLifetime::Persistent,
+            is_sequential: false,
+        }];
+        let write = Command::ZooKeeper(ZkCommand::Write { ids: ZkIds::default(), ops });
+        let (denial, response) =
+            split_audit(fixture.apply_as(user, sequenced(attachment, sequence, write)));
+        let failure = ZkOpFailure { index: 0, error };
+        assert_eq!(response, Response::ZooKeeper(ZkResponse::Written(Err(failure))), "{name}");
+        assert_eq!(denial.is_some(), error == ZkError::NoAuth, "{name}");
+    }
 }

@@ -4,6 +4,7 @@ mod fixture;
 mod formats;
 mod isolation;
 mod keys;
+mod partial_listings;
 mod sessions;
 mod strategies;
 mod users;

@@ -4,10 +4,10 @@ use super::fixture::{
     CLUSTER, TIMEOUT_MILLIS, access, name, new_user, open_native, open_zookeeper, sequenced,
 };
 use crate::api::{
-    ANY_VERSION, AccessCommand, AccessMode, AccessQuery, Acl, AclEntry, Attachment, Check, Command,
-    CreateMode, ExpectedState, Grant, ParentPolicy, Path, Permission, Permissions, Query,
-    SessionCommand, Step, TokenDigest, Txn, Watch, WatchScope, ZkCommand, ZkError, ZkId, ZkIds,
-    ZkLifetime, ZkOp, ZkQuery, ZkRead, ZkWatch, ZkWatchKind,
+    ANY_VERSION, AccessCommand, AccessMode, AccessQuery, Acl, AclEntry, AclScheme, Attachment,
+    Check, Command, CreateMode, ExpectedState, Grant, ParentPolicy, Path, Permission, Permissions,
+    Query, SessionCommand, Step, TokenDigest, Txn, Watch, WatchScope, ZkCommand, ZkError, ZkId,
+    ZkIds, ZkLifetime, ZkOp, ZkQuery, ZkRead, ZkWatch, ZkWatchKind,
 };
 use crate::store::tests::fixture::SECRET;
 use crate::store::tests::path;
@@ -119,7 +119,13 @@ pub(super) fn native_write() -> BoxedStrategy<Command> {
 fn acl() -> impl Strategy<Value = Acl> {
     let for_anyone = |permissions| Acl::new(vec![AclEntry { permissions, id: ZkId::anyone() }]);
     let restricted = select(vec![Permissions::READ, Permissions::ADMIN]).prop_map(for_anyone);
-    prop_oneof![4 => Just(Acl::OPEN), 1 => restricted]
+    prop_oneof![4 => Just(Acl::OPEN), 1 => restricted, 1 => Just(private_acl())]
+}
+
+/// An ACL that permits nothing to any client of the test, so only an admin's native requests pass.
+pub(super) fn private_acl() -> Acl {
+    let id = ZkId { scheme: AclScheme::Digest, id: "owner:hash".into() };
+    Acl::new(vec![AclEntry { permissions: Permissions::ALL, id }])
 }
 
 fn zk_op() -> impl Strategy<Value = ZkOp> {
@@ -265,8 +271,15 @@ pub(super) fn query(sessions: &Sessions) -> BoxedStrategy<Query> {
     };
     prop_oneof![
         2 => any_path().prop_map(|path| Query::Get { path }),
-        2 => list.prop_map(|(path, recursive, after, limit, with_values)| {
-            Query::List { path, recursive, after, limit, with_values }
+        3 => (list, any::<bool>()).prop_map(|((path, recursive, after, limit, with_values), is_partial)| {
+            if is_partial {
+                Query::PartialList { path, recursive, after, limit, with_values }
+            } else {
+                Query::List { path, recursive, after, limit, with_values }
+            }
+        }),
+        1 => (sessions.mostly(sessions.native, 2), option::of(any_path())).prop_map(|(attachment, after)| {
+            Query::SessionKeys { session: attachment.session, path: Path::root(), after, limit: 9 }
         }),
         4 => (watch, option::of(revision)).prop_map(|(watch, after)| Query::Watch { watch, after }),
         1 => sessions.mostly(sessions.native, 1).prop_map(Query::Session),

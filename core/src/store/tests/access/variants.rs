@@ -38,7 +38,8 @@ operations! {
     ZkOp: Create Delete SetData SetAcl Check Fail;
     AccessCommand: AddUser DeleteUser AddToken RevokeToken SetCertificateNames GrantRole RevokeRole
         AddRole DeleteRole AddGrants RemoveGrants SetMode;
-    Query: Get List Session Sessions Watch ZooKeeper Access AsCaller WithCredential;
+    Query: Get List Session Sessions Watch ZooKeeper Access AsCaller WithCredential PartialList
+        SessionKeys;
     ZkRead: Nothing Exists GetData GetChildren GetAcl GetAllChildrenNumber GetEphemerals Multi
         SetWatches Fail;
     AccessQuery: Users Roles Explain Identify;

@@ -161,7 +161,11 @@ fn resumed_watch_does_not_reveal_when_an_unreadable_key_changed() {
         .status
     };
     assert_eq!(status("open"), WatchStatus::Live);
-    assert_eq!(status("secret"), WatchStatus::ChangesLost);
+    let watch = Watch { path: path("secret"), reach: WatchScope::Node, values: false };
+    for after in [None, Some(Revision::new(after))] {
+        let query = Query::Watch { watch: watch.clone(), after };
+        assert_eq!(fixture.base.tree.query(&query), Response::PermissionDenied);
+    }
     assert_eq!(status("secret/missing"), WatchStatus::ChangesLost);
 }
 

@@ -7,9 +7,11 @@ mod formats;
 mod import;
 mod lifetimes;
 mod model;
+mod partial_listings;
 mod reads;
 mod reference;
 mod stats;
 mod strategies;
+mod watches;
 
 pub(super) use formats::commands_of_level_4;

@@ -130,7 +130,7 @@ fn estimates_grow_with_the_reply() {
     assert_eq!(estimates(ZkRead::Exists(path("big")), usize::MAX), (81, 1));
     assert_eq!(estimates(children(), usize::MAX), (64_081, 251));
     assert_eq!(estimates(ZkRead::Multi(vec![children(); 2]), usize::MAX), (128_162, 503));
-    assert_eq!(estimates(ZkRead::GetEphemerals("/".into()), usize::MAX), (64_081, 1_001));
+    assert_eq!(estimates(ZkRead::GetEphemerals("/".into()), usize::MAX), (13_081, 1_001));
     assert_eq!(estimates(ZkRead::GetAllChildrenNumber(path("big")), usize::MAX), (81, 16));
     let (bytes, cost) = estimates(children(), 7_000);
     assert!(bytes == 7_000 && cost > 251);
@@ -205,4 +205,28 @@ fn set_watches_reports_the_changes_that_the_client_may_see() {
         };
         assert_eq!(response, expected, "{text} {kind:?}");
     }
+}
+
+#[test]
+fn estimate_of_a_list_follows_its_long_names() {
+    let names = [1, 60, 61, 1_500].map(|bytes| format!("/dir/{}", "x".repeat(bytes)));
+    let mut fixture = ZkFixture::with([create("/dir"), create("/other")]);
+    let estimate = |fixture: &ZkFixture, parent| {
+        fixture.base.tree.page_bytes(&fixture.query(ZkRead::GetChildren(path(parent)), usize::MAX))
+    };
+    let empty_bytes = estimate(&fixture, "dir");
+    for name in &names {
+        fixture.write(create(name)).unwrap();
+    }
+    let full_bytes = empty_bytes + 64 + 64 + 65 + 1_504;
+    assert_eq!((estimate(&fixture, "dir"), estimate(&fixture, "other")), (full_bytes, empty_bytes));
+
+    fixture.multi(vec![delete(&names[3], -1), ZkOp::Fail(ZkError::NoNode)]).unwrap_err();
+    assert_eq!(estimate(&fixture, "dir"), full_bytes);
+    fixture.reload(|_| ()).unwrap();
+    assert_eq!(estimate(&fixture, "dir"), full_bytes);
+    for name in &names {
+        fixture.write(delete(name, -1)).unwrap();
+    }
+    assert_eq!(estimate(&fixture, "dir"), empty_bytes);
 }

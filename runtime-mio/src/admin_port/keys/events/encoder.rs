@@ -5,11 +5,12 @@
 
 use super::event_id::EventId;
 use crate::admin_port::response::HttpError;
+use crate::formats::escape::escape_json;
 use crate::formats::watch::{ChangeRecord, lost_json, upto_json, whole_json};
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::mem;
-use zabkeeper_core::api::RevisionChanges;
+use zabkeeper_core::api::{Path, RevisionChanges};
 use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{ClusterId, Revision};
 
@@ -54,7 +55,8 @@ impl EventEncoder {
         }
     }
 
-    pub(super) fn encode(&mut self, event: WatchEvent, out: &mut String) {
+    /// `protected_keys` are those that the current state has omitted.
+    pub(super) fn encode(&mut self, event: WatchEvent, protected_keys: &[Path], out: &mut String) {
         let origin = self.position(Revision::ZERO);
         match event {
             WatchEvent::Changes(changes) => self.encode_changes(&changes, out),
@@ -80,7 +82,7 @@ impl EventEncoder {
             }
             WatchEvent::Whole => {
                 let position = self.state_revision.take().map_or(origin, |it| self.position(it));
-                append_event(out, EventId::at(position), &whole_json(position));
+                append_event(out, EventId::at(position), &whole_json(position, protected_keys));
             }
         }
     }
@@ -116,13 +118,14 @@ impl EventEncoder {
 /// The last event of a stream. It is not called `error`, because browsers use that name themselves.
 pub(super) fn end_event(reason: &HttpError) -> String {
     let code = if reason.is_denial() { "forbidden" } else { "unavailable" };
-    let data = json!({"event": "end", "code": code, "error": reason.message});
+    let data = escape_json(json!({"event": "end", "code": code, "error": reason.message}));
     format!("event: end\ndata: {data}\n\n")
 }
 
 /// JSON escapes line breaks, so no key or value can end the `data` line.
 fn append_event(out: &mut String, id: EventId, data: &Value) {
     let name = data["event"].as_str().unwrap_or_default();
+    let data = escape_json(data);
     // Writing to a string cannot fail.
     let _ = write!(out, "event: {name}\nid: {id}\ndata: {data}\n\n");
 }
@@ -130,7 +133,7 @@ fn append_event(out: &mut String, id: EventId, data: &Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{Effect, KeyValue, Path, Stat};
+    use zabkeeper_core::api::{Effect, KeyValue, Stat};
 
     fn changes(revision: u64, keys: &[&str]) -> WatchEvent {
         let effect = |key: &&str| Effect::new(&Path::parse(key).unwrap(), (None, Some(0)), None);
@@ -147,7 +150,7 @@ mod tests {
     fn encode(start: StreamStart, events: Vec<WatchEvent>) -> Vec<String> {
         let mut encoder = EventEncoder::new(ClusterId::new(0xe), start);
         let mut text = String::new();
-        events.into_iter().for_each(|event| encoder.encode(event, &mut text));
+        events.into_iter().for_each(|event| encoder.encode(event, &[], &mut text));
         let text = text.replace("@000000000000000", "@").replace("\nid:", "");
         text.lines().filter_map(|line| line.strip_prefix("event: ")).map(str::to_owned).collect()
     }

@@ -118,9 +118,12 @@ impl EventStream {
     ) -> Result<(), StreamEnd> {
         let mut encoder = self.encoder;
         let bytes = events.iter().map(event_bytes).sum();
+        let is_whole = events.contains(&WatchEvent::Whole);
+        let protected_keys =
+            if is_whole { self.watch.protected_keys().to_vec() } else { Vec::new() };
         let encode = move || {
             for event in events {
-                encoder.encode(event, &mut text);
+                encoder.encode(event, &protected_keys, &mut text);
             }
             (encoder, text)
         };

@@ -8,7 +8,7 @@ use crate::admin_port::keys::errors;
 use crate::admin_port::keys::service::ServiceConnection;
 use crate::admin_port::response::HttpError;
 use std::time::Duration;
-use zabkeeper_core::api::{Op, Refusal, RequestResult, Response, Watch};
+use zabkeeper_core::api::{Op, Path, Refusal, RequestResult, Response, Watch};
 use zabkeeper_core::client::{Action, Config, Event, NodeEnsemble, WatchEvent, Watcher};
 use zabkeeper_core::types::{ClusterId, ConnId, Instant};
 
@@ -59,6 +59,10 @@ impl NodeWatch {
         self.watcher.handle(FROZEN_TIME, received, &mut actions, &mut events);
         self.execute(actions).await?;
         Ok(events)
+    }
+
+    pub(super) fn protected_keys(&self) -> &[Path] {
+        self.watcher.protected_keys()
     }
 
     pub(super) fn release_reply_memory(&mut self) {

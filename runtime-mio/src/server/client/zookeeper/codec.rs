@@ -1,16 +1,13 @@
 //! The codec for ZooKeeper's protocol.
 
 use crate::metrics::Counter;
-use crate::server::client::codec::{
-    ClientCodec, DecodedRequest, EncodingCache, InvalidInput, RequestProgress,
-};
+use crate::server::client::protocol::{DecodedRequest, InvalidInput, RequestProgress};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use zabkeeper_core::api::{RequestResult, Response, Secret};
-use zabkeeper_core::service::Reply;
+use zabkeeper_core::api::Secret;
 use zabkeeper_zookeeper::{Codec, CodecConfig, Decoded};
 
 /// Creates the codec of a new connection, with the password for the session that it may open.
@@ -18,7 +15,7 @@ pub(crate) fn new_codec(
     config: Arc<CodecConfig>,
     client_ip: IpAddr,
     x509_id: Option<String>,
-) -> io::Result<Box<dyn ClientCodec>> {
+) -> io::Result<Box<Codec>> {
     let mut password = [0; Secret::BYTES];
     SysRng.try_fill_bytes(&mut password).map_err(io::Error::other)?;
     let mut codec = Codec::new(config, client_ip, Secret::new(password));
@@ -28,38 +25,22 @@ pub(crate) fn new_codec(
     Ok(Box::new(codec))
 }
 
-impl ClientCodec for Codec {
-    fn decode_request(&mut self, input: &[u8]) -> Result<DecodedRequest, InvalidInput> {
-        match self.decode(input) {
-            Ok(Decoded::Request { request, consumed_bytes, .. }) => {
-                Ok(DecodedRequest { consumed_bytes, progress: RequestProgress::Complete(request) })
-            }
-            Ok(Decoded::Partial { min_bytes }) => Ok(DecodedRequest {
-                consumed_bytes: 0,
-                progress: RequestProgress::Partial { min_bytes },
-            }),
-            Err(error) => Err(InvalidInput {
-                counter: Counter::ClientMalformed,
-                reason: format!("on the ZooKeeper port: {error}"),
-                final_reply: Vec::new(),
-            }),
+pub(in crate::server::client) fn decode_request(
+    codec: &mut Codec,
+    input: &[u8],
+) -> Result<DecodedRequest, InvalidInput> {
+    match codec.decode(input) {
+        Ok(Decoded::Request { request, consumed_bytes, .. }) => {
+            Ok(DecodedRequest { consumed_bytes, progress: RequestProgress::Complete(request) })
         }
-    }
-
-    fn encode_reply(&mut self, reply: Reply<'_>, _: &mut EncodingCache, output: &mut Vec<u8>) {
-        self.encode(reply, output);
-    }
-
-    /// ZooKeeper's clients keep their configured addresses.
-    fn encode_members_change(
-        &mut self,
-        _: &RequestResult<Response>,
-        _: &mut EncodingCache,
-        _: &mut Vec<u8>,
-    ) {
-    }
-
-    fn as_zookeeper(&self) -> Option<&Codec> {
-        Some(self)
+        Ok(Decoded::Partial { min_bytes }) => Ok(DecodedRequest {
+            consumed_bytes: 0,
+            progress: RequestProgress::Partial { min_bytes },
+        }),
+        Err(error) => Err(InvalidInput {
+            counter: Counter::ClientMalformed,
+            reason: format!("on the ZooKeeper port: {error}"),
+            final_reply: Vec::new(),
+        }),
     }
 }

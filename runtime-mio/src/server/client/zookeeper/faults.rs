@@ -7,8 +7,9 @@ use crate::metrics::Counter;
 use crate::server::context::Context;
 use log::Level;
 use std::net::SocketAddr;
-use zabkeeper_core::api::Refusal;
+use zabkeeper_core::api::{MAX_PATH_BYTES, Refusal, ZkError, ZkOpFailure, ZkResponse};
 use zabkeeper_core::service::ClientFault;
+use zabkeeper_core::store::MAX_KEYS_PER_DELETE;
 use zabkeeper_zookeeper::AuthFailure;
 
 /// Counts a closed connection once, and logs the faults that only ZooKeeper's clients have.
@@ -38,13 +39,28 @@ pub(crate) fn report_missing_x509_id(cx: &mut Context, client: SocketAddr, reaso
     cx.telemetry.log_warning(Counter::ZooKeeperAccepted, cx.now, &text);
 }
 
-pub(crate) fn report_oversized_reply(cx: &mut Context, client: SocketAddr) {
-    let text = format!(
-        "the ZooKeeper client {client} got a marshalling error, because its reply would exceed a \
-         quarter of the memory for clients; raise Limits.ClientsBytes, or spread the children over \
-         several parents"
-    );
-    cx.telemetry.log_and_count(Counter::ZooKeeperReplyTooLarge, Level::Warn, cx.now, &text);
+/// Names the limits behind an error, since ZooKeeper lacks them and the client gets only a code.
+pub(crate) fn report_exceeded_limit(cx: &mut Context, client: SocketAddr, response: &ZkResponse) {
+    match response {
+        ZkResponse::TooLarge => {
+            let text = format!(
+                "the ZooKeeper client {client} got a marshalling error, because its reply would \
+                 exceed three quarters of the memory for clients; raise Limits.ClientsBytes, or \
+                 spread the children over several parents"
+            );
+            cx.telemetry.log_and_count(Counter::ZooKeeperReplyTooLarge, Level::Warn, cx.now, &text);
+        }
+        // Client libraries reject most invalid arguments themselves, so a limit is the likely cause.
+        ZkResponse::Written(Err(ZkOpFailure { error: ZkError::BadArguments, .. })) => {
+            let text = format!(
+                "the ZooKeeper client {client} got BadArguments for a write. Either the request is \
+                 invalid, or it exceeds a limit that ZooKeeper lacks: {MAX_PATH_BYTES} bytes for a \
+                 path, Limits.ValueBytes for data, or {MAX_KEYS_PER_DELETE} ephemeral nodes per session"
+            );
+            cx.telemetry.log_warning(Counter::ClientInvalid, cx.now, &text);
+        }
+        _ => {}
+    }
 }
 
 const fn close_counter(stats: &SocketStats, fault: Option<ClientFault>) -> Counter {
@@ -78,9 +94,10 @@ fn describe_fault(cx: &Context, fault: ClientFault) -> Option<(Level, String)> {
             );
             return Some((Level::Warn, reason));
         }
-        ClientFault::Unavailable if !cx.replica.node().is_serving() => {
-            (Level::Info, "this node has no leader; see `zabkeeper status`")
-        }
+        ClientFault::Unavailable if !cx.replica.node().is_serving() => (
+            Level::Info,
+            "this node has no leader, or is catching up with it; see `zabkeeper status`",
+        ),
         ClientFault::Unavailable if has_feature_level(cx) => (
             Level::Info,
             "this node has too many clients, has installed a snapshot, or is stopping",

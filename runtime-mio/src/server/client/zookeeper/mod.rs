@@ -4,6 +4,7 @@
 pub(super) mod codec;
 pub(super) mod faults;
 mod host;
+mod identities;
 pub(crate) mod port;
 mod sasl_reload;
 pub(super) mod stats;

@@ -1,9 +1,11 @@
 //! The settings of an open ZooKeeper port, and its reminder of the feature level.
 
 use super::host::Host;
+use super::identities::ClientIdentities;
 use super::sasl_reload::spawn_reloader;
 use crate::config::{ServerConfig, ZooKeeperConfig};
 use crate::metrics::Counter;
+use crate::reload::ReloadFailures;
 use crate::server::context::Context;
 use std::io;
 use std::sync::Arc;
@@ -19,6 +21,8 @@ const LEVEL_REMINDER_INTERVAL: Micros = Micros::millis(60_000);
 /// What the connections of the port share.
 pub(crate) struct ZooKeeperPort {
     pub(crate) codec_config: Arc<CodecConfig>,
+    pub(crate) sasl_reload_failures: Arc<ReloadFailures>,
+    pub(crate) identities: ClientIdentities,
     pub(super) whitelist: Whitelist,
     pub(super) settings: Settings,
     pub(super) host: Host,
@@ -63,11 +67,14 @@ impl ZooKeeperPort {
             sync_millis: timeouts.sync.get() / 1000,
         };
         let codec_config = Arc::new(codec_config);
+        let sasl_reload_failures = Arc::default();
         if let Some(file) = &config.sasl_users_file {
-            spawn_reloader(&codec_config, file.clone())?;
+            spawn_reloader(&codec_config, file.clone(), Arc::clone(&sasl_reload_failures))?;
         }
         Ok(Self {
             codec_config,
+            sasl_reload_failures,
+            identities: ClientIdentities::new(config.user.clone()),
             whitelist: config.words.clone(),
             settings,
             host: Host::inspect(),

@@ -1,32 +1,32 @@
-//! The thread that reads `ZooKeeper.SaslUsersFile` again. It compares contents, not timestamps,
-//! because orchestrators replace symbolic links.
+//! Reads `ZooKeeper.SaslUsersFile` again.
 
 use crate::config::sasl_users::read_sasl_users;
+use crate::reload::{self, ReloadFailures};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, thread};
 use zabkeeper_zookeeper::{CodecConfig, SharedSaslUsers};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The thread ends one interval after `config` is dropped.
-pub(super) fn spawn_reloader(config: &Arc<CodecConfig>, file: PathBuf) -> io::Result<()> {
+pub(super) fn spawn_reloader(
+    config: &Arc<CodecConfig>,
+    file: PathBuf,
+    failures: Arc<ReloadFailures>,
+) -> io::Result<()> {
     let mut reloader = UsersReloader { file, last_error: None };
     let weak = Arc::downgrade(config);
-    let run = move || {
-        loop {
-            thread::sleep(RELOAD_INTERVAL);
-            let Some(users) = weak.upgrade().and_then(|it| it.sasl_users.clone()) else { return };
-            reloader.reload(&users);
-        }
-    };
-    thread::Builder::new().name("sasl reload".to_owned()).spawn(run).map(drop)
+    reload::spawn_reloader("sasl reload", RELOAD_INTERVAL, move || {
+        reloader.reload(weak.upgrade()?.sasl_users.as_ref()?);
+        failures.record(reloader.last_error.clone());
+        Some(RELOAD_INTERVAL)
+    })
 }
 
 struct UsersReloader {
     file: PathBuf,
-    /// An error is logged only when it appears or changes.
     last_error: Option<String>,
 }
 
@@ -35,11 +35,7 @@ impl UsersReloader {
         let users = match read_sasl_users(&self.file) {
             Ok(users) => users,
             Err(error) => {
-                let error = error.to_string();
-                if self.last_error.as_ref() != Some(&error) {
-                    log::warn!("{error}. The previous users stay in use");
-                }
-                self.last_error = Some(error);
+                self.last_error = Some(format!("{error}. The previous users stay in use"));
                 return;
             }
         };

@@ -24,18 +24,19 @@ pub(crate) struct SocketStats {
     pub(crate) has_sent_invalid_packet: bool,
 }
 
-impl PortStats {
-    pub(crate) fn on_opened(&mut self, now: WallTime) -> Box<SocketStats> {
-        self.connections += 1;
-        Box::new(SocketStats {
+impl SocketStats {
+    pub(crate) fn new(now: WallTime) -> Self {
+        Self {
             connected_at: now,
             last_reply_at: now,
             latency: Latency::default(),
             outstanding_requests: 0,
             has_sent_invalid_packet: false,
-        })
+        }
     }
+}
 
+impl PortStats {
     pub(crate) fn on_request(
         &mut self,
         socket: &mut SocketStats,

@@ -3,6 +3,7 @@
 use super::port::{ZooKeeperPort, has_feature_level};
 use crate::build_info;
 use crate::metrics::Counter;
+use crate::server::client::protocol::Protocol;
 use crate::server::client::sockets::{ClientSocket, ClientSockets};
 use crate::server::context::Context;
 use std::time::Duration;
@@ -136,8 +137,7 @@ impl NodeFacts<'_> {
 }
 
 fn describe_client(socket: &ClientSocket) -> Option<Client<'_>> {
-    let stats = socket.zookeeper_stats.as_ref()?;
-    let codec = socket.codec.as_zookeeper()?;
+    let Protocol::ZooKeeper { codec, stats } = &socket.protocol else { return None };
     let session = codec.session().map(|(id, timeout_millis)| ClientSession {
         id,
         timeout_millis,

@@ -1,0 +1,54 @@
+//! Compiles the examples of every release against this build. They are modules of this program,
+//! which saves linking a program for each. `.ci/release` compares them with their releases. The
+//! only changes are those in `many_watches.sed`.
+
+#![allow(warnings, clippy::all, clippy::use_self, clippy::manual_let_else, reason = "frozen files")]
+
+#[rustfmt::skip]
+#[path = "0.1.0/examples"]
+mod v0_1_0 {
+    mod claim_a_job;
+    mod counter;
+    mod embedded;
+    mod many_sessions;
+    mod many_watches;
+    mod tour;
+}
+
+#[rustfmt::skip]
+#[path = "0.2.0/examples"]
+mod v0_2_0 {
+    mod claim_a_job;
+    mod counter;
+    mod embedded;
+    mod many_sessions;
+    mod many_watches;
+    mod tour;
+}
+
+#[rustfmt::skip]
+#[path = "0.3.0/examples"]
+pub(crate) mod v0_3_0 {
+    pub(crate) mod access;
+    mod claim_a_job;
+    mod counter;
+    mod embedded;
+    mod many_sessions;
+    mod many_watches;
+    mod tour;
+}
+
+#[test]
+fn every_recorded_example_is_a_module_here() {
+    let source = include_str!("examples.rs");
+    for release in crate::scripts::RELEASES {
+        let (_, block) = source.split_once(&format!("\"{release}/examples\"")).expect("a module");
+        let (block, _) = block.split_once('}').expect("its end");
+        let dir = crate::data::fixtures().join(release).join("examples");
+        for entry in std::fs::read_dir(dir).expect("the examples of the release") {
+            let path = entry.expect("an entry").path();
+            let name = path.file_stem().expect("a name").display();
+            assert!(block.contains(&format!("mod {name};")), "{}", path.display());
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The harness for tests with real nodes. A [`TestNode`] is one process with its files, and a
+//! [`TestEnsemble`] is several that know each other.
+
+#![allow(dead_code, unused_imports, reason = "each test program uses a part of it")]
+
+mod addresses;
+mod ensemble;
+mod http;
+mod node;
+
+pub(crate) use addresses::{Addresses, Port, own_host, spare_host, unused_addr};
+pub(crate) use ensemble::TestEnsemble;
+pub(crate) use http::{Connection, Http, HttpReply, http_get};
+pub(crate) use node::TestNode;
+
+use std::time::{Duration, Instant};
+use zabkeeper_core::api::Path;
+
+/// Parses a valid key.
+pub(crate) fn key(text: &str) -> Path {
+    Path::parse(text).expect("a well-formed key")
+}
+
+/// Returns the result and the duration of `work`.
+pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let start = Instant::now();
+    let result = work();
+    (result, start.elapsed())
+}

@@ -1,0 +1,76 @@
+//! The keys that have no equivalent, although clients or operators notice their effect.
+
+use super::diagnostic::Diagnostic;
+use super::properties::Properties;
+
+/// The beginnings of keys, and what differs without them.
+const DIFFERENCES: [(&[&str], &str); 15] = [
+    (
+        &["jute.maxbuffer"],
+        "a packet has at most 1,048,575 bytes, which cannot be changed; a larger value or multi \
+         closes its connection",
+    ),
+    (&["audit."], "there is no audit log of writes"),
+    (
+        &["requireClientAuthScheme"],
+        "ZooKeeper has no such setting; here too, clients may connect without logging in",
+    ),
+    (
+        &["metricsProvider."],
+        "Prometheus finds the metrics, under other names, at /metrics of AdminAddr; give that a \
+         host which Prometheus can reach",
+    ),
+    (&["admin."], "the AdminServer's commands are missing; probes can use /readyz of AdminAddr"),
+    (
+        &["syncLimit"],
+        "by default, a silent node counts as failed after 800 ms; on a slow network, raise \
+         Timeouts.SyncMs",
+    ),
+    (&["dataLogDir"], "the log is in DataDir, with the other data; put that on the faster disk"),
+    (&["readonlymode."], "there is no read-only mode, so a node without a majority serves nobody"),
+    (&["localSessions"], "there are no local sessions, so opening a session is always a write"),
+    (&["reconfigEnabled"], "reconfig is disabled; use `zabkeeper member` instead"),
+    (
+        &["enforceQuota", "ephemeralNodes."],
+        "there are no quotas, apart from Limits.TreeBytes for all data",
+    ),
+    (&["znode.container."], "a container is deleted a minute after its last child, and only then"),
+    (&["letAnySaslUserDoX"], "an ACL entry with this id admits only the SASL user of that name"),
+    (&["allowSaslFailedClients"], "a failed login closes the connection"),
+    (
+        &["ssl.ciphersuites"],
+        "the TLS port offers TLS 1.3, and TLS 1.2 with ECDHE and AES-GCM or ChaCha20",
+    ),
+];
+
+/// Keys that have an effect if they are turned off.
+const OPT_OUTS: [(&str, &str); 2] = [
+    ("forceSync", "every write is flushed to disk before its reply, which can take longer"),
+    ("leaderServes", "the leader serves clients too"),
+];
+
+/// Replaces these keys with remarks, one for each topic.
+pub(super) fn take_differences(main: &mut Properties) -> Vec<Diagnostic> {
+    let mut remarks = Vec::new();
+    let mut take = |prefixes: &[&str], matters_if_off: bool, text: &str| {
+        let matches = main.iter().filter(|property| {
+            property.is_off() == matters_if_off
+                && prefixes.iter().any(|prefix| property.name().starts_with(prefix))
+        });
+        let matches: Vec<_> = matches.cloned().collect();
+        let keys: Vec<_> = matches.iter().map(|property| property.key.as_str()).collect();
+        if let Some(first) = matches.first() {
+            remarks.push(first.location.diagnostic(format!("{}: {text}", keys.join(", "))));
+        }
+        for key in keys {
+            main.take(key);
+        }
+    };
+    for (prefixes, text) in DIFFERENCES {
+        take(prefixes, false, text);
+    }
+    for (key, text) in OPT_OUTS {
+        take(&[key], true, text);
+    }
+    remarks
+}
