@@ -36,6 +36,15 @@ impl Failure {
         Self::new(USAGE_ERROR, text)
     }
 
+    /// Prints all errors but the last, which becomes the message.
+    pub(crate) fn usage_of_several(errors: &[impl fmt::Display]) -> Self {
+        let Some((last, others)) = errors.split_last() else { return Self::usage("") };
+        for error in others {
+            Self::usage(error).report();
+        }
+        Self::usage(last)
+    }
+
     /// Adds a hint to an error for invalid input, if `text` contains a character that is easily
     /// confused with another one.
     pub(super) fn with_hint(self, text: &str) -> Self {

@@ -1,5 +1,6 @@
 //! Options that all client commands share: endpoints, TLS, timeout and output format.
 
+use crate::commands::zookeeper::drop_in::{load_client_config, load_tls_dir};
 use crate::exit::Failure;
 use crate::output::{self, OutputFormat};
 use crate::tls_options::{TlsArgs, TlsSettings};
@@ -12,7 +13,6 @@ use std::sync::Once;
 use std::time::Duration;
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, Options, Tls, endpoint_list};
-use zabkeeper_runtime_mio::config::ClientConfig;
 
 pub(crate) const ENDPOINTS_ENV_VAR: &str = "ZABKEEPER_ENDPOINTS";
 pub(crate) const TIMEOUT_ENV_VAR: &str = "ZABKEEPER_TIMEOUT";
@@ -44,7 +44,7 @@ struct ConnectArgs {
     #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_endpoints, conflicts_with = "config")]
     endpoints: Option<Endpoints>,
     /// A JSON file with the endpoints: {"Peer": [{"RequestAddr": "host:port"}, ...]}, or the
-    /// configuration file of a node
+    /// configuration file of a node, which may be a zoo.cfg
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -105,7 +105,7 @@ impl ConnectOptions {
             return Ok(endpoints.0.clone());
         }
         if let Some(file) = &self.config {
-            let config = ClientConfig::load(file).map_err(Failure::usage)?;
+            let config = load_client_config(file)?;
             if config.silent > 0 && io::stderr().is_terminal() {
                 let known = config.endpoints.join(",");
                 let file = file.display();
@@ -135,7 +135,7 @@ impl ConnectOptions {
         let in_variable = endpoint_list(&list).unwrap_or_default();
         let used = match (&self.endpoints, &self.config) {
             (Some(endpoints), _) => endpoints.0.clone(),
-            (None, Some(file)) => ClientConfig::load(file).map_or(Vec::new(), |it| it.endpoints),
+            (None, Some(file)) => load_client_config(file).map_or(Vec::new(), |it| it.endpoints),
             (None, None) => return false,
         };
         !used.iter().any(|endpoint| in_variable.contains(endpoint))
@@ -145,7 +145,7 @@ impl ConnectOptions {
     /// of a node that requires TLS. `None` stands for plain text.
     pub(super) fn tls_settings(&self) -> Result<Option<TlsSettings>, Failure> {
         self.tls.resolve_or(|| match &self.config {
-            Some(file) => ClientConfig::load_tls_dir(file).map_err(Failure::usage),
+            Some(file) => load_tls_dir(file),
             None => Ok(None),
         })
     }

@@ -210,7 +210,7 @@ pub(super) fn describe_refusal(reason: RefuseReason) -> &'static str {
         RefuseReason::Busy => "too many requests are waiting; try again later, or send fewer",
         RefuseReason::TooLarge => {
             "too large: the keys and values of a request may have Limits.ValueBytes of the ensemble \
-             together, which is 1 MiB by default"
+             together, and at most 1 MiB"
         }
         RefuseReason::Stopping => "the node is stopping; try another one",
         RefuseReason::Full => {

@@ -62,12 +62,12 @@ pub use crate::v0_1::aliases::root::*;
 #[doc(hidden)]
 pub mod parts {
     pub use crate::net::blocking::BlockingConn;
-    pub use crate::net::client_port::StatusError;
     pub use crate::net::clock::Clock;
     pub use crate::net::conn::{Conn, ReadStatus};
     pub use crate::net::connector::{Connector, DialedConn, is_misconfiguration};
     pub use crate::net::lookup::{canonical_addr, resolve_blocking, resolve_with_timeout};
     pub use crate::net::name_cache::{NameCache, ResolveFn};
+    pub use crate::net::node_status::StatusError;
     pub use crate::operations::ttl::{
         expect_unchanged, has_removed_acl, ttl_steps, would_remove_acl,
     };

@@ -15,6 +15,7 @@
 
 use crate::error::{DecodeError, FrameError};
 use crate::wire;
+use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_core::types::{Version, VersionRange};
 
 pub use crate::frame_kind::Kind;
@@ -29,14 +30,14 @@ const CHECKSUM_COVERAGE_OFFSET: usize = 8;
 
 /// Maximum size of the body of a message between nodes, in bytes. Large enough for the largest log
 /// entry, and for one message that refuses all unanswered requests of a node.
-pub const MAX_PEER_BODY: usize = 4 << 20;
+pub const MAX_PEER_BODY: usize = MAX_LARGE_VALUE_BYTES + (4 << 20);
 
 /// Default limit for the body of a client's request, in bytes: 1 MiB for the value of a key,
 /// and 16 KiB for the path of the key and the other fields.
 pub const MAX_REQUEST_BODY: usize = (1 << 20) + (16 << 10);
 
 /// Maximum size of the body of a reply that a client should accept, in bytes.
-pub const MAX_REPLY_BODY: usize = 8 << 20;
+pub const MAX_REPLY_BODY: usize = MAX_LARGE_VALUE_BYTES + (1 << 20);
 
 /// A complete frame at the start of a buffer, with a correct checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -44,6 +44,7 @@ impl From<&Status> for wire::Status {
             refused_reloads: Vec::new(),
             expiry_warnings: Vec::new(),
             zookeeper_clients_without_user: 0,
+            takeover_report: String::new(),
         }
     }
 }

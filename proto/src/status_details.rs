@@ -111,6 +111,8 @@ pub struct StatusDetails {
     /// The number of open connections on the ZooKeeper port that have no user. 0 without TLS, and
     /// before 0.4.0.
     pub zookeeper_clients_without_user: u64,
+    /// JSON for the other nodes, if this one runs from `zoo.cfg`.
+    pub takeover_report: String,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -122,6 +124,7 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.refused_reloads.clone_from(&details.refused_reloads);
     status.expiry_warnings.clone_from(&details.expiry_warnings);
     status.zookeeper_clients_without_user = details.zookeeper_clients_without_user;
+    status.takeover_report.clone_from(&details.takeover_report);
     if details.access_mode != AccessMode::Off {
         status.access_mode = mode_to_wire(details.access_mode);
     }
@@ -148,6 +151,7 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         refused_reloads: status.refused_reloads,
         expiry_warnings: status.expiry_warnings,
         zookeeper_clients_without_user: status.zookeeper_clients_without_user,
+        takeover_report: status.takeover_report,
     };
     Some((Incarnation::new(status.incarnation), details))
 }
@@ -257,6 +261,7 @@ mod tests {
                 refused_reloads: vec!["reload".to_owned()],
                 expiry_warnings: vec!["expiry".to_owned()],
                 zookeeper_clients_without_user: 10,
+                takeover_report: "{}".into(),
             };
             let mut bytes = Vec::new();
             encode_status(1, &status(), &details, &mut bytes);

@@ -26,6 +26,8 @@ mod event_log;
 pub mod exit_code;
 #[doc(hidden)]
 pub mod formats;
+mod host_filter;
+mod kerberos;
 pub mod metrics;
 mod net;
 mod reload;

@@ -10,6 +10,7 @@ mod codec;
 pub mod data_tree;
 mod digest;
 pub mod files;
+pub mod jaas;
 pub mod jute;
 mod opcode;
 mod records;
@@ -23,4 +24,4 @@ pub use codec::{
 pub use digest::digest_id;
 pub use opcode::Opcode;
 pub use records::{AUTH_XID, EVENT_XID, MAX_PACKET_BYTES, PING_XID, SET_WATCHES_XID};
-pub use sasl::{SaslFailure, SaslUsers, SaslUsersError, SharedSaslUsers};
+pub use sasl::{SaslFailure, SaslStep, SaslUsers, SaslUsersError, SharedSaslUsers};

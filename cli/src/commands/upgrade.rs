@@ -9,7 +9,7 @@ use serde_json::json;
 use std::io::{self, Write};
 use std::thread;
 use std::time::Instant;
-use zabkeeper_core::api::ZOOKEEPER_FEATURE_LEVEL;
+use zabkeeper_core::api::{LARGE_VALUES_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
 use zabkeeper_core::types::{NodeId, Version};
 use zabkeeper_core::zab::{AdminRequest, ChangeError, MIN_RECONFIG_LEVEL, SUPPORTED_VERSIONS};
 use zabkeeper_runtime_mio::admin_client::AdminClient;
@@ -90,6 +90,8 @@ fn describe_feature_level(level: Version) -> &'static str {
         "the members cannot change"
     } else if level < ZOOKEEPER_FEATURE_LEVEL {
         "ZooKeeper clients cannot connect"
+    } else if level < LARGE_VALUES_FEATURE_LEVEL {
+        "values have at most 1 MiB, and new sessions cannot move back to ZooKeeper"
     } else {
         "all features of this release"
     }

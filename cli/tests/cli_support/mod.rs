@@ -51,6 +51,8 @@ pub(crate) fn program_command(program: &Path, args: &[&str]) -> Command {
         .env_remove("ZABKEEPER_TIMEOUT")
         .env_remove("ZABKEEPER_TLS")
         .env_remove("ZABKEEPER_TLS_SERVER_NAME")
+        .env_remove("SERVER_JVMFLAGS")
+        .env_remove("JVMFLAGS")
         .env("RUST_LOG", "warn")
         .stdin(Stdio::null())
         .stderr(Stdio::piped());

@@ -8,6 +8,8 @@ const MIN_READ_BYTES: usize = 1 << 10;
 const MAX_READ_BYTES: usize = 64 << 10;
 /// Capacity in bytes above which an empty buffer is freed.
 const MAX_IDLE_BUFFER_BYTES: usize = 1 << 20;
+/// Beyond this size, the buffer for an expected message grows only as the message arrives.
+const MAX_PREALLOCATED_BYTES: usize = (1 << 20) + MAX_READ_BYTES;
 
 /// The result of reading from a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -143,7 +145,9 @@ impl ReceiveBuffer {
             if self.bytes.len() - self.end_offset < read_size {
                 let new_len = match missing_len {
                     0 => (self.end_offset + read_size).next_power_of_two(),
-                    _ => self.expected_message_bytes,
+                    _ => self
+                        .expected_message_bytes
+                        .min(MAX_PREALLOCATED_BYTES.max(2 * self.end_offset)),
                 };
                 self.bytes.reserve_exact(new_len - self.bytes.len());
                 self.bytes.resize(new_len, 0);
@@ -200,5 +204,23 @@ impl SendBuffer {
             self.bytes.drain(..self.unsent_offset);
             self.unsent_offset = 0;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffer_for_a_large_message_grows_as_the_message_arrives() {
+        let message = vec![7; 16 << 20];
+        let mut buffer = ReceiveBuffer::new();
+        buffer.expected_message_bytes = message.len();
+        for mut part in message.chunks(300_000) {
+            buffer.fill(&mut part, usize::MAX, false).unwrap();
+            assert!(buffer.memory_bytes() <= MAX_PREALLOCATED_BYTES.max(2 * buffer.unread().len()));
+        }
+        assert!(buffer.unread() == message);
+        assert_eq!(buffer.memory_bytes(), message.len());
     }
 }

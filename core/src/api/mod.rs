@@ -53,10 +53,14 @@ pub use watch::{RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus};
 pub use zookeeper::acl::{Acl, AclEntry, AclScheme, Permissions, ZkId, ZkIds};
 pub use zookeeper::error::ZkError;
 pub use zookeeper::names::{NameList, is_valid_znode_name};
+pub use zookeeper::password::{DERIVED_PASSWORDS_FEATURE_LEVEL, session_password};
 pub use zookeeper::read::{ZkQuery, ZkRead};
 pub use zookeeper::request::{ZkConnect, ZkRequest};
 pub use zookeeper::response::{ZkOpFailure, ZkOpResult, ZkResponse, ZkStat};
 pub use zookeeper::watch::{
     ZkEvent, ZkEventKind, ZkWatch, ZkWatchCounts, ZkWatchFilter, ZkWatchKind,
 };
-pub use zookeeper::write::{ANY_VERSION, ZOOKEEPER_FEATURE_LEVEL, ZkCommand, ZkLifetime, ZkOp};
+pub use zookeeper::write::{
+    ANY_VERSION, LARGE_VALUES_FEATURE_LEVEL, MAX_LARGE_VALUE_BYTES, ZOOKEEPER_FEATURE_LEVEL,
+    ZkCommand, ZkLifetime, ZkOp,
+};

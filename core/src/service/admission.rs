@@ -2,7 +2,9 @@
 
 use super::Service;
 use super::WatcherId;
-use super::access::operations::{access_command, command_name, query_as, query_name};
+use super::access::operations::{
+    access_command, command_name, query_as, query_name, without_sequence,
+};
 use super::access::requests::is_checked_by_store;
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{
@@ -14,6 +16,7 @@ use super::resuming::is_resume;
 use super::transport::{Freshness, Transport};
 use super::zookeeper::requests::ZkInterruption;
 use crate::api::{CallerId, Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
+use crate::store::MAX_VALUE_BYTES;
 use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
 
@@ -188,7 +191,11 @@ impl Service {
         match op {
             Op::Status | Op::Operator(_) | Op::ZooKeeper(_) | Op::Authenticate(_) => None,
             _ if self.is_stopping => Some(Refusal::Stopping),
-            Op::Write(command) if command.max_value_bytes() > self.limits.max_value_bytes => {
+            // The data of ZooKeeper's clients is checked when their requests are translated.
+            Op::Write(command)
+                if command.max_value_bytes() > self.limits.max_value_bytes.min(MAX_VALUE_BYTES)
+                    && !matches!(without_sequence(command), Command::ZooKeeper(_)) =>
+            {
                 Some(Refusal::TooLarge)
             }
             Op::Write(_) | Op::Read { .. } => None,

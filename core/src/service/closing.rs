@@ -1,7 +1,6 @@
 //! Decides which connections are closed.
 
 use super::Service;
-use super::limits::Limits;
 use super::transport::{ClientFault, Transport};
 use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::BTreeSet;
@@ -15,31 +14,6 @@ const MAX_EVICTIONS_PER_SWEEP: usize = 8;
 /// Maximum number of requests that the node still answers before it closes a status-only
 /// connection.
 const MAX_REQUESTS_BEFORE_CLOSE: usize = 8;
-
-/// The times that decide when the next sweep is due.
-#[derive(Clone, Debug, Default)]
-pub(super) struct SweepSchedule {
-    next_idle_check_at: Instant,
-    last_sweep_at: Instant,
-    /// Time of the last read or write on any connection. It tells whether deadlines of requests or
-    /// replies must still be checked.
-    last_io_at: Instant,
-}
-
-impl SweepSchedule {
-    pub(super) fn on_first_conn(&mut self, now: Instant, limits: &Limits) {
-        self.next_idle_check_at = now.after(limits.idle_timeout);
-    }
-
-    pub(super) const fn on_io(&mut self, now: Instant) {
-        self.last_io_at = now;
-    }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub(super) const fn last_sweep_at(&self) -> Instant {
-        self.last_sweep_at
-    }
-}
 
 /// The connections that need attention after a sweep has inspected all of them.
 #[derive(Default)]

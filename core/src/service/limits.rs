@@ -1,8 +1,10 @@
 //! Configurable limits for clients. Fixed limits are constants in the modules that use them.
 
+use crate::api::Command;
 use crate::replica::Replica;
 use crate::store::{MAX_PAGE_BYTES, MAX_VALUE_BYTES, Store};
 use crate::types::Micros;
+use crate::zab;
 
 /// A list can grow between its admission and its execution, and the node must then keep the whole
 /// reply. So only about this many lists of ZooKeeper's clients are in progress.
@@ -12,10 +14,14 @@ const MAX_UNANSWERED_LISTS: usize = 64;
 /// writes thus cannot hold up the lists of other clients.
 pub(super) const MAX_LISTS_BEHIND_WRITES: usize = MAX_UNANSWERED_LISTS / 2;
 
+/// No page of a listing needs more memory than this, unless it consists of one large value.
+const MAX_ORDINARY_PAGE_MEMORY_BYTES: usize = 3 * MAX_PAGE_BYTES;
+
 /// Limits of a [`Service`](super::Service).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Maximum size of a value in bytes.
+    /// Maximum size of a value in bytes. Only ZooKeeper's clients can write more than
+    /// [`MAX_VALUE_BYTES`].
     pub max_value_bytes: usize,
     /// Maximum number of clients served at the same time.
     pub max_clients: usize,
@@ -89,6 +95,16 @@ impl NodeBacklog {
 }
 
 impl Limits {
+    pub(super) const fn allows_large_values(&self) -> bool {
+        self.max_value_bytes > MAX_VALUE_BYTES
+    }
+
+    /// True if the replica would accept this command only because large values are allowed.
+    pub(super) fn is_large_command(&self, command: &Command) -> bool {
+        self.allows_large_values()
+            && command.encode().len() > MAX_VALUE_BYTES + zab::Limits::COMMAND_OVERHEAD
+    }
+
     /// True if the backlog is so large that new writes must wait.
     pub(super) const fn is_backlog_too_large(&self, backlog: NodeBacklog) -> bool {
         backlog.disk_bytes > self.max_disk_backlog_bytes
@@ -143,6 +159,16 @@ impl Limits {
     /// Memory reserved for a full page of a listing, in bytes.
     pub(super) fn page_reservation_bytes(&self) -> usize {
         MAX_PAGE_BYTES.min(self.memory_bytes / 6)
+    }
+
+    /// The smallest reservation that covers a reply. It may be below the reply's memory, which is
+    /// overestimated for short keys. But a page's reservation must not cover a large value.
+    pub(super) fn min_reply_reservation_bytes(&self, reply_bytes: usize) -> usize {
+        if reply_bytes <= MAX_ORDINARY_PAGE_MEMORY_BYTES {
+            reply_bytes.min(self.page_reservation_bytes())
+        } else {
+            reply_bytes / 2
+        }
     }
 }
 

@@ -12,27 +12,6 @@ use super::transport::{InboundRequest, status_result};
 use crate::api::{CallerId, Command, Op, Refusal, RequestResult, Response, WatchStatus};
 use crate::types::{Instant, ReadLevel, RequestId, Revision};
 use crate::zab::Status;
-use alloc::collections::{BTreeMap, VecDeque};
-
-#[derive(Clone, Debug, Default)]
-pub(super) struct LocalRequests {
-    /// The ids that the caller gave its requests, by request id.
-    unanswered: BTreeMap<RequestId, u64>,
-    /// Replies that [`Service::next_local_reply`] has not returned yet.
-    replies: VecDeque<(u64, RequestResult<Response>)>,
-    delayed: DelayedWrites,
-}
-
-impl LocalRequests {
-    pub(super) fn is_drained(&self) -> bool {
-        self.unanswered.is_empty() && self.replies.is_empty() && self.delayed.is_empty()
-    }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub(super) fn caller_id(&self, request_id: RequestId) -> Option<u64> {
-        self.unanswered.get(&request_id).copied()
-    }
-}
 
 impl Service {
     /// Accepts a request of this process itself. [`Service::next_local_reply`] returns the reply.
@@ -54,6 +33,10 @@ impl Service {
             Ok(op) if is_forged(&op) || is_zookeeper_command(&op) => {
                 let reason = FORGED_REQUEST_MESSAGE.into();
                 self.local_requests.replies.push_back((caller_id, RequestResult::Invalid(reason)));
+            }
+            Ok(Op::Write(command)) if self.limits.is_large_command(&command) => {
+                let refusal = RequestResult::Refused(Refusal::TooLarge);
+                self.local_requests.replies.push_back((caller_id, refusal));
             }
             Ok(Op::Write(command)) => {
                 self.accept_local_write(LocalWrite { caller_id, deadline, command });

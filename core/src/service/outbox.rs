@@ -13,6 +13,8 @@ const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 /// Stands for this process itself, in place of the slot of a connection.
 pub(super) const LOCAL_REQUEST_SLOT: usize = SLOT_MASK as usize;
 
+const MAX_RETAINED_BUFFER_BYTES: usize = 2 << 20;
+
 /// The slot of the connection that has sent a request, or [`LOCAL_REQUEST_SLOT`].
 pub(super) const fn conn_slot_of(request_id: RequestId) -> usize {
     (request_id.get() & SLOT_MASK) as usize
@@ -52,6 +54,9 @@ impl ReplicaOutbox {
             None => command.encode_as(caller, &mut self.encode_buffer),
         }
         let request = Request::Write(self.encode_buffer.as_slice().into());
+        if self.encode_buffer.len() > MAX_RETAINED_BUFFER_BYTES {
+            self.encode_buffer = Vec::new();
+        }
         self.submit(slot, deadline, request)
     }
 

@@ -4,41 +4,7 @@
 use super::Service;
 use super::conn::{Conn, MemoryGrantOrder};
 use super::transport::Transport;
-use crate::types::{ConnId, Instant, Micros};
-use alloc::collections::VecDeque;
-
-/// The connections that wait for memory for their next request or reply, in order.
-#[derive(Clone, Debug, Default)]
-pub(super) struct MemoryWaiters {
-    conns: VecDeque<ConnId>,
-    /// Time at which the current shortage of memory began. Reset when the first connection gets its
-    /// memory, or when one is closed because the shortage has lasted too long.
-    pressure_since: Option<Instant>,
-}
-
-impl MemoryWaiters {
-    pub(super) fn push(&mut self, conn_id: ConnId) {
-        self.conns.push_back(conn_id);
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.conns.is_empty()
-    }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub(super) fn iter(&self) -> impl Iterator<Item = ConnId> {
-        self.conns.iter().copied()
-    }
-
-    /// Notes that memory is short, and returns for how long it has been.
-    pub(super) fn note_pressure(&mut self, now: Instant) -> Micros {
-        now.since(*self.pressure_since.get_or_insert(now))
-    }
-
-    pub(super) const fn reset_pressure(&mut self) {
-        self.pressure_since = None;
-    }
-}
+use crate::types::ConnId;
 
 impl Service {
     /// Grants memory in order as long as there is enough, and then to the connections that may

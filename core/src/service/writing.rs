@@ -7,27 +7,6 @@ use super::transport::{Freshness, Reply, Transport};
 use super::{Service, WatcherId};
 use crate::api::{AccessError, AccessResponse, RequestResult, Response, SessionError};
 use crate::types::{ConnId, Instant, RequestId};
-use alloc::collections::VecDeque;
-
-/// The connections with something to send.
-#[derive(Clone, Debug, Default)]
-pub(super) struct WriteQueue {
-    conns: VecDeque<ConnId>,
-    /// Connections whose watches have a backlog of changes. They have a queue of their own, so that
-    /// other clients do not wait behind them.
-    lagging_conns: VecDeque<ConnId>,
-}
-
-impl WriteQueue {
-    pub(super) fn is_empty(&self) -> bool {
-        self.conns.is_empty() && self.lagging_conns.is_empty()
-    }
-
-    #[cfg(test)]
-    pub(super) fn lens(&self) -> (usize, usize) {
-        (self.conns.len(), self.lagging_conns.len())
-    }
-}
 
 impl Service {
     /// Processes the replica's result for a request.
@@ -250,9 +229,10 @@ impl Service {
         let bytes = request.memory_bytes;
         let is_small =
             bytes <= MAX_UNRESERVED_BYTES.max(self.budget.max_out_of_order_grant_bytes());
-        let is_reserved = conn.memory.reply_reservation_bytes()
-            >= bytes.min(self.limits.page_reservation_bytes());
-        if is_small || is_reserved || self.budget.has_space_for_reply(bytes) {
+        let is_reserved = || {
+            conn.memory.reply_reservation_bytes() >= self.limits.min_reply_reservation_bytes(bytes)
+        };
+        if is_small || is_reserved() || self.budget.has_space_for_reply(bytes) {
             return true;
         }
         conn.memory.await_reply_memory();

@@ -12,8 +12,9 @@ use super::tree::metadata::PrivateStat;
 use super::tree::node::Node;
 use super::zookeeper::system_nodes::is_reserved;
 use crate::api::{
-    Acl, AclRef, Key, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Owner, Path, PathError, Secret, Stat,
-    ZOOKEEPER_FEATURE_LEVEL, is_valid_znode_name, parent_key,
+    Acl, AclRef, Key, LARGE_VALUES_FEATURE_LEVEL, MAX_LARGE_VALUE_BYTES, MAX_SESSION_MILLIS,
+    MIN_SESSION_MILLIS, Owner, Path, PathError, Secret, Stat, ZOOKEEPER_FEATURE_LEVEL,
+    is_valid_znode_name, parent_key,
 };
 use crate::replica::LoadError;
 use crate::replica::application::Application;
@@ -91,7 +92,10 @@ impl fmt::Display for ImportError {
             Self::ForbiddenCharacter => f.write_str("the path has a character that is not allowed"),
             Self::Reserved => f.write_str("the path is reserved"),
             Self::ValueTooLarge(bytes) => {
-                write!(f, "the data has {bytes} bytes, more than the {MAX_VALUE_BYTES} allowed")
+                write!(
+                    f,
+                    "the data has {bytes} bytes, more than the {MAX_LARGE_VALUE_BYTES} allowed"
+                )
             }
             Self::AclTooLarge(bytes) => {
                 write!(f, "the ACL has {bytes} bytes, more than the {MAX_VALUE_BYTES} allowed")
@@ -111,7 +115,7 @@ impl core::error::Error for ImportError {}
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ImportedTree {
-    /// The state, at the feature level of the ZooKeeper port.
+    /// The state, at the lowest feature level that has the ZooKeeper port and allows its values.
     pub store: Store,
     /// The revision of the state, which is above every imported zxid.
     pub revision: Revision,
@@ -186,7 +190,7 @@ impl TreeBuilder {
     ) -> Result<(), ImportError> {
         let key = to_key(path)?;
         let value = data.unwrap_or_default();
-        if value.len() > MAX_VALUE_BYTES {
+        if value.len() > MAX_LARGE_VALUE_BYTES {
             return Err(ImportError::ValueTooLarge(value.len()));
         }
         let imported = &if key.is_empty() {
@@ -215,8 +219,12 @@ impl TreeBuilder {
         nodes.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         let child_counts = count_children(&nodes)?;
         let mut raised_counter_count = 0;
+        let mut level = ZOOKEEPER_FEATURE_LEVEL;
         store.loaded_elements.reserve_exact(nodes.len() + sessions.len());
         for ((key, mut node), children) in nodes.into_iter().zip(child_counts) {
+            if node.value().len() > MAX_VALUE_BYTES {
+                level = LARGE_VALUES_FEATURE_LEVEL;
+            }
             if children > 0 {
                 let stat = node.stat();
                 if matches!(stat.owner, Owner::Session(_)) {
@@ -237,7 +245,7 @@ impl TreeBuilder {
             load_internal(&mut store, session_key(id), &bytes, EntryMeta { revision, time: now })?;
         }
         store.finish_load(revision).map_err(ImportError::Inconsistent)?;
-        store.set_feature_level(ZOOKEEPER_FEATURE_LEVEL);
+        store.set_feature_level(level);
         Ok(ImportedTree { store, revision, time: last_change_at.min(now), raised_counter_count })
     }
 

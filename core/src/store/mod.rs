@@ -15,6 +15,7 @@ mod app;
 mod codec;
 mod dispatch;
 mod expiry;
+mod export;
 mod import;
 #[cfg(feature = "mutants")]
 mod mutant;
@@ -30,6 +31,8 @@ mod zookeeper;
 pub use access::access_table::AccessTable;
 pub use codec::primitives::{DecodeError, MAX_VALUE_BYTES};
 pub use expiry::keepalives::{ExpiryState, Keepalives};
+#[doc(hidden)]
+pub use export::{ExportedNode, ExportedSession};
 pub use import::{ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder};
 pub use native::list::MAX_PAGE_BYTES;
 pub(crate) use session::resume::Resumption;

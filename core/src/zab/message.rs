@@ -23,7 +23,7 @@ use alloc::vec::Vec;
 
 /// The protocol versions that this release supports. They are also the feature levels of an
 /// ensemble ([`Membership::level`]).
-pub const SUPPORTED_VERSIONS: VersionRange = VersionRange::upto(Version::new(4));
+pub const SUPPORTED_VERSIONS: VersionRange = VersionRange::upto(Version::new(5));
 
 /// A candidate in an election. The derived order decides which candidate is better: first by the
 /// current epoch, then by the last entry on disk, then by the node id.

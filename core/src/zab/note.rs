@@ -180,4 +180,7 @@ pub enum Note {
     /// Client writes were resubmitted: the new leader's log lacks them, so they were certainly not
     /// executed. The value is the number of these writes.
     Resubmitted(usize),
+    /// The leader refused a forwarded write, because its own `command_bytes` is lower than that of
+    /// the follower.
+    ForwardTooLarge { bytes: usize, limit_bytes: usize },
 }

@@ -4,6 +4,7 @@ mod access_checks;
 mod authenticated_datagrams;
 mod connection_start;
 mod decoders;
+mod jaas_files;
 mod key_files;
 mod state;
 mod wire;
@@ -15,6 +16,7 @@ pub use access_checks::access_checks;
 pub use authenticated_datagrams::authenticated_datagrams;
 pub use connection_start::connection_start;
 pub use decoders::{configuration, journal_files, journal_records};
+pub use jaas_files::jaas_files;
 pub use key_files::key_files;
 pub use state::{snapshots, tree_commands};
 pub use wire::{client_frames, datagrams, peer_frames};
@@ -38,6 +40,7 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("zookeeper_packets", zookeeper_packets),
     ("zookeeper_config", zookeeper_config),
     ("zookeeper_files", zookeeper_files),
+    ("jaas_files", jaas_files),
     ("connection_start", connection_start),
     ("authenticated_datagrams", authenticated_datagrams),
     ("access_checks", access_checks),

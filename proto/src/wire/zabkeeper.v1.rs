@@ -2143,6 +2143,9 @@ pub struct Status {
     /// The number of open connections on the ZooKeeper port that have no user. 0 without TLS.
     #[prost(uint64, tag = "38")]
     pub zookeeper_clients_without_user: u64,
+    /// JSON for the other nodes, if this one runs from zoo.cfg.
+    #[prost(string, tag = "39")]
+    pub takeover_report: ::prost::alloc::string::String,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

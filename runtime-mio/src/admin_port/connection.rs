@@ -31,7 +31,7 @@ use tokio::time::{sleep, timeout};
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_HEADER_BYTES: usize = 16 << 10;
 /// Maximum time for which a client may read nothing of a response.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum age at which a connection still accepts requests.
 const MAX_KEEPALIVE_AGE: Duration = Duration::from_secs(300);
 /// Additional time for a request that is still running at this age, such as a large backup.
@@ -127,6 +127,16 @@ pub(super) async fn serve(
     }
 }
 
+pub(super) fn http_builder() -> http1::Builder {
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(MAX_HEADER_BYTES);
+    // Tools such as `nc -N` close their sending side after the request.
+    http.half_close(true);
+    http
+}
+
 struct HttpConnection<'a> {
     state: &'a Arc<AdminPortState>,
     stream: &'a TcpStream,
@@ -162,12 +172,7 @@ impl HttpConnection<'_> {
 
     async fn run_http(&self, mut socket: impl AsyncRead + AsyncWrite + Unpin) {
         let service = service_fn(|request| self.respond(request));
-        let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new())
-            .header_read_timeout(HEADER_TIMEOUT)
-            .max_buf_size(MAX_HEADER_BYTES);
-        // Tools such as `nc -N` close their sending side after the request.
-        http.half_close(true);
+        let http = http_builder();
         let result = {
             let mut connection = pin!(http.serve_connection(TokioIo::new(&mut socket), service));
             match timeout(MAX_KEEPALIVE_AGE, connection.as_mut()).await {

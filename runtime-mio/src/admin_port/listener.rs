@@ -7,15 +7,21 @@
 //! A connection with a key slot is not replaced either, not even between requests, because its
 //! client could not know whether a write was executed. Each slot raises the limit by one.
 
-use super::connection::{self, EvictionProtection};
-use super::state::AdminPortState;
+use super::connection::EvictionProtection;
+use socket2::SockRef;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::net::TcpListener;
+use std::{io, thread};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+/// If the backlog is full, a health check loses seconds until its machine tries to connect again.
+/// The port accepts this number of connections in less than two seconds.
+const ACCEPT_BACKLOG: i32 = 1024;
 /// The connections that are left when all key slots are taken.
 pub(super) const BASE_CONNECTIONS: usize = 64;
 /// Time in which a new connection can send its request without being replaced. Without it, clients
@@ -40,7 +46,54 @@ struct EvictionCandidate {
     is_protected: bool,
 }
 
-pub(super) async fn serve(listener: TcpListener, state: Arc<AdminPortState>, limit: usize) {
+/// The thread that runs the listeners and connections of a runtime. Dropping it closes them.
+#[derive(Debug)]
+pub(super) struct ListenerThread {
+    stop_sender: Option<oneshot::Sender<()>>,
+    thread: Option<thread::JoinHandle<()>>,
+}
+
+impl ListenerThread {
+    pub(super) fn spawn(name: &str, runtime: Runtime) -> io::Result<Self> {
+        let (stop_sender, stopped) = oneshot::channel();
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            // This returns an error when the sender is dropped.
+            let _ = runtime.block_on(stopped);
+            runtime.shutdown_background();
+        })?;
+        Ok(Self { stop_sender: Some(stop_sender), thread: Some(thread) })
+    }
+}
+
+impl Drop for ListenerThread {
+    fn drop(&mut self) {
+        self.stop_sender = None;
+        if let Some(thread) = self.thread.take() {
+            // Ignore the result: if the thread has panicked, the panic was already reported.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Lets `runtime` serve up to `limit` connections of `listener`.
+pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
+    runtime: &Runtime,
+    listener: std::net::TcpListener,
+    limit: usize,
+    serve_connection: impl Fn(TcpStream, EvictionProtection) -> F + Send + 'static,
+) -> io::Result<()> {
+    let _runtime_guard = runtime.enter();
+    listener.set_nonblocking(true)?;
+    SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
+    runtime.spawn(serve(TcpListener::from_std(listener)?, limit, serve_connection));
+    Ok(())
+}
+
+async fn serve<F: Future<Output = ()> + Send + 'static>(
+    listener: TcpListener,
+    limit: usize,
+    serve_connection: impl Fn(TcpStream, EvictionProtection) -> F,
+) {
     let mut connections = Vec::new();
     let mut paused_at = Instant::now();
     let backup_client = Arc::default();
@@ -51,7 +104,7 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<AdminPortState>, lim
         };
         free_connection_slot(&mut connections, limit, &mut paused_at).await;
         let protection = EvictionProtection::new(from, Arc::clone(&backup_client));
-        let task = tokio::spawn(connection::serve(stream, protection.clone(), Arc::clone(&state)));
+        let task = tokio::spawn(serve_connection(stream, protection.clone()));
         let source = from.ip();
         let accepted_at = Instant::now();
         connections.push(OpenConnection { source, accepted_at, protection, task });

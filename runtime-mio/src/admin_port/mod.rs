@@ -38,6 +38,9 @@ mod safe_to_stop;
 mod socket;
 mod state;
 mod streams;
+mod zookeeper;
+
+pub use zookeeper::ZooKeeperHttp;
 
 use crate::config::{AdminConfig, TlsConfig};
 use crate::server::{Handle, max_key_connections};
@@ -46,21 +49,17 @@ use api::MAX_WAITING_REQUESTS;
 use budget::KeyBudget;
 use handshake::HandshakeThread;
 use history::RateHistory;
+use listener::ListenerThread;
 use lookup::SharedLookup;
 use node::NodeMonitor;
-use socket2::SockRef;
 use state::AdminPortState;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle};
 use streams::StreamLimits;
 use tokio::runtime;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
-/// If the backlog is full, a health check loses seconds until its machine tries to connect again.
-/// The port accepts this number of connections in less than two seconds.
-const ACCEPT_BACKLOG: i32 = 1024;
 /// Health checks must never wait for a thread. So there is one for each waiting request, for the
 /// observation of the node, for each [`SharedLookup`], and for the [`KeyBudget`], in addition to
 /// one for a backup on each connection. Threads are started only when they are needed.
@@ -71,8 +70,7 @@ const SHARED_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + 6;
 pub struct AdminPort {
     addr: SocketAddr,
     state: Arc<AdminPortState>,
-    stop_sender: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
+    _thread: ListenerThread,
 }
 
 impl AdminPort {
@@ -82,8 +80,6 @@ impl AdminPort {
         let tls = config.tls.as_ref().map(TlsConfig::open).transpose();
         let tls = tls.map_err(|error| io::Error::other(error.to_string()))?;
         let listener = TcpListener::bind(&config.addr)?;
-        listener.set_nonblocking(true)?;
-        SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
         let addr = listener.local_addr()?;
         let handshakes = tls.clone().map(HandshakeThread::start).transpose()?;
         let key_slots = if config.has_key_api { max_key_connections() } else { 0 };
@@ -105,23 +101,13 @@ impl AdminPort {
             .enable_time()
             .max_blocking_threads(SHARED_BLOCKING_THREADS + max_connections)
             .build()?;
-        let listener = {
-            let _runtime_guard = runtime.enter();
-            tokio::net::TcpListener::from_std(listener)?
-        };
-        let (stop_sender, stopped) = oneshot::channel();
-        let thread_state = Arc::clone(&state);
-        let thread = thread::Builder::new().name("admin port".to_owned()).spawn(move || {
-            let sampled = Arc::clone(&thread_state);
-            runtime
-                .spawn(async move { history::run_sampler(&sampled.node, &sampled.history).await });
-            runtime.spawn(listener::serve(listener, thread_state, max_connections));
-            // Wait until the `AdminPort` is dropped. That drops the channel's sender, so `stopped`
-            // returns an error.
-            let _ = runtime.block_on(stopped);
-            runtime.shutdown_background();
+        let sampled = Arc::clone(&state);
+        runtime.spawn(async move { history::run_sampler(&sampled.node, &sampled.history).await });
+        let served = Arc::clone(&state);
+        listener::spawn(&runtime, listener, max_connections, move |stream, protection| {
+            connection::serve(stream, protection, Arc::clone(&served))
         })?;
-        Ok(Self { addr, state, stop_sender: Some(stop_sender), thread: Some(thread) })
+        Ok(Self { addr, state, _thread: ListenerThread::spawn("admin port", runtime)? })
     }
 
     /// The address of the port. If port 0 was configured, this contains the port number that the
@@ -142,16 +128,6 @@ impl AdminPort {
                 Ok(thread) => drop(self.state.handshakes.set(thread)),
                 Err(error) => log::error!("the admin port cannot serve HTTPS: {error}"),
             }
-        }
-    }
-}
-
-impl Drop for AdminPort {
-    fn drop(&mut self) {
-        self.stop_sender = None;
-        if let Some(thread) = self.thread.take() {
-            // Ignore the result: if the thread has panicked, the panic was already reported.
-            let _ = thread.join();
         }
     }
 }

@@ -68,7 +68,7 @@ impl StreamSlot {
     }
 }
 
-fn with_full_body(
+pub(super) fn with_full_body(
     status: StatusCode,
     content_type: &'static str,
     body: impl Into<Bytes>,

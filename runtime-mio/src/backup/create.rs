@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::ImportedTree;
 use zabkeeper_core::types::{
-    BootToken, ClusterId, Digest, Epoch, Incarnation, Revision, Txid, Version, WallTime,
+    BootToken, ClusterId, ConnId, Digest, Epoch, Incarnation, Revision, Txid, Version, WallTime,
 };
 use zabkeeper_core::zab::{
     Addresses, EpochPromise, LogBase, Membership, Position, Record, SnapshotItem,
@@ -19,6 +21,7 @@ use zabkeeper_core::zab::{
 const REVISIONS_SKIPPED_ON_RESTORE: u64 = 1_000_000_000;
 /// Identifies the snapshot that contains the restored state.
 const SNAPSHOT_ID: u64 = 1;
+const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 
 /// The state from which the new ensemble continues.
 pub(super) struct InitialState {
@@ -68,6 +71,41 @@ fn first_revision(saved: Revision) -> Revision {
 /// returns the elements of the state, and `None` after the last ones. Returns the new ensemble, and
 /// the revision at which it begins.
 pub(super) fn create_data_dir(
+    config: &ServerConfig,
+    initial: &InitialState,
+    next_part: impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure>,
+) -> Result<(ClusterId, Revision), RestoreFailure> {
+    let created = write_unfinished_dir(config, initial, next_part)?;
+    storage::finish_restore(&config.data_dir).map_err(RestoreFailure::Open)?;
+    Ok(created)
+}
+
+/// Writes ZooKeeper's tree into a data directory, which only the takeover finishes.
+pub fn stage_imported_tree(
+    mut tree: ImportedTree,
+    config: &ServerConfig,
+) -> Result<(), RestoreFailure> {
+    let initial = InitialState {
+        epoch: Epoch::ZERO,
+        revision: tree.revision,
+        time: tree.time,
+        feature_level: config.core.versions.newest(),
+        digest: tree.store.digest(),
+    };
+    let snapshot = ConnId::default();
+    tree.store.open_snapshot(snapshot);
+    let mut has_more = true;
+    let next_part = || {
+        Ok(has_more.then(|| {
+            let (items, is_last) = tree.store.read_snapshot(snapshot, SNAPSHOT_PART_BYTES);
+            has_more = !is_last;
+            items
+        }))
+    };
+    write_unfinished_dir(config, &initial, next_part).map(drop)
+}
+
+fn write_unfinished_dir(
     config: &ServerConfig,
     initial: &InitialState,
     mut next_part: impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure>,
@@ -124,7 +162,6 @@ pub(super) fn create_data_dir(
         store.append(&record).map_err(write_error)?;
     }
     store.close().map_err(|error| write_error(error.to_string()))?;
-    storage::finish_restore(&config.data_dir).map_err(RestoreFailure::Open)?;
     Ok((cluster, at.revision))
 }
 

@@ -24,6 +24,8 @@ mod stopped_node;
 mod writer;
 
 pub use create::RestoredEnsemble;
+#[doc(hidden)]
+pub use create::stage_imported_tree;
 pub use error::{BackupError, RestoreFailure};
 pub use format::FILE_MAGIC;
 pub use header::BackupHeader;

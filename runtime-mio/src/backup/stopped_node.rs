@@ -98,7 +98,13 @@ impl StoppedNode {
         (self.highest_epoch(), self.last_position().txid)
     }
 
-    pub(super) fn highest_epoch(&self) -> Epoch {
+    /// The highest epoch that the node has promised to a leader.
+    pub fn promised_epoch(&self) -> Epoch {
+        self.offline.journal_state.promise.map_or(Epoch::ZERO, |promise| promise.epoch)
+    }
+
+    /// The highest epoch that the node has entered, or from which it has an entry.
+    pub fn highest_epoch(&self) -> Epoch {
         self.offline.journal_state.current.max(self.last_position().txid.epoch())
     }
 
@@ -122,7 +128,7 @@ impl StoppedNode {
     }
 
     /// The state as of the last log entry.
-    pub(super) fn load_tree(&self) -> Result<Store, StoppedNodeError> {
+    pub fn load_tree(&self) -> Result<Store, StoppedNodeError> {
         let open_error = |error| StoppedNodeError::Open(self.dir.clone(), error);
         let stored = self.offline.open_state().map_err(open_error)?;
         let log = &self.offline.journal_state.log;

@@ -30,6 +30,7 @@ pub struct AdminConfig {
     /// addresses, `localhost`, the hosts of [`Self::addr`] and of the node's client address, and
     /// the names in the node's certificate.
     pub host_names: Vec<String>,
+    pub(crate) allows_anonymous: bool,
 }
 
 impl AdminConfig {
@@ -41,6 +42,7 @@ impl AdminConfig {
             tls: None,
             has_key_api: false,
             host_names: Vec::new(),
+            allows_anonymous: true,
         }
     }
 
@@ -98,6 +100,7 @@ impl AdminConfig {
     ) -> Result<Option<Self>, ConfigError> {
         let token_file = root.take_string("AdminTokenFile")?.map(PathBuf::from);
         let has_key_api = root.take_bool("AdminKeyApi")?.unwrap_or(false);
+        let allows_anonymous = allows_anonymous(root)?;
         let host_names = take_host_names(root)?;
         let addr = match (take_listen_address(root, "AdminAddr")?, default_addr) {
             (None, Some(addr)) => Some(parse_address_field(root, "AdminAddr", addr.to_owned())?),
@@ -115,8 +118,13 @@ impl AdminConfig {
             };
             return Err(root.error("AdminAddr", ConfigErrorKind::Missing(reason)));
         };
-        Ok(Some(Self { addr, token_file, tls, has_key_api, host_names }))
+        Ok(Some(Self { addr, token_file, tls, has_key_api, host_names, allows_anonymous }))
     }
+}
+
+/// Leaves the field in place, because it applies to the native port too.
+pub(super) fn allows_anonymous(root: &ObjectFields<'_>) -> Result<bool, ConfigError> {
+    Ok(root.clone().take_bool("AnonymousAccess")?.unwrap_or(true))
 }
 
 fn take_host_names(root: &mut ObjectFields<'_>) -> Result<Vec<String>, ConfigError> {

@@ -1,10 +1,12 @@
 //! The names of the fields of a configuration file.
 
-pub(super) const ROOT_FIELDS: [&str; 13] = [
+pub(super) const ROOT_FIELDS: [&str; 15] = [
     "Host",
     "Peer",
     "Join",
     "DataDir",
+    "RequestHosts",
+    "AnonymousAccess",
     "AdminAddr",
     "AdminTokenFile",
     "AdminKeyApi",

@@ -80,6 +80,17 @@ pub(super) fn parse_root<'a>(file: &'a str, text: &str) -> Result<ObjectFields<'
     ObjectFields::new(file, "", parse_json(file, text)?, &ROOT_FIELDS)
 }
 
+/// Like [`parse_root`], with the fields of `patch` in place of those of `text`.
+pub(super) fn parse_patched_root<'a>(
+    file: &'a str,
+    text: &str,
+    patch: &str,
+) -> Result<ObjectFields<'a>, ConfigError> {
+    let mut json = parse_json(file, text)?;
+    json.merge(parse_json(file, patch)?);
+    ObjectFields::new(file, "", json, &ROOT_FIELDS)
+}
+
 fn parse_json(file: &str, text: &str) -> Result<JsonValue, ConfigError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     serde_json::from_str(text).map_err(|error| {

@@ -17,6 +17,23 @@ pub(super) enum JsonValue {
 }
 
 impl JsonValue {
+    /// Replaces this value with `patch`, or in objects each field that `patch` has.
+    pub(super) fn merge(&mut self, patch: Self) {
+        match (self, patch) {
+            (Self::Object(fields), Self::Object(patches)) => {
+                let mut unpatched = std::mem::take(fields);
+                for (name, patch) in patches {
+                    let index = unpatched.iter().position(|it| it.0.eq_ignore_ascii_case(&name));
+                    let mut value = index.map_or(Self::Null, |index| unpatched.remove(index).1);
+                    value.merge(patch);
+                    fields.push((name, value));
+                }
+                fields.append(&mut unpatched);
+            }
+            (value, patch) => *value = patch,
+        }
+    }
+
     /// The type of the value, for error messages.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
@@ -77,6 +94,7 @@ impl<'de> Deserialize<'de> for JsonValue {
 }
 
 /// The fields of one object, which callers remove one by one.
+#[derive(Clone)]
 pub(super) struct ObjectFields<'a> {
     file: &'a str,
     json_path: String,

@@ -38,12 +38,14 @@ mod file;
 mod json;
 mod nodes;
 mod options;
+pub(crate) mod request_hosts;
 pub(crate) mod sasl_users;
 mod server;
 mod settings;
 mod syntax;
 mod tls;
 mod zookeeper;
+mod zookeeper_logins;
 mod zookeeper_tls;
 
 #[doc(no_inline)]

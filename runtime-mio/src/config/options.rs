@@ -1,8 +1,10 @@
 //! Everything that a configuration file says about a server.
 
-use super::admin::AdminConfig;
+use super::admin::{AdminConfig, allows_anonymous};
 use super::error::ConfigError;
-use super::file::{parse_root, read_config};
+use super::file::{parse_patched_root, parse_root, read_config};
+use super::json::ObjectFields;
+use super::request_hosts::{HostPattern, take_request_hosts};
 use super::server::{JoinConfig, ServerConfig};
 use super::tls::take_tls;
 use super::zookeeper::ZooKeeperConfig;
@@ -38,6 +40,9 @@ pub struct ServerOptions {
     admin: Option<AdminConfig>,
     zookeeper: Option<ZooKeeperConfig>,
     tls: Option<TlsConfig>,
+    /// `None` if every host may connect to the native port.
+    pub(crate) request_hosts: Option<Vec<HostPattern>>,
+    pub(crate) allows_anonymous: bool,
 }
 
 /// Settings that take precedence over a configuration file, such as those of a command line.
@@ -80,8 +85,35 @@ impl ServerOptions {
         overrides: &ConfigOverrides,
     ) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let text = read_config(path)?;
-        let mut options = Self::parse_with_overrides(&file, &text, Some(path), overrides)?;
+        Self::load_fields(parse_root(&file, &read_config(path)?)?, path, overrides)
+    }
+
+    /// Like [`Self::load_with_overrides`], for the JSON into which `source` was translated. The
+    /// file `settings` replaces single fields, and adds to `RequestHosts`.
+    #[doc(hidden)]
+    pub fn load_translated(
+        source: &Path,
+        json: &str,
+        settings: Option<&Path>,
+        overrides: &ConfigOverrides,
+    ) -> Result<Self, ConfigError> {
+        let path = settings.unwrap_or(source);
+        let file = path.display().to_string();
+        let patch = settings.map_or_else(|| Ok("{}".to_owned()), read_config)?;
+        let root = parse_patched_root(&file, json, &patch)?;
+        let mut options = Self::load_fields(root, path, overrides)?;
+        if let Some(hosts) = &mut options.request_hosts {
+            hosts.extend(take_request_hosts(&mut parse_root(&file, json)?)?.unwrap_or_default());
+        }
+        Ok(options)
+    }
+
+    fn load_fields(
+        root: ObjectFields<'_>,
+        path: &Path,
+        overrides: &ConfigOverrides,
+    ) -> Result<Self, ConfigError> {
+        let mut options = Self::from_fields(root, Some(path), overrides)?;
         options.node.resolve_data_dir(path, overrides.data_dir.as_deref())?;
         if let Some(admin) = &mut options.admin {
             admin.resolve_token_file(path)?;
@@ -94,18 +126,18 @@ impl ServerOptions {
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
-        Self::parse_with_overrides(file, text, None, &ConfigOverrides::default())
+        Self::from_fields(parse_root(file, text)?, None, &ConfigOverrides::default())
     }
 
-    fn parse_with_overrides(
-        file: &str,
-        text: &str,
+    fn from_fields(
+        mut root: ObjectFields<'_>,
         path: Option<&Path>,
         overrides: &ConfigOverrides,
     ) -> Result<Self, ConfigError> {
-        let mut root = parse_root(file, text)?;
         let mut options = Self::from(JoinConfig::from_fields(&mut root, overrides.is_learner)?);
         options.is_learner = overrides.is_learner;
+        options.request_hosts = take_request_hosts(&mut root)?;
+        options.allows_anonymous = allows_anonymous(&root)?;
         options.tls = take_tls(&mut root, path)?;
         let admin_addr = overrides.admin_addr.as_deref();
         options.admin = AdminConfig::from_fields(&mut root, admin_addr, options.tls.clone())?;
@@ -212,6 +244,8 @@ impl From<ServerConfig> for ServerOptions {
             admin: None,
             zookeeper: None,
             tls: None,
+            request_hosts: None,
+            allows_anonymous: true,
         }
     }
 }

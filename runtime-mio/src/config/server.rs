@@ -6,7 +6,7 @@ use super::file::{parse_root, read_config, resolve_path_field};
 use super::json::{JsonValue, ObjectFields};
 use super::nodes::{NodeEntry, build_membership};
 use super::settings::{NetLimits, parse_limits, parse_timeouts};
-use super::tls::refuse_tls;
+use super::tls::refuse_security_fields;
 use crate::storage;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -159,7 +159,7 @@ impl JoinConfig {
 
     fn parse_for_role(file: &str, text: &str, is_learner: bool) -> Result<Self, ConfigError> {
         let mut root = parse_root(file, text)?;
-        refuse_tls(&mut root)?;
+        refuse_security_fields(&mut root)?;
         Self::from_fields(&mut root, is_learner)
     }
 

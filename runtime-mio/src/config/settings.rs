@@ -3,16 +3,15 @@
 use super::error::ConfigError;
 use super::json::{JsonValue, ObjectFields};
 use crate::storage;
+use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_core::types::Micros;
 use zabkeeper_core::zab::{Limits, Timeouts};
 
 /// Minimum value of `PeerBufferBytes`. Lower values are accepted, but raised to this minimum. It
-/// exceeds the flow-control window, so a leader stops sending to a slow follower before the buffer
-/// is full.
-const MIN_PEER_BUFFER_BYTES: usize = 16 << 20;
-
-/// Upper limit for `ValueBytes`. A value must fit into a message between nodes.
-const MAX_CONFIGURABLE_VALUE_BYTES: u64 = zabkeeper_core::store::MAX_VALUE_BYTES as u64;
+/// exceeds the flow-control window plus the largest entry, so a leader stops sending to a slow
+/// follower before the buffer is full. Any node may have to send that entry, whatever its
+/// `ValueBytes`.
+const MIN_PEER_BUFFER_BYTES: usize = 3 * MAX_LARGE_VALUE_BYTES;
 
 /// Longest recommended interval between a leader's heartbeats. With a longer interval, followers
 /// may leave a leader that has nothing else to send.
@@ -23,7 +22,7 @@ pub(crate) const MIN_CLIENT_MEMORY_BYTES: usize = 4 << 20;
 /// Limits for connections, their memory and their requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NetLimits {
-    /// Maximum size of a value in bytes.
+    /// Maximum size of a value in bytes. Only ZooKeeper's clients can write more than 1 MiB.
     pub value_bytes: usize,
     /// Maximum number of client connections. The real limit may be lower, because the process needs
     /// a file descriptor for each connection.
@@ -54,6 +53,14 @@ pub struct NetLimits {
     /// exceed this size, the node closes the connection. The peer is synchronised when it
     /// reconnects.
     pub peer_buffer: usize,
+}
+
+impl NetLimits {
+    /// The memory for clients with which a request and a reply of the largest size cause no memory
+    /// pressure.
+    pub(crate) const fn client_memory_for_values(&self) -> usize {
+        self.value_bytes.saturating_mul(4)
+    }
 }
 
 impl Default for NetLimits {
@@ -142,7 +149,7 @@ pub(super) fn parse_limits(
         ("JournalBytes", &mut core.journal_bytes, 0..=1 << 40),
         ("CheckpointBytes", &mut core.checkpoint_bytes, 1 << 12..=1 << 36),
         ("CheckpointEntries", &mut core.checkpoint_entries, 1..=1 << 32),
-        ("ValueBytes", &mut net.value_bytes, 1..=MAX_CONFIGURABLE_VALUE_BYTES),
+        ("ValueBytes", &mut net.value_bytes, 1..=MAX_LARGE_VALUE_BYTES as u64),
         ("FreeBytes", &mut free_bytes, 0..=1 << 50),
         ("TreeBytes", &mut core.state_bytes, 1 << 20..=1 << 50),
         ("TreeKeys", &mut core.state_elements, 1_000..=1 << 40),
@@ -163,6 +170,12 @@ pub(super) fn parse_limits(
         if let Some(value) = fields.take_number(name, range)? {
             *target = usize::try_from(value).unwrap_or(usize::MAX);
         }
+    }
+    if net.clients_memory < net.client_memory_for_values() {
+        return Err(fields.contradiction("ClientsBytes", "must be at least four times ValueBytes"));
+    }
+    if core.state_bytes < net.value_bytes {
+        return Err(fields.contradiction("TreeBytes", "must be at least ValueBytes"));
     }
     // Raise the buffer limit if it is too small. Otherwise, a single large value could exceed the
     // limit, and a leader would disconnect its followers.

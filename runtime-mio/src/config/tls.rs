@@ -28,13 +28,12 @@ pub(super) fn take_tls(
     ))
 }
 
-/// For types without TLS settings. A node that ignored them would run in plain text.
-pub(super) fn refuse_tls(root: &mut ObjectFields<'_>) -> Result<(), ConfigError> {
-    if root.take("Tls").is_none() {
-        return Ok(());
-    }
+/// For types without these settings. A node that ignored them would be open to everybody.
+pub(super) fn refuse_security_fields(root: &mut ObjectFields<'_>) -> Result<(), ConfigError> {
+    let mut fields = ["Tls", "RequestHosts", "AnonymousAccess"].into_iter();
+    let Some(field) = fields.find(|field| root.take(field).is_some()) else { return Ok(()) };
     let message = "this program would ignore it; it must read the file with ServerOptions::load";
-    Err(root.contradiction("Tls", message))
+    Err(root.contradiction(field, message))
 }
 
 fn read_again(path: &Path) -> Result<TlsSettings, String> {

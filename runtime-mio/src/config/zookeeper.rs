@@ -4,21 +4,26 @@ use super::admin::{AdminConfig, read_single_line, take_listen_address};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::file::resolve_path_field;
 use super::json::{JsonValue, ObjectFields};
-use super::sasl_users::read_sasl_users;
+use super::sasl_users::SaslUsersFile;
 use super::server::ServerConfig;
+use super::zookeeper_logins::{
+    SuperUsers, check_digest, take_kerberos, take_parsed_list, take_required_schemes,
+    take_super_users,
+};
 use super::zookeeper_tls::{resolve_listener_files, take_listener};
-use crate::tls::ZooKeeperTlsConfig;
+use crate::kerberos::KerberosConfig;
+use crate::tls::{ClientAuth, ZooKeeperTlsConfig};
 use std::io;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::AccessName;
+use zabkeeper_core::api::{AccessName, AclScheme};
 use zabkeeper_core::service::Limits;
 use zabkeeper_core::zab::Member;
 use zabkeeper_zookeeper::CodecConfig;
 use zabkeeper_zookeeper::words::Whitelist;
 
-const KNOWN_FIELDS: [&str; 8] = [
+const KNOWN_FIELDS: [&str; 18] = [
     "MinSessionMs",
     "MaxSessionMs",
     "Words",
@@ -27,12 +32,20 @@ const KNOWN_FIELDS: [&str; 8] = [
     "SaslUsersFile",
     "User",
     "Tls",
+    "PortUnification",
+    "JaasFile",
+    "Kerberos",
+    "RequiredSchemes",
+    "SuperUsers",
+    "SkipAcl",
+    "SessionPasswords",
+    "AdminServerAddr",
+    "AdminServerPath",
+    "MetricsAddr",
 ];
 /// The timeouts that the store allows for a session.
 const SESSION_TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=86_400_000;
 pub(crate) const MIN_WATCH_BYTES: usize = 1 << 20;
-/// Length of a SHA-1 hash in Base64, without the final `=`.
-const DIGEST_CHARACTER_COUNT: usize = 27;
 
 /// The configuration of the port that speaks ZooKeeper's protocol.
 ///
@@ -67,6 +80,20 @@ pub struct ZooKeeperConfig {
     /// The user whose roles apply to clients whose certificate names none. Without one, the port
     /// does not serve these while access is `on`. It cannot be `admin`.
     pub user: Option<AccessName>,
+    /// Unless this is empty, a client must log in with one of these schemes.
+    pub required_schemes: Vec<AclScheme>,
+    /// The address at which [`ZooKeeperHttp`](crate::admin_port::ZooKeeperHttp) answers like
+    /// ZooKeeper's AdminServer.
+    pub admin_server_addr: Option<String>,
+    /// The address at which it serves metrics with ZooKeeper's names.
+    pub metrics_addr: Option<String>,
+    /// Has no slash at its end.
+    pub(crate) admin_server_path: String,
+    pub(crate) kerberos: Option<KerberosConfig>,
+    pub(crate) derives_session_passwords: bool,
+    jaas_file: Option<PathBuf>,
+    super_users: SuperUsers,
+    skips_acls: bool,
 }
 
 impl ZooKeeperConfig {
@@ -92,6 +119,15 @@ impl ZooKeeperConfig {
             super_digest_file: None,
             sasl_users_file: None,
             user: None,
+            required_schemes: Vec::new(),
+            admin_server_addr: None,
+            metrics_addr: None,
+            admin_server_path: "/commands".to_owned(),
+            kerberos: None,
+            derives_session_passwords: false,
+            jaas_file: None,
+            super_users: SuperUsers::default(),
+            skips_acls: false,
         }
     }
 
@@ -105,24 +141,61 @@ impl ZooKeeperConfig {
         })
     }
 
-    /// Reads [`Self::sasl_users_file`], if that is set, and returns the number of its users.
+    /// Reads [`Self::sasl_users_file`] or the JAAS file, if one is set, and returns the number of
+    /// its users.
     pub fn check_sasl_users(&self) -> io::Result<Option<usize>> {
-        let users = self.sasl_users_file.as_deref().map(read_sasl_users).transpose()?;
-        Ok(users.map(|users| users.count()))
+        self.users_file().map(|file| Ok(file.read()?.count())).transpose()
+    }
+
+    /// Fails if the SASL users, Kerberos's library or the keytab would prevent the start.
+    pub fn check_logins(&self) -> io::Result<()> {
+        self.check_sasl_users()?;
+        self.kerberos.iter().try_for_each(KerberosConfig::check).map_err(io::Error::other)
+    }
+
+    pub(crate) fn users_file(&self) -> Option<SaslUsersFile> {
+        let path = self.sasl_users_file.as_ref().or(self.jaas_file.as_ref())?.clone();
+        Some(SaslUsersFile { path, is_jaas: self.sasl_users_file.is_none() })
+    }
+
+    /// The address of the listener that accepts only TLS.
+    pub fn separate_tls_addr(&self) -> Option<&String> {
+        let tls = self.tls.as_ref()?;
+        let is_shared = tls.has_port_unification && self.addr.as_ref() == Some(&tls.addr);
+        (!is_shared).then_some(&tls.addr)
     }
 
     /// The settings for the codecs of all connections, or the reason why they are invalid.
     pub(crate) fn codec_config(&self) -> Result<CodecConfig, String> {
         self.check_session_timeouts()?;
         self.check_user()?;
+        self.check_required_schemes()?;
+        self.kerberos.iter().try_for_each(KerberosConfig::check)?;
         let mut codec = CodecConfig::default();
         codec.min_session_millis = self.min_session_millis;
         codec.max_session_millis = self.max_session_millis;
         codec.super_digest = self.read_super_digest().map_err(|error| error.to_string())?;
-        let sasl_users = self.sasl_users_file.as_deref().map(read_sasl_users).transpose();
+        let sasl_users = self.users_file().map(|file| file.read()).transpose();
         codec.sasl_users = sasl_users.map_err(|error| error.to_string())?.map(Into::into);
         codec.accepts_x509 = self.tls.is_some();
+        codec.accepts_gssapi = self.kerberos.is_some();
+        codec.super_users.clone_from(&self.super_users.0);
+        codec.skips_acls = self.skips_acls;
+        codec.required_schemes.clone_from(&self.required_schemes);
         Ok(codec)
+    }
+
+    fn check_required_schemes(&self) -> Result<(), &'static str> {
+        let is_available = |scheme: &AclScheme| match scheme {
+            AclScheme::Sasl => self.users_file().is_some() || self.kerberos.is_some(),
+            AclScheme::X509 => self.tls.iter().any(|tls| tls.client_auth != ClientAuth::None),
+            _ => true,
+        };
+        if self.required_schemes.is_empty() || self.required_schemes.iter().any(is_available) {
+            return Ok(());
+        }
+        Err("no client could log in; sasl needs SaslUsersFile, JaasFile or Kerberos, and x509 \
+             needs Tls with client certificates")
     }
 
     fn check_user(&self) -> Result<(), &'static str> {
@@ -158,7 +231,13 @@ impl ZooKeeperConfig {
         let has_settings = settings.is_some();
         let settings = settings.unwrap_or(JsonValue::Object(Vec::new()));
         let mut fields = ObjectFields::new(root.file(), "ZooKeeper", settings, &KNOWN_FIELDS)?;
-        let tls = take_listener(&mut fields, replacement_tls_addr)?;
+        let is_unified = fields.take_bool("PortUnification")?.unwrap_or(false);
+        if is_unified && addr.is_none() {
+            let message = "it lets ZooKeeperAddr accept TLS, so add that address";
+            return Err(fields.contradiction("PortUnification", message));
+        }
+        let unified_addr = addr.as_deref().filter(|_| is_unified);
+        let tls = take_listener(&mut fields, replacement_tls_addr, unified_addr)?;
         if addr.is_none() && tls.is_none() {
             if has_settings {
                 let message = "the field ZooKeeper has no effect without it, so add an address \
@@ -186,8 +265,43 @@ impl ZooKeeperConfig {
         if let Some(words) = take_words(&mut fields)? {
             self.words = words;
         }
+        self.derives_session_passwords = match fields.take_string("SessionPasswords")?.as_deref() {
+            None | Some("random") => false,
+            Some("zookeeper") => true,
+            Some(_) => {
+                return Err(fields.contradiction("SessionPasswords", "write random or zookeeper"));
+            }
+        };
+        self.apply_http_fields(&mut fields)?;
+        self.apply_login_fields(&mut fields)
+    }
+
+    fn apply_http_fields(&mut self, fields: &mut ObjectFields<'_>) -> Result<(), ConfigError> {
+        self.admin_server_addr = take_listen_address(fields, "AdminServerAddr")?;
+        self.metrics_addr = take_listen_address(fields, "MetricsAddr")?;
+        if let Some(path) = fields.take_string("AdminServerPath")? {
+            if !path.starts_with('/') {
+                return Err(fields.contradiction("AdminServerPath", "begin it with a slash"));
+            }
+            path.trim_end_matches('/').clone_into(&mut self.admin_server_path);
+        }
+        Ok(())
+    }
+
+    fn apply_login_fields(&mut self, fields: &mut ObjectFields<'_>) -> Result<(), ConfigError> {
+        self.skips_acls = fields.take_bool("SkipAcl")?.unwrap_or(false);
+        self.super_users = take_super_users(fields)?;
         self.super_digest_file = fields.take_string("SuperDigestFile")?.map(PathBuf::from);
         self.sasl_users_file = fields.take_string("SaslUsersFile")?.map(PathBuf::from);
+        self.jaas_file = fields.take_string("JaasFile")?.map(PathBuf::from);
+        if self.jaas_file.is_some() && self.sasl_users_file.is_some() {
+            let message = "SaslUsersFile has the SASL users too; remove one of the fields";
+            return Err(fields.contradiction("JaasFile", message));
+        }
+        self.kerberos = take_kerberos(fields)?;
+        self.required_schemes = take_required_schemes(fields)?;
+        self.check_required_schemes()
+            .map_err(|why| fields.contradiction("RequiredSchemes", why))?;
         let user = fields.take_string("User")?.map(|text| AccessName::parse(&text)).transpose();
         self.user = user.map_err(|error| fields.contradiction("User", &error.to_string()))?;
         self.check_user().map_err(|why| fields.contradiction("User", why))
@@ -197,11 +311,15 @@ impl ZooKeeperConfig {
         if let Some(tls) = &mut self.tls {
             resolve_listener_files(tls, config_file)?;
         }
-        if let Some(file) = &mut self.super_digest_file {
-            *file = resolve_path_field(config_file, "ZooKeeper.SuperDigestFile", file)?;
-        }
-        if let Some(file) = &mut self.sasl_users_file {
-            *file = resolve_path_field(config_file, "ZooKeeper.SaslUsersFile", file)?;
+        for (field, file) in [
+            ("ZooKeeper.SuperDigestFile", self.super_digest_file.as_mut()),
+            ("ZooKeeper.SaslUsersFile", self.sasl_users_file.as_mut()),
+            ("ZooKeeper.JaasFile", self.jaas_file.as_mut()),
+            ("ZooKeeper.Kerberos.Keytab", self.kerberos.as_mut().map(|it| &mut it.keytab)),
+        ] {
+            if let Some(file) = file {
+                *file = resolve_path_field(config_file, field, file)?;
+            }
         }
         Ok(())
     }
@@ -219,10 +337,12 @@ impl ZooKeeperConfig {
             ("MessageAddr", message_addr.and_then(|it| ListenAddr::parse(it, node.listen_ip))),
             ("AdminAddr", admin.and_then(|it| ListenAddr::parse(&it.addr, None))),
         ];
-        let tls_addr = self.tls.as_ref().map(|tls| &tls.addr);
-        for (field, addr) in
-            [("ZooKeeperAddr", self.addr.as_ref()), ("ZooKeeper.Tls.Addr", tls_addr)]
-        {
+        for (field, addr) in [
+            ("ZooKeeperAddr", self.addr.as_ref()),
+            ("ZooKeeper.Tls.Addr", self.separate_tls_addr()),
+            ("ZooKeeper.AdminServerAddr", self.admin_server_addr.as_ref()),
+            ("ZooKeeper.MetricsAddr", self.metrics_addr.as_ref()),
+        ] {
             let Some(addr) = addr else { continue };
             let Some(own) = ListenAddr::parse(addr, None) else { continue };
             let conflict =
@@ -262,29 +382,13 @@ impl<'a> ListenAddr<'a> {
 }
 
 fn take_words(fields: &mut ObjectFields<'_>) -> Result<Option<Whitelist>, ConfigError> {
-    let Some(list) = fields.take_list("Words")? else { return Ok(None) };
-    let mut names = Vec::new();
-    for (index, json) in list.iter().enumerate() {
-        let JsonValue::Text(name) = json else {
-            return Err(fields.type_error(&format!("Words[{index}]"), "a string in quotes", json));
-        };
-        names.push(name.as_str());
-    }
-    match Whitelist::parse(names) {
+    let Some(names) = take_parsed_list(fields, "Words", |name| Ok(name.to_owned()))? else {
+        return Ok(None);
+    };
+    match Whitelist::parse(names.iter().map(String::as_str)) {
         Ok(words) => Ok(Some(words)),
         Err(error) => Err(fields.contradiction("Words", &error.to_string())),
     }
-}
-
-fn check_digest(line: String) -> io::Result<String> {
-    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
-    let hash = line.split_once(':').and_then(|(_, hash)| hash.strip_suffix('='));
-    if hash.is_some_and(|it| it.len() == DIGEST_CHARACTER_COUNT && it.bytes().all(is_base64)) {
-        return Ok(line);
-    }
-    let reason = "write it as NAME:HASH, where HASH is the output of `printf NAME:PASSWORD | \
-                  openssl dgst -sha1 -binary | base64`";
-    Err(io::Error::new(io::ErrorKind::InvalidData, reason))
 }
 
 #[cfg(test)]
@@ -336,6 +440,18 @@ mod tests {
     }
 
     #[test]
+    fn super_users_are_never_printed() {
+        let parse_user = |id| {
+            parse(&format!(r#""ZooKeeperAddr": 1, "ZooKeeper": {{"SuperUsers": ["digest:{id}"]}}"#))
+        };
+        let config = parse_user(DIGEST).unwrap().unwrap();
+        assert_eq!(config.codec_config().unwrap().super_users[0].id, DIGEST);
+        assert!(!format!("{config:?}").contains(DIGEST));
+        let error = parse_user("super:secret").unwrap_err().to_string();
+        assert!(error.contains("NAME:HASH") && !error.contains("secret"), "{error}");
+    }
+
+    #[test]
     fn errors_name_the_field_and_the_remedy() {
         let with_port = |json| format!(r#""ZooKeeperAddr": 2181, "ZooKeeper": {json}"#);
         for (fields, field, remedy) in [
@@ -350,6 +466,30 @@ mod tests {
             (with_port(r#"{"Words": "*"}"#), "ZooKeeper.Words", "expected a list"),
             (with_port(r#"{"Words": [1]}"#), "ZooKeeper.Words[0]", "in quotes"),
             (with_port(r#"{"Words": ["rouk"]}"#), "ZooKeeper.Words", "ruok"),
+            (with_port(r#"{"SessionPasswords": "x"}"#), "ZooKeeper.SessionPasswords", "random or"),
+            (
+                with_port(r#"{"RequiredSchemes": ["x"]}"#),
+                "ZooKeeper.RequiredSchemes[0]",
+                "write sasl",
+            ),
+            (
+                with_port(r#"{"RequiredSchemes": ["sasl"]}"#),
+                "ZooKeeper.RequiredSchemes",
+                "JaasFile",
+            ),
+            (with_port(r#"{"SuperUsers": ["ip:::1"]}"#), "ZooKeeper.SuperUsers[0]", "sasl:NAME"),
+            (
+                with_port(r#"{"JaasFile": "a", "SaslUsersFile": "b"}"#),
+                "ZooKeeper.JaasFile",
+                "remove",
+            ),
+            (
+                with_port(r#"{"Kerberos": {"Keytab": "k"}}"#),
+                "ZooKeeper.Kerberos.Principal",
+                "REALM",
+            ),
+            (with_port(r#"{"AdminServerPath": "a"}"#), "ZooKeeper.AdminServerPath", "slash"),
+            (with_port(r#"{"MetricsAddr": 2181}"#), "ZooKeeper.MetricsAddr", "ZooKeeperAddr uses"),
         ] {
             let error = parse(&fields).unwrap_err();
             assert_eq!(error.field(), field, "{error}");

@@ -12,20 +12,26 @@ use std::time::Duration;
 const KNOWN_FIELDS: [&str; 6] = ["Addr", "Cert", "Key", "Ca", "ClientAuth", "ReloadMs"];
 
 /// Takes `Tls` from the fields of `ZooKeeper`. `replacement_addr` takes precedence over its `Addr`.
+/// `unified_addr` is `ZooKeeperAddr`, if that accepts TLS too.
 pub(super) fn take_listener(
     zookeeper: &mut ObjectFields<'_>,
     replacement_addr: Option<&str>,
+    unified_addr: Option<&str>,
 ) -> Result<Option<ZooKeeperTlsConfig>, ConfigError> {
+    let new_config = |addr: &str| ZooKeeperTlsConfig {
+        has_port_unification: unified_addr.is_some(),
+        ..ZooKeeperTlsConfig::new(addr)
+    };
     let Some(json) = zookeeper.take("Tls") else {
-        return Ok(replacement_addr.map(ZooKeeperTlsConfig::new));
+        return Ok(replacement_addr.or(unified_addr).map(new_config));
     };
     let mut fields = ObjectFields::new(zookeeper.file(), "ZooKeeper.Tls", json, &KNOWN_FIELDS)?;
     let addr = take_listen_address(&mut fields, "Addr")?;
-    let Some(addr) = replacement_addr.map(str::to_owned).or(addr) else {
+    let Some(addr) = replacement_addr.or(addr.as_deref()).or(unified_addr) else {
         let message = "the listener needs an address, such as \"0.0.0.0:2281\"";
         return Err(fields.error("Addr", ConfigErrorKind::Missing(message)));
     };
-    let mut config = ZooKeeperTlsConfig::new(addr);
+    let mut config = new_config(addr);
     config.cert = take_path(&mut fields, "Cert", None)?;
     config.key = take_path(&mut fields, "Key", None)?;
     config.ca = take_path(&mut fields, "Ca", None)?;

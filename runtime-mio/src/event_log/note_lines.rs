@@ -174,6 +174,13 @@ fn describe_problem(note: &Note) -> Option<NoteLine> {
         Note::FollowerGone(peer) => {
             NoteLine::warn(Counter::NoteFollowerGone, format!("lost follower {peer}"))
         }
+        Note::ForwardTooLarge { bytes, limit_bytes } => NoteLine::warn(
+            Counter::NoteOther,
+            format!(
+                "refused a follower's write of {bytes} bytes, because this leader allows only \
+                 {limit_bytes}; give all nodes the same Limits.ValueBytes"
+            ),
+        ),
         Note::TransferFailed { to } => NoteLine::warn(
             Counter::NoteTransferFailed,
             match to {

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use zabkeeper_core::api::{KeyValue, Owner, Path, SessionInfo, Stat, StepResult, TxnResult};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Revision;
 
 /// The JSON fields of a key: its name, its metadata, and `value` or `value_base64`.
@@ -32,11 +33,15 @@ pub fn insert_has_acl(fields: &mut Map<String, Value>, stat: &Stat) {
     }
 }
 
-/// Adds the JSON field of a value: `value`, or `value_base64` if the value is not UTF-8.
+/// Adds the JSON field of a value: `value`, or `value_base64` if the value is not UTF-8. A value
+/// above 1 MiB with control characters is also in base64, because escapes take six bytes each.
 pub fn insert_value(fields: &mut Map<String, Value>, bytes: &[u8]) {
+    let needs_long_escape = |it: char| it.is_control() && !matches!(it, '\t' | '\n' | '\r');
     match std::str::from_utf8(bytes) {
-        Ok(text) => fields.insert("value".to_owned(), text.into()),
-        Err(_) => fields.insert("value_base64".to_owned(), STANDARD.encode(bytes).into()),
+        Ok(text) if text.len() <= MAX_VALUE_BYTES || !text.contains(needs_long_escape) => {
+            fields.insert("value".to_owned(), text.into())
+        }
+        _ => fields.insert("value_base64".to_owned(), STANDARD.encode(bytes).into()),
     };
 }
 
@@ -136,5 +141,8 @@ mod tests {
         assert_eq!(json_for_value(b"text")["key"], "/a/b");
         assert_eq!(json_for_value(&[0xff, 0])["value_base64"], "/wA=");
         assert_eq!(json_for_value(&[0xff, 0]).get("value"), None);
+        assert!(json_for_value(&vec![0; MAX_VALUE_BYTES]).contains_key("value"));
+        assert!(json_for_value(&vec![0; MAX_VALUE_BYTES + 1]).contains_key("value_base64"));
+        assert!(json_for_value(&vec![b'\n'; MAX_VALUE_BYTES + 1]).contains_key("value"));
     }
 }

@@ -212,6 +212,7 @@ table! {
         AuditDropped "audit.dropped" Times "Audit events that came too fast to be logged or counted by kind."
 
         ZooKeeperAuthFailed "zookeeper.auth_failed" Times "Connections of the ZooKeeper port on which SASL or addauth failed."
+        ClientUnknownHost "client.unknown_host" Times "Client connections closed because their address is not in RequestHosts."
     }
 }
 

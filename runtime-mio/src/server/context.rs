@@ -40,6 +40,9 @@ pub(super) struct Context {
     pub(super) handshakes: Option<Handshakes>,
     /// The members that this node reaches in plain text, although it has TLS.
     pub(super) plain_text_members: BTreeSet<NodeId>,
+    pub(super) allows_anonymous: bool,
+    /// What the status tells the nodes that run from the same `zoo.cfg`.
+    pub(super) takeover_report: String,
 }
 
 impl Context {
@@ -63,10 +66,17 @@ impl Context {
     /// `None` unless the port's connections go through the handshake thread.
     pub(super) fn port_tls(&self, port: Port) -> Option<PortTls> {
         match port {
-            Port::Election | Port::ZooKeeper => None,
+            Port::Election => None,
             Port::Messages => self.tls.clone().map(PortTls::Messages),
             Port::Requests => self.tls.clone().map(PortTls::Requests),
-            Port::ZooKeeperTls => self.zookeeper_tls.clone().map(PortTls::ZooKeeper),
+            Port::ZooKeeper => {
+                let tls = self.zookeeper_tls.clone().filter(ZooKeeperTls::has_port_unification)?;
+                Some(PortTls::ZooKeeper { tls, accepts_plain_text: true })
+            }
+            Port::ZooKeeperTls => {
+                let tls = self.zookeeper_tls.clone()?;
+                Some(PortTls::ZooKeeper { tls, accepts_plain_text: false })
+            }
         }
     }
 

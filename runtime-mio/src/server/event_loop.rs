@@ -161,6 +161,7 @@ impl EventLoop {
             self.cx.name_cache.process_results(self.cx.now.at);
             self.check_tls();
             self.process_inbox();
+            self.handlers.clients.resume_kerberos_logins(&self.cx);
         }
         if self.cx.handshakes.is_some() {
             self.process_handshakes();
@@ -511,6 +512,9 @@ impl EventLoop {
                 LoopRequest::Observe(reply_sender) => {
                     let _ =
                         reply_sender.try_send(gauges::observe(&self.cx, &self.handlers.clients));
+                }
+                LoopRequest::ZooKeeperFigures(reply_sender) => {
+                    let _ = reply_sender.send(self.handlers.clients.zookeeper_figures(&self.cx));
                 }
                 LoopRequest::ProbeResults(results) => {
                     self.cx.replica.handle_probes(self.cx.now, &results, &mut self.outputs);

@@ -20,6 +20,7 @@ use zabkeeper_core::api::{
 };
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::{ProbeResult, Status};
+use zabkeeper_zookeeper::words::Figures;
 
 /// Pause before retrying a request that was refused because there was no leader.
 const NO_LEADER_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -42,6 +43,7 @@ pub(super) enum LoopRequest {
     Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
     Status(SyncSender<Status>),
     Observe(SyncSender<Observation>),
+    ZooKeeperFigures(oneshot::Sender<Option<Figures>>),
     Authenticate(VerifiedIdentity, oneshot::Sender<Result<Authentication, AccessError>>),
     Connect(InProcessClient, oneshot::Sender<()>),
     Copy(CopyRequest),
@@ -173,6 +175,12 @@ impl Handle {
         identity: VerifiedIdentity,
     ) -> oneshot::Receiver<Result<Authentication, AccessError>> {
         self.request_without_blocking(|reply| LoopRequest::Authenticate(identity, reply))
+    }
+
+    /// What `mntr` reports, or `None` if the node does not serve. The channel closes if the node
+    /// cannot take the request.
+    pub(crate) fn zookeeper_figures(&self) -> oneshot::Receiver<Option<Figures>> {
+        self.request_without_blocking(LoopRequest::ZooKeeperFigures)
     }
 
     /// Adds a client. The channel closes if the node does not accept it.

@@ -2,6 +2,7 @@
 
 use super::context::Context;
 use super::ports::{LISTENER_CONN_ID, Port};
+use crate::host_filter::HostFilter;
 use crate::metrics::Counter;
 use crate::net::canonical_addr;
 use log::Level;
@@ -12,6 +13,7 @@ use std::net::SocketAddr;
 
 pub(super) struct Listeners {
     listeners: Vec<PortListener>,
+    host_filter: Option<HostFilter>,
 }
 
 struct PortListener {
@@ -35,7 +37,7 @@ enum AcceptState {
 
 pub(super) enum AcceptResult {
     Connection(TcpStream, SocketAddr),
-    /// No connection was accepted, because none is waiting or an error occurred.
+    /// No connection was accepted, because none is waiting, or it was refused, or an error occurred.
     Nothing,
     /// A connection waits, but there is no free descriptor for it.
     NoDescriptor,
@@ -44,6 +46,7 @@ pub(super) enum AcceptResult {
 impl Listeners {
     pub(super) fn register(
         bound: Vec<(Port, std::net::TcpListener)>,
+        host_filter: Option<HostFilter>,
         registry: &Registry,
     ) -> io::Result<Self> {
         let mut listeners = Vec::new();
@@ -53,7 +56,7 @@ impl Listeners {
             registry.register(&mut socket, port.token(LISTENER_CONN_ID), Interest::READABLE)?;
             listeners.push(PortListener { port, socket, state: AcceptState::Idle });
         }
-        Ok(Self { listeners })
+        Ok(Self { listeners, host_filter })
     }
 
     /// Records that connections may be waiting at a port.
@@ -76,7 +79,22 @@ impl Listeners {
             return AcceptResult::Nothing;
         }
         let error = match listener.socket.accept() {
-            Ok((stream, from)) => return AcceptResult::Connection(stream, canonical_addr(from)),
+            Ok((stream, from)) => {
+                let from = canonical_addr(from);
+                if let Some(filter) = self.host_filter.as_ref().filter(|_| port == Port::Requests)
+                    && let to = stream.local_addr().ok().map(|addr| addr.ip())
+                    && let Err(text) = filter.check(from.ip(), to, cx.latest_members())
+                {
+                    cx.telemetry.log_and_count(
+                        Counter::ClientUnknownHost,
+                        Level::Warn,
+                        cx.now,
+                        &text,
+                    );
+                    return AcceptResult::Nothing;
+                }
+                return AcceptResult::Connection(stream, from);
+            }
             Err(error) => error,
         };
         match error.kind() {

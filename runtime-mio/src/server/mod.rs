@@ -39,6 +39,8 @@ mod sockets;
 mod start;
 mod start_error;
 mod state_copy;
+#[doc(hidden)]
+pub mod takeover;
 mod vote_auth;
 
 pub(crate) use client::sockets::InProcessClient;
@@ -51,6 +53,7 @@ pub use monitoring::observation::{LogLine, Observation};
 pub use resources::default_tree_bytes;
 pub(crate) use resources::max_key_connections;
 pub use sockets::Sockets;
+pub(crate) use sockets::listen_like_zookeeper;
 #[doc(hidden)]
 pub use start::check_data_dir;
 pub(crate) use start::load_state;
@@ -90,15 +93,7 @@ impl Server {
         if !endpoints.is_empty()
             && let Ok(joining) = JoiningNode::prepare(options.node().clone(), endpoints)?
         {
-            if let Some(zookeeper) = options.zookeeper() {
-                Sockets::check_zookeeper(zookeeper)?;
-            }
-            let joining = match options.tls() {
-                Some(tls) => joining.with_tls(tls)?,
-                None => joining,
-            };
-            let joining = if options.is_learner() { joining.as_learner() } else { joining };
-            let (config, sockets) = joining.wait()?;
+            let (config, sockets) = joining.with_options(&options)?.wait()?;
             *options.node_mut() = config;
             return Self::start_bound(options, sockets);
         }
@@ -125,15 +120,7 @@ impl Server {
     /// Like [`Server::start_with_options`], but with sockets that are already bound. It does not
     /// wait to be added, so a joining node must come from [`JoiningNode::wait`], or have data.
     pub fn start_bound(options: ServerOptions, sockets: Sockets) -> Result<Self, StartError> {
-        let mut sockets = match options.zookeeper() {
-            Some(config) if sockets.zookeeper.is_none() => {
-                sockets.with_zookeeper(config.clone())?
-            }
-            _ => sockets,
-        };
-        if let Some(tls) = options.tls() {
-            sockets.tls = Some(tls.open()?);
-        }
+        let sockets = sockets.with_options(&options)?;
         let endpoints = options.join_endpoints().to_vec();
         let mut config = JoinConfig { server: options.node().clone(), endpoints };
         if options.admin().is_some_and(|admin| admin.has_key_api) {

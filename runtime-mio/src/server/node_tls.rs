@@ -24,6 +24,7 @@ pub(super) fn deliver_outcome(
     }
     match outcome {
         Outcome::Plain(stream, from) => handler.accept(cx, spec.port, stream, from),
+        Outcome::PlainZooKeeper(stream, from) => handler.accept(cx, Port::ZooKeeper, stream, from),
         Outcome::Accepted(established) => handler.accept_tls(cx, established),
         Outcome::Dialed(id, result) => handler.on_dialed(cx, id, result),
         Outcome::Failed(Failure { counter, text, is_zookeeper }) => {

@@ -42,7 +42,8 @@ pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
     let memory_share =
         |divisor: u64| memory.map(|total| usize::try_from(total / divisor).unwrap_or(usize::MAX));
     if let Some(limit) = memory_share(CLIENT_MEMORY_DIVISOR) {
-        net.clients_memory = net.clients_memory.min(limit.max(MIN_CLIENT_MEMORY_BYTES));
+        let min_bytes = MIN_CLIENT_MEMORY_BYTES.max(net.client_memory_for_values());
+        net.clients_memory = net.clients_memory.min(limit.max(min_bytes));
     }
     let max_state_bytes = &mut config.core.limits.state_bytes;
     if *max_state_bytes == usize::MAX

@@ -9,11 +9,14 @@ use crate::tls::NodeTls;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::NodeId;
+use zabkeeper_core::zab::Limits;
 
 #[derive(Debug)]
 pub(super) struct ServerShared {
     pub(super) node: NodeId,
+    /// The limit for native commands, which does not grow with the values of ZooKeeper's clients.
     pub(super) max_command_bytes: usize,
     pub(super) max_state_bytes: usize,
     pub(super) metrics: Arc<Metrics>,
@@ -38,7 +41,11 @@ impl ServerShared {
     ) -> Self {
         Self {
             node: config.node,
-            max_command_bytes: config.core.limits.command_bytes,
+            max_command_bytes: if config.net.value_bytes > MAX_VALUE_BYTES {
+                Limits::default().command_bytes
+            } else {
+                config.core.limits.command_bytes
+            },
             max_state_bytes: config.core.limits.state_bytes,
             metrics: Arc::default(),
             data_dir: config.data_dir.clone(),

@@ -3,7 +3,8 @@
 use super::listeners::Listeners;
 use super::ports::{LISTENER_CONN_ID, PORT_SPECS, Port, PortSpec};
 use super::start_error::StartError;
-use crate::config::{ServerConfig, ZooKeeperConfig};
+use crate::config::{ServerConfig, ServerOptions, ZooKeeperConfig};
+use crate::host_filter::HostFilter;
 use crate::net::{canonical_addr, resolve_blocking};
 use crate::tls::NodeTls;
 use mio::{Interest, Registry};
@@ -30,11 +31,45 @@ pub struct Sockets {
     /// The configuration of the ZooKeeper port, if that is bound.
     pub(super) zookeeper: Option<ZooKeeperConfig>,
     pub(super) tls: Option<NodeTls>,
+    pub(super) host_filter: Option<HostFilter>,
+    pub(super) allows_anonymous: bool,
+    /// What the status tells the nodes that run from the same `zoo.cfg`.
+    pub(super) takeover_report: String,
 }
 
 impl Sockets {
     /// Binds the configured addresses.
     pub fn bind(config: &ServerConfig) -> Result<Self, StartError> {
+        Self::bind_ports(config, &[Port::Messages, Port::Requests])
+    }
+
+    /// Binds only the ports that a running ZooKeeper server leaves free.
+    pub(super) fn bind_beside_zookeeper(options: &ServerOptions) -> Result<Self, StartError> {
+        Self::bind_ports(options.node(), &[Port::Requests])?.with_security(options)
+    }
+
+    /// Adds the ZooKeeper port and the security settings of `options`.
+    #[doc(hidden)]
+    pub fn with_options(mut self, options: &ServerOptions) -> Result<Self, StartError> {
+        if let Some(config) = options.zookeeper().filter(|_| self.zookeeper.is_none()) {
+            config.codec_config().map_err(StartError::ZooKeeperConfig)?;
+            self = self.with_zookeeper(config.clone())?;
+        }
+        self.with_security(options)
+    }
+
+    fn with_security(mut self, options: &ServerOptions) -> Result<Self, StartError> {
+        if let Some(tls) = options.tls() {
+            self.tls = Some(tls.open()?);
+        }
+        if self.host_filter.is_none() {
+            self.host_filter = options.request_hosts.as_deref().map(HostFilter::new);
+        }
+        self.allows_anonymous &= options.allows_anonymous;
+        Ok(self)
+    }
+
+    fn bind_ports(config: &ServerConfig, tcp_ports: &[Port]) -> Result<Self, StartError> {
         let own = config.membership.members().get(&config.node);
         let own = own.ok_or(StartError::NotMember(config.node))?;
         let addr_of = |spec: &PortSpec| {
@@ -47,7 +82,7 @@ impl Sockets {
             }
             resolve(spec, name)
         };
-        Self::bind_all(addr_of, bind_error)
+        Self::bind_all(tcp_ports, addr_of, bind_error)
     }
 
     /// Also binds the ZooKeeper port. [`Server::start_bound`](super::Server::start_bound) does this
@@ -59,8 +94,7 @@ impl Sockets {
         Ok(self)
     }
 
-    /// Checks that a node could open this ZooKeeper port now, and leaves it closed. While a node
-    /// waits to be added, clients should be refused, so that they try another node at once.
+    /// Checks that a node could open this ZooKeeper port now, and leaves it closed.
     pub fn check_zookeeper(config: &ZooKeeperConfig) -> Result<(), StartError> {
         config.codec_config().map_err(StartError::ZooKeeperConfig)?;
         listen_for_zookeeper(config).map(drop)
@@ -69,10 +103,12 @@ impl Sockets {
     /// Binds free ports of the loopback interface. For an ensemble within one process, bind the
     /// sockets of all nodes first, so that all addresses are known before any node starts.
     pub fn loopback() -> io::Result<Self> {
-        Self::bind_all(|_| Ok((Ipv4Addr::LOCALHOST, 0).into()), |_, _, error| error)
+        let tcp_ports = [Port::Messages, Port::Requests];
+        Self::bind_all(&tcp_ports, |_| Ok((Ipv4Addr::LOCALHOST, 0).into()), |_, _, error| error)
     }
 
     fn bind_all<E>(
+        tcp_ports: &[Port],
         addr_of: impl Fn(&PortSpec) -> Result<SocketAddr, E>,
         to_error: impl Fn(&PortSpec, SocketAddr, io::Error) -> E,
     ) -> Result<Self, E> {
@@ -85,7 +121,7 @@ impl Sockets {
             let listener = listen(addr).map_err(|error| to_error(spec, addr, error))?;
             Ok((spec.port, listener))
         };
-        let required = others.iter().filter(|spec| spec.configured_addr.is_some());
+        let required = others.iter().filter(|spec| tcp_ports.contains(&spec.port));
         let listeners = required.map(listen).collect::<Result<_, E>>()?;
         Ok(Self {
             election: election_socket,
@@ -93,6 +129,9 @@ impl Sockets {
             configured_member: None,
             zookeeper: None,
             tls: None,
+            host_filter: None,
+            allows_anonymous: true,
+            takeover_report: String::new(),
         })
     }
 
@@ -146,6 +185,10 @@ impl Sockets {
         listeners.find(|(port, _)| *port == Port::Requests).map(|(_, listener)| listener)
     }
 
+    pub(super) fn zookeeper_listeners(&self) -> impl Iterator<Item = &TcpListener> {
+        self.listeners.iter().filter(|(port, _)| port.is_zookeeper()).map(|(_, listener)| listener)
+    }
+
     fn addr(&self, port: Port) -> io::Result<SocketAddr> {
         self.optional_addr(port)?.map_or_else(|| self.election.local_addr(), Ok)
     }
@@ -177,7 +220,7 @@ impl Sockets {
             Port::Election.token(LISTENER_CONN_ID),
             Interest::READABLE,
         )?;
-        Ok((election, Listeners::register(self.listeners, registry)?))
+        Ok((election, Listeners::register(self.listeners, self.host_filter, registry)?))
     }
 }
 
@@ -194,18 +237,22 @@ fn bind_error(spec: &PortSpec, addr: SocketAddr, error: io::Error) -> StartError
 }
 
 fn listen_for_zookeeper(config: &ZooKeeperConfig) -> Result<Vec<(Port, TcpListener)>, StartError> {
-    let tls_name = config.tls.as_ref().map(|tls| &tls.addr);
+    let tls_name = config.separate_tls_addr();
     let mut listeners = Vec::new();
     for (port, name) in [(Port::ZooKeeper, config.addr.as_ref()), (Port::ZooKeeperTls, tls_name)] {
         let Some(name) = name else { continue };
         let addr = resolve(port.spec(), name)?;
-        let listener = match addr {
-            SocketAddr::V6(addr) if addr.ip().is_unspecified() => listen_everywhere(addr.port()),
-            _ => listen(addr),
-        };
+        let listener = listen_like_zookeeper(addr);
         listeners.push((port, listener.map_err(|error| bind_error(port.spec(), addr, error))?));
     }
     Ok(listeners)
+}
+
+pub(crate) fn listen_like_zookeeper(addr: SocketAddr) -> io::Result<TcpListener> {
+    match addr {
+        SocketAddr::V6(addr) if addr.ip().is_unspecified() => listen_everywhere(addr.port()),
+        _ => listen(addr),
+    }
 }
 
 /// Like ZooKeeper, listens on IPv4 and IPv6 whatever the system's default is, or on IPv4 alone if

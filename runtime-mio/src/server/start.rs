@@ -68,12 +68,15 @@ pub(super) fn prepare(
         ClusterProber::new(&config, &endpoints, node_connector(sockets.tls.as_ref()));
     let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
         restore_node(&mut config, &sockets, &mut prober, &clock)?;
-    let clients = build_client_handler(&config, &sockets, codec_config, clock.monotonic())
+    let mut clients = build_client_handler(&config, &sockets, codec_config, clock.monotonic())
         .map_err(StartError::socket_setup_failed)?;
     let shared = build_shared(&config, &sockets).map_err(StartError::socket_setup_failed)?;
+    let (allows_anonymous, takeover_report) =
+        (sockets.allows_anonymous, sockets.takeover_report.clone());
     let PolledSockets { poll, waker, election, probe_socket, listeners } =
         register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
     let notify = wake_callback(&waker);
+    clients.start_kerberos(notify.clone()).map_err(StartError::spawn_failed)?;
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
     let handshakes = start_tls(&shared, zookeeper_tls.as_ref(), max_waiting, &waker)?;
     let free_space = store.space_monitor.latest_free_space();
@@ -106,6 +109,8 @@ pub(super) fn prepare(
         zookeeper_tls,
         handshakes,
         plain_text_members: BTreeSet::new(),
+        allows_anonymous,
+        takeover_report,
     };
     let disk = DiskQueue::new(storage);
     let event_loop = EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox);

@@ -68,6 +68,8 @@ pub enum StartError {
     },
     /// The node would form an empty ensemble, although this directory has ZooKeeper's data.
     ZooKeeperData(PathBuf),
+    /// The node cannot take the place of its ZooKeeper server. The text gives the remedy.
+    Takeover(String),
 }
 
 impl StartError {
@@ -97,6 +99,7 @@ impl StartError {
             | Self::AmbiguousJoin(_)
             | Self::ZooKeeperConfig(_)
             | Self::ZooKeeperData(_)
+            | Self::Takeover(_)
             | Self::Tls(_) => exit_code::USAGE_ERROR,
             // A later attempt may succeed, because addresses and names may not be available right
             // after a boot.
@@ -149,12 +152,13 @@ impl fmt::Display for StartError {
             Self::ZooKeeperConfig(reason) => write!(f, "cannot open the ZooKeeper port: {reason}"),
             Self::ZooKeeperData(dir) => write!(
                 f,
-                "{} has ZooKeeper's data, but this node would begin empty. To keep the data, run \
-                 `zabkeeper zookeeper convert` and `zabkeeper restore` for one node, and give the \
-                 others Join instead of Peer. To begin empty, move that directory or DataDir \
-                 elsewhere",
+                "{} has ZooKeeper's data, but this node would begin empty. To keep the data, use \
+                 ZooKeeper's zoo.cfg as --config. Or run `zabkeeper zookeeper convert` and \
+                 `zabkeeper restore` for one node, and give the others Join instead of Peer. To \
+                 begin empty, move that directory or DataDir elsewhere",
                 dir.display()
             ),
+            Self::Takeover(reason) => write!(f, "cannot take over from ZooKeeper: {reason}"),
             Self::Tls(error) => write!(f, "{error}"),
             Self::Storage(error) => write!(f, "{error}"),
             Self::State { error: error @ LoadError::Unsupported(_), .. } => {

@@ -15,6 +15,8 @@
 //! | `pending-join-ids` | the ids that the waiting node has had, one for each of its addresses |
 //! | `initialising` | exists only while the directory is being initialised |
 //! | `restoring` | exists until `restore` or `recover` has written all data |
+//! | `takeover-*` | the progress of a takeover from ZooKeeper |
+//! | `reverting/`, `reverted-<time>/` | the node's files during and after `zookeeper revert` |
 //!
 //! The code has three parts: `journal`, `state`, and `dir` for the directory as a whole.
 //!
@@ -34,17 +36,19 @@ mod thread;
 
 pub use command::{StorageCommand, StorageCompletion};
 pub use dir::disk_storage::DiskStorage;
-pub(crate) use dir::files::{absolute_path, create_private_dir, replace_file};
+pub(crate) use dir::files::{absolute_path, create_private_dir, replace_file, sync_dir};
 pub(crate) use dir::free_space::{file_system_bytes, query_free_space};
 pub use dir::identity::BootstrapConfig;
 pub(crate) use dir::lock::DirLock;
 pub use dir::lock::lock_holder_pid;
+#[doc(hidden)]
+pub use dir::markers::REVERTING_DIR;
 pub(crate) use dir::markers::has_unfinished_restore;
 pub(crate) use dir::offline::OfflineDir;
 pub use dir::open::{OpenedStorage, Options, StorageContents, open, open_with_fs};
 pub(crate) use dir::open::{
-    check_no_orphaned_data, clear_dir_if_never_joined, finish_restore, has_node_data,
-    open_for_restore,
+    check_no_orphaned_data, clear_dir_if_never_joined, discard_restore, finish_restore,
+    has_node_data, open_for_restore,
 };
 pub(crate) use dir::space_monitor::LatestFreeSpace;
 pub(crate) use dir::volatile::volatility_reason;

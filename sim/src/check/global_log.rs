@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::api::{
-    ACCESS_FEATURE_LEVEL, AccessDenial, CallerId, Command, Effect, KeyValue, Path, Query, Response,
-    ZkCommand, ZkOp,
+    ACCESS_FEATURE_LEVEL, AccessDenial, CallerId, Command, DERIVED_PASSWORDS_FEATURE_LEVEL, Effect,
+    KeyValue, Path, Query, Response, ZkCommand, ZkOp,
 };
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
@@ -378,6 +378,16 @@ impl GlobalLog {
         }
         let credential = command.credential();
         let (caller, command) = command.split_caller();
+        ensure!(
+            self.membership().level() >= DERIVED_PASSWORDS_FEATURE_LEVEL
+                || !matches!(
+                    command,
+                    Command::ZooKeeper(ZkCommand::OpenWithDerivedPassword { .. })
+                ),
+            "commands respect the feature level",
+            "{command:?} is committed at level {}",
+            self.membership().level()
+        );
         let has_users = self.membership().level() >= ACCESS_FEATURE_LEVEL;
         let caller = if has_users { caller } else { CallerId::Anonymous };
         let sent = AttributedCommand { caller, credential, command, denial };

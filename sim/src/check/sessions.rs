@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use zabkeeper_core::api::{
     Attachment, Command, Effect, KeyValue, Owner, Path, Query, Response, Secret, SessionCommand,
-    SessionError, SessionSeq, Stat, StepResult, TxnResult, ZkCommand, ZkResponse,
+    SessionError, SessionSeq, Stat, StepResult, TxnResult, ZkCommand, ZkResponse, session_password,
 };
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Revision, SessionId, Txid};
@@ -109,7 +109,7 @@ impl SessionChecker {
                 self.check_sequenced_command(*seq, command, applied)
             }
             Command::ZooKeeper(command) => {
-                self.check_session_command(to_session_command(command), applied)
+                self.check_session_command(to_session_command(command, applied), applied)
             }
             Command::DeleteExpired { .. } => Ok(()),
             command => self.check_atomicity(command, applied),
@@ -333,9 +333,16 @@ impl SessionChecker {
 }
 
 /// The native command with the same rules as a ZooKeeper client's handshake.
-pub(crate) fn to_session_command(command: &ZkCommand) -> SessionCommand {
+pub(crate) fn to_session_command(
+    command: &ZkCommand,
+    applied: &AppliedEntry<'_>,
+) -> SessionCommand {
     match *command {
         ZkCommand::Open { secret, timeout_millis: timeout, .. } => {
+            SessionCommand::Open { secret, timeout, stores_results: false }
+        }
+        ZkCommand::OpenWithDerivedPassword { timeout_millis: timeout, .. } => {
+            let secret = session_password(SessionId::new(applied.entry.revision.get()));
             SessionCommand::Open { secret, timeout, stores_results: false }
         }
         ZkCommand::Resume { session, secret, timeout_millis: timeout, .. } => {

@@ -2,16 +2,12 @@
 
 use super::config::CodecConfig;
 use super::identity::{Identity, MAX_IDS_BYTES, acl_entry_bytes};
+use super::limits::MAX_ACL_ENTRIES;
 use super::principals::{is_distinguished_name, is_sasl_name};
 use crate::jute::{MalformedRecord, Reader};
-use crate::records::{MAX_PACKET_BYTES, MIN_ACL_ENTRY_BYTES};
+use crate::records::MIN_ACL_ENTRY_BYTES;
 use std::collections::BTreeSet;
 use zabkeeper_core::api::{Acl, AclEntry, AclScheme, Permissions, ZkError, ZkId};
-
-/// Maximum size of a request together with the entries that replace its `auth` entries. Without a
-/// limit, each 16 bytes of a packet could grow to 4 KiB. The largest packet can still have one such
-/// entry, and the result still fits into an entry of the log.
-const MAX_EXPANDED_REQUEST_BYTES: usize = MAX_PACKET_BYTES + MAX_IDS_BYTES;
 
 /// An entry as the client has sent it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +38,7 @@ impl<'a> RawEntry<'a> {
             // ZooKeeper requires two parts, and Java's `split` drops empty parts at the end.
             b"digest" if id.trim_end_matches(':').matches(':').count() == 1 => AclScheme::Digest,
             b"ip" if ZkId::parse_network(id).is_some() => AclScheme::Ip,
-            b"sasl" if config.sasl_users.is_some() && is_sasl_name(id) => AclScheme::Sasl,
+            b"sasl" if config.accepts_sasl() && is_sasl_name(id) => AclScheme::Sasl,
             b"x509" if config.accepts_x509 && is_distinguished_name(id) => AclScheme::X509,
             _ => return None,
         };
@@ -56,6 +52,7 @@ pub(super) struct AclParser<'a> {
     config: &'a CodecConfig,
     record_bytes: usize,
     expansion_bytes: usize,
+    entry_count: usize,
 }
 
 impl<'a> AclParser<'a> {
@@ -64,7 +61,7 @@ impl<'a> AclParser<'a> {
         config: &'a CodecConfig,
         record_bytes: usize,
     ) -> Self {
-        Self { identity, config, record_bytes, expansion_bytes: 0 }
+        Self { identity, config, record_bytes, expansion_bytes: 0, entry_count: 0 }
     }
 
     /// Size of the entries that have replaced `auth` entries so far.
@@ -78,6 +75,10 @@ impl<'a> AclParser<'a> {
         reader: &mut Reader<'_>,
     ) -> Result<Result<Acl, ZkError>, MalformedRecord> {
         let count = reader.count(MIN_ACL_ENTRY_BYTES)?;
+        self.entry_count += count;
+        if self.entry_count > MAX_ACL_ENTRIES {
+            return Err(MalformedRecord);
+        }
         if count == 1 {
             let entry = RawEntry::read(reader)?;
             return Ok(if entry == OPEN_ENTRY { Ok(Acl::OPEN) } else { self.normalise(&[entry]) });
@@ -114,10 +115,13 @@ impl<'a> AclParser<'a> {
         permissions: Permissions,
         entries: &mut Vec<AclEntry>,
     ) -> Result<(), ZkError> {
+        // Without a limit, each 16 bytes of a packet could grow to 4 KiB. The largest packet can
+        // still have one `auth` entry, and the result still fits into an entry of the log.
+        let max_expanded_bytes = self.config.max_packet_bytes + MAX_IDS_BYTES;
         let count_before = entries.len();
         for id in self.identity.authenticated_ids() {
             let expansion_bytes = self.expansion_bytes + acl_entry_bytes(id);
-            if self.record_bytes + expansion_bytes > MAX_EXPANDED_REQUEST_BYTES {
+            if self.record_bytes + expansion_bytes > max_expanded_bytes {
                 return Err(ZkError::BadArguments);
             }
             self.expansion_bytes = expansion_bytes;

@@ -81,6 +81,10 @@ impl Handshake {
                 self.session = Some(*session);
                 (self.timeout_millis, session.get(), *self.password.reveal())
             }
+            ZkResponse::ConnectedWithPassword(session, password) => {
+                self.session = Some(*session);
+                (self.timeout_millis, session.get(), *password.reveal())
+            }
             _ => (0, 0, [0; Secret::BYTES]),
         };
         writer.packet(|writer| {

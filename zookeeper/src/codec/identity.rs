@@ -3,7 +3,7 @@
 use super::config::CodecConfig;
 use crate::digest::{digest_id, is_same_secret};
 use crate::records::MIN_ACL_ENTRY_BYTES;
-use crate::sasl::{SaslFailure, SaslServer, SaslStep, SharedSaslUsers};
+use crate::sasl::{GssapiExchange, SaslFailure, SaslServer, SaslStep, SharedSaslUsers};
 use std::fmt;
 use std::net::IpAddr;
 use zabkeeper_core::api::{AclScheme, Secret, ZkId, ZkIds};
@@ -11,10 +11,13 @@ use zabkeeper_core::api::{AclScheme, Secret, ZkId, ZkIds};
 /// Limit of [`Identity::encoded_bytes`]. Every write carries the ids to the log.
 pub(super) const MAX_IDS_BYTES: usize = 4 << 10;
 
+const SUPER_ID: ZkId = ZkId { scheme: AclScheme::Super, id: String::new() };
+
 /// The ids of a connection. Ids are only ever appended.
 pub(super) struct Identity {
     ids: ZkIds,
     sasl: SaslServer,
+    pub(super) gssapi: GssapiExchange,
     last_failure: Option<AuthFailure>,
 }
 
@@ -30,6 +33,8 @@ pub enum AuthFailure {
     IdsTooLarge,
     /// A SASL exchange has failed.
     Sasl(SaslFailure),
+    /// The client has sent a request without an id of a required scheme.
+    LoginRequired,
 }
 
 impl fmt::Display for AuthFailure {
@@ -45,6 +50,10 @@ impl fmt::Display for AuthFailure {
                 write!(f, "its ids exceed {MAX_IDS_BYTES} bytes; use fewer or shorter names")
             }
             Self::Sasl(failure) => failure.fmt(f),
+            Self::LoginRequired => f.write_str(
+                "it has sent a request without a login; give it credentials for one of \
+                 ZooKeeper.RequiredSchemes",
+            ),
         }
     }
 }
@@ -58,9 +67,22 @@ pub(super) enum AuthResult {
 }
 
 impl Identity {
-    pub(super) fn new(client_ip: IpAddr, nonce_seed: Secret) -> Self {
-        let id = ZkId { scheme: AclScheme::Ip, id: java_address_text(client_ip) };
-        Self { ids: vec![id].into(), sasl: SaslServer::new(nonce_seed), last_failure: None }
+    pub(super) fn new(client_ip: IpAddr, nonce_seed: Secret, config: &CodecConfig) -> Self {
+        let mut ids = vec![ZkId { scheme: AclScheme::Ip, id: java_address_text(client_ip) }];
+        if config.skips_acls {
+            ids.push(SUPER_ID);
+        }
+        Self {
+            ids: ids.into(),
+            sasl: SaslServer::new(nonce_seed),
+            gssapi: GssapiExchange::Unused,
+            last_failure: None,
+        }
+    }
+
+    pub(super) fn lacks_required_login(&self, config: &CodecConfig) -> bool {
+        let required = &config.required_schemes;
+        !required.is_empty() && !self.ids.as_slice().iter().any(|id| required.contains(&id.scheme))
     }
 
     pub(super) const fn ids(&self) -> &ZkIds {
@@ -100,11 +122,16 @@ impl Identity {
         if self.ids.as_slice().contains(&id) {
             return AuthResult::Unchanged;
         }
-        let super_digest = config.super_digest.as_ref();
-        if super_digest.is_some_and(|digest| is_same_secret(digest.as_bytes(), id.id.as_bytes())) {
-            return self.add_ids(&[ZkId { scheme: AclScheme::Super, id: String::new() }, id]);
+        self.add_id(id, config)
+    }
+
+    /// True if [`Self::step_sasl`] cannot process this token until the caller has verified it.
+    pub(super) fn must_verify_gssapi(&mut self, token: &[u8], config: &CodecConfig) -> bool {
+        if config.accepts_gssapi && self.sasl.yield_to_gssapi(token) {
+            self.gssapi = GssapiExchange::AwaitingToken;
         }
-        self.add_ids(&[id])
+        self.gssapi.offer(token);
+        self.gssapi.is_pending()
     }
 
     /// Processes a SASL token, and returns the token of the reply.
@@ -112,15 +139,15 @@ impl Identity {
         &mut self,
         token: &[u8],
         config: &CodecConfig,
-    ) -> (AuthResult, Option<String>) {
+    ) -> (AuthResult, Option<Vec<u8>>) {
         let users = config.sasl_users.as_ref().map(SharedSaslUsers::current);
-        match self.sasl.step(token, users.as_deref()) {
-            Ok(SaslStep { reply_token, user: None }) => (AuthResult::Unchanged, Some(reply_token)),
+        match self.gssapi.take_result().unwrap_or_else(|| self.sasl.step(token, users.as_deref())) {
+            Ok(SaslStep { reply_token, user: None }) => (AuthResult::Unchanged, reply_token),
             Ok(SaslStep { reply_token, user: Some(id) }) => {
-                (self.add_ids(&[ZkId { scheme: AclScheme::Sasl, id }]), Some(reply_token))
+                (self.add_id(ZkId { scheme: AclScheme::Sasl, id }, config), reply_token)
             }
             // ZooKeeper without a JAAS file leaves it to the client to give up.
-            Err(failure) if config.sasl_users.is_none() => {
+            Err(failure) if !config.accepts_sasl() => {
                 self.last_failure = Some(AuthFailure::Sasl(failure));
                 (AuthResult::Unchanged, None)
             }
@@ -128,8 +155,12 @@ impl Identity {
         }
     }
 
-    pub(super) fn add_ids(&mut self, new_ids: &[ZkId]) -> AuthResult {
-        let ids = [self.ids.as_slice(), new_ids].concat();
+    pub(super) fn add_id(&mut self, id: ZkId, config: &CodecConfig) -> AuthResult {
+        let mut ids = self.ids.as_slice().to_vec();
+        if is_super_user(&id, config) && !ids.contains(&SUPER_ID) {
+            ids.push(SUPER_ID);
+        }
+        ids.push(id);
         if ids.iter().map(acl_entry_bytes).sum::<usize>() > MAX_IDS_BYTES {
             return self.fail(AuthFailure::IdsTooLarge);
         }
@@ -137,10 +168,18 @@ impl Identity {
         AuthResult::IdsAdded
     }
 
-    fn fail(&mut self, failure: AuthFailure) -> AuthResult {
+    pub(super) fn fail(&mut self, failure: AuthFailure) -> AuthResult {
         self.last_failure = Some(failure);
         AuthResult::Failed
     }
+}
+
+fn is_super_user(id: &ZkId, config: &CodecConfig) -> bool {
+    let digest = config.super_digest.iter().map(|digest| (AclScheme::Digest, digest));
+    let mut users = config.super_users.iter().map(|user| (user.scheme, &user.id)).chain(digest);
+    users.any(|(scheme, name)| {
+        scheme == id.scheme && is_same_secret(name.as_bytes(), id.id.as_bytes())
+    })
 }
 
 /// Size of an entry of an ACL with this id, in a packet.

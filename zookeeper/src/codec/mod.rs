@@ -7,6 +7,7 @@ mod acl;
 mod config;
 mod handshake;
 mod identity;
+mod limits;
 mod paths;
 mod principals;
 mod reads;
@@ -21,6 +22,7 @@ pub use identity::AuthFailure;
 use crate::jute::{LENGTH_BYTES, MalformedRecord, Reader, Writer};
 use crate::opcode::Opcode;
 use crate::records::MAX_PACKET_BYTES;
+use crate::sasl::SaslStep;
 use handshake::Handshake;
 use identity::Identity;
 use reply::{PendingReply, ReplyFormat};
@@ -71,8 +73,8 @@ pub enum Decoded {
     },
     /// The next request has not arrived completely.
     Partial {
-        /// Minimum size of the whole request. 0 if no part of it has arrived, and for any input
-        /// after the connection's last request.
+        /// Minimum size of the whole request. 0 if no part of it has arrived, for any input after
+        /// the connection's last request, and while [`Codec::awaits_gssapi_result`].
         min_bytes: usize,
     },
 }
@@ -81,7 +83,7 @@ pub enum Decoded {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ProtocolError {
-    /// The length of a packet is negative, or above [`MAX_PACKET_BYTES`].
+    /// The length of a packet is negative, or above the limit.
     InvalidLength(i32),
     /// The first packet is not a handshake.
     InvalidHandshake,
@@ -94,8 +96,9 @@ impl fmt::Display for ProtocolError {
         match self {
             Self::InvalidLength(length) => write!(
                 f,
-                "a packet has the length {length}, outside 0 to {MAX_PACKET_BYTES}: send less \
-                 data, and use ZooKeeper's protocol without TLS on this port"
+                "a packet has the length {length}, which is negative or too large: send less data, \
+                 or raise Limits.ValueBytes (jute.maxbuffer), and use ZooKeeper's protocol without \
+                 TLS on this port"
             ),
             Self::InvalidHandshake => f.write_str(
                 "the first packet is not a handshake: use ZooKeeper's protocol on this port",
@@ -132,10 +135,10 @@ impl Codec {
     /// session's password if the client opens a session, and the SASL nonce is a hash of it.
     pub fn new(config: Arc<CodecConfig>, client_ip: IpAddr, new_password: Secret) -> Self {
         Self {
+            identity: Identity::new(client_ip, new_password, &config),
             config,
             phase: Phase::Handshake,
             handshake: Handshake::new(new_password),
-            identity: Identity::new(client_ip, new_password),
             pending: VecDeque::new(),
             stats: ConnStats::default(),
         }
@@ -144,7 +147,7 @@ impl Codec {
     /// Gives the connection the `x509` id of its verified client certificate. Call this before the
     /// first [`Self::decode`]. A subject that exceeds the size limit for ids gives no id.
     pub fn set_certificate_subject(&mut self, subject: String) {
-        self.identity.add_ids(&[ZkId { scheme: AclScheme::X509, id: subject }]);
+        self.identity.add_id(ZkId { scheme: AclScheme::X509, id: subject }, &self.config);
     }
 
     /// Decodes the request at the start of `input`.
@@ -162,7 +165,7 @@ impl Codec {
         let length = i32::from_be_bytes(*prefix);
         let body_bytes = usize::try_from(length)
             .ok()
-            .filter(|bytes| *bytes <= MAX_PACKET_BYTES)
+            .filter(|bytes| *bytes <= MAX_PACKET_BYTES || self.allows_large_packet(*bytes))
             .ok_or(ProtocolError::InvalidLength(length))?;
         let packet_bytes = LENGTH_BYTES + body_bytes;
         let Some(body) = rest.get(..body_bytes) else {
@@ -182,8 +185,39 @@ impl Codec {
             return Err(ProtocolError::MissingHeader);
         };
         let opcode = Opcode::from_code(code).filter(|opcode| *opcode != Opcode::CreateSession);
+        if body_bytes > MAX_PACKET_BYTES && matches!(opcode, Some(Opcode::Auth | Opcode::Sasl)) {
+            return Err(ProtocolError::InvalidLength(length));
+        }
+        if opcode == Some(Opcode::Sasl)
+            && let Ok(token) = Reader::new(reader.rest()).buffer_or_empty()
+            && self.identity.must_verify_gssapi(token, &self.config)
+        {
+            return Ok(Decoded::Partial { min_bytes: 0 });
+        }
         let parsed = request::parse(opcode, &mut reader, &mut self.identity, &self.config);
         Ok(self.accept(parsed, Some(xid), opcode, packet_bytes))
+    }
+
+    fn allows_large_packet(&self, body_bytes: usize) -> bool {
+        body_bytes <= self.config.max_packet_bytes
+            && self.phase == Phase::Requests
+            && !self.identity.lacks_required_login(&self.config)
+    }
+
+    /// The Kerberos token at which [`Self::decode`] has stopped. Its packet stays in the input until
+    /// the caller has verified the token, and has called [`Self::set_gssapi_result`].
+    pub fn take_gssapi_token(&mut self) -> Option<Vec<u8>> {
+        self.identity.gssapi.take_token()
+    }
+
+    /// True while [`Self::decode`] consumes nothing, so that the caller must not read more input.
+    pub const fn awaits_gssapi_result(&self) -> bool {
+        self.identity.gssapi.is_pending()
+    }
+
+    /// Lets [`Self::decode`] continue. An error is the reason for the server's log.
+    pub fn set_gssapi_result(&mut self, result: Result<SaslStep, String>) {
+        self.identity.gssapi.set_result(result);
     }
 
     /// Appends an event, or the reply to the oldest unanswered request, to `output`.

@@ -1,6 +1,7 @@
 //! The records of reads, and of the requests that manage watches.
 
 use super::handshake::revision_of;
+use super::limits::{MAX_OPERATIONS, MAX_WATCH_PATHS};
 use super::paths::RawPath;
 use crate::jute::{LENGTH_BYTES, MalformedRecord, Reader};
 use crate::opcode::Opcode;
@@ -56,6 +57,9 @@ pub(super) fn parse_get_ephemerals(reader: &mut Reader<'_>) -> Result<ZkRequest,
 pub(super) fn parse_multi_read(reader: &mut Reader<'_>) -> Result<ZkRequest, MalformedRecord> {
     let mut reads = Vec::new();
     while let Some(op_type) = read_op_header(reader)? {
+        if reads.len() == MAX_OPERATIONS {
+            return Err(MalformedRecord);
+        }
         let read = match Opcode::from_code(op_type) {
             Some(Opcode::GetData) => ZkRead::GetData,
             Some(Opcode::GetChildren) => ZkRead::GetChildren,
@@ -79,8 +83,14 @@ pub(super) fn parse_set_watches(
     };
     let since = revision_of(reader.long()?);
     let mut watches = Vec::new();
+    let mut total_count = 0;
     for &kind in kinds {
-        for _ in 0..reader.count(LENGTH_BYTES)? {
+        let count = reader.count(LENGTH_BYTES)?;
+        total_count += count;
+        if total_count > MAX_WATCH_PATHS {
+            return Err(MalformedRecord);
+        }
+        for _ in 0..count {
             if let Some(path) = RawPath::read(reader)?.lookup() {
                 watches.push(ZkWatch { path, kind });
             }

@@ -17,6 +17,8 @@ use zabkeeper_core::api::{
 /// The error with which clients report an unknown result. The service closes the connection
 /// instead of passing such a result to the codec, but any other code would be a false answer.
 const CONNECTION_LOSS_CODE: i32 = -4;
+/// ZooKeeper's `SESSIONCLOSEDREQUIRESASLAUTH`, which it sends for all required schemes.
+const LOGIN_REQUIRED_CODE: i32 = -124;
 
 /// What the codec must remember of a request to encode its reply.
 pub(super) struct PendingReply {
@@ -40,9 +42,10 @@ pub(super) enum ReplyFormat {
     },
     Auth,
     AuthFailed,
-    /// The server's token, which is null if it has no SASL users.
-    Sasl(Option<Box<str>>),
+    /// The server's token, which is null without SASL, and at the end of GSSAPI.
+    Sasl(Option<Box<[u8]>>),
     SaslFailed,
+    LoginRequired,
     Unimplemented,
     Handshake,
     Text,
@@ -60,7 +63,8 @@ impl PendingReply {
             ReplyFormat::Auth
             | ReplyFormat::AuthFailed
             | ReplyFormat::Sasl(_)
-            | ReplyFormat::SaslFailed => 0,
+            | ReplyFormat::SaslFailed
+            | ReplyFormat::LoginRequired => 0,
             _ => zxid,
         };
         let error = response.map_or(CONNECTION_LOSS_CODE, |response| self.error_code(response));
@@ -80,6 +84,7 @@ impl PendingReply {
             (_, ZkResponse::Error(error)) => error.code(),
             (_, ZkResponse::TooLarge) => ZkError::Marshalling.code(),
             (ReplyFormat::AuthFailed | ReplyFormat::SaslFailed, _) => ZkError::AuthFailed.code(),
+            (ReplyFormat::LoginRequired, _) => LOGIN_REQUIRED_CODE,
             (ReplyFormat::Unimplemented, _) => ZkError::Unimplemented.code(),
             (_, ZkResponse::Written(Err(ZkOpFailure { error: ZkError::Marshalling, .. }))) => {
                 ZkError::Marshalling.code()
@@ -106,7 +111,7 @@ impl PendingReply {
                 writer.int(0);
             }
             (ReplyFormat::Sasl(token), _) => {
-                writer.buffer(token.as_deref().map(str::as_bytes));
+                writer.buffer(token.as_deref());
             }
             (ReplyFormat::WhoAmI { id_count }, _) => {
                 write_client_info(writer, &identity.ids().as_slice()[..*id_count]);

@@ -2,7 +2,7 @@
 
 use super::acl::AclParser;
 use super::config::CodecConfig;
-use super::identity::{AuthResult, Identity};
+use super::identity::{AuthFailure, AuthResult, Identity};
 use super::reads::{self, unwatched};
 use super::reply::ReplyFormat;
 use super::writes;
@@ -74,11 +74,16 @@ pub(super) fn parse(
     config: &CodecConfig,
 ) -> ParsedRequest {
     let parsed = match opcode {
+        Some(Opcode::Auth) => parse_auth(reader, identity, config),
+        Some(Opcode::Sasl) => parse_sasl(reader, identity, config),
+        // As in ZooKeeper, the session is left to expire.
+        _ if identity.lacks_required_login(config) => {
+            let result = identity.fail(AuthFailure::LoginRequired);
+            Ok(ParsedRequest::after_authentication(result, ReplyFormat::LoginRequired, identity))
+        }
         None | Some(Opcode::Check) => {
             Ok(ParsedRequest::new(ZkRequest::Disconnect, ReplyFormat::Unimplemented))
         }
-        Some(Opcode::Auth) => parse_auth(reader, identity, config),
-        Some(Opcode::Sasl) => parse_sasl(reader, identity, config),
         Some(Opcode::CloseSession) => Ok(ParsedRequest::plain(ZkRequest::CloseSession)),
         Some(opcode) if opcode.is_write() => parse_write(opcode, reader, identity, config),
         Some(opcode) => parse_read(opcode, reader, identity),
@@ -111,7 +116,7 @@ fn parse_sasl(
     let format = match result {
         AuthResult::Failed => ReplyFormat::SaslFailed,
         AuthResult::IdsAdded | AuthResult::Unchanged => {
-            ReplyFormat::Sasl(reply_token.map(String::into_boxed_str))
+            ReplyFormat::Sasl(reply_token.map(Vec::into_boxed_slice))
         }
     };
     Ok(ParsedRequest::after_authentication(result, format, identity))

@@ -2,6 +2,7 @@
 //! checks in ZooKeeper's order.
 
 use super::acl::AclParser;
+use super::limits::MAX_OPERATIONS;
 use super::paths::{ChildPath, RawPath};
 use crate::jute::{MalformedRecord, Reader};
 use crate::opcode::Opcode;
@@ -40,6 +41,9 @@ pub(super) fn parse_multi(
     let mut ops = Vec::new();
     let mut result_types = Vec::new();
     while let Some(op_type) = read_op_header(reader)? {
+        if result_types.len() == MAX_OPERATIONS {
+            return Err(MalformedRecord);
+        }
         let (op, result_type) = match Opcode::from_code(op_type) {
             Some(opcode) if opcode.is_create() => parse_create_in_multi(opcode, reader, acls)?,
             Some(opcode @ (Opcode::Delete | Opcode::SetData | Opcode::Check)) => {

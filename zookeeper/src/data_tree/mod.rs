@@ -7,6 +7,8 @@ pub use node::{DataNode, Owner, PersistedStat, RawAcl, RawAclEntry};
 pub(crate) use packed::{AclIndex, PackedNode};
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
+use zabkeeper_core::api;
+use zabkeeper_core::types::SessionId;
 
 /// A session that has not ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -140,15 +142,5 @@ fn unpack(node: &PackedNode, acls: &[RawAcl]) -> DataNode {
 
 /// The password of a session. ZooKeeper does not store it, but seeds `java.util.Random` with the id.
 pub fn session_password(id: i64) -> [u8; 16] {
-    const ZOOKEEPER_SEED: u64 = 0xb341_5c00;
-    const MULTIPLIER: u64 = 0x5_deec_e66d;
-    const INCREMENT: u64 = 11;
-    // The generator has 48 bits. Higher bits never influence lower ones, so they need no mask.
-    let mut state = id.cast_unsigned() ^ ZOOKEEPER_SEED ^ MULTIPLIER;
-    let mut password = [0; 16];
-    for word in password.chunks_exact_mut(4) {
-        state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT);
-        word.copy_from_slice(&state.to_le_bytes()[2..6]);
-    }
-    password
+    *api::session_password(SessionId::new(id.cast_unsigned())).reveal()
 }

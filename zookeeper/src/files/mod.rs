@@ -25,7 +25,7 @@ pub use error::{FileError, Location, OversizedValue, Problem};
 pub use input::FileOpener;
 use log::{LogItem, LogReader};
 use names::{DataFile, Directory};
-pub use names::{has_log_prefix, has_snapshot_prefix, is_log, is_snapshot};
+pub use names::{FENCE_NAME, has_log_prefix, has_snapshot_prefix, is_log, is_snapshot};
 use replay::Replay;
 pub use report::{LoadReport, Note, Progress};
 
@@ -63,6 +63,19 @@ pub fn load(
         }
         Err(error) => Err(FileError { skipped_snapshots: damages, ..error }),
     }
+}
+
+/// Loads a snapshot that needs no logs, because no transaction ran while it was written.
+pub fn load_snapshot(
+    name: &str,
+    opener: &dyn FileOpener,
+    progress: &mut dyn FnMut(Progress<'_>),
+) -> Result<DataTree, FileError> {
+    let file = names::parse_snapshot(name).ok_or(Problem::NoFiles)?;
+    let snapshot = snapshot::read_snapshot(opener, file, input::MAX_RECORD_BYTES, progress)?;
+    let mut tree = snapshot.tree.finish(&mut Vec::new())?;
+    tree.set_last_zxid(file.zxid);
+    Ok(tree)
 }
 
 /// The last zxid of the tree that [`load`] would return. Reads only the newest log that has

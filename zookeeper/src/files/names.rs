@@ -2,6 +2,9 @@
 
 use super::error::{FileError, Location, Problem};
 
+/// The file that keeps ZooKeeper from starting after a takeover. It does not count as a log.
+pub const FENCE_NAME: &str = "log.7fffffffffffffff";
+
 /// How a file is compressed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Compression {
@@ -77,14 +80,14 @@ pub fn has_snapshot_prefix(name: &str) -> bool {
 
 /// Like [`is_log`], but also true for a renamed or compressed log.
 pub fn has_log_prefix(name: &str) -> bool {
-    base_name(name).starts_with("log.")
+    base_name(name).starts_with("log.") && base_name(name) != FENCE_NAME
 }
 
 fn lookalike_zxid(name: &str) -> Option<i64> {
     parse_zxid(base_name(name).split(|it: char| !it.is_ascii_alphanumeric()).nth(1)?)
 }
 
-fn parse_snapshot(name: &str) -> Option<DataFile<'_>> {
+pub(super) fn parse_snapshot(name: &str) -> Option<DataFile<'_>> {
     let rest = base_name(name).strip_prefix("snapshot.")?;
     let (hex, compression) = match rest.split_once('.') {
         None => (rest, Compression::None),
@@ -97,7 +100,7 @@ fn parse_snapshot(name: &str) -> Option<DataFile<'_>> {
 
 fn parse_log(name: &str) -> Option<DataFile<'_>> {
     let zxid = parse_zxid(base_name(name).strip_prefix("log.")?)?;
-    Some(DataFile { name, zxid, compression: Compression::None })
+    has_log_prefix(name).then_some(DataFile { name, zxid, compression: Compression::None })
 }
 
 fn parse_zxid(hex: &str) -> Option<i64> {

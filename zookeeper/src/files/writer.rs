@@ -1,5 +1,5 @@
-//! Writes ZooKeeper's files, for tests, fuzzing and benchmarks. It checks nothing, so it can also
-//! write files that contradict themselves.
+//! Writes ZooKeeper's files. It checks nothing, so tests can also write files that contradict
+//! themselves.
 
 use super::compression::SNAPPY_MAGIC;
 use super::input::{FORMAT_VERSION, FileOpener};

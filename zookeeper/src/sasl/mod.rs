@@ -3,14 +3,18 @@
 //!
 //! The client sends an empty token and gets a challenge. Its second token proves that it knows the
 //! password, and the server's reply proves the same.
+//!
+//! A client that begins with a Kerberos token uses `gssapi` instead.
 
 mod client;
 mod directives;
+mod gssapi;
 mod hashes;
 mod server;
 mod users;
 
 pub use client::{SaslClientError, SaslProof};
-pub use server::SaslFailure;
-pub(crate) use server::{SaslServer, SaslStep};
+pub(crate) use gssapi::GssapiExchange;
+pub(crate) use server::SaslServer;
+pub use server::{SaslFailure, SaslStep};
 pub use users::{SaslUsers, SaslUsersError, SharedSaslUsers};

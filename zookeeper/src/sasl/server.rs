@@ -20,10 +20,11 @@ pub(crate) enum SaslServer {
 }
 
 /// The result of a valid token.
-pub(crate) struct SaslStep {
-    pub(crate) reply_token: String,
+pub struct SaslStep {
+    /// The server's answer. `None` is sent as a null token.
+    pub reply_token: Option<Vec<u8>>,
     /// The authenticated user, once the exchange is complete.
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
 }
 
 /// Why a SASL exchange has failed. This is for the server's log: clients cannot tell the reasons
@@ -33,8 +34,10 @@ pub(crate) struct SaslStep {
 pub enum SaslFailure {
     /// The server has no users.
     NotConfigured,
-    /// The client uses the mechanism GSSAPI.
+    /// The client uses the mechanism GSSAPI, and the server has no keytab.
     Kerberos,
+    /// A Kerberos token is refused for this reason.
+    KerberosRefused(String),
     /// A token does not follow RFC 2831, or comes at the wrong time.
     InvalidToken,
     /// The directive with this name has a value that the server has not offered.
@@ -51,15 +54,25 @@ impl SaslServer {
         Self::Initial { nonce_seed }
     }
 
+    /// Returns true, and accepts no further tokens, if the client begins with GSSAPI.
+    pub(crate) fn yield_to_gssapi(&mut self, token: &[u8]) -> bool {
+        let is_gssapi =
+            matches!(self, Self::Initial { .. }) && token.first() == Some(&GSSAPI_TOKEN_TAG);
+        if is_gssapi {
+            *self = Self::Finished;
+        }
+        is_gssapi
+    }
+
     pub(crate) fn step(
         &mut self,
         token: &[u8],
         users: Option<&SaslUsers>,
     ) -> Result<SaslStep, SaslFailure> {
-        let state = mem::replace(self, Self::Finished);
-        if token.first() == Some(&GSSAPI_TOKEN_TAG) {
+        if self.yield_to_gssapi(token) {
             return Err(SaslFailure::Kerberos);
         }
+        let state = mem::replace(self, Self::Finished);
         let users = users.ok_or(SaslFailure::NotConfigured)?;
         match state {
             // A client may try to reuse an earlier nonce. RFC 2831 answers that with a challenge.
@@ -68,7 +81,7 @@ impl SaslServer {
                 let reply_token =
                     format!(r#"realm="{REALM}",nonce="{nonce}",charset=utf-8,algorithm=md5-sess"#);
                 *self = Self::AwaitingProof { nonce };
-                Ok(SaslStep { reply_token, user: None })
+                Ok(SaslStep { reply_token: Some(reply_token.into()), user: None })
             }
             Self::AwaitingProof { nonce } => verify(&Directives::parse(token)?, &nonce, users),
             Self::Finished => Err(SaslFailure::InvalidToken),
@@ -100,7 +113,7 @@ fn verify(token: &Directives<'_>, nonce: &str, users: &SaslUsers) -> Result<Sasl
         (Some(_), None) => Err(SaslFailure::WrongPassword(user)),
         (Some(_), Some(hash)) => {
             let reply_token = format!("rspauth={}", input.server_proof(&hash));
-            Ok(SaslStep { reply_token, user: Some(user) })
+            Ok(SaslStep { reply_token: Some(reply_token.into()), user: Some(user) })
         }
     }
 }
@@ -140,13 +153,13 @@ impl fmt::Display for SaslFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotConfigured => f.write_str(
-                "it uses SASL, and this node has no SASL users; set ZooKeeper.SaslUsersFile, or \
-                 turn SASL off in the client",
+                "it uses SASL with a password, and this node has no SASL users; set \
+                 ZooKeeper.SaslUsersFile, or change the client's login",
             ),
             Self::Kerberos => f.write_str(
-                "it uses SASL with GSSAPI, and Kerberos is not supported; use DIGEST-MD5 or a \
-                 client certificate",
+                "it uses SASL with GSSAPI, and this node has no keytab; set ZooKeeper.Kerberos",
             ),
+            Self::KerberosRefused(reason) => write!(f, "its Kerberos login has failed: {reason}"),
             Self::InvalidToken => f.write_str(
                 "its SASL token is malformed or unexpected; use the mechanism DIGEST-MD5",
             ),
@@ -156,11 +169,13 @@ impl fmt::Display for SaslFailure {
                  {DIGEST_URI} and the qop {QOP}"
             ),
             Self::UnknownUser => f.write_str(
-                "its SASL user is unknown; correct the name, or add it to ZooKeeper.SaslUsersFile",
+                "its SASL user is unknown; correct the name, or add it to ZooKeeper.SaslUsersFile \
+                 or the JAAS file",
             ),
             Self::WrongPassword(user) => write!(
                 f,
-                "its password for the SASL user {user} is wrong; see ZooKeeper.SaslUsersFile"
+                "its password for the SASL user {user} is wrong; see ZooKeeper.SaslUsersFile or \
+                 the JAAS file"
             ),
         }
     }

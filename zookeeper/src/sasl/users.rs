@@ -51,6 +51,14 @@ impl SaslUsers {
         Ok(Self(users))
     }
 
+    /// Takes the names and passwords of a JAAS file. The last password of a name counts.
+    pub fn from_passwords(users: &[(String, String)]) -> Self {
+        let hashes = users
+            .iter()
+            .map(|(name, password)| (name.clone(), hash_in_both_encodings(name, password)));
+        Self(hashes.collect())
+    }
+
     /// The number of users.
     pub fn count(&self) -> usize {
         self.0.len()

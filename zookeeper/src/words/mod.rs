@@ -12,12 +12,14 @@ pub use source::{
     Client, ClientSession, Environment, FollowerCounts, Latency, Mode, Resources, Settings,
     Summary, WordSource,
 };
+pub use summaries::{Figures, monitor_figures};
 pub use whitelist::{UnknownWord, Whitelist};
 
 use std::fmt::{self, Write};
 use whitelist::Word;
 
-const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
+/// What ZooKeeper answers while it has no quorum.
+pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 pub(crate) fn is_implemented(word: &str) -> bool {
     Word::parse(word.as_bytes()).is_some()
@@ -25,25 +27,45 @@ pub(crate) fn is_implemented(word: &str) -> bool {
 
 /// The reply to a four-letter word.
 pub fn render(word: [u8; 4], whitelist: &Whitelist, source: &impl WordSource) -> String {
-    let name = word.escape_ascii();
-    let Some(known) = Word::parse(&word) else {
-        return format!("{name} is not executed because Zabkeeper does not implement it.\n");
+    let known = match find_allowed(word, whitelist) {
+        Ok(known) => known,
+        Err(refusal) => return refusal,
     };
-    if !whitelist.contains(known) {
-        return format!("{name} is not executed because it is not in the whitelist.\n");
-    }
     let mut out = String::new();
     // Writing to a string cannot fail.
     let _ = write_reply(known, source, &mut out);
     out
 }
 
+/// The reply of a node that has not started yet.
+pub fn render_not_serving(word: [u8; 4], whitelist: &Whitelist) -> String {
+    match find_allowed(word, whitelist) {
+        Ok(known) => reply_without_state(known).to_owned(),
+        Err(refusal) => refusal,
+    }
+}
+
+fn find_allowed(word: [u8; 4], whitelist: &Whitelist) -> Result<Word, String> {
+    let name = word.escape_ascii();
+    match Word::parse(&word) {
+        Some(known) if whitelist.contains(known) => Ok(known),
+        Some(_) => Err(format!("{name} is not executed because it is not in the whitelist.\n")),
+        None => Err(format!("{name} is not executed because Zabkeeper does not implement it.\n")),
+    }
+}
+
+const fn reply_without_state(word: Word) -> &'static str {
+    match word {
+        Word::Ruok => "imok",
+        Word::Isro => "null",
+        _ => NOT_SERVING,
+    }
+}
+
 fn write_reply(word: Word, source: &impl WordSource, out: &mut String) -> fmt::Result {
     match (word, source.summary()) {
-        (Word::Ruok, _) => out.write_str("imok"),
         (Word::Envi, _) => summaries::write_environment(source, out),
-        (Word::Isro, None) => out.write_str("null"),
-        (_, None) => out.write_str(NOT_SERVING),
+        (Word::Ruok, _) | (_, None) => out.write_str(reply_without_state(word)),
         (Word::Isro, Some(_)) => out.write_str("rw"),
         (Word::Srvr, Some(summary)) => {
             summaries::write_version(source, out)?;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use zabkeeper_core::api::{Path, ZkWatchCounts};
 use zabkeeper_core::types::{Revision, SessionId, WallTime};
+use zabkeeper_core::zab::Membership;
 
 /// The node that answers a word. A word calls only the methods that it needs, and stops reading a
 /// list when the reply is full, so lists should be lazy.
@@ -20,6 +21,9 @@ pub trait WordSource {
 
     /// The node's configuration.
     fn settings(&self) -> Settings;
+
+    /// The members of the ensemble.
+    fn membership(&self) -> &Membership;
 
     /// The node's machine and process.
     fn environment(&self) -> Environment;

@@ -2,6 +2,7 @@
 
 use super::source::{FollowerCounts, Mode, Summary, WordSource};
 use std::fmt::{self, Display, Write};
+use zabkeeper_core::zab::Membership;
 
 /// Clients and their test suites enable features by this version.
 const PROTOCOL_VERSION: &str = "3.8.0";
@@ -52,15 +53,26 @@ pub(super) fn write_monitor(
     summary: &Summary,
     out: &mut String,
 ) -> fmt::Result {
-    write_figures(
-        out,
-        &[("version", &version(source)), ("server_state", &mode_name(summary.mode))],
-    )?;
-    match summary.mode {
-        Mode::Standalone => {}
-        Mode::Leader => write_figures(out, &[("peer_state", &"leading - broadcast")])?,
-        Mode::Follower => write_figures(out, &[("peer_state", &"following - broadcast")])?,
-        Mode::Observer => write_figures(out, &[("peer_state", &"observing - broadcast")])?,
+    let figures = monitor_figures(source, summary);
+    figures.iter().try_for_each(|(key, value)| writeln!(out, "zk_{key}\t{value}"))
+}
+
+/// The keys of `mntr` without the prefix `zk_`, and their values.
+pub type Figures = Vec<(&'static str, String)>;
+
+/// What `mntr` reports.
+pub fn monitor_figures(source: &impl WordSource, summary: &Summary) -> Figures {
+    let mut out =
+        vec![("version", version(source)), ("server_state", mode_name(summary.mode).into())];
+    let peer_state = match summary.mode {
+        Mode::Standalone => None,
+        Mode::Leader => Some("leading - broadcast"),
+        Mode::Follower => Some("following - broadcast"),
+        Mode::Observer => Some("observing - broadcast"),
+    };
+    if let Some(state) = peer_state {
+        let voter_count = source.membership().voters().count();
+        add_figures(&mut out, &[("peer_state", &state), ("quorum_size", &voter_count)]);
     }
     let resources = source.resources();
     let figures: [Entry<'_>; 16] = [
@@ -81,14 +93,14 @@ pub(super) fn write_monitor(
         ("global_sessions", &summary.sessions),
         ("uptime", &resources.uptime.as_millis()),
     ];
-    write_figures(out, &figures)?;
+    add_figures(&mut out, &figures);
     if summary.mode == Mode::Leader {
-        write_followers(resources.followers, out)?;
+        add_followers(&mut out, resources.followers);
     }
-    Ok(())
+    out
 }
 
-fn write_followers(followers: FollowerCounts, out: &mut String) -> fmt::Result {
+fn add_followers(out: &mut Figures, followers: FollowerCounts) {
     let figures: [Entry<'_>; 6] = [
         ("learners", &followers.connected),
         ("followers", &followers.connected_voters),
@@ -98,7 +110,7 @@ fn write_followers(followers: FollowerCounts, out: &mut String) -> fmt::Result {
         // A sync waits on the client's own node, so the leader has no queue of them.
         ("pending_syncs", &0),
     ];
-    write_figures(out, &figures)
+    add_figures(out, &figures);
 }
 
 pub(super) fn write_settings(
@@ -134,8 +146,19 @@ pub(super) fn write_settings(
         ("peerType", &u8::from(mode == Mode::Observer)),
     ];
     write_properties(out, &of_ensemble)?;
-    // The text of /zookeeper/config follows this line, and is empty.
-    writeln!(out, "membership: ")
+    write_membership(source.membership(), out)
+}
+
+/// The lines have no client address, because a node does not know the others' ZooKeeper ports.
+fn write_membership(membership: &Membership, out: &mut String) -> fmt::Result {
+    writeln!(out, "membership: ")?;
+    for (node, member) in membership.members() {
+        let election_port = member.election_addr().rsplit(':').next().unwrap_or_default();
+        let role = if membership.is_voter(*node) { "participant" } else { "observer" };
+        writeln!(out, "server.{}={}:{election_port}:{role}", node.get(), member.message_addr())?;
+    }
+    // ZooKeeper's version for an ensemble without reconfig.
+    writeln!(out, "version=0")
 }
 
 pub(super) fn write_environment(source: &impl WordSource, out: &mut String) -> fmt::Result {
@@ -164,10 +187,10 @@ pub(super) fn write_watches(summary: &Summary, out: &mut String) -> fmt::Result 
 }
 
 /// A key and its value.
-type Entry<'a> = (&'a str, &'a dyn Display);
+type Entry<'a> = (&'static str, &'a dyn Display);
 
-fn write_figures(out: &mut String, entries: &[Entry<'_>]) -> fmt::Result {
-    entries.iter().try_for_each(|(key, value)| writeln!(out, "zk_{key}\t{value}"))
+fn add_figures(out: &mut Figures, entries: &[Entry<'_>]) {
+    out.extend(entries.iter().map(|(key, value)| (*key, value.to_string())));
 }
 
 fn write_properties(out: &mut String, entries: &[Entry<'_>]) -> fmt::Result {

@@ -3,13 +3,15 @@ use super::*;
 use crate::{ConnStats, Opcode};
 use std::iter;
 use zabkeeper_core::api::{Path, ZkWatchCounts};
-use zabkeeper_core::types::{Revision, SessionId, WallTime};
+use zabkeeper_core::types::{NodeId, Revision, SessionId, WallTime};
+use zabkeeper_core::zab::{Member, Membership};
 
 /// A node with `list_len` equal entries in each list.
 struct TestNode {
     mode: Option<Mode>,
     list_len: usize,
     stats: ConnStats,
+    membership: Membership,
 }
 
 fn node(mode: Option<Mode>, list_len: usize) -> TestNode {
@@ -21,7 +23,10 @@ fn node(mode: Option<Mode>, list_len: usize) -> TestNode {
         last_xid: Some(16),
         last_zxid: 255,
     };
-    TestNode { mode, list_len, stats }
+    let members = [(1, "a"), (2, "[::1]")].map(|(id, host)| {
+        (NodeId::new(id), Member::initial(format!("{host}:3888"), format!("{host}:2888")))
+    });
+    TestNode { mode, list_len, stats, membership: Membership::initial(members.into()) }
 }
 
 fn latency() -> Latency {
@@ -64,6 +69,10 @@ impl WordSource for TestNode {
 
     fn settings(&self) -> Settings {
         Settings { tick_millis: 100, sync_millis: 950, ..Settings::default() }
+    }
+
+    fn membership(&self) -> &Membership {
+        &self.membership
     }
 
     fn environment(&self) -> Environment {
@@ -123,6 +132,15 @@ fn only_a_leader_reports_followers_and_only_an_ensemble_its_limits() {
     let observer = reply(b"conf", &node(Some(Mode::Observer), 0));
     assert!(observer.contains("\nsyncLimit=10\n") && observer.contains("\npeerType=1\n"));
     assert!(!reply(b"conf", &node(Some(Mode::Standalone), 0)).contains("syncLimit"));
+}
+
+#[test]
+fn members_are_listed_and_counted() {
+    let node = node(Some(Mode::Leader), 0);
+    let members = "\nmembership: \nserver.1=a:2888:3888:participant\n\
+                   server.2=[::1]:2888:3888:participant\nversion=0\n";
+    assert!(reply(b"conf", &node).ends_with(members));
+    assert!(reply(b"mntr", &node).contains("\nzk_quorum_size\t2\n"));
 }
 
 #[test]

@@ -16,7 +16,7 @@ impl Location {
         Self { file: name.into(), line: None }
     }
 
-    pub(super) fn at_line(&self, line: usize) -> Self {
+    pub(crate) fn at_line(&self, line: usize) -> Self {
         Self { file: Arc::clone(&self.file), line: Some(line) }
     }
 

@@ -7,8 +7,8 @@ use super::properties::Properties;
 const DIFFERENCES: [(&[&str], &str); 15] = [
     (
         &["jute.maxbuffer"],
-        "a packet has at most 1,048,575 bytes, which cannot be changed; a larger value or multi \
-         closes its connection",
+        "a packet has at most 1,048,575 bytes, since ZooKeeper ignores this key too; to raise the \
+         limit, pass -Djute.maxbuffer in SERVER_JVMFLAGS",
     ),
     (&["audit."], "there is no audit log of writes"),
     (
@@ -17,10 +17,10 @@ const DIFFERENCES: [(&[&str], &str); 15] = [
     ),
     (
         &["metricsProvider."],
-        "Prometheus finds the metrics, under other names, at /metrics of AdminAddr; give that a \
-         host which Prometheus can reach",
+        "only the port of PrometheusMetricsProvider carries over; further metrics are at /metrics \
+         of AdminAddr",
     ),
-    (&["admin."], "the AdminServer's commands are missing; probes can use /readyz of AdminAddr"),
+    (&["admin."], "the AdminServer has only the commands ruok and monitor, in plain HTTP"),
     (
         &["syncLimit"],
         "by default, a silent node counts as failed after 800 ms; on a slow network, raise \
@@ -30,10 +30,7 @@ const DIFFERENCES: [(&[&str], &str); 15] = [
     (&["readonlymode."], "there is no read-only mode, so a node without a majority serves nobody"),
     (&["localSessions"], "there are no local sessions, so opening a session is always a write"),
     (&["reconfigEnabled"], "reconfig is disabled; use `zabkeeper member` instead"),
-    (
-        &["enforceQuota", "ephemeralNodes."],
-        "there are no quotas, apart from Limits.TreeBytes for all data",
-    ),
+    (&["ephemeralNodes."], "there are no quotas, apart from Limits.TreeBytes for all data"),
     (&["znode.container."], "a container is deleted a minute after its last child, and only then"),
     (&["letAnySaslUserDoX"], "an ACL entry with this id admits only the SASL user of that name"),
     (&["allowSaslFailedClients"], "a failed login closes the connection"),

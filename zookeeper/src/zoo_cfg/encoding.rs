@@ -2,7 +2,7 @@
 
 /// Decodes UTF-16, UTF-8, or else Latin-1, which is the encoding of Java's properties files.
 /// Removes byte order marks, also those that remain inside concatenated files.
-pub(super) fn decode_text(bytes: &[u8]) -> String {
+pub(crate) fn decode_text(bytes: &[u8]) -> String {
     let text = match bytes {
         // Without a byte order mark, the first character is ASCII in practice.
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),

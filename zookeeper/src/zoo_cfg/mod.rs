@@ -2,7 +2,10 @@
 
 mod diagnostic;
 mod differences;
-mod encoding;
+pub(crate) mod encoding;
+mod http;
+mod java_flags;
+mod logins;
 mod properties;
 mod server;
 mod settings;
@@ -10,6 +13,9 @@ mod tls;
 mod unsupported;
 
 pub use diagnostic::{Diagnostic, Location};
+pub use http::{HttpPort, HttpSettings};
+pub use java_flags::{JAAS_FLAG, JavaFlags};
+pub use logins::LoginSettings;
 pub use properties::{Properties, Property};
 pub use server::{Host, Server};
 pub use settings::{DYNAMIC_FILE_KEY, ZooConfig, parse_myid};

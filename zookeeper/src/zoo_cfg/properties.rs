@@ -92,6 +92,17 @@ impl Properties {
         self.by_key.remove(key).filter(|property| !property.value.is_empty())
     }
 
+    /// Removes a switch, and returns its line if it is on. ZooKeeper would take a mistyped value
+    /// for false, although its operator believes in the opposite.
+    pub(super) fn take_if_true(&mut self, key: &str) -> Result<Option<Location>, Diagnostic> {
+        match self.take(key).filter(|property| !property.is_off()) {
+            Some(it) if !it.value.eq_ignore_ascii_case("true") => {
+                Err(it.invalid("it must be true or false"))
+            }
+            property => Ok(property.map(|property| property.location)),
+        }
+    }
+
     pub(super) fn take_with_prefix(&mut self, prefix: &str) -> Vec<Property> {
         let taken = self.by_key.extract_if(.., |key, _| key.starts_with(prefix));
         taken.map(|(_, property)| property).collect()
@@ -101,7 +112,7 @@ impl Properties {
         std::mem::take(&mut self.remarks)
     }
 
-    fn insert(&mut self, property: Property) {
+    pub(super) fn insert(&mut self, property: Property) {
         if let Some(earlier) = self.by_key.get(&property.key)
             && earlier.value != property.value
         {

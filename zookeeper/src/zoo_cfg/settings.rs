@@ -3,11 +3,14 @@
 use super::diagnostic::{Diagnostic, Location};
 use super::differences::take_differences;
 use super::encoding::decode_text;
+use super::http::HttpSettings;
+use super::logins::LoginSettings;
 use super::properties::{Properties, Property};
 use super::server::{Host, SERVER_KEY_PREFIX, Server};
 use super::tls::TlsPort;
 use super::unsupported::{
-    AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, unsupported_key_error,
+    AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, lost_restriction_error,
+    quorum_security_error, unsupported_key_error,
 };
 use crate::codec::FOUR_LETTER_WORDS;
 use crate::words::is_implemented;
@@ -21,6 +24,8 @@ pub const DYNAMIC_FILE_KEY: &str = "dynamicConfigFile";
 const DEFAULT_TICK_MILLIS: i64 = 3_000;
 const MIN_SESSION_TICKS: i64 = 2;
 const MAX_SESSION_TICKS: i64 = 20;
+/// Leaves room for the two ports below, and for further servers on the same machine.
+const REQUEST_PORTS: RangeInclusive<i64> = 3..=60_000;
 const MAX_JAVA_INT: i64 = i32::MAX as i64;
 
 /// The configuration of a ZooKeeper server.
@@ -51,6 +56,24 @@ pub struct ZooConfig {
     pub servers: Vec<Server>,
     /// What the user should know, including the keys that were ignored.
     pub remarks: Vec<Diagnostic>,
+    /// `dataLogDir`.
+    pub log_dir: Option<Property>,
+    /// `extendedTypesEnabled`.
+    pub has_extended_types: bool,
+    /// Required logins and super users.
+    pub logins: LoginSettings,
+    /// The AdminServer and the metrics.
+    pub http: HttpSettings,
+    /// `zabkeeper.settings`.
+    pub settings_file: Option<String>,
+    /// `zabkeeper.requestPort`.
+    pub request_port: Option<u16>,
+    /// Errors for the keys that have no equivalent.
+    pub unsupported: Vec<Diagnostic>,
+    /// Errors for the keys whose equivalent is TLS between the nodes.
+    pub quorum_security: Vec<Diagnostic>,
+    /// Errors for further keys that a node cannot enforce. [`Self::new`] accepts these.
+    pub lost_restrictions: Vec<Diagnostic>,
 }
 
 impl ZooConfig {
@@ -58,17 +81,23 @@ impl ZooConfig {
     /// unsupported keys at once.
     pub fn new(main: Properties, dynamic: Option<Properties>) -> Result<Self, Vec<Diagnostic>> {
         let all = main.iter().chain(dynamic.iter().flat_map(Properties::iter));
-        let errors: Vec<_> = all.filter_map(unsupported_key_error).collect();
+        let error_for = |it| quorum_security_error(it).or_else(|| unsupported_key_error(it));
+        let errors: Vec<_> = all.filter_map(error_for).collect();
         if !errors.is_empty() {
             return Err(errors);
         }
-        Self::from_supported_keys(main, dynamic).map_err(|error| vec![error])
+        Self::with_unsupported_keys(main, dynamic).map_err(|error| vec![error])
     }
 
-    fn from_supported_keys(
+    /// Like [`Self::new`], but fails only for an invalid value.
+    pub fn with_unsupported_keys(
         mut main: Properties,
         dynamic: Option<Properties>,
     ) -> Result<Self, Diagnostic> {
+        let all = || main.iter().chain(dynamic.iter().flat_map(Properties::iter));
+        let [unsupported, quorum_security, lost_restrictions] =
+            [unsupported_key_error, quorum_security_error, lost_restriction_error]
+                .map(|error_for| all().filter_map(error_for).collect());
         let mut remarks = main.take_remarks();
         let data_dir = main.take("dataDir").ok_or_else(|| missing_data_dir_error(&main))?;
         let servers = match dynamic {
@@ -99,7 +128,24 @@ impl ZooConfig {
                 .is_some_and(|property| property.value.eq_ignore_ascii_case("true")),
             servers,
             remarks,
+            log_dir: main.get("dataLogDir").filter(|it| !it.value.is_empty()).cloned(),
+            has_extended_types: main
+                .take("extendedTypesEnabled")
+                .is_some_and(|it| it.value.eq_ignore_ascii_case("true")),
+            logins: LoginSettings::take(&mut main)?,
+            http: HttpSettings::take(&mut main)?,
+            settings_file: main.take("zabkeeper.settings").map(|property| property.value),
+            request_port: take_number(&mut main, "zabkeeper.requestPort", REQUEST_PORTS)?
+                .map(|port| port as u16),
+            unsupported,
+            quorum_security,
+            lost_restrictions,
         };
+        // A mistyped `zabkeeper.settings` could leave TLS off.
+        config.lost_restrictions.extend(main.take_with_prefix("zabkeeper.").iter().map(|it| {
+            let text = format!("{}: write zabkeeper.settings or zabkeeper.requestPort", it.key);
+            it.location.diagnostic(text)
+        }));
         config.remarks.extend(take_differences(&mut main));
         config.remarks.extend(ignored_keys_remark(&main));
         Ok(config)
@@ -110,7 +156,7 @@ impl ZooConfig {
 pub fn parse_myid(file_name: &str, bytes: &[u8]) -> Result<u32, Diagnostic> {
     let text = decode_text(bytes);
     text.lines().next().and_then(|line| line.trim().parse().ok()).ok_or_else(|| {
-        let text = "the first line must be the number of this server; correct it, or use --id";
+        let text = "the first line must be the number of this server; correct it";
         Location::file(file_name).at_line(1).diagnostic(text)
     })
 }
@@ -300,12 +346,10 @@ mod tests {
     #[test]
     fn key_that_protects_more_than_its_equivalent_is_an_error() {
         for (line, expected) in [
-            ("sessionRequireClientSASLAuth=true", "clients may connect without"),
-            ("enforce.auth.enabled=true", "clients may connect without"),
-            ("kerberos.removeHostFromPrincipal=true", "Kerberos is not supported"),
+            ("sessionRequireClientSASLAuth=yes", "true or false"),
+            ("enforce.auth.enabled=true", "enforce.auth.schemes is missing"),
             ("sslQuorum=true", "add the section Tls"),
             ("quorum.auth.enableSasl=true", "add the section Tls"),
-            ("client.portUnification=true", "needs its own port"),
             ("ssl.crl=true", "checks only the issuer"),
             ("ssl.clientHostnameVerification=true", "checks only the issuer"),
             ("ssl.authProvider=custom", "checks only the issuer"),
@@ -337,6 +381,16 @@ mod tests {
             let remarks = texts(&parse(line, None).unwrap().remarks);
             assert!(matches!(&remarks[..], [only] if only.contains(expected)), "{remarks:?}");
         }
+    }
+
+    #[test]
+    fn logins_and_super_users_carry_over() {
+        let main = "enforce.auth.enabled=TRUE\nenforce.auth.schemes=digest, x509\nskipACL=true\n\
+                    superUser=a\nsuperUser.2=b\nX509AuthenticationProvider.superUser=CN=c";
+        let logins = parse(main, None).unwrap().logins;
+        assert_eq!(logins.required_schemes, ["digest", "x509"]);
+        assert_eq!(logins.super_users, ["sasl:a", "sasl:b", "x509:CN=c"]);
+        assert!(!logins.skips_acl, "ZooKeeper accepts only yes");
     }
 
     #[test]

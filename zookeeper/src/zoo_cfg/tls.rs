@@ -15,8 +15,10 @@ pub struct TlsPort {
     pub location: Location,
     /// `secureClientPortAddress`.
     pub host: Option<Host>,
-    /// `secureClientPort`.
+    /// `secureClientPort`, or 0 if only the plain port accepts TLS.
     pub port: u16,
+    /// `client.portUnification`.
+    pub has_port_unification: bool,
     /// `need`, `want` or `none`.
     pub client_auth: &'static str,
     /// `None` if the file does not name it. It may be a system property.
@@ -53,15 +55,19 @@ impl TlsPort {
     /// Takes the keys of the port from `main`. Without a port, it leaves the `ssl.` keys, which
     /// then have no effect.
     pub(super) fn take(main: &mut Properties) -> Result<Option<Self>, Diagnostic> {
-        let Some(property) = main.take("secureClientPort") else { return Ok(None) };
-        let number = property.number(0..=u16::MAX.into())?;
-        let Ok(port @ 1..) = u16::try_from(number) else { return Ok(None) };
+        let unification = main.take_if_true("client.portUnification")?;
+        let has_port_unification = unification.is_some();
+        let property = main.take("secureClientPort");
+        let port = property.as_ref().map_or(Ok(0), |it| it.number(0..=u16::MAX.into()))? as u16;
+        let location = property.filter(|_| port > 0).map(|property| property.location);
+        let Some(location) = location.or(unification) else { return Ok(None) };
         check_protocols(main)?;
         let host = main
             .take("secureClientPortAddress")
             .map(|property| property.value.parse().map_err(|error| property.invalid(error)));
         Ok(Some(Self {
-            location: property.location,
+            location,
+            has_port_unification,
             host: host.transpose()?,
             port,
             client_auth: take_client_auth(main)?,

@@ -15,8 +15,16 @@ const SUPPORTED_PROVIDER_CLASSES: [&str; 4] = [
     "IPAuthenticationProvider",
 ];
 
-/// The beginnings of the keys of TLS that carry over, or that protect nothing by themselves.
-const SUPPORTED_TLS_KEYS: [&str; 11] = [
+/// The beginnings of the keys of security that carry over, or that protect nothing by themselves.
+const SUPPORTED_KEYS: [&str; 19] = [
+    "DigestAuthenticationProvider.superDigest",
+    "X509AuthenticationProvider.superUser",
+    "client.portUnification",
+    "enforce.auth.",
+    "kerberos.",
+    "sessionRequireClientSASLAuth",
+    "skipACL",
+    "superUser",
     "secureClientPort",
     "ssl.ciphersuites",
     "ssl.clientAuth",
@@ -31,36 +39,14 @@ const SUPPORTED_TLS_KEYS: [&str; 11] = [
     "ssl.trustStore.",
 ];
 
+const QUORUM_SECURITY_KEYS: [&str; 3] = ["sslQuorum", "portUnification", "quorum.auth"];
+
 /// The beginnings of keys, and what to say about them. The first match applies.
-const UNSUPPORTED_FEATURES: [(&[&str], &str); 12] = [
-    (
-        &["sslQuorum", "portUnification"],
-        "nodes need their own kind of certificates; remove the key, create them with `zabkeeper \
-         certs`, and add the section Tls to the result",
-    ),
-    (
-        &["quorum.auth"],
-        "nodes authenticate each other with TLS; remove the key, create certificates with \
-         `zabkeeper certs`, and add the section Tls to the result",
-    ),
-    (
-        &["client.portUnification"],
-        "TLS needs its own port; remove the key, and move the TLS clients to a secureClientPort",
-    ),
+const UNSUPPORTED_FEATURES: [(&[&str], &str); 4] = [
     (
         &["ssl."],
         "the TLS port checks only the issuer and the dates of a client's certificate; remove the \
          key if that is enough",
-    ),
-    (
-        &["enforce.auth.", "sessionRequireClientSASLAuth"],
-        "clients may connect without SASL or addauth; remove the key if ACLs or client \
-         certificates are enough",
-    ),
-    (
-        &["kerberos."],
-        "Kerberos is not supported; remove the key if all clients can use DIGEST-MD5 or \
-         certificates",
     ),
     (
         &[AUTH_PROVIDER_KEY_PREFIX, "DigestAuthenticationProvider.digestAlg"],
@@ -68,23 +54,66 @@ const UNSUPPORTED_FEATURES: [(&[&str], &str); 12] = [
          that is enough",
     ),
     (
-        &["superUser", "X509AuthenticationProvider.superUser"],
-        "only the user in ZooKeeper.SuperDigestFile passes all ACLs; remove the key",
-    ),
-    (
         &["SASLAuthenticationProvider.superPassword"],
-        "remove the key, and add the user super to ZooKeeper.SaslUsersFile",
+        "remove the key, and add the user super to the JAAS file or ZooKeeper.SaslUsersFile",
     ),
-    (
-        &["DigestAuthenticationProvider.superDigest"],
-        "remove the key, put its value into a file, and name that in ZooKeeper.SuperDigestFile",
-    ),
-    (&["skipACL"], "ACLs are always checked; remove the key if all clients have permission"),
     (
         &["group.", "weight.", "oraclePath"],
         "every voter has one vote; remove the key if a simple majority is enough",
     ),
 ];
+
+const PLAIN_HTTP_ONLY: &str = "this port has no TLS; remove the key if plain HTTP is enough, or \
+                               turn the port off, and use the admin port of the node";
+
+/// The beginnings of keys, their default values, and what to say about any other value.
+const RESTRICTIONS: [(&str, &str, &str); 9] = [
+    ("enforceQuota", "false", "there are no quotas; remove the key if Limits.TreeBytes is enough"),
+    ("admin.forceHttps", "false", PLAIN_HTTP_ONLY),
+    ("admin.needClientAuth", "false", PLAIN_HTTP_ONLY),
+    ("metricsProvider.httpsPort", "-1", PLAIN_HTTP_ONLY),
+    ("metricsProvider.ssl.", "false", PLAIN_HTTP_ONLY),
+    (
+        "security.auth_to_local",
+        "DEFAULT",
+        "only DEFAULT is supported; remove the key if the ACLs fit the resulting names",
+    ),
+    ("sasl.serverconfig", "Server", "rename that section of the JAAS file to Server"),
+    (
+        "DigestAuthenticationProvider.enabled",
+        "true",
+        "the scheme digest is always on; remove the key if no ACL has an unwanted digest entry",
+    ),
+    ("ensembleAuthName", "", "clients cannot verify the name; remove the key, and their addauth"),
+];
+
+/// True if some value of this key changes who may do what.
+pub(super) fn is_security_key(key: &str) -> bool {
+    let unsupported = UNSUPPORTED_FEATURES.iter().flat_map(|(prefixes, _)| *prefixes);
+    let restrictions = RESTRICTIONS.iter().map(|(prefix, ..)| prefix);
+    let others = SUPPORTED_KEYS.iter().chain(&QUORUM_SECURITY_KEYS);
+    unsupported.chain(restrictions).chain(others).any(|prefix| key.starts_with(prefix))
+}
+
+pub(super) fn lost_restriction_error(property: &Property) -> Option<Diagnostic> {
+    let Property { key, value, location } = property;
+    let (_, default, advice) = RESTRICTIONS.iter().find(|(prefix, ..)| key.starts_with(prefix))?;
+    let differs = !value.is_empty() && !value.eq_ignore_ascii_case(default);
+    differs.then(|| location.diagnostic(format!("{key}: {advice}")))
+}
+
+pub(super) fn quorum_security_error(property: &Property) -> Option<Diagnostic> {
+    let is_match = QUORUM_SECURITY_KEYS.iter().any(|prefix| property.name().starts_with(prefix));
+    (is_match && !property.is_off()).then(|| {
+        property.location.diagnostic(format!(
+            "{}: nodes need their own kind of certificates to authenticate each other. Create them \
+             with `zabkeeper certs`, and add the section Tls, with the Mode require-internode, to \
+             a JSON file that zabkeeper.settings names. For `zookeeper config`, remove the key, \
+             and add the section to the result",
+            property.key
+        ))
+    })
+}
 
 /// The error for a key that turns on a feature which Zabkeeper lacks. It never quotes the value,
 /// which may be a password.
@@ -111,5 +140,5 @@ fn is_supported_security_key(key: &str, value: &str) -> bool {
         return class.is_some_and(|class| SUPPORTED_PROVIDER_CLASSES.contains(&class));
     }
     (key, value) == ("ssl.authProvider", "x509")
-        || SUPPORTED_TLS_KEYS.iter().any(|prefix| key.starts_with(prefix))
+        || SUPPORTED_KEYS.iter().any(|prefix| key.starts_with(prefix))
 }

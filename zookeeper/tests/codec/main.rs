@@ -4,6 +4,8 @@
 mod acls;
 mod connection;
 mod framing;
+mod large_packets;
+mod logins;
 mod multi;
 mod paths;
 mod properties;

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use zabkeeper_zookeeper::data_tree::{DataNode, DataTree, Owner, session_password};
 use zabkeeper_zookeeper::files::writer::MemoryFiles;
-use zabkeeper_zookeeper::files::{Note, is_snapshot, last_zxid};
+use zabkeeper_zookeeper::files::{FENCE_NAME, Note, is_snapshot, last_zxid};
 
 const SERVERS: [&str; 4] = ["release-3.4", "standalone", "ensemble-snappy", "release-3.9-gzip"];
 
@@ -133,4 +133,13 @@ fn the_loss_of_the_end_of_an_epoch_is_an_error() {
     log[written_bytes - 500..].fill(0);
     let message = try_load(&files).unwrap_err().to_string();
     assert!(message.contains("log.200000001, offset"), "{message}");
+}
+
+#[test]
+fn the_fence_is_not_read_as_a_log() {
+    let mut files = read_files("standalone");
+    let expected = Content::from(load_tree(&files));
+    files.0.insert(format!("version-2/{FENCE_NAME}"), b"Zabkeeper has taken over".into());
+    assert_eq!(last_zxid(&files.names(), &files).unwrap(), expected.last_zxid);
+    assert_eq!(Content::from(load_tree(&files)), expected);
 }

@@ -1,6 +1,7 @@
 //! Requests a backup from the admin port of a node.
 
 use super::https::TlsConnector;
+use crate::commands::zookeeper::drop_in::load_admin_config;
 use crate::exit::{Failure, NOT_EXECUTED};
 use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
 use crate::output::excerpt;
@@ -19,7 +20,7 @@ use ureq::{Agent, BodyReader};
 use zabkeeper_runtime_mio::client::parts::tls::{
     DialConfig, TOKEN_PREFIX, TlsFailure, format_token,
 };
-use zabkeeper_runtime_mio::config::{AdminConfig, parse_listen_address};
+use zabkeeper_runtime_mio::config::parse_listen_address;
 use zabkeeper_runtime_mio::text;
 use zabkeeper_runtime_mio::tls::TlsConfig;
 
@@ -73,7 +74,7 @@ impl BackupSource {
         let addresses = match (&args.admin, &args.config) {
             (Some(list), _) => list.addresses.clone(),
             (None, Some(file)) => {
-                let config = AdminConfig::load(file).map_err(Failure::usage)?.ok_or_else(|| {
+                let config = load_admin_config(file)?.ok_or_else(|| {
                     let remedy = "add it and restart the node, or name an admin port with --admin";
                     Failure::usage(format_args!("{} has no AdminAddr: {remedy}", file.display()))
                 })?;

@@ -2,6 +2,7 @@
 
 use super::inspect;
 use super::restore::report_ensemble_created;
+use crate::commands::zookeeper::drop_in::load_server_options;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
 use crate::output::{self, OutputFormat};
 use clap::Args;
@@ -10,7 +11,7 @@ use serde_json::json;
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use zabkeeper_runtime_mio::backup::{EnsembleRecovery, RecoveryError, RestoreFailure, StoppedNode};
-use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_runtime_mio::config::ConfigOverrides;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -62,7 +63,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
         OutputFormat::Json => print_comparison_json(&recovery),
     })?;
     let Some(file) = &args.config else { return Ok(()) };
-    let config = ServerOptions::load(file).map_err(Failure::usage)?.node().clone();
+    let config = load_server_options(file, &ConfigOverrides::default())?.0.node().clone();
     recovery.check_preconditions(&config).map_err(recovery_failure)?;
     if !args.yes {
         confirm_recovery()?;

@@ -1,12 +1,13 @@
 //! `restore`: creates a new ensemble from a backup.
 
 use super::files::{is_stream, open_backup};
+use crate::commands::zookeeper::drop_in::load_server_options;
 use crate::exit::{Failure, OTHER_FAILURE, unreadable_file_error};
 use crate::output::{self, pluralize};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use zabkeeper_runtime_mio::backup::{RestoreFailure, RestoredEnsemble, restore};
-use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
+use zabkeeper_runtime_mio::config::ConfigOverrides;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -30,8 +31,7 @@ pub(crate) struct RestoreArgs {
 pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let mut overrides = ConfigOverrides::default();
     overrides.data_dir.clone_from(&args.data_dir);
-    let options = ServerOptions::load_with_overrides(&args.config, &overrides);
-    let config = options.map_err(Failure::usage)?.node().clone();
+    let config = load_server_options(&args.config, &overrides)?.0.node().clone();
     if is_stream(&args.file) {
         return Err(Failure::usage(format_args!(
             "{} is not a regular file, but a backup is read twice: save it to a file first",

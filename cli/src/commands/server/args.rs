@@ -19,6 +19,9 @@ The file node1.json:
     \"DataDir\": \"/var/lib/zabkeeper\"
   }
 
+Example, in place of a ZooKeeper server, with its data and sessions:
+  zabkeeper server --config /etc/zookeeper/conf/zoo.cfg
+
 Example, a new machine for a running ensemble:
   zabkeeper server --join 10.0.0.1:5003 --data-dir /var/lib/zabkeeper
   zabkeeper member add 10.0.0.4:5003 --endpoints 10.0.0.1:5003    # on any machine
@@ -35,7 +38,7 @@ Exit codes:
   8 removed from the ensemble   9 the wrong disk, or an old copy of it
 After 3, 5, 7, 8 and 9 it must not be restarted.")]
 pub(crate) struct ServerArgs {
-    /// The node's configuration file, in JSON
+    /// The node's configuration file in JSON, or the zoo.cfg of the ZooKeeper server that it replaces
     #[arg(long, value_name = "FILE", required_unless_present = "join")]
     pub(crate) config: Option<PathBuf>,
     /// Join a running ensemble without a configuration file, through the client address of any of

@@ -11,18 +11,51 @@ use std::path::Path;
 use std::time::Duration;
 use zabkeeper_core::zab::MAX_VOTERS;
 use zabkeeper_runtime_mio::config::{
-    ClientAuth, ServerConfig, ServerOptions, TlsConfig, ZooKeeperConfig,
+    AdminConfig, ClientAuth, ServerConfig, ServerOptions, TlsConfig, ZooKeeperConfig,
 };
+use zabkeeper_runtime_mio::server::takeover::has_finished_data;
 use zabkeeper_runtime_mio::server::{StartError, check_data_dir};
 use zabkeeper_runtime_mio::storage::OpenError;
 
 /// Describes the configuration. Whatever prevents the start is an error, except for this machine's
 /// addresses and this user's access to the data directory, because the node may run elsewhere.
 pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
-    let options = load_config(args, Duration::ZERO).map_err(|failure| failure.message)?;
+    let (options, replaced) =
+        load_config(args, Duration::ZERO).map_err(|failure| failure.message)?;
+    let admin = admin_config(args, &options)?;
+    let Findings { mut text, mut warnings, listener_problems, data_dir } =
+        check_options(&options, admin.as_ref(), replaced.is_some())?;
+    warnings.extend(listener_problems);
+    let is_ok = warnings.is_empty() && data_dir.is_ok();
+    let (Ok(mut state) | Err(mut state)) = data_dir;
+    let dir = &options.node().data_dir;
+    if is_ok && replaced.is_some() && !has_finished_data(dir) {
+        state = "no data yet; `zabkeeper zookeeper check` tests the takeover".to_owned();
+    }
+    text += &format!("data directory {} ({state})\n", dir.display());
+    for warning in warnings {
+        text += &format!("warning: {warning}\n");
+    }
+    let file = args.config.as_deref().unwrap_or(Path::new("--join"));
+    let verdict = if is_ok { "in order" } else { "valid, but see the problems below" };
+    Ok(format!("{}: {verdict}\n{text}", file.display()))
+}
+
+pub(crate) struct Findings {
+    text: String,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) listener_problems: Vec<String>,
+    /// The state of the data directory. `Err` if this user could not start a node with it.
+    pub(crate) data_dir: Result<String, String>,
+}
+
+pub(crate) fn check_options(
+    options: &ServerOptions,
+    admin: Option<&AdminConfig>,
+    is_from_zoo_cfg: bool,
+) -> Result<Findings, String> {
     let config = options.node();
     let endpoints = options.join_endpoints();
-    let file = args.config.as_deref().unwrap_or(Path::new("--join"));
     let member = config.membership.members().get(&config.node);
     let member =
         member.ok_or_else(|| format!("{} is not among the configured members", config.node))?;
@@ -53,8 +86,7 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
         text += &format!("an ensemble of {voters} nodes: serves requests while {majority} run\n");
     }
     let mut warnings = config_warnings(config);
-    let admin = admin_config(args, &options)?;
-    let listeners = Listener::all(&options, admin.as_ref());
+    let listeners = Listener::all(options, admin);
     check_distinct(&listeners)?;
     if let Some(port) = admin {
         let changes = if port.token_file.is_some() { "with a token" } else { "not accepted" };
@@ -72,17 +104,11 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
         text += &describe_zookeeper_port(port).map_err(|error| error.to_string())?;
         text += &describe_zookeeper_tls(port, options.tls(), &mut warnings)?;
     }
-    let state = data_dir_state(&config.data_dir);
-    let is_running = check_stored_data(&options, state.is_ok(), &mut warnings)?;
-    warnings.extend(listeners.iter().filter_map(|listener| listener.warning(is_running)));
-    let is_ok = warnings.is_empty() && state.is_ok();
-    let (Ok(state) | Err(state)) = state;
-    text += &format!("data directory {} ({state})\n", config.data_dir.display());
-    for warning in warnings {
-        text += &format!("warning: {warning}\n");
-    }
-    let verdict = if is_ok { "in order" } else { "valid, but see the problems below" };
-    Ok(format!("{}: {verdict}\n{text}", file.display()))
+    let data_dir = data_dir_state(&config.data_dir);
+    let takes_over = is_from_zoo_cfg && !has_finished_data(&config.data_dir);
+    let is_running = !takes_over && check_stored_data(options, data_dir.is_ok(), &mut warnings)?;
+    let listener_problems = listeners.iter().filter_map(|it| it.warning(is_running)).collect();
+    Ok(Findings { text, warnings, listener_problems, data_dir })
 }
 
 fn describe_tls(tls: &TlsConfig, warnings: &mut Vec<String>) -> Result<String, String> {
@@ -102,6 +128,7 @@ fn describe_zookeeper_port(port: &ZooKeeperConfig) -> io::Result<String> {
         port.words
     );
     port.read_super_digest()?;
+    port.check_logins()?;
     if let Some(count) = port.check_sasl_users()? {
         text += &format!("SASL users of the ZooKeeper port: {count}\n");
     }

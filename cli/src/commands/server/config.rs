@@ -2,6 +2,7 @@
 
 use super::address::find_own_address;
 use super::args::ServerArgs;
+use crate::commands::zookeeper::drop_in::{ReplacedServer, load_server_options};
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +11,10 @@ use zabkeeper_runtime_mio::config::{AdminConfig, ConfigOverrides, ServerOptions,
 
 /// Loads the configuration. `timeout` is the maximum time to find this machine's address, if the
 /// command line does not contain it.
-pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<ServerOptions, Failure> {
+pub(super) fn load_config(
+    args: &ServerArgs,
+    timeout: Duration,
+) -> Result<(ServerOptions, Option<ReplacedServer>), Failure> {
     let dir = args.data_dir.as_deref();
     if let Some(file) = &args.config {
         let mut overrides = ConfigOverrides::default();
@@ -19,7 +23,7 @@ pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<Server
         overrides.zookeeper_addr.clone_from(&args.zookeeper_addr);
         overrides.zookeeper_tls_addr.clone_from(&args.zookeeper_tls_addr);
         overrides.is_learner = args.learner;
-        return ServerOptions::load_with_overrides(file, &overrides).map_err(Failure::usage);
+        return load_server_options(file, &overrides);
     }
     let join = args.join.as_deref().unwrap_or_default();
     let endpoints = endpoint_list(join)
@@ -33,8 +37,8 @@ pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<Server
     let options = config_from_flags(args, &endpoints, &address, dir).map_err(Failure::usage)?;
     let options = options.with_learner(args.learner);
     match tls_dir(args) {
-        Some(dir) => with_tls_dir(options, &dir).map_err(Failure::usage),
-        None => Ok(options),
+        Some(dir) => Ok((with_tls_dir(options, &dir).map_err(Failure::usage)?, None)),
+        None => Ok((options, None)),
     }
 }
 

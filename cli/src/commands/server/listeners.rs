@@ -20,13 +20,15 @@ impl Listener {
         let config = options.node();
         let own = config.membership.members().get(&config.node);
         let zookeeper = options.zookeeper();
+        let tls_addr = zookeeper.and_then(|it| it.separate_tls_addr());
         let addresses = [
             (UDP_PORT, own.map(|own| own.election_addr()), config.listen_ip),
             ("MessageAddr", own.map(|own| own.message_addr()), config.listen_ip),
             ("RequestAddr", Some(config.request_addr.as_str()), config.listen_ip),
             ("AdminAddr", admin.map(|admin| admin.addr.as_str()), None),
             ("ZooKeeperAddr", zookeeper.and_then(|it| it.addr.as_deref()), None),
-            ("ZooKeeper.Tls.Addr", zookeeper.and_then(|it| Some(&*it.tls.as_ref()?.addr)), None),
+            ("ZooKeeper.Tls.Addr", tls_addr.map(String::as_str), None),
+            ("ZooKeeper.MetricsAddr", zookeeper.and_then(|it| it.metrics_addr.as_deref()), None),
         ];
         let parse = |(field, addr, listen_ip): (_, Option<&str>, Option<IpAddr>)| {
             let (host, port) = addr?.rsplit_once(':')?;

@@ -2,11 +2,12 @@
 
 mod address;
 pub(crate) mod args;
-mod check;
+pub(crate) mod check;
 mod config;
 mod listeners;
 mod logging;
 mod retry;
+mod start;
 mod systemd;
 
 use crate::exit::{Failure, OTHER_FAILURE};
@@ -17,6 +18,7 @@ use config::{admin_config, load_config};
 use log::{info, warn};
 use logging::init_logging;
 use retry::{BIND_TIMEOUT, StartupRetry};
+use start::{start_in_place_of, start_server, start_zookeeper_http};
 use std::io;
 use std::net::ToSocketAddrs;
 use std::process::{self, ExitCode};
@@ -25,7 +27,7 @@ use std::time::{Duration, Instant};
 use systemd::{notify, start_watchdog};
 use zabkeeper_runtime_mio::admin_port::AdminPort;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, TlsConfig};
-use zabkeeper_runtime_mio::server::{Handle, JoiningNode, Server, Sockets, StartError};
+use zabkeeper_runtime_mio::server::Handle;
 
 /// Time limit for writing the remaining log lines before the process ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -99,7 +101,7 @@ fn run_node(
         Failure::new(OTHER_FAILURE, format_args!("cannot start the watchdog: {error}"))
     })?;
 
-    let options = load_config(args, BIND_TIMEOUT)?;
+    let (options, replaced) = load_config(args, BIND_TIMEOUT)?;
     let config = options.node();
     for warning in check::config_warnings(config) {
         warn!("{warning}");
@@ -107,15 +109,25 @@ fn run_node(
     // Report bad files before any port is opened.
     options.tls().map(TlsConfig::open).transpose().map_err(Failure::usage)?;
     options.check_zookeeper_tls().map_err(Failure::usage)?;
+    options.zookeeper().map_or(Ok(()), |port| port.check_logins()).map_err(Failure::usage)?;
     let admin_port = start_admin_port(args, &options)?;
-    let request_addr = config.request_addr.clone();
-    let mut addresses = format_addresses(config);
+    let mut addresses = String::new();
     if let Some(port) = &admin_port {
         let scheme = if options.tls().is_some() { "https" } else { "http" };
         info!("admin port: {scheme}://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
-    let server = start_server(options).map_err(|error| Failure::new(error.exit_code(), error))?;
+    let (server, config, zookeeper_http) = match replaced {
+        Some(replaced) => start_in_place_of(replaced, options)?,
+        None => {
+            let (config, http) = (config.clone(), start_zookeeper_http(&options, false)?);
+            (start_server(options)?, config, http)
+        }
+    };
+    addresses.insert_str(0, &format_addresses(&config));
+    if let Some(ports) = &zookeeper_http {
+        ports.attach(server.handle());
+    }
     if let Some(addr) = server.handle().zookeeper_addr() {
         addresses += &format!(" zookeeper={addr}");
     }
@@ -125,7 +137,7 @@ fn run_node(
     streams.err.set_metrics(server.handle().metrics());
     *phase.lock().unwrap_or_else(PoisonError::into_inner) = ProcessPhase::Running(server.handle());
     if let Some(port) = &admin_port {
-        port.attach(server.handle(), request_addr);
+        port.attach(server.handle(), config.request_addr);
     }
     // The ready line is the only line that the node writes to stdout.
     let ready = format!("ready node={} {addresses}\n", server.handle().node());
@@ -200,67 +212,6 @@ fn on_stop_request(phase: &Mutex<ProcessPhase>, streams: &OutputStreams, reason:
             process::exit(0);
         }
     }
-}
-
-/// Starts the node. Waits up to [`BIND_TIMEOUT`] until it can listen on its addresses. A node that
-/// joins an ensemble also waits, without a time limit, until the ensemble has added it.
-fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
-    let is_learner = options.is_learner();
-    let mut retry = StartupRetry::new(BIND_TIMEOUT);
-    loop {
-        match bind_node(&options) {
-            Ok(BoundNode::Member(sockets)) => return Server::start_bound(options, *sockets),
-            Ok(BoundNode::Joining(joining)) => {
-                let joining = if is_learner { joining.as_learner() } else { *joining };
-                let address = joining.request_addr();
-                if is_learner {
-                    info!("asking the ensemble to add this node as a learner")
-                } else {
-                    info!(
-                        "waiting to be added to the ensemble: run `zabkeeper member add {address}`, \
-                         or `zabkeeper member replace OLD {address}` if it replaces a node"
-                    )
-                }
-                notify("READY=1\nSTATUS=waiting to be added to the ensemble");
-                let (config, sockets) = joining.wait()?;
-                info!("added to the ensemble as {}", config.node);
-                *options.node_mut() = config;
-                return Server::start_bound(options, sockets);
-            }
-            Err(error) if error.is_transient() && !retry.is_expired() => {
-                retry.wait_for_next_attempt(error)
-            }
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// A node whose sockets are already bound.
-enum BoundNode {
-    Member(Box<Sockets>),
-    Joining(Box<JoiningNode>),
-}
-
-fn bind_node(options: &ServerOptions) -> Result<BoundNode, StartError> {
-    let config = options.node();
-    let endpoints = options.join_endpoints();
-    if !endpoints.is_empty()
-        && let Ok(joining) = JoiningNode::prepare(config.clone(), endpoints.to_vec())?
-    {
-        if let Some(zookeeper) = options.zookeeper() {
-            Sockets::check_zookeeper(zookeeper)?;
-        }
-        let joining = match options.tls() {
-            Some(tls) => joining.with_tls(tls)?,
-            None => joining,
-        };
-        return Ok(BoundNode::Joining(Box::new(joining)));
-    }
-    let mut sockets = Sockets::bind(config)?;
-    if let Some(zookeeper) = options.zookeeper() {
-        sockets = sockets.with_zookeeper(zookeeper.clone())?;
-    }
-    Ok(BoundNode::Member(Box::new(sockets)))
 }
 
 /// The addresses of the node, for the ready line.

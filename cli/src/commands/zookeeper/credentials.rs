@@ -1,8 +1,11 @@
 //! The files that a node needs for ZooKeeper's TLS port and for SASL, and how to create them.
 
+use super::server_config::{ZkServerConfig, absolute_path, file_error, read_file};
 use serde::Serialize;
-use std::path::PathBuf;
-use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaStore, Location, StoreFormat, TlsPort};
+use std::ops::Not;
+use std::path::{Path, PathBuf};
+use zabkeeper_zookeeper::jaas::ServerLogin;
+use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JAAS_FLAG, JavaStore, StoreFormat, TlsPort};
 
 // These names are relative to the node's configuration file.
 const SASL_USERS_FILE: &str = "sasl-users";
@@ -14,7 +17,8 @@ const INTERMEDIATE_STORE_FILE: &str = "zookeeper-tls.p12";
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct TlsFields {
-    addr: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    addr: Option<String>,
     cert: PathBuf,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'static str>,
@@ -26,7 +30,7 @@ pub(super) struct TlsFields {
 impl TlsFields {
     pub(super) fn new(
         tls: &TlsPort,
-        addr: String,
+        addr: Option<String>,
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
         let cert = certificate_file(tls, remarks)?;
@@ -43,20 +47,104 @@ impl TlsFields {
     }
 }
 
-pub(super) fn sasl_users_file(provider: &Location, remarks: &mut Vec<Diagnostic>) -> &'static str {
-    remarks.push(provider.diagnostic(format!(
-        "create {SASL_USERS_FILE} next to the new configuration, with a line NAME:PASSWORD for each \
-         user_NAME=\"PASSWORD\" in the section Server of the JAAS file. If that section has \
-         Krb5LoginModule instead, its clients cannot move: Kerberos is not supported"
-    )));
-    SASL_USERS_FILE
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct LoginFields {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sasl_users_file: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jaas_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kerberos: Option<KerberosFields>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    required_schemes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    super_users: Vec<String>,
+    #[serde(skip_serializing_if = "Not::not")]
+    skip_acl: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct KerberosFields {
+    keytab: PathBuf,
+    principal: String,
+    remove_host: bool,
+    remove_realm: bool,
+}
+
+impl LoginFields {
+    /// `is_printed` means that the user can still add a file of users.
+    pub(super) fn new(
+        server: &ZkServerConfig,
+        is_printed: bool,
+        remarks: &mut Vec<Diagnostic>,
+    ) -> Result<Self, Diagnostic> {
+        let logins = &server.config.logins;
+        let mut fields = Self {
+            required_schemes: logins.required_schemes.clone(),
+            super_users: logins.super_users.clone(),
+            skip_acl: logins.skips_acl,
+            ..Self::default()
+        };
+        let remedy = format!("pass -D{JAAS_FLAG}=FILE in the variable SERVER_JVMFLAGS");
+        if let Some(path) = server.flags.jaas_file() {
+            fields.read_jaas_file(Path::new(path), server, remarks)?;
+        } else if let Some(line) = logins.removes_host.as_ref().or(logins.removes_realm.as_ref()) {
+            return Err(line
+                .diagnostic(format!("Kerberos needs the JAAS file; {remedy}, or remove the key")));
+        } else if let Some(provider) = &server.config.sasl_provider {
+            fields.sasl_users_file = is_printed.then_some(SASL_USERS_FILE);
+            remarks.push(provider.diagnostic(if is_printed {
+                format!(
+                    "create {SASL_USERS_FILE} next to the node's configuration, with a line \
+                     NAME:PASSWORD for each user. To use the JAAS file instead, {remedy}"
+                )
+            } else {
+                format!("no client can log in with SASL without the JAAS file; {remedy}")
+            }));
+        }
+        Ok(fields)
+    }
+
+    fn read_jaas_file(
+        &mut self,
+        path: &Path,
+        server: &ZkServerConfig,
+        remarks: &mut Vec<Diagnostic>,
+    ) -> Result<(), Diagnostic> {
+        let unusable = |error| file_error(path, format_args!("{error}; check -D{JAAS_FLAG}"));
+        let bytes = read_file(path).map_err(unusable)?;
+        let Some(login) = ServerLogin::parse(&path.to_string_lossy(), &bytes)? else {
+            remarks.push(file_error(
+                path,
+                "there is no section Server, so no client can log in with SASL",
+            ));
+            return Ok(());
+        };
+        match login.kerberos {
+            Some(kerberos) => {
+                if std::env::var_os("KRB5_CONFIG").is_none() {
+                    remarks.extend(server.flags.kerberos_remark());
+                }
+                self.kerberos = Some(KerberosFields {
+                    keytab: std::path::absolute(kerberos.keytab).map_err(unusable)?,
+                    principal: kerberos.principal,
+                    remove_host: server.config.logins.removes_host.is_some(),
+                    remove_realm: server.config.logins.removes_realm.is_some(),
+                });
+            }
+            None => self.jaas_file = Some(std::path::absolute(path).map_err(unusable)?),
+        }
+        Ok(())
+    }
 }
 
 fn certificate_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Result<PathBuf, Diagnostic> {
     let Some(store) = &tls.key_store else {
         remarks.push(tls.location.diagnostic(format!(
             "ssl.keyStore.location is missing; save the server's key and certificates in PEM as \
-             {CERTIFICATE_FILE}, next to the new configuration"
+             {CERTIFICATE_FILE}, next to the node's configuration"
         )));
         return Ok(CERTIFICATE_FILE.into());
     };
@@ -64,7 +152,7 @@ fn certificate_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Result<Path
     let extract =
         |source: &str| format!("openssl pkcs12 -nodes -in {source} -out {CERTIFICATE_FILE}");
     let command = match store.format {
-        StoreFormat::Pem => return absolute_path(store),
+        StoreFormat::Pem => return absolute_path(&store.path),
         StoreFormat::Pkcs12 => extract(&path),
         _ => format!(
             "keytool -importkeystore -srckeystore {path} -destkeystore {INTERMEDIATE_STORE_FILE} \
@@ -89,7 +177,7 @@ fn decrypted_key_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Option<&'
 
 fn ca_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Result<PathBuf, Diagnostic> {
     remarks.push(match &tls.trust_store {
-        Some(store) if store.format == StoreFormat::Pem => return absolute_path(store),
+        Some(store) if store.format == StoreFormat::Pem => return absolute_path(&store.path),
         Some(store) => {
             let path = shell_word(&store.path.value);
             let command = format!("keytool -list -rfc -keystore {path} > {CA_FILE}");
@@ -99,21 +187,15 @@ fn ca_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Result<PathBuf, Diag
         }
         None => tls.location.diagnostic(format!(
             "ssl.trustStore.location is missing; save the CAs of the clients in PEM as {CA_FILE}, \
-             next to the new configuration"
+             next to the node's configuration"
         )),
     });
     Ok(CA_FILE.into())
 }
 
 fn command_remark(store: &JavaStore, reason: &str, command: &str) -> Diagnostic {
-    let text = format!("{reason}; in the directory of the new configuration, run `{command}`");
+    let text = format!("{reason}; in the directory of the node's configuration, run `{command}`");
     store.path.location.diagnostic(text)
-}
-
-/// ZooKeeper's relative paths begin at the current directory, and the node's at its configuration.
-fn absolute_path(store: &JavaStore) -> Result<PathBuf, Diagnostic> {
-    std::path::absolute(&store.path.value)
-        .map_err(|error| store.path.location.diagnostic(format!("{error}; make the path absolute")))
 }
 
 /// The absolute path, quoted if a shell needs that.

@@ -1,12 +1,12 @@
 //! Turns ZooKeeper's servers into nodes. The result must be the same on every machine, because each
 //! converts its own copy of `zoo.cfg`.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use zabkeeper_core::zab::MAX_MEMBERS;
+use zabkeeper_runtime_mio::server::takeover::{ServerLine, ServerList};
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host, Location, Server, ZooConfig};
 
-const STANDALONE_ELECTION_PORT: u16 = 5001;
-const STANDALONE_MESSAGE_PORT: u16 = 5002;
+const LOOPBACK: Host = Host::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
 const FIRST_REQUEST_PORT: u16 = 5003;
 /// Distance between the request ports of nodes that share a machine.
 const REQUEST_PORT_STEP: u16 = 10;
@@ -36,6 +36,27 @@ impl Member {
     pub(super) fn admin_addr(&self) -> String {
         format!("{}:{}", Ipv4Addr::LOCALHOST, self.request_port + 1)
     }
+
+    fn line(&self) -> ServerLine {
+        let Server { ref host, quorum_port, election_port, is_observer, .. } = self.server;
+        let host = (!host.is_wildcard()).then(|| host.to_string());
+        ServerLine {
+            host,
+            quorum_port,
+            election_port,
+            request_port: self.request_port,
+            is_observer,
+        }
+    }
+}
+
+/// Where the host comes from at which the others reach a server.
+#[derive(Clone, Copy)]
+pub(super) enum OwnHost<'a> {
+    InLine,
+    Given(&'a Host),
+    /// If its line has a wildcard, the node asks the others when it starts.
+    FromOthers,
 }
 
 pub(super) struct Members {
@@ -44,35 +65,42 @@ pub(super) struct Members {
     pub(super) peers: Vec<Member>,
     /// True if the node must listen on all addresses for the other nodes.
     pub(super) listens_on_all_ips: bool,
+    pub(super) list: ServerList,
 }
 
 impl Members {
-    /// `own_host` replaces the host of the server `own_id`.
     pub(super) fn new(
         config: &ZooConfig,
         own_id: u32,
-        own_host: Option<&Host>,
+        own_host: OwnHost<'_>,
         file: &Location,
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
+        let first_port = config.request_port.unwrap_or(FIRST_REQUEST_PORT);
         let mut servers = config.servers.clone();
         if servers.is_empty() {
             remarks.push(file.diagnostic("no line begins with server.N, so the node runs alone"));
-            servers.push(standalone_server(own_id, file));
+            servers.push(standalone_server(own_id, first_port, file));
         }
         if servers.len() > MAX_MEMBERS {
             let text = format!("an ensemble has at most {MAX_MEMBERS} nodes; remove some servers");
             return Err(file.diagnostic(text));
         }
         let Some(own_index) = servers.iter().position(|server| server.id == own_id) else {
-            let text = format!("there is no line server.{own_id}; choose a server with --id");
+            let text = format!("there is no line server.{own_id}; correct myid, or --id");
             return Err(file.diagnostic(text));
         };
-        let listens_on_all_ips = config.listens_on_all_ips || servers[own_index].host.is_wildcard();
-        if let Some(host) = own_host {
-            servers[own_index].host = host.clone();
+        let asks_others = matches!(own_host, OwnHost::FromOthers);
+        // A single ZooKeeper server does not open the ports in its line.
+        let is_private = asks_others && servers.len() == 1;
+        let host = &mut servers[own_index].host;
+        let listens_on_all_ips = !is_private && (config.listens_on_all_ips || host.is_wildcard());
+        if let OwnHost::Given(given) = own_host {
+            host.clone_from(given);
+        } else if is_private && !host.is_same_machine(&LOOPBACK) {
+            *host = LOOPBACK;
         }
-        check_hosts_are_reachable(&servers, own_id)?;
+        check_hosts_are_reachable(&servers, own_id, asks_others)?;
         check_addresses_differ(&servers)?;
 
         let id_offset = u64::from(servers[0].id == 0);
@@ -80,23 +108,34 @@ impl Members {
             let text = "node ids begin at 1, so each Id is 1 higher than the server's";
             remarks.push(servers[0].location.diagnostic(text));
         }
-        let mut peers = assign_ids_and_ports(&servers, id_offset, config);
-        let own = peers.remove(own_index);
+        let mut peers = assign_ids_and_ports(&servers, id_offset, first_port, config);
+        let lines = peers.iter().map(|member| (member.server.id, member.line())).collect();
+        let mut own = peers.remove(own_index);
+        if own.server.host.is_wildcard() {
+            own.server.host = loopback_for(&own.server.host);
+        }
         for observer in peers.extract_if(.., |peer| peer.server.is_observer) {
             let text = "this observer is left out; it joins the running ensemble as a learner";
             remarks.push(observer.server.location.diagnostic(text));
         }
-        Ok(Self { own, peers, listens_on_all_ips })
+        Ok(Self { own, peers, listens_on_all_ips, list: ServerList { own_id, lines } })
+    }
+}
+
+fn loopback_for(wildcard: &Host) -> Host {
+    match wildcard {
+        Host::Ip(IpAddr::V6(_)) => Host::Ip(Ipv6Addr::LOCALHOST.into()),
+        _ => LOOPBACK,
     }
 }
 
 /// The native port has no authentication, so it stays private unless the user names a host.
-fn standalone_server(id: u32, file: &Location) -> Server {
+fn standalone_server(id: u32, request_port: u16, file: &Location) -> Server {
     Server {
         id,
-        host: Host::Ip(Ipv4Addr::LOCALHOST.into()),
-        quorum_port: STANDALONE_MESSAGE_PORT,
-        election_port: STANDALONE_ELECTION_PORT,
+        host: LOOPBACK,
+        quorum_port: request_port - 1,
+        election_port: request_port - 2,
         is_observer: false,
         client_host: None,
         client_port: None,
@@ -105,11 +144,17 @@ fn standalone_server(id: u32, file: &Location) -> Server {
 }
 
 /// In containers, a server's own line often has `0.0.0.0`. All nodes must list the same addresses.
-fn check_hosts_are_reachable(servers: &[Server], own_id: u32) -> Result<(), Diagnostic> {
-    let Some(server) = servers.iter().find(|server| server.host.is_wildcard()) else {
+fn check_hosts_are_reachable(
+    servers: &[Server],
+    own_id: u32,
+    asks_others: bool,
+) -> Result<(), Diagnostic> {
+    let mut wildcards = servers.iter().filter(|server| server.host.is_wildcard());
+    let Some(server) = wildcards.find(|server| server.id != own_id || !asks_others) else {
         return Ok(());
     };
-    let remedy = if server.id == own_id { "give it with --host" } else { "write it here" };
+    let remedy =
+        if server.id == own_id { "give it with --host" } else { "write it here, or correct myid" };
     Err(server.location.diagnostic(format!(
         "server.{} needs the host at which the other servers reach it, not {}; {remedy}",
         server.id, server.host
@@ -132,7 +177,12 @@ fn check_addresses_differ(servers: &[Server]) -> Result<(), Diagnostic> {
 }
 
 /// Gives each server the first request port that is free on its machine, along with the next port.
-fn assign_ids_and_ports(servers: &[Server], id_offset: u64, config: &ZooConfig) -> Vec<Member> {
+fn assign_ids_and_ports(
+    servers: &[Server],
+    id_offset: u64,
+    first_port: u16,
+    config: &ZooConfig,
+) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
     for server in servers {
         let is_local = |other: &Server| other.host.is_same_machine(&server.host);
@@ -144,7 +194,7 @@ fn assign_ids_and_ports(servers: &[Server], id_offset: u64, config: &ZooConfig) 
         }
         let earlier_neighbours = members.iter().filter(|member| is_local(&member.server));
         used_ports.extend(earlier_neighbours.map(|member| member.request_port));
-        let mut request_port = FIRST_REQUEST_PORT;
+        let mut request_port = first_port;
         while used_ports.iter().any(|port| (request_port..=request_port + 1).contains(port)) {
             request_port += REQUEST_PORT_STEP;
         }

@@ -1,18 +1,31 @@
 //! The configuration file of a node that replaces a ZooKeeper server.
 
-use super::credentials::{TlsFields, sasl_users_file};
+use super::credentials::{LoginFields, TlsFields};
 use super::members::{Member, Members};
+use super::server_config::{NODE_DIR, ZkServerConfig, absolute_path};
 use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
+use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_core::service::Limits;
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_zookeeper::words::Whitelist;
-use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host, Location, Property, Server, ZooConfig};
+use zabkeeper_zookeeper::zoo_cfg::{
+    Diagnostic, Host, HttpPort, Location, Property, Server, ZooConfig,
+};
 
 const DEFAULT_CLIENT_PORT: u16 = 2181;
 
 /// The highest value of `Limits.Clients` and `Limits.ClientsPerAddress`.
 const MAX_CLIENTS: u64 = 1 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The output of `zookeeper config`, which the user reads and completes.
+    Print { must_join: bool },
+    /// A node that runs from `zoo.cfg`.
+    Run,
+}
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -22,6 +35,10 @@ pub(super) struct NodeConfig {
     others: OtherNodes,
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request_hosts: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    anonymous_access: Option<bool>,
     admin_addr: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     zoo_keeper_addr: Option<String>,
@@ -56,9 +73,19 @@ struct ZooKeeperFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     words: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    sasl_users_file: Option<&'static str>,
+    session_passwords: Option<&'static str>,
+    #[serde(flatten)]
+    logins: LoginFields,
     #[serde(skip_serializing_if = "Option::is_none")]
     tls: Option<TlsFields>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    port_unification: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    admin_server_addr: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    admin_server_path: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metrics_addr: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -68,18 +95,19 @@ struct LimitFields {
     clients: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     clients_per_address: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_bytes: Option<u64>,
 }
 
 impl NodeConfig {
     pub(super) fn new(
-        config: &ZooConfig,
+        server: &ZkServerConfig,
         members: &Members,
-        must_join: bool,
-        file: &Location,
+        purpose: Purpose,
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
-        let own = &members.own;
-        let is_joining = must_join || own.server.is_observer;
+        let ZkServerConfig { config, file, .. } = server;
+        let Members { own, peers, .. } = members;
         let mut host = NodeFields::of(own);
         if members.listens_on_all_ips {
             host.listen_ip = Some(wildcard_ip(&own.server));
@@ -88,48 +116,87 @@ impl NodeConfig {
                 remarks.push(own.server.location.diagnostic(text));
             }
         }
-        let others = if is_joining {
+        let others = match purpose {
+            Purpose::Run if !peers.is_empty() => {
+                OtherNodes::Join(peers.iter().map(Member::request_addr).collect())
+            }
+            _ if own.server.is_observer || purpose == (Purpose::Print { must_join: true }) => {
+                OtherNodes::Join(join_addresses(members, file, remarks)?)
+            }
+            _ => OtherNodes::Peer(peers.iter().map(NodeFields::of).collect()),
+        };
+        if matches!(others, OtherNodes::Join(_)) {
             // The ensemble assigns the id.
             host.id = None;
-            OtherNodes::Join(join_addresses(members, file, remarks)?)
+        }
+        let is_run = purpose == Purpose::Run;
+        let data_dir = if is_run {
+            Some(absolute_path(&config.data_dir)?.join(NODE_DIR))
         } else {
-            OtherNodes::Peer(members.peers.iter().map(NodeFields::of).collect())
+            add_remarks_on_defaults(server, members, remarks);
+            printed_data_dir(&config.data_dir, remarks)?
         };
-        if !members.peers.is_empty() {
-            let port = own.server.election_port;
-            let text = format!("the election port {port} now uses UDP; allow that in firewalls");
-            remarks.push(own.server.location.diagnostic(text));
-        }
-        remarks.push(file.diagnostic(format!(
-            "RequestAddr {} is a new port that needs no password; protect it like the quorum port",
-            host.request_addr
-        )));
-        let admin_addr = own.admin_addr();
-        remarks.push(file.diagnostic(format!(
-            "AdminAddr {admin_addr} is a new port for metrics, probes, backups and the console; \
-             until you add an AdminTokenFile, every user of this machine can download all data"
-        )));
-        if config.words.is_none() {
-            remarks.push(file.diagnostic(format!(
-                "without a whitelist, the node answers {}; if your monitoring needs stat, cons, \
-                 wchs or dump, which ZooKeeper 3.4 answered, list all words in ZooKeeper.Words",
-                Whitelist::default()
-            )));
-        }
+        let zoo_keeper_addr = client_address(config, &own.server, file, remarks)?;
+        let is_open_to_all = zoo_keeper_addr.as_ref().is_some_and(|addr| addr.starts_with("[::]"));
+        let needs_certificate = config.tls.as_ref().is_some_and(|tls| tls.client_auth == "need");
+        let needs_login = !config.logins.required_schemes.is_empty()
+            || is_run && needs_certificate && !is_open_to_all;
+        let hosts = members.list.lines.values().filter_map(|line| line.host.clone());
         Ok(Self {
             host,
             others,
-            data_dir: data_dir(&config.data_dir, remarks)?,
-            admin_addr,
-            zoo_keeper_addr: client_address(config, &own.server, file, remarks)?,
-            zoo_keeper: ZooKeeperFields::new(config, remarks)?,
-            limits: LimitFields::new(config, file, remarks),
+            data_dir,
+            request_hosts: is_run.then(|| hosts.collect()),
+            anonymous_access: needs_login.then_some(false),
+            admin_addr: own.admin_addr(),
+            zoo_keeper_addr,
+            zoo_keeper: ZooKeeperFields::new(server, is_run, remarks)?,
+            limits: LimitFields::new(server, remarks)?,
         })
     }
 }
 
+fn add_remarks_on_defaults(
+    server: &ZkServerConfig,
+    members: &Members,
+    remarks: &mut Vec<Diagnostic>,
+) {
+    let (file, own) = (&server.file, &members.own);
+    if !members.peers.is_empty() {
+        let port = own.server.election_port;
+        let text = format!("the election port {port} now uses UDP; allow that in firewalls");
+        remarks.push(own.server.location.diagnostic(text));
+    }
+    remarks.push(file.diagnostic(format!(
+        "RequestAddr {} is a new port that needs no password; protect it like the quorum port",
+        own.request_addr()
+    )));
+    remarks.push(file.diagnostic(format!(
+        "AdminAddr {} is a new port for metrics, probes, backups and the console; until you add an \
+         AdminTokenFile, every user of this machine can download all data",
+        own.admin_addr()
+    )));
+    remarks.push(file.diagnostic(
+        "new sessions survive the way back, `zabkeeper zookeeper revert`, only if you set \
+         ZooKeeper.SessionPasswords to zookeeper",
+    ));
+    if let Some(path) = &server.settings {
+        remarks.push(file.diagnostic(format!("add the fields of {} yourself", path.display())));
+    }
+}
+
 impl LimitFields {
-    fn new(config: &ZooConfig, file: &Location, remarks: &mut Vec<Diagnostic>) -> Option<Self> {
+    fn new(
+        server: &ZkServerConfig,
+        remarks: &mut Vec<Diagnostic>,
+    ) -> Result<Option<Self>, Diagnostic> {
+        let ZkServerConfig { config, file, flags, .. } = server;
+        let max_buffer = flags.max_buffer_bytes()?.filter(|bytes| *bytes > MAX_VALUE_BYTES as u64);
+        let value_bytes = max_buffer.map(|bytes| bytes.min(MAX_LARGE_VALUE_BYTES as u64));
+        if value_bytes != max_buffer {
+            let text = "jute.maxbuffer counts as 16 MiB, so a larger value or multi is refused";
+            remarks.push(file.diagnostic(text));
+        }
         let [clients, clients_per_address] = [config.max_clients, config.max_clients_per_address]
             .map(|limit| limit.map(|count| count.min(MAX_CLIENTS)));
         let per_address = match clients_per_address {
@@ -141,20 +208,51 @@ impl LimitFields {
              ensemble has more, raise Limits.Clients or ZooKeeper.WatchBytes",
             clients.unwrap_or(Limits::default().max_clients as u64)
         )));
-        clients.or(clients_per_address).map(|_| Self { clients, clients_per_address })
+        let any_limit = clients.or(clients_per_address).or(value_bytes);
+        Ok(any_limit.map(|_| Self { clients, clients_per_address, value_bytes }))
     }
 }
 
 impl ZooKeeperFields {
-    fn new(config: &ZooConfig, remarks: &mut Vec<Diagnostic>) -> Result<Self, Diagnostic> {
-        let tls = config.tls.as_ref();
-        let tls = tls.map(|tls| TlsFields::new(tls, listen_addr(&tls.host, tls.port), remarks));
+    fn new(
+        server: &ZkServerConfig,
+        is_run: bool,
+        remarks: &mut Vec<Diagnostic>,
+    ) -> Result<Self, Diagnostic> {
+        let config = &server.config;
+        if config.words.is_none() {
+            remarks.push(server.file.diagnostic(format!(
+                "without a whitelist, the node answers {}; if your monitoring needs stat, cons, \
+                 wchs or dump, which ZooKeeper 3.4 answered, list all words in ZooKeeper.Words",
+                Whitelist::default()
+            )));
+        }
+        if !is_run && config.http.is_explicit {
+            remarks.push(server.file.diagnostic(
+                "admin.* and metricsProvider.*: probes and metrics are at AdminAddr; to open \
+                 ZooKeeper's HTTP ports too, set ZooKeeper.AdminServerAddr and MetricsAddr",
+            ));
+        }
+        let tls = config.tls.as_ref().map(|tls| {
+            TlsFields::new(tls, (tls.port > 0).then(|| listen_addr(&tls.host, tls.port)), remarks)
+        });
+        let http_addr = |port: &Option<HttpPort>| {
+            port.as_ref().filter(|_| is_run).map(|it| listen_addr(&it.host, it.port))
+        };
         Ok(Self {
             min_session_ms: *config.session_millis.start(),
             max_session_ms: *config.session_millis.end(),
             words: config.words.clone(),
-            sasl_users_file: config.sasl_provider.as_ref().map(|it| sasl_users_file(it, remarks)),
+            session_passwords: is_run.then_some("zookeeper"),
+            logins: LoginFields::new(server, !is_run, remarks)?,
             tls: tls.transpose()?,
+            port_unification: config
+                .tls
+                .as_ref()
+                .and_then(|it| it.has_port_unification.then_some(true)),
+            admin_server_addr: http_addr(&config.http.admin_server),
+            admin_server_path: config.http.command_path.clone().filter(|_| is_run),
+            metrics_addr: http_addr(&config.http.metrics),
         })
     }
 }
@@ -230,8 +328,7 @@ fn listen_addr<'a>(hosts: impl IntoIterator<Item = &'a Host>, port: u16) -> Stri
     format!("{}:{port}", hosts.into_iter().find(|host| !host.is_wildcard()).unwrap_or(&any_host))
 }
 
-/// A directory inside ZooKeeper's, so that the node uses the same disk but none of the files.
-fn data_dir(
+fn printed_data_dir(
     property: &Property,
     remarks: &mut Vec<Diagnostic>,
 ) -> Result<Option<PathBuf>, Diagnostic> {
@@ -243,8 +340,7 @@ fn data_dir(
         remarks.push(location.diagnostic(text));
         return Ok(None);
     }
-    let dir = std::path::absolute(Path::new(value).join("zabkeeper"))
-        .map_err(|error| location.diagnostic(format!("{error}; make dataDir absolute")))?;
+    let dir = absolute_path(property)?.join(NODE_DIR);
     remarks.push(location.diagnostic(
         "the systemd unit and the container override DataDir with --data-dir; if you use one, give \
          `zabkeeper restore` the same option",

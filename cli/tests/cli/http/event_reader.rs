@@ -7,10 +7,10 @@ use ureq::BodyReader;
 use ureq::http::HeaderMap;
 
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Event {
+pub(crate) struct Event {
     pub(super) name: String,
     pub(super) id: Option<String>,
-    pub(super) data: Value,
+    pub(crate) data: Value,
 }
 
 impl Event {
@@ -21,7 +21,7 @@ impl Event {
     }
 }
 
-pub(super) struct EventReader {
+pub(crate) struct EventReader {
     pub(super) headers: HeaderMap,
     /// The id that a browser would send when it reconnects.
     pub(super) last_id: Option<String>,
@@ -49,12 +49,12 @@ impl EventReader {
     }
 
     #[track_caller]
-    pub(super) fn open(addr: &str, target: &str, last_id: Option<&str>) -> Self {
+    pub(crate) fn open(addr: &str, target: &str, last_id: Option<&str>) -> Self {
         Self::try_open(addr, target, last_id).unwrap()
     }
 
     /// The next event, or `None` at the end of the stream. Discards an incomplete event.
-    pub(super) fn next_event(&mut self) -> Option<Event> {
+    pub(crate) fn next_event(&mut self) -> Option<Event> {
         let mut event = Event::default();
         let mut data = String::new();
         loop {

@@ -1,7 +1,7 @@
 //! Tests of keys, transactions and sessions over HTTP, with real processes.
 
 mod access;
-mod event_reader;
+pub(crate) mod event_reader;
 mod events;
 mod failover;
 mod keys;

@@ -45,7 +45,7 @@ fn assert_refused(args: &[&str], message: &str) {
 }
 
 /// Copies the files of a sample whose names begin with `prefix` to `dir/version-2`.
-fn copy_sample(name: &str, prefix: &str, dir: &Path) {
+pub(super) fn copy_sample(name: &str, prefix: &str, dir: &Path) {
     fs::create_dir_all(dir.join("version-2")).unwrap();
     for entry in fs::read_dir(sample_dir(name).join("version-2")).unwrap().map(Result::unwrap) {
         if entry.file_name().to_str().unwrap().starts_with(prefix) {

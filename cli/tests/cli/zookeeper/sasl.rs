@@ -8,7 +8,7 @@ use zabkeeper_core::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response, SaslProof};
 
 /// `None` if the node refuses the password.
-fn log_in(addr: &str, user: &str, password: &str) -> Option<ZkClient> {
+pub(super) fn log_in(addr: &str, user: &str, password: &str) -> Option<ZkClient> {
     authenticate(ZkClient::connect(addr), user, password)
 }
 
@@ -28,7 +28,7 @@ fn authenticate(mut client: ZkClient, user: &str, password: &str) -> Option<ZkCl
     Some(client)
 }
 
-fn may_read(client: &mut ZkClient) -> bool {
+pub(super) fn may_read(client: &mut ZkClient) -> bool {
     match client.call(&Request::GetData { path: "/secret".into(), watch: false }) {
         Response::Data(..) => true,
         refusal => {

@@ -8,6 +8,7 @@ pub(super) mod acl;
 pub(super) mod error;
 mod grants;
 pub(super) mod names;
+pub(super) mod password;
 pub(super) mod read;
 pub(super) mod request;
 pub(super) mod response;

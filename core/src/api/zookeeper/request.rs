@@ -17,7 +17,8 @@ use alloc::vec::Vec;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ZkRequest {
-    /// The handshake: `Connected`, or `Error(SessionExpired)` as the last reply.
+    /// The handshake: `Connected`, `ConnectedWithPassword`, or `Error(SessionExpired)` as the last
+    /// reply.
     Connect(ZkConnect),
     /// A four-letter word instead of the handshake: `Text`, as the last reply.
     FourLetterWord([u8; 4]),

@@ -5,6 +5,7 @@ use super::error::ZkError;
 use super::names::NameList;
 use super::watch::{ZkEvent, ZkWatch};
 use crate::api::path::Path;
+use crate::api::session::Secret;
 use crate::types::{Payload, SessionId};
 use alloc::vec::Vec;
 
@@ -84,6 +85,8 @@ pub enum ZkResponse {
     Event(ZkEvent),
     /// The reply to a four-letter word.
     Text(Payload),
+    /// The handshake has opened this session with another password than the one in the request.
+    ConnectedWithPassword(SessionId, Secret),
 }
 
 impl ZkResponse {

@@ -11,6 +11,13 @@ use alloc::vec::Vec;
 /// The feature level from which an ensemble accepts a [`ZkCommand`].
 pub const ZOOKEEPER_FEATURE_LEVEL: Version = Version::new(4);
 
+/// The feature level from which a [`ZkCommand`] may be larger than a native command.
+pub const LARGE_VALUES_FEATURE_LEVEL: Version = Version::new(5);
+
+/// Maximum size of the data in a [`ZkOp`], and so of any stored value, in bytes. Every node applies
+/// and serves such values, whatever it accepts from its own clients.
+pub const MAX_LARGE_VALUE_BYTES: usize = 16 << 20;
+
 /// The version that matches every version of a node.
 pub const ANY_VERSION: i32 = -1;
 
@@ -36,6 +43,9 @@ pub enum ZkCommand {
     /// Executes all operations or none, with the permissions of `ids`. Must be sequenced. The
     /// response is [`ZkResponse::Written`](crate::api::ZkResponse::Written).
     Write { ids: ZkIds, ops: Vec<ZkOp> },
+    /// Like [`Self::Open`], but the secret is the [`session_password`](crate::api::session_password)
+    /// of the new session, so that ZooKeeper can continue it.
+    OpenWithDerivedPassword { timeout_millis: u64, cluster: ClusterId },
 }
 
 /// A write, or one operation of a multi. Data is `None` if it is null.

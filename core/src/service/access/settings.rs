@@ -41,6 +41,13 @@ impl Service {
         self.access.authenticates_members = authenticates;
     }
 
+    /// Gives new sessions of ZooKeeper's clients their
+    /// [`session_password`](crate::api::session_password) instead of a random one, once the
+    /// ensemble has the feature level for that.
+    pub const fn set_derives_session_passwords(&mut self, derives: bool) {
+        self.access.derives_session_passwords = derives;
+    }
+
     /// Sets the user whose roles apply to ZooKeeper's clients, unless their certificate names one.
     pub fn set_zookeeper_user(&mut self, user: Option<AccessName>) {
         let identity = user.map_or(VerifiedIdentity::Anonymous, VerifiedIdentity::UserName);

@@ -23,6 +23,7 @@ pub(in crate::service) struct ServiceAccess {
     pub(super) new_conns: Vec<ConnId>,
     /// Connections whose clients may do nothing, in the order in which they are closed.
     pub(in crate::service) unauthenticated_conns: BTreeSet<(EvictionRank, ConnId)>,
+    pub(in crate::service) derives_session_passwords: bool,
     pub(super) zookeeper_identity: VerifiedIdentity,
     /// What the users of ZooKeeper's clients may do, as of `table_version`. Empty unless access is
     /// `on`.

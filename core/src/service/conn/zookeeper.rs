@@ -21,7 +21,9 @@ pub(crate) enum ZkStage {
 /// What the service must do when a request gets its result.
 #[derive(Clone, Debug)]
 pub(crate) enum ResultAction {
-    Establish,
+    Establish {
+        has_derived_password: bool,
+    },
     /// Tells the client that its session, which the request has ended, has expired.
     ReportExpiry,
     /// Sets a watch if the read succeeds. [`ZkWatchKind::Exists`] is set on a missing node too.

@@ -1,6 +1,7 @@
 //! Tests of the memory budget that all connections share.
 
 use super::*;
+use crate::api::{KeyValue, MAX_LARGE_VALUE_BYTES, Page, Stat};
 
 #[test]
 fn large_requests_reserve_their_memory_in_order() {
@@ -309,4 +310,28 @@ fn a_reply_that_waits_for_memory_is_sent_although_a_later_request_times_out() {
         replies.extend(harness.flush_replies().into_iter().filter(|(conn, _)| *conn == last));
     }
     assert_eq!(replies, [(last, 1), (last, 2)]);
+}
+
+#[test]
+fn pages_with_a_large_value_take_turns_within_any_budget() {
+    let value = Some(vec![0; MAX_LARGE_VALUE_BYTES].into());
+    let nodes = vec![KeyValue { path: path("a"), value, stat: Stat::default() }];
+    let page = ok_reply(Response::List(Some(Page { nodes, more: false })));
+    for memory_bytes in [4 << 20, 64 << 20] {
+        let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = memory_bytes);
+        let conns: Vec<ConnId> = (0..40).map(|_| harness.connect()).collect();
+        for &conn in &conns {
+            harness.client(conn).bytes_per_write = Some(4 << 20);
+            harness.send(conn, 1, list());
+        }
+        let mut reply_count = 0;
+        for _ in 0..1_000 {
+            harness.read_and_answer_all(&page);
+            conns.iter().for_each(|conn| harness.service.on_writable(*conn));
+            reply_count += harness.flush_replies().len();
+        }
+        assert_eq!(reply_count, conns.len());
+        let peak_bytes = harness.transport.peak_bytes;
+        assert!(peak_bytes <= memory_bytes + MAX_LARGE_VALUE_BYTES, "{peak_bytes}");
+    }
 }

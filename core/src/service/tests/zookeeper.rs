@@ -10,6 +10,7 @@ use crate::types::{Now, WallTime};
 use alloc::format;
 use alloc::string::String;
 
+mod feature_levels;
 mod load;
 
 const SESSION_TIMEOUT_MILLIS: u64 = 3_000;

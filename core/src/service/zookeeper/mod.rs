@@ -10,6 +10,7 @@
 //!    other nodes have ended.
 
 pub(super) mod availability;
+mod connections;
 mod events;
 mod lease;
 pub(super) mod requests;

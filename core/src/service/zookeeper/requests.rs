@@ -1,9 +1,9 @@
 //! Translates the requests of ZooKeeper's clients into commands and queries.
 
 use crate::api::{
-    AccessMode, Attachment, Command, Op, Query, Refusal, RequestResult, Response, SessionCommand,
-    SessionSeq, ZkCommand, ZkConnect, ZkError, ZkOp, ZkQuery, ZkRead, ZkRequest, ZkResponse,
-    ZkWatchKind,
+    AccessMode, Attachment, Command, DERIVED_PASSWORDS_FEATURE_LEVEL, LARGE_VALUES_FEATURE_LEVEL,
+    Op, Query, Refusal, RequestResult, Response, SessionCommand, SessionSeq, ZkCommand, ZkConnect,
+    ZkError, ZkOp, ZkQuery, ZkRead, ZkRequest, ZkResponse, ZkWatchKind,
 };
 use crate::service::Service;
 use crate::service::conn::{
@@ -11,6 +11,7 @@ use crate::service::conn::{
 };
 use crate::service::limits::Limits;
 use crate::service::transport::{ClientFault, Transport};
+use crate::store::MAX_VALUE_BYTES;
 use crate::types::{ConnId, Micros, ReadLevel, RequestId, Revision};
 use alloc::boxed::Box;
 use core::mem;
@@ -52,6 +53,11 @@ impl Service {
         match (conn.stage, mem::replace(packet, ZkRequest::Disconnect)) {
             (ZkStage::Established(attachment), packet) => {
                 *op = translate_in_session(conn, attachment, packet, &self.limits);
+                if self.limits.allows_large_values()
+                    && transport.feature_level() < LARGE_VALUES_FEATURE_LEVEL
+                {
+                    apply_limits_of_older_releases(op, &self.limits)?;
+                }
                 let has_lease = self.zookeeper_availability.has_lease(conn, self.now);
                 mutant!(PingWithoutLeader: has_lease = true);
                 // The leader receives the keepalives before a write or a linearizable read.
@@ -67,8 +73,13 @@ impl Service {
                 }
             }
             (_, ZkRequest::Connect(connect)) => {
-                *op = translate_handshake(conn, connect, transport)
-                    .map_err(ZkInterruption::Failed)?;
+                *op = translate_handshake(
+                    conn,
+                    connect,
+                    self.access.derives_session_passwords,
+                    transport,
+                )
+                .map_err(ZkInterruption::Failed)?;
                 conn.confirmed_at = self.now;
             }
             (_, ZkRequest::FourLetterWord(word)) => {
@@ -114,7 +125,7 @@ impl Service {
         let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol else { return };
         let Some(action) = zookeeper.next_action.take() else { return };
         let is_last = matches!(action, ResultAction::Close);
-        if matches!(action, ResultAction::Establish | ResultAction::ReportExpiry) {
+        if matches!(action, ResultAction::Establish { .. } | ResultAction::ReportExpiry) {
             zookeeper.stage = ZkStage::Connecting;
         }
         zookeeper.actions.push_back((request_id, action));
@@ -198,6 +209,7 @@ pub(super) const fn fault_of_uncertain_result(
 fn translate_handshake(
     conn: &mut ZkConn,
     connect: ZkConnect,
+    derives_passwords: bool,
     transport: &mut impl Transport,
 ) -> Result<Op, ClientFault> {
     let ZkConnect { last_zxid_seen, timeout_millis, session, secret, ids } = connect;
@@ -207,9 +219,15 @@ fn translate_handshake(
     }
     conn.session_timeout = Micros::millis(timeout_millis);
     conn.ids = ids;
-    conn.next_action = Some(ResultAction::Establish);
+    let has_derived_password = derives_passwords
+        && session.is_none()
+        && transport.feature_level() >= DERIVED_PASSWORDS_FEATURE_LEVEL;
+    conn.next_action = Some(ResultAction::Establish { has_derived_password });
     let cluster = node.cluster;
     Ok(Op::Write(Command::ZooKeeper(match session {
+        None if has_derived_password => {
+            ZkCommand::OpenWithDerivedPassword { timeout_millis, cluster }
+        }
         None => ZkCommand::Open { secret, timeout_millis, cluster },
         Some(session) => {
             ZkCommand::Resume { session, secret, timeout_millis, cluster, last_zxid_seen }
@@ -267,6 +285,21 @@ fn translate_in_session(
         read,
     };
     Op::Read { query: Query::ZooKeeper(Box::new(query)), level }
+}
+
+/// Their nodes could neither receive nor apply a large write.
+#[cold]
+fn apply_limits_of_older_releases(op: &mut Op, limits: &Limits) -> Result<(), ZkInterruption> {
+    let Op::Write(command) = op else { return Ok(()) };
+    if let Command::Sequenced(_, write) = command
+        && let Command::ZooKeeper(ZkCommand::Write { ops, .. }) = &mut **write
+    {
+        fail_oversized_data(ops, MAX_VALUE_BYTES);
+    }
+    if limits.is_large_command(command) {
+        return Err(ZkInterruption::Failed(ClientFault::Refused(Refusal::TooLarge)));
+    }
+    Ok(())
 }
 
 /// The limit is a setting of this node, so the store cannot apply it.

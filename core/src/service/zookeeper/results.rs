@@ -4,6 +4,7 @@ use super::requests::fault_of_uncertain_result;
 use super::watches::kinds_of;
 use crate::api::{
     Refusal, RequestResult, Response, SessionError, SessionInfo, ZkError, ZkResponse, ZkWatchKind,
+    session_password,
 };
 use crate::service::Service;
 use crate::service::conn::{BlockedOn, Protocol, ResultAction, ZkStage};
@@ -28,13 +29,15 @@ impl Service {
         };
         let response = match response {
             Response::ZooKeeper(response) => Ok(self.on_response(conn_id, action, response)),
-            Response::Session(Ok(info)) if matches!(action, Some(ResultAction::Establish)) => {
-                Ok(self.establish(conn_id, &info))
-            }
-            Response::Session(Ok(_)) if matches!(action, Some(ResultAction::ReportExpiry)) => {
-                self.on_session_error(conn_id, request_id, SessionError::Gone)
-            }
-            Response::Session(Ok(_)) => Ok(ZkResponse::Empty),
+            Response::Session(Ok(info)) => match action {
+                Some(ResultAction::Establish { has_derived_password }) => {
+                    Ok(self.establish(conn_id, &info, has_derived_password))
+                }
+                Some(ResultAction::ReportExpiry) => {
+                    self.on_session_error(conn_id, request_id, SessionError::Gone)
+                }
+                _ => Ok(ZkResponse::Empty),
+            },
             Response::Session(Err(error)) => self.on_session_error(conn_id, request_id, error),
             Response::PermissionDenied => Err(ClientFault::Refused(Refusal::PermissionDenied)),
             _ => Err(ClientFault::UnknownResult),
@@ -51,7 +54,12 @@ impl Service {
         }
     }
 
-    fn establish(&mut self, conn_id: ConnId, info: &SessionInfo) -> ZkResponse {
+    fn establish(
+        &mut self,
+        conn_id: ConnId,
+        info: &SessionInfo,
+        has_derived_password: bool,
+    ) -> ZkResponse {
         let session = info.attachment.session;
         if let Some(conn) = self.conns.get_mut(conn_id)
             && let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol
@@ -64,7 +72,11 @@ impl Service {
                 self.queue_for_reading(conn_id);
             }
         }
-        ZkResponse::Connected(session)
+        if has_derived_password {
+            ZkResponse::ConnectedWithPassword(session, session_password(session))
+        } else {
+            ZkResponse::Connected(session)
+        }
     }
 
     fn on_session_error(
@@ -148,7 +160,9 @@ impl Service {
                     has_watch |= index.remove(conn_id, conn, &path.to_key(), kind);
                 }
             }
-            Some(ResultAction::Establish | ResultAction::ReportExpiry | ResultAction::Close)
+            Some(
+                ResultAction::Establish { .. } | ResultAction::ReportExpiry | ResultAction::Close,
+            )
             | None => return response,
         }
         if has_watch { ZkResponse::Empty } else { ZkResponse::Error(ZkError::NoWatcher) }

@@ -5,7 +5,7 @@ use super::primitives::{
     DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_path, read_text, read_value,
 };
 use super::txn::TxnRef;
-use super::zookeeper::{COMMAND_OPEN, ZkCommandRef};
+use super::zookeeper::{COMMAND_OPEN, COMMAND_OPEN_WITH_DERIVED_PASSWORD, ZkCommandRef};
 use crate::api::{
     CallerId, Command, Credential, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp,
 };
@@ -292,7 +292,10 @@ pub(crate) fn is_session_command(bytes: &[u8]) -> bool {
 }
 
 pub(crate) fn opens_zookeeper_session(bytes: &[u8]) -> bool {
-    matches!(split_caller(bytes).1, [FORMAT_VERSION, OP_ZOOKEEPER, COMMAND_OPEN, ..])
+    matches!(
+        split_caller(bytes).1,
+        [FORMAT_VERSION, OP_ZOOKEEPER, COMMAND_OPEN | COMMAND_OPEN_WITH_DERIVED_PASSWORD, ..]
+    )
 }
 
 pub(crate) fn may_delete_many_keys(bytes: &[u8]) -> bool {

@@ -3,13 +3,14 @@
 //!
 //! Every value has exactly one valid encoding. The decoder refuses all others.
 
-use crate::api::{Path, PathError};
+use crate::api::{MAX_LARGE_VALUE_BYTES, Path, PathError};
 use crate::replica::LoadError;
 use crate::types::{Revision, WallTime};
 use alloc::vec::Vec;
 use core::fmt;
 
-/// Maximum size of a key's value, in bytes.
+/// Maximum size of a value in a native command, in bytes. ZooKeeper's clients can store values of
+/// up to [`MAX_LARGE_VALUE_BYTES`].
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
 
 /// Reason why bytes cannot be decoded as a command or an element of the tree.
@@ -172,10 +173,18 @@ pub(super) fn read_path<'a>(reader: &mut Reader<'a>) -> Result<&'a str, DecodeEr
     Ok(text)
 }
 
-/// Reads the value of a key, and checks its size.
+/// Reads a value of a native command, and checks its size.
 pub(crate) fn read_value<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
-    let bytes = reader.bytes()?;
-    if bytes.len() > MAX_VALUE_BYTES {
+    check_value_size(reader.bytes()?, MAX_VALUE_BYTES)
+}
+
+/// Reads a value that a ZooKeeper client may have written, and checks its size.
+pub(crate) fn read_large_value<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
+    check_value_size(reader.bytes()?, MAX_LARGE_VALUE_BYTES)
+}
+
+const fn check_value_size(bytes: &[u8], max_bytes: usize) -> Result<&[u8], DecodeError> {
+    if bytes.len() > max_bytes {
         return Err(DecodeError::ValueTooLarge(bytes.len()));
     }
     Ok(bytes)

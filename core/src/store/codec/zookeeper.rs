@@ -4,7 +4,7 @@
 
 use super::acl::{EncodedAcl, EncodedIds, put_acl, put_ids};
 use super::primitives::{
-    DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_flag, read_text, read_value,
+    DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_flag, read_large_value, read_text,
 };
 use crate::api::{Path, Secret, ZkCommand, ZkError, ZkLifetime, ZkOp};
 use crate::store::session::record::{read_secret, read_session_id, read_timeout};
@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 pub(super) const COMMAND_OPEN: u8 = 1;
 const COMMAND_RESUME: u8 = 2;
 const COMMAND_WRITE: u8 = 3;
+pub(super) const COMMAND_OPEN_WITH_DERIVED_PASSWORD: u8 = 4;
 
 const OP_CREATE: u8 = 1;
 const OP_DELETE: u8 = 2;
@@ -33,12 +34,13 @@ pub(crate) enum ZkCommandRef<'a> {
     Write(ZkWriteRef<'a>),
 }
 
-/// A [`ZkCommand::Open`] or [`ZkCommand::Resume`].
+/// A command that opens or resumes a session.
 #[derive(Clone, Copy)]
 pub(crate) struct Handshake {
     /// The session to resume. `None` opens a new one.
     pub(crate) session: Option<SessionId>,
-    pub(crate) secret: Secret,
+    /// `None` if a new session gets the password that follows from its id.
+    pub(crate) secret: Option<Secret>,
     pub(crate) timeout_millis: u64,
     pub(crate) cluster: ClusterId,
     /// Zero for a new session.
@@ -74,16 +76,22 @@ pub(crate) struct CreateRef<'a> {
 
 impl ZkCommand {
     pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
-        let (secret, timeout_millis, cluster) = match self {
+        let (timeout_millis, cluster) = match self {
             Self::Open { secret, timeout_millis, cluster } => {
                 out.push(COMMAND_OPEN);
-                (secret, timeout_millis, cluster)
+                out.extend(secret.reveal());
+                (timeout_millis, cluster)
+            }
+            Self::OpenWithDerivedPassword { timeout_millis, cluster } => {
+                out.push(COMMAND_OPEN_WITH_DERIVED_PASSWORD);
+                (timeout_millis, cluster)
             }
             Self::Resume { session, secret, timeout_millis, cluster, last_zxid_seen } => {
                 out.push(COMMAND_RESUME);
                 put_varint(out, session.get());
                 put_varint(out, last_zxid_seen.get());
-                (secret, timeout_millis, cluster)
+                out.extend(secret.reveal());
+                (timeout_millis, cluster)
             }
             Self::Write { ids, ops } => {
                 out.push(COMMAND_WRITE);
@@ -93,7 +101,6 @@ impl ZkCommand {
                 return;
             }
         };
-        out.extend(secret.reveal());
         put_varint(out, *timeout_millis);
         put_varint(out, cluster.get());
     }
@@ -105,15 +112,18 @@ impl<'a> ZkCommandRef<'a> {
         reader: &mut Reader<'a>,
         read_path: PathDecoder,
     ) -> Result<Self, DecodeError> {
-        let (session, last_zxid_seen) = match reader.byte()? {
-            COMMAND_OPEN => (None, Revision::ZERO),
-            COMMAND_RESUME => (Some(read_session_id(reader)?), reader.revision()?),
+        let (session, last_zxid_seen, secret) = match reader.byte()? {
+            COMMAND_OPEN => (None, Revision::ZERO, Some(read_secret(reader)?)),
+            COMMAND_OPEN_WITH_DERIVED_PASSWORD => (None, Revision::ZERO, None),
+            COMMAND_RESUME => {
+                (Some(read_session_id(reader)?), reader.revision()?, Some(read_secret(reader)?))
+            }
             COMMAND_WRITE => return ZkWriteRef::read(reader, read_path).map(Self::Write),
             kind => return Err(DecodeError::Kind(kind)),
         };
         Ok(Self::Handshake(Handshake {
             session,
-            secret: read_secret(reader)?,
+            secret,
             timeout_millis: read_timeout(reader)?,
             cluster: ClusterId::new(reader.varint()?),
             last_zxid_seen,
@@ -128,9 +138,10 @@ impl<'a> ZkCommandRef<'a> {
                 timeout_millis,
                 cluster,
                 last_zxid_seen,
-            }) => match session {
-                None => ZkCommand::Open { secret, timeout_millis, cluster },
-                Some(session) => {
+            }) => match (session, secret) {
+                (_, None) => ZkCommand::OpenWithDerivedPassword { timeout_millis, cluster },
+                (None, Some(secret)) => ZkCommand::Open { secret, timeout_millis, cluster },
+                (Some(session), Some(secret)) => {
                     ZkCommand::Resume { session, secret, timeout_millis, cluster, last_zxid_seen }
                 }
             },
@@ -272,7 +283,7 @@ fn put_data(out: &mut Vec<u8>, data: Option<&[u8]>) {
 }
 
 fn read_data<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, DecodeError> {
-    if read_flag(reader)? { read_value(reader).map(Some) } else { Ok(None) }
+    if read_flag(reader)? { read_large_value(reader).map(Some) } else { Ok(None) }
 }
 
 /// Adds 1, so that the most common version, -1, takes a single byte.

@@ -4,6 +4,7 @@ use super::record::{IssuingSession, SessionKind, SessionState};
 use crate::api::{
     AccessMode, Attachment, CallerId, CommandError, Key, Response, Secret, SessionCommand,
     SessionError, SessionInfo, SessionSeq, TxnFailure, TxnResult, ZOOKEEPER_FEATURE_LEVEL,
+    session_password,
 };
 use crate::replica::LoadError;
 use crate::store::access::checker::RoleChecker;
@@ -84,6 +85,8 @@ impl Store {
         }
         let kind = SessionKind::ZooKeeper(cluster);
         let Some(id) = session else {
+            let secret =
+                secret.unwrap_or_else(|| session_password(self.new_session_id(meta.revision)));
             let session = SessionState::new(kind, secret, timeout_millis, meta.revision);
             return self.open_session(meta, roles, session);
         };
@@ -93,7 +96,7 @@ impl Store {
         // A ZooKeeper client has no identity but its secret: its user is a setting of the node, and
         // can change.
         let is_admitted = roles.require_user(self.access()).is_ok()
-            && session.secret == secret
+            && Some(session.secret) == secret
             && session.kind.admits_resume(cluster, last_zxid_seen);
         if !is_admitted {
             return Response::Session(Err(SessionError::Denied));

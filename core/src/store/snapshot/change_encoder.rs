@@ -25,6 +25,7 @@ pub(super) struct ChangeEncoder {
     /// The names and values of `pending`.
     buffer: Vec<u8>,
     pending: Vec<PendingChange>,
+    completed_bytes: usize,
 }
 
 /// A change as positions in a buffer that is not complete yet.
@@ -50,6 +51,11 @@ impl ChangeEncoder {
         }
     }
 
+    /// Size of the changes so far, without the last few kilobytes.
+    pub(super) const fn completed_bytes(&self) -> usize {
+        self.completed_bytes
+    }
+
     pub(super) fn finish(mut self) -> Vec<ItemChange> {
         self.complete_buffer();
         self.changes
@@ -57,6 +63,7 @@ impl ChangeEncoder {
 
     fn complete_buffer(&mut self) {
         let shared = Payload::from(self.buffer.as_slice());
+        self.completed_bytes += self.buffer.len();
         self.buffer.clear();
         let slice = |range: Range<usize>| {
             let slice = shared.get(range).and_then(|bytes| shared.subslice(bytes));

@@ -25,6 +25,13 @@ const KEYS_PER_SORTED_RUN: usize = 16 << 10;
 /// Number of keys whose nodes are fetched together.
 const KEYS_PER_BATCH: usize = 64;
 
+/// Size at which a part ends early. A new child changes its parent, so a short log can change many
+/// nodes with large values.
+const MAX_PART_BYTES: usize = 8 << 20;
+
+/// In `run_heads`, marks a key that was put back after its run had advanced.
+const NO_RUN: usize = usize::MAX;
+
 /// Keys of changed tree nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirtyKeys {
@@ -123,12 +130,19 @@ impl CheckpointCursor {
             let batch_len = remaining.min(KEYS_PER_BATCH);
             let mut keys: Vec<Key> = iter::from_fn(|| self.next_key()).take(batch_len).collect();
             remaining -= keys.len();
-            for (key, unchanged_node) in keys.iter().zip(self.unchanged_nodes(elements, &keys)) {
+            let nodes = self.unchanged_nodes(elements, &keys);
+            for (index, (key, unchanged_node)) in keys.iter().zip(nodes).enumerate() {
                 // If a tree node has changed since the checkpoint began, but no old version was
                 // kept, the node did not exist when the checkpoint began. The checkpoint then
                 // records its deletion.
                 let old_version = self.old_versions.remove(key);
                 encoder.push(key, old_version.as_ref().or(unchanged_node));
+                if encoder.completed_bytes() >= MAX_PART_BYTES {
+                    let unread = keys.split_off(index + 1);
+                    self.run_heads.extend(unread.into_iter().map(|key| Reverse((key, NO_RUN))));
+                    remaining = 0;
+                    break;
+                }
             }
             self.last_read_key = keys.pop();
         }

@@ -12,12 +12,13 @@ use super::access::commands_with_users;
 use super::path;
 use super::zookeeper::commands_of_level_4;
 use crate::api::{
-    Attachment, Check, Command, CreateMode, ExpectedState, ParentPolicy, Secret, SessionCommand,
-    SessionSeq, Step, Txn, ZOOKEEPER_FEATURE_LEVEL,
+    Attachment, Check, Command, CreateMode, DERIVED_PASSWORDS_FEATURE_LEVEL, ExpectedState,
+    ParentPolicy, Secret, SessionCommand, SessionSeq, Step, Txn, ZOOKEEPER_FEATURE_LEVEL,
+    ZkCommand,
 };
 use crate::replica::application::Application;
 use crate::store::Store;
-use crate::types::{Digest, EntryMeta, Payload, Revision, SessionId, Version, WallTime};
+use crate::types::{ClusterId, Digest, EntryMeta, Payload, Revision, SessionId, Version, WallTime};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -207,4 +208,13 @@ fn formats_match_golden_file_of_feature_level_4() {
 #[test]
 fn formats_of_users_match_golden_file_of_feature_level_4() {
     check_golden_file("golden-level-4-users.txt", ZOOKEEPER_FEATURE_LEVEL, &commands_with_users());
+}
+
+#[test]
+fn formats_match_golden_file_of_feature_level_5() {
+    let cluster = ClusterId::new(77);
+    let open =
+        Command::ZooKeeper(ZkCommand::OpenWithDerivedPassword { timeout_millis: 4_000, cluster });
+    assert!(Store::needs_undo_if_unanswered(&open.encode()));
+    check_golden_file("golden-level-5.txt", DERIVED_PASSWORDS_FEATURE_LEVEL, &[open]);
 }

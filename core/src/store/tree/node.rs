@@ -3,8 +3,8 @@
 
 use super::acl_table::OPEN_ACL_ID;
 use super::metadata::{FLAG_ACL_CHANGED, FLAG_ZOOKEEPER_CONTAINER, NodeRevisions, PrivateStat};
-use crate::api::{Key, Owner, Permissions, Stat};
-use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader, put_varint};
+use crate::api::{Key, MAX_LARGE_VALUE_BYTES, Owner, Permissions, Stat};
+use crate::store::codec::primitives::{DecodeError, Reader, put_varint};
 use crate::store::codec::stat::{put_stat, read_stat_fields};
 use crate::types::{Digest, Digester, Payload, Revision, WallTime};
 use alloc::boxed::Box;
@@ -338,7 +338,7 @@ impl Node {
         if private.flags() != private_flags {
             return Err(DecodeError::Kind(flags));
         }
-        if reader.0.len() > MAX_VALUE_BYTES {
+        if reader.0.len() > MAX_LARGE_VALUE_BYTES {
             return Err(DecodeError::ValueTooLarge(reader.0.len()));
         }
         if stat.null && !reader.0.is_empty() {

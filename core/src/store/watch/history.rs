@@ -300,9 +300,8 @@ impl History {
 /// True if the changes of a log entry are too many or too large for watches to report. Clients must
 /// then read the current state instead.
 pub fn exceeds_event_limits(effects: &[Effect]) -> bool {
-    if effects.len() < 2 {
-        // A single change is always small enough, because the size of a value is limited.
-        return false;
+    if let [effect] = effects {
+        return effect.value.as_ref().is_some_and(|value| value.len() > MAX_EVENT_BYTES_PER_ENTRY);
     }
     effects.len() > MAX_EVENTS_PER_ENTRY || total_effect_bytes(effects) > MAX_EVENT_BYTES_PER_ENTRY
 }

@@ -2,7 +2,9 @@
 //! in its checkpoints.
 
 use crate::api::{Effect, Key, Permissions, SEPARATOR, check_key};
-use crate::store::codec::primitives::{DecodeError, Reader, put_bytes, put_varint, read_value};
+use crate::store::codec::primitives::{
+    DecodeError, Reader, put_bytes, put_varint, read_large_value,
+};
 use crate::types::{Payload, Revision};
 use alloc::vec::Vec;
 
@@ -279,7 +281,7 @@ impl<'a> EffectRef<'a> {
         let acl_id = u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number)?;
         let value = match reader.byte()? {
             0 => None,
-            1 => Some(read_value(reader)?),
+            1 => Some(read_large_value(reader)?),
             other => return Err(DecodeError::Kind(other)),
         };
         Ok(Self { key: key.into(), old_version, new_version, acl_id, value })

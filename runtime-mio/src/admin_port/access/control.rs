@@ -20,6 +20,7 @@ pub(in crate::admin_port) struct AccessControl {
     authenticator: Authenticator,
     origin_guard: OriginGuard,
     audit_log: AuditLog,
+    allows_anonymous: bool,
 }
 
 /// A request that has passed the check.
@@ -43,6 +44,7 @@ impl AccessControl {
             authenticator: Authenticator::new(config, tls),
             origin_guard: OriginGuard::new(config),
             audit_log: AuditLog::default(),
+            allows_anonymous: config.allows_anonymous,
         }
     }
 
@@ -156,6 +158,7 @@ impl AccessRequest<'_> {
             mode: mode.unwrap_or(AccessMode::On),
             is_mode_assumed: mode.is_none(),
             has_token_file: token_file.is_some(),
+            allows_anonymous: self.control.allows_anonymous,
             is_encrypted: self.client.certificates.is_some(),
             is_local: is_local(self.client.addr, self.head),
         }

@@ -80,6 +80,7 @@ pub(super) struct Policy {
     /// True if `mode` is `on` only because the node does not know it yet.
     pub(super) is_mode_assumed: bool,
     pub(super) has_token_file: bool,
+    pub(super) allows_anonymous: bool,
     pub(super) is_encrypted: bool,
     /// True if the request comes directly from this machine.
     pub(super) is_local: bool,
@@ -107,6 +108,7 @@ impl Policy {
             Operation::Read | Operation::ReadLog | Operation::ReadDigest | Operation::Diagnose => {
                 !self.is_restricted()
             }
+            Operation::Backup | Operation::Keys if !self.allows_anonymous => false,
             Operation::Backup => !self.is_restricted() && self.is_local && !self.has_token_file,
             Operation::Change => false,
             // As on the client port, invalid credentials are refused even if none are needed.
@@ -243,6 +245,7 @@ mod tests {
     use super::*;
 
     const OPEN: Policy = Policy {
+        allows_anonymous: true,
         requires_tls: false,
         mode: AccessMode::Off,
         is_mode_assumed: false,

@@ -52,7 +52,11 @@ const keyLink = (key, text = key) => html("a", { href: keyHref(key), class: "mon
 /** The value of a key in the JSON of the API. */
 function valueBytes(entry) {
   if (entry.value_base64 === undefined) return new TextEncoder().encode(entry.value ?? "");
-  return Uint8Array.from(atob(entry.value_base64), character => character.charCodeAt(0));
+  // `Uint8Array.from` would take seconds for the largest values.
+  const characters = atob(entry.value_base64);
+  const bytes = new Uint8Array(characters.length);
+  for (let index = 0; index < bytes.length; index++) bytes[index] = characters.charCodeAt(index);
+  return bytes;
 }
 
 /** Null unless a text field would preserve the bytes: it drops carriage returns, for example. */

@@ -8,6 +8,7 @@ const KEY_POLL_INTERVAL_MS = 3000;
 const MAX_PREVIEW_CHARS = 120;
 const MAX_SHOWN_CHARS = 65536;
 const MAX_SHOWN_BINARY_BYTES = 4096;
+const MAX_EDITABLE_BYTES = 1 << 20;
 
 /** The key in the URL, and its value and metadata if they were read. */
 let shownKey = { key: null, entry: null };
@@ -149,7 +150,10 @@ function describeLifetime(owner) {
 
 function showDetail(entry) {
   const kind = entry.value_base64 === undefined ? "text" : "binary";
-  render(byId("value-summary"), `${kind}, ${formatBytes(valueBytes(entry).length)}`);
+  const size = valueBytes(entry).length;
+  const isTooLarge = size > MAX_EDITABLE_BYTES;
+  byId("edit-key").hidden = isTooLarge;
+  render(byId("value-summary"), `${kind}, ${formatBytes(size)}${isTooLarge ? ", too large to edit here" : ""}`);
   render(byId("value"), valueView(entry));
   const fields = {
     Lifetime: describeLifetime(entry.owner),

@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use zabkeeper_core::api::KeyValue;
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// hyper copies each chunk into a buffer of its own, which no reservation covers.
@@ -90,7 +91,12 @@ fn too_large(limit: BodyLimit) -> HttpError {
 /// An upper bound for the size of a key's JSON.
 pub(super) fn max_json_bytes(entry: &KeyValue) -> usize {
     let value_bytes = entry.value.as_ref().map_or(0, |value| value.len());
-    MAX_METADATA_JSON_BYTES + MAX_JSON_EXPANSION * (entry.path.as_str().len() + value_bytes)
+    // A large value is in base64 if it has control characters. Other escapes replace at least
+    // two bytes.
+    let value_expansion = if value_bytes > MAX_VALUE_BYTES { 3 } else { MAX_JSON_EXPANSION };
+    MAX_METADATA_JSON_BYTES
+        + MAX_JSON_EXPANSION * entry.path.as_str().len()
+        + value_expansion * value_bytes
 }
 
 pub(super) fn encode_json(value: &Value) -> Vec<u8> {

@@ -1,6 +1,6 @@
 //! Reads a key, or one page of a listing. All reads are linearizable.
 
-use super::body::{self, MAX_METADATA_JSON_BYTES, max_json_bytes};
+use super::body::{self, MAX_JSON_EXPANSION, MAX_METADATA_JSON_BYTES, max_json_bytes};
 use super::request::KeyRequest;
 use super::service::ServiceConnection;
 use super::target::parse_path;
@@ -106,8 +106,9 @@ pub(super) async fn get_listing(
         other => return Err(errors::failed_read(&other)),
     };
     // The last key may occur again in `next`.
-    let entries = page.nodes.iter().chain(page.nodes.last());
-    let max_bytes = MAX_METADATA_JSON_BYTES + entries.map(max_json_bytes).sum::<usize>();
+    let next_bytes = page.nodes.last().map_or(0, |it| MAX_JSON_EXPANSION * it.path.as_str().len());
+    let max_bytes =
+        MAX_METADATA_JSON_BYTES + next_bytes + page.nodes.iter().map(max_json_bytes).sum::<usize>();
     let mut response = request.json_response(max_bytes, move || page_json(&page, revision)).await?;
     conditions::set_revision(&mut response, revision);
     Ok(response)

@@ -10,8 +10,10 @@ use super::sockets::{ClientSockets, InProcessClient};
 use super::transport::ClientTransport;
 use super::zookeeper::codec::new_codec;
 use super::zookeeper::faults::report_missing_x509_id;
+use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::SocketStats;
+use super::zookeeper::words;
 use crate::metrics::Counter;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
@@ -31,6 +33,7 @@ use zabkeeper_core::replica::ClientRequest;
 use zabkeeper_core::service::{InboundRequest, Service};
 use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, SessionId};
 use zabkeeper_proto::StatusDetails;
+use zabkeeper_zookeeper::words::Figures;
 
 /// Time for which requests from a client may remain unread before a warning is logged.
 const OVERLOAD_WARNING_DELAY: Micros = Micros::millis(1_000);
@@ -114,6 +117,9 @@ impl PortHandler for ClientHandler {
         self.service.write_replies(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.sockets.announce_members(cx, &self.service);
         self.write_audit_events(cx);
+        if let Some(port) = &mut self.sockets.zookeeper_port {
+            port.check_session_passwords(cx);
+        }
     }
 
     fn has_pending_work(&self, cx: &Context) -> bool {
@@ -143,7 +149,10 @@ impl PortHandler for ClientHandler {
 }
 
 impl ClientHandler {
-    pub(crate) fn new(service: Service, zookeeper_port: Option<ZooKeeperPort>) -> Self {
+    pub(crate) fn new(mut service: Service, zookeeper_port: Option<ZooKeeperPort>) -> Self {
+        if let Some(port) = &zookeeper_port {
+            service.set_derives_session_passwords(port.derives_session_passwords);
+        }
         Self {
             service,
             sockets: ClientSockets::new(zookeeper_port),
@@ -151,6 +160,32 @@ impl ClientHandler {
             unchecked_conns: Vec::new(),
             audit_log: AuditLog::default(),
         }
+    }
+
+    /// Starts the thread for Kerberos, if that is configured. After each call of `notify`,
+    /// [`Self::resume_kerberos_logins`] must be called.
+    pub(crate) fn start_kerberos(&mut self, notify: impl Fn() + Send + 'static) -> io::Result<()> {
+        let config = self.sockets.zookeeper_port.as_ref().and_then(|port| port.kerberos.clone());
+        self.sockets.kerberos_logins =
+            config.map(|config| KerberosLogins::spawn(config, notify)).transpose()?;
+        Ok(())
+    }
+
+    pub(crate) fn resume_kerberos_logins(&mut self, cx: &Context) {
+        while let Some((id, result)) =
+            self.sockets.kerberos_logins.as_mut().and_then(KerberosLogins::next_result)
+        {
+            if let Some(socket) = self.sockets.get_mut(id)
+                && let Protocol::ZooKeeper { codec, .. } = &mut socket.protocol
+            {
+                codec.set_gssapi_result(result);
+                self.service.on_readable(cx.now.at, id);
+            }
+        }
+    }
+
+    pub(crate) fn zookeeper_figures(&self, cx: &Context) -> Option<Figures> {
+        words::figures(cx, &self.sockets, self.service.zookeeper_watch_counts())
     }
 
     fn open(

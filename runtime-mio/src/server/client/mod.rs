@@ -5,6 +5,7 @@
 //! so clients with different protocols can share the service, its limits and its memory budget.
 
 mod audit;
+mod codec;
 mod credentials;
 pub(super) mod handler;
 mod latency;

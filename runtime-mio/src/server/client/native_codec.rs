@@ -1,10 +1,12 @@
 //! The codec for Zabkeeper's own client protocol.
 
-use super::protocol::{DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
+use super::codec::{DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
 use crate::metrics::Counter;
 use crate::server::protocol_error::ProtocolError;
 use crate::tls::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
-use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
+use zabkeeper_core::api::{
+    AccessResponse, CallerId, Op, OperatorRequest, Refusal, RequestResult, Response,
+};
 use zabkeeper_core::service::{InboundRequest, Reply};
 use zabkeeper_core::store::request_cost;
 use zabkeeper_core::types::Micros;
@@ -32,6 +34,9 @@ pub(super) struct NativeCodec {
     bytes_to_skip: usize,
     /// The id for notifications, if the client has subscribed to the membership.
     members_subscription_id: Option<u64>,
+    /// The answer to reads and writes, while `AnonymousAccess` forbids them.
+    login_refusal: Option<Refusal>,
+    allows_anonymous_operators: bool,
 }
 
 impl NativeCodec {
@@ -40,6 +45,36 @@ impl NativeCodec {
             max_request_bytes: max_command_bytes + REQUEST_OVERHEAD_BYTES,
             bytes_to_skip: 0,
             members_subscription_id: None,
+            login_refusal: None,
+            allows_anonymous_operators: true,
+        }
+    }
+
+    /// The client keeps the status. Unless all nodes have certificates, it also keeps operators'
+    /// requests, because nodes send them too.
+    pub(super) const fn require_login(&mut self, is_encrypted: bool, requires_node_tls: bool) {
+        self.login_refusal =
+            Some(if is_encrypted { Refusal::AuthenticationRequired } else { Refusal::TlsRequired });
+        self.allows_anonymous_operators = !requires_node_tls;
+    }
+
+    /// Only the reply proves a login: a token can time out before the service has checked it.
+    pub(super) fn on_reply(&mut self, result: &RequestResult<Response>) {
+        if self.login_refusal.is_some()
+            && let RequestResult::Done { response: Response::Access(response), .. } = result
+            && let AccessResponse::Authenticated(found) = &**response
+            && found.caller != CallerId::Anonymous
+        {
+            self.login_refusal = None;
+        }
+    }
+
+    fn needs_login(&self, op: &Op) -> bool {
+        match op {
+            Op::Status | Op::Authenticate(_) => false,
+            Op::Operator(request) if matches!(**request, OperatorRequest::Identify) => false,
+            Op::Operator(_) => !self.allows_anonymous_operators,
+            _ => true,
         }
     }
 
@@ -123,6 +158,12 @@ impl NativeCodec {
         }
         match client::decode_request(frame) {
             Ok(ClientRequest { id, timeout_ms, op }) => {
+                if let Some(refusal) = self.login_refusal
+                    && self.needs_login(&op)
+                {
+                    let refused = rejected_request(id, RequestResult::Refused(refusal));
+                    return Ok(InboundRequest { bytes: cost, ..refused });
+                }
                 if matches!(op, Op::Status)
                     && let Some(subscription_id) = client::subscription_id(frame)
                 {
@@ -180,7 +221,11 @@ fn invalid_input(error: &ProtocolError, input: &[u8]) -> InvalidInput {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{Check, Command, ExpectedState, Path, Step, Txn};
+    use zabkeeper_core::api::{
+        Authentication, Check, Command, ExpectedState, Path, Step, Token, Txn,
+    };
+    use zabkeeper_core::types::Revision;
+    use zabkeeper_core::zab::AdminRequest;
 
     const REQUEST_ID: u64 = 7;
     /// With this limit for commands, a request may cost 64 KiB, which is 1,024 checks and steps.
@@ -212,6 +257,42 @@ mod tests {
         assert_eq!((decoded.consumed_bytes, codec.bytes_to_skip), (bytes.len(), 0));
         let RequestProgress::Complete(inbound) = decoded.progress else { panic!("{decoded:?}") };
         (inbound, bytes.len())
+    }
+
+    fn passes(codec: &mut NativeCodec, op: Op) -> bool {
+        let progress = codec.decode_request(&encode(op)).unwrap().progress;
+        matches!(progress, RequestProgress::Complete(InboundRequest { op: Ok(_), .. }))
+    }
+
+    #[test]
+    fn required_login_ends_only_with_a_reply_that_names_a_caller() {
+        let authenticated = |caller| {
+            let mut found = Authentication::default();
+            found.caller = caller;
+            let response = Response::Access(Box::new(AccessResponse::Authenticated(found)));
+            RequestResult::Done { revision: Revision::ZERO, response }
+        };
+        let mut codec = NativeCodec::new(MAX_COMMAND_BYTES);
+        codec.require_login(true, true);
+        for (result, expected) in [
+            (RequestResult::Refused(Refusal::TimedOut), false),
+            (authenticated(CallerId::Anonymous), false),
+            (authenticated(CallerId::Admin), true),
+        ] {
+            assert!(passes(&mut codec, Op::Authenticate(Some(Token::new([7; 32])))));
+            codec.on_reply(&result);
+            assert_eq!(passes(&mut codec, Op::Write(txn_of_tiny_elements(0, 1, 0))), expected);
+        }
+    }
+
+    #[test]
+    fn operators_need_a_login_only_if_nodes_have_certificates() {
+        for requires_node_tls in [false, true] {
+            let mut codec = NativeCodec::new(MAX_COMMAND_BYTES);
+            codec.require_login(false, requires_node_tls);
+            let request = Box::new(OperatorRequest::Execute(AdminRequest::MoveLeader(None)));
+            assert_eq!(passes(&mut codec, Op::Operator(request)), !requires_node_tls);
+        }
     }
 
     #[test]

@@ -1,12 +1,11 @@
 //! The protocol that a client speaks on its socket.
 
+use super::codec::{DecodedRequest, EncodingCache, InvalidInput};
 use super::native_codec::NativeCodec;
 use super::zookeeper::codec::decode_request;
 use super::zookeeper::stats::SocketStats;
-use crate::metrics::Counter;
 use std::io::{self, ErrorKind};
-use zabkeeper_core::service::{InboundRequest, Reply};
-use zabkeeper_proto::{ReplyEncoder, StatusDetails};
+use zabkeeper_core::service::Reply;
 use zabkeeper_zookeeper::Codec;
 
 /// Translates between the bytes of one connection and the service's requests and replies.
@@ -21,6 +20,11 @@ pub(super) enum Protocol {
 impl Protocol {
     pub(super) const fn is_zookeeper(&self) -> bool {
         matches!(self, Self::ZooKeeper { .. })
+    }
+
+    /// True while the codec consumes no input, which must therefore stay in the socket.
+    pub(super) fn is_paused(&self) -> bool {
+        matches!(self, Self::ZooKeeper { codec, .. } if codec.awaits_gssapi_result())
     }
 
     /// Decodes the first request in `input`, which contains all bytes that were not consumed yet.
@@ -39,7 +43,10 @@ impl Protocol {
         output: &mut Vec<u8>,
     ) {
         match self {
-            Self::Native(_) => NativeCodec::encode_reply(reply, cache, output),
+            Self::Native(codec) => {
+                codec.on_reply(reply.result);
+                NativeCodec::encode_reply(reply, cache, output);
+            }
             Self::ZooKeeper { codec, .. } => codec.encode(reply, output),
         }
     }
@@ -50,40 +57,4 @@ impl Protocol {
         self.is_zookeeper()
             && matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
     }
-}
-
-#[derive(Debug)]
-pub(super) struct DecodedRequest {
-    /// Number of bytes to remove from the start of the input.
-    pub(super) consumed_bytes: usize,
-    pub(super) progress: RequestProgress,
-}
-
-#[derive(PartialEq, Debug)]
-pub(super) enum RequestProgress {
-    Complete(InboundRequest),
-    /// `min_bytes` is the minimum size of the whole request, or 0 if no part of it has arrived. The
-    /// service reserves that much memory before it reads a large request.
-    Partial {
-        min_bytes: usize,
-    },
-}
-
-/// Input after which the connection must be closed.
-#[derive(Debug)]
-pub(super) struct InvalidInput {
-    pub(super) counter: Counter,
-    /// The text for the log.
-    pub(super) reason: String,
-    /// Bytes to send before the connection is closed. May be empty.
-    pub(super) final_reply: Vec<u8>,
-}
-
-/// State that the codecs of all sockets share, so that a change which many clients watch is encoded
-/// only once.
-#[derive(Default)]
-pub(super) struct EncodingCache {
-    pub(super) native: ReplyEncoder,
-    /// What accompanies the status. It is updated whenever the service requests a status.
-    pub(super) status_details: StatusDetails,
 }

@@ -1,8 +1,10 @@
 //! The sockets of all clients, each with its codec.
 
+use super::codec::{EncodingCache, InvalidInput, RequestProgress};
 use super::credentials::{ClientCertificate, PlainTextClients};
 use super::latency::LatencyTracker;
-use super::protocol::{EncodingCache, InvalidInput, Protocol, RequestProgress};
+use super::protocol::Protocol;
+use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::PortStats;
 use crate::build_info;
@@ -45,6 +47,7 @@ pub(super) struct ClientSockets {
     announced_members_version: Txid,
     pub(super) zookeeper_port: Option<ZooKeeperPort>,
     pub(super) zookeeper_stats: PortStats,
+    pub(super) kerberos_logins: Option<KerberosLogins>,
     /// Stays empty on a node without TLS.
     plain_text_clients: PlainTextClients,
 }
@@ -99,6 +102,7 @@ impl ClientSockets {
             announced_members_version: Txid::default(),
             zookeeper_port,
             zookeeper_stats: PortStats::default(),
+            kerberos_logins: None,
             plain_text_clients: PlainTextClients::default(),
         }
     }
@@ -110,7 +114,7 @@ impl ClientSockets {
         id: ConnId,
         stream: TcpStream,
         addr: SocketAddr,
-        protocol: Protocol,
+        mut protocol: Protocol,
         session: Option<Box<TlsSession>>,
     ) -> io::Result<()> {
         let mut conn = Conn::new(stream, addr, Port::Requests.token(id), cx.registry())?;
@@ -126,6 +130,15 @@ impl ClientSockets {
                 .map(|expires_at| Box::new(ClientCertificate { identity, generation, expires_at }));
         }
         let is_plain_text = conn.tls().is_none();
+        let is_anonymous =
+            certificate.as_ref().is_none_or(|it| it.identity == VerifiedIdentity::Anonymous);
+        if let Protocol::Native(codec) = &mut protocol
+            && is_anonymous
+            && !cx.allows_anonymous
+        {
+            let requires_node_tls = cx.tls.iter().any(|tls| tls.mode().requires_node_tls());
+            codec.require_login(!is_plain_text, requires_node_tls);
+        }
         self.insert(cx, id, conn, protocol, certificate, is_plain_text);
         Ok(())
     }
@@ -202,6 +215,9 @@ impl ClientSockets {
         let socket = self.slots.get_mut(slot_index(id))?.take_if(|socket| socket.id == id)?;
         if let Protocol::ZooKeeper { stats, .. } = &socket.protocol {
             self.zookeeper_stats.on_closed(stats);
+            if let Some(logins) = &mut self.kerberos_logins {
+                logins.on_closed(id);
+            }
             if let Some(port) = &mut self.zookeeper_port {
                 port.identities.remove(&socket.identity());
             }
@@ -216,6 +232,7 @@ impl ClientSockets {
         let mut details = StatusDetails::default();
         build_info::VERSION.clone_into(&mut details.release);
         details.access_mode = cx.replica.app().access().mode();
+        details.takeover_report.clone_from(&cx.takeover_report);
         details.storage = Some(storage_status(cx));
         if let Some(tls) = &cx.tls {
             let expiry = tls.expiry();

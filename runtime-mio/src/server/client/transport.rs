@@ -1,6 +1,7 @@
 //! Lets the service read and write the clients' sockets, and counts what passes through them.
 
-use super::protocol::{InvalidInput, Protocol, RequestProgress};
+use super::codec::{InvalidInput, RequestProgress};
+use super::protocol::Protocol;
 use super::sockets::{ClientSocket, ClientSockets};
 use super::zookeeper::{faults, words};
 use super::{latency, operator};
@@ -45,6 +46,22 @@ impl<'a> ClientTransport<'a> {
     pub(super) const fn new(sockets: &'a mut ClientSockets, cx: &'a mut Context) -> Self {
         Self { sockets, cx, budget_started_at: None }
     }
+
+    /// Under overload, the connection is closed without a reply, because clients give up for good
+    /// after a refused login.
+    #[cold]
+    fn submit_kerberos_token(&mut self, id: ConnId) -> NextRequest {
+        let Some(socket) = self.sockets.get_mut(id) else { return NextRequest::Invalid };
+        let client_addr = socket.conn.peer();
+        if let Protocol::ZooKeeper { codec, .. } = &mut socket.protocol
+            && let Some(token) = codec.take_gssapi_token()
+            && !self.sockets.kerberos_logins.as_mut().is_some_and(|it| it.submit(id, token))
+        {
+            faults::report_kerberos_overload(self.cx, client_addr);
+            return NextRequest::Invalid;
+        }
+        NextRequest::Partial(0)
+    }
 }
 
 impl Transport for ClientTransport<'_> {
@@ -55,6 +72,9 @@ impl Transport for ClientTransport<'_> {
         expected_bytes: usize,
     ) -> Option<SocketReadResult> {
         let ClientSocket { conn, protocol, .. } = self.sockets.get_mut(id)?;
+        if protocol.is_paused() {
+            return Some(SocketReadResult { bytes: 0, has_more: false, is_eof: false });
+        }
         if expected_bytes > 0 {
             conn.expect_message(expected_bytes);
         }
@@ -78,6 +98,9 @@ impl Transport for ClientTransport<'_> {
         };
         let request = match socket.decode_request() {
             Ok(RequestProgress::Complete(request)) => request,
+            Ok(RequestProgress::Partial { .. }) if socket.protocol.is_paused() => {
+                return self.submit_kerberos_token(id);
+            }
             Ok(RequestProgress::Partial { min_bytes }) => return NextRequest::Partial(min_bytes),
             Err(invalid) => {
                 reject_input(self.cx, socket, &invalid);

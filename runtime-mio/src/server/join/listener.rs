@@ -1,10 +1,15 @@
-//! The client port of a node that waits to be added. One thread serves all connections without
+//! The ports of a node that waits to be added. One thread serves all connections without
 //! blocking, so that idle ones do not delay an operator.
 
+use super::words::WordListener;
+use crate::config::ServerConfig;
 use crate::event_log::LogRateLimiter;
+use crate::host_filter::HostFilter;
 use crate::metrics::Counter;
 use crate::net::PortClass;
 use crate::net::canonical_addr;
+use crate::server::sockets::Sockets;
+use crate::server::start_error::StartError;
 use crate::tls::{
     Established, Failure, Handshakes, LATE_CLIENT_HELLO, NodeTls, Outcome, PortTls,
     UNEXPECTED_CLIENT_HELLO, is_client_hello,
@@ -14,8 +19,9 @@ use mio::net::TcpStream;
 use rustls::StreamOwned;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
@@ -23,10 +29,10 @@ use zabkeeper_core::api::{
     AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response,
     VerifiedIdentity,
 };
-use zabkeeper_core::types::Revision;
+use zabkeeper_core::types::{Incarnation, Revision};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{self, ClientReply};
-use zabkeeper_proto::frame;
+use zabkeeper_proto::{StatusDetails, encode_status, frame};
 
 /// If more clients connect, the oldest connection is closed.
 const MAX_CONNECTIONS: usize = 128;
@@ -37,8 +43,41 @@ const IDLE_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after a round that has left connections in the listener's queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
 
-pub(super) struct JoinListener {
+/// A datagram that tests the election port of a waiting node, and its answer.
+pub(in crate::server) const PING: &[u8] = b"zabkeeper ping";
+pub(in crate::server) const PONG: &[u8] = b"zabkeeper pong";
+
+/// The answer to a request for the node's identity.
+pub(in crate::server) struct SharedStatus {
+    status: Status,
+    details: Mutex<StatusDetails>,
+}
+
+impl SharedStatus {
+    pub(super) fn new(status: Status) -> Self {
+        Self { status, details: Mutex::default() }
+    }
+
+    /// Without the id of a data directory, no operator can add the node.
+    pub(in crate::server) fn without_identity(config: &ServerConfig) -> Self {
+        Self::new(Status::initial(config.node, Incarnation::new(0), Arc::clone(&config.membership)))
+    }
+
+    pub(in crate::server) fn set_takeover_report(&self, report: String) {
+        self.details().takeover_report = report;
+    }
+
+    fn details(&self) -> MutexGuard<'_, StatusDetails> {
+        self.details.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(in crate::server) struct JoinListener {
     listener: TcpListener,
+    election: UdpSocket,
+    words: Option<WordListener>,
+    status: Arc<SharedStatus>,
+    host_filter: Option<HostFilter>,
     tls: Option<NodeTls>,
     handshakes: Option<Handshakes>,
     connections: VecDeque<Connection>,
@@ -47,13 +86,29 @@ pub(super) struct JoinListener {
 }
 
 impl JoinListener {
-    pub(super) fn new(listener: &TcpListener, tls: Option<NodeTls>) -> io::Result<Self> {
-        let listener = listener.try_clone()?;
+    pub(in crate::server) fn new(
+        sockets: &Sockets,
+        status: SharedStatus,
+    ) -> Result<Self, StartError> {
+        status.set_takeover_report(sockets.takeover_report.clone());
+        Self::clone_sockets(sockets, status).map_err(StartError::socket_setup_failed)
+    }
+
+    fn clone_sockets(sockets: &Sockets, status: SharedStatus) -> io::Result<Self> {
+        let listener = sockets.request_listener().ok_or(ErrorKind::NotFound)?.try_clone()?;
         listener.set_nonblocking(true)?;
-        let handshakes = tls.as_ref().map(|_| Handshakes::spawn(MAX_CONNECTIONS, || ()));
+        let election = sockets.clone_election_socket()?;
+        election.set_nonblocking(true)?;
+        let words = sockets.zookeeper.as_ref();
+        let words = words.map(|it| WordListener::new(sockets.zookeeper_listeners(), &it.words));
+        let handshakes = sockets.tls.as_ref().map(|_| Handshakes::spawn(MAX_CONNECTIONS, || ()));
         Ok(Self {
             listener,
-            tls,
+            election,
+            words: words.transpose()?,
+            status: Arc::new(status),
+            host_filter: sockets.host_filter.clone(),
+            tls: sockets.tls.clone(),
             handshakes: handshakes.transpose()?,
             connections: VecDeque::new(),
             clock: Clock::start(),
@@ -61,16 +116,40 @@ impl JoinListener {
         })
     }
 
-    /// Answers requests for the node's identity with `status`, and refuses all others, until
-    /// `is_done` is true.
-    pub(super) fn serve(mut self, status: &Status, is_done: &AtomicBool) {
-        while !is_done.load(Ordering::Relaxed) {
+    /// Answers requests for the node's identity, and refuses all others, until `work` returns.
+    pub(in crate::server) fn serve_during<T>(self, work: impl FnOnce(&SharedStatus) -> T) -> T {
+        let status = Arc::clone(&self.status);
+        thread::scope(|scope| {
+            let (_working, done) = channel();
+            scope.spawn(move || self.serve(&done));
+            work(&status)
+        })
+    }
+
+    fn answer_pings(&self) {
+        let mut datagram = [0; PING.len()];
+        for _ in 0..MAX_ACCEPTS_PER_ROUND {
+            let Ok((length, from)) = self.election.recv_from(&mut datagram) else { return };
+            if length == PING.len() && datagram == PING {
+                // The sender tries again.
+                let _ = self.election.send_to(PONG, from);
+            }
+        }
+    }
+
+    fn serve(mut self, done: &Receiver<()>) {
+        let mut pause = BUSY_PAUSE;
+        while done.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            self.answer_pings();
+            if let Some(words) = &mut self.words {
+                words.serve();
+            }
             let accepted = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.accept()).count();
             let taken = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.take_outcome()).count();
             let is_tls_required =
                 self.tls.as_ref().is_some_and(|it| it.mode().requires_client_tls());
             for mut connection in std::mem::take(&mut self.connections) {
-                if connection.serve(status, is_tls_required).is_ok() {
+                if connection.serve(&self.status, is_tls_required).is_ok() {
                     self.connections.push_back(connection);
                 } else if is_client_hello(&connection.input) == Some(true) {
                     let reason = if self.tls.is_some() {
@@ -83,7 +162,7 @@ impl JoinListener {
                 }
             }
             let is_busy = accepted.max(taken) == MAX_ACCEPTS_PER_ROUND;
-            thread::sleep(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE });
+            pause = if is_busy { BUSY_PAUSE } else { IDLE_PAUSE };
         }
     }
 
@@ -93,8 +172,13 @@ impl JoinListener {
             return false;
         }
         let Ok((stream, from)) = self.listener.accept() else { return false };
-        if stream.set_nonblocking(true).is_ok() {
-            self.open(TcpStream::from_std(stream), canonical_addr(from));
+        let (from, to) = (canonical_addr(from), stream.local_addr().ok().map(|addr| addr.ip()));
+        if let Some(filter) = &self.host_filter
+            && let Err(text) = filter.check(from.ip(), to, &self.status.status.membership)
+        {
+            self.warn(Counter::ClientUnknownHost, &text);
+        } else if stream.set_nonblocking(true).is_ok() {
+            self.open(TcpStream::from_std(stream), from);
         }
         true
     }
@@ -120,7 +204,7 @@ impl JoinListener {
                 }
             }
             Some(Outcome::Failed(Failure { counter, text, .. })) => self.warn(counter, &text),
-            Some(Outcome::Dialed(..)) => {}
+            Some(Outcome::Dialed(..) | Outcome::PlainZooKeeper(..)) => {}
         }
         true
     }
@@ -152,7 +236,7 @@ struct Connection {
 impl Connection {
     /// Reads once, and answers the complete requests. After an error, the connection must be
     /// closed. That includes a client that does not read its replies.
-    fn serve(&mut self, status: &Status, is_tls_required: bool) -> io::Result<()> {
+    fn serve(&mut self, shared: &SharedStatus, is_tls_required: bool) -> io::Result<()> {
         let mut chunk = [0; MAX_REQUEST_BYTES];
         match self.stream.read(&mut chunk) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
@@ -166,10 +250,15 @@ impl Connection {
         {
             let result = match self.refusal {
                 Some(refusal) if is_tls_required => RequestResult::Refused(refusal),
-                _ => execute(&request, status),
+                _ => execute(&request, &shared.status),
             };
             let id = client::request_id(&request).unwrap_or_default();
-            client::encode_reply(&ClientReply { id, result }, &mut output);
+            match result {
+                RequestResult::Done { response: Response::Status(status), .. } => {
+                    encode_status(id, &status, &shared.details(), &mut output);
+                }
+                result => client::encode_reply(&ClientReply { id, result }, &mut output),
+            }
             let consumed = request.encoded_len();
             self.input.drain(..consumed);
         }

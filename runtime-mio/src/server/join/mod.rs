@@ -3,26 +3,26 @@
 //! directory. A learner can add itself, because learners do not count towards a quorum.
 
 mod identity;
-mod listener;
+pub(super) mod listener;
 mod polling;
+mod words;
 
 pub(super) use identity::{read_pending_id, remove_id_files};
 
 use super::sockets::Sockets;
 use super::start_error::StartError;
 use crate::admin_client::{AdminClient, AdminError, explain_refusal};
-use crate::config::ServerConfig;
+use crate::config::{ServerConfig, ServerOptions};
 use crate::net::Connector;
 use crate::storage;
 use crate::tls::{TlsConfig, node_connector};
 use identity::DirectoryIds;
-use listener::JoinListener;
+use listener::{JoinListener, SharedStatus};
 use polling::{JoinPoller, REQUEST_TIMEOUT};
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use std::{io, thread};
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId};
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeRequest, ChangeStep, Member, MemberKind, Membership, Status,
@@ -35,14 +35,14 @@ const FORMER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node that waits to be added to an ensemble. Its sockets are bound.
 #[derive(Debug)]
 pub struct JoiningNode {
-    config: ServerConfig,
-    sockets: Sockets,
+    pub(super) config: ServerConfig,
+    pub(super) sockets: Sockets,
     endpoints: Vec<String>,
     ids: DirectoryIds,
     /// True if the node adds itself as a learner.
     is_learner: bool,
     /// Prevents other nodes from using the data directory.
-    _lock: storage::DirLock,
+    lock: Option<storage::DirLock>,
 }
 
 impl JoiningNode {
@@ -58,6 +58,15 @@ impl JoiningNode {
             return Ok(Err(config));
         }
         let sockets = Sockets::bind(&config)?;
+        Self::with_sockets(config, sockets, endpoints).map(Ok)
+    }
+
+    /// The data directory must not have a node's data.
+    pub(super) fn with_sockets(
+        config: ServerConfig,
+        sockets: Sockets,
+        endpoints: Vec<String>,
+    ) -> Result<Self, StartError> {
         let dir = &config.data_dir;
         let stored_id = read_pending_id(dir)?;
         if stored_id.is_none() {
@@ -67,7 +76,33 @@ impl JoiningNode {
         let address =
             config.membership.members().get(&config.node).map_or("", Member::message_addr);
         let ids = DirectoryIds::load_or_create(dir, stored_id, address).map_err(directory_error)?;
-        Ok(Ok(Self { config, sockets, endpoints, ids, is_learner: false, _lock: lock }))
+        Ok(Self { config, sockets, endpoints, ids, is_learner: false, lock: Some(lock) })
+    }
+
+    /// Applies the role, the ZooKeeper port and the security settings of `options`.
+    #[doc(hidden)]
+    pub fn with_options(self, options: &ServerOptions) -> Result<Self, StartError> {
+        let sockets = self.sockets.with_options(options)?;
+        Ok(Self { sockets, is_learner: options.is_learner(), ..self })
+    }
+
+    pub(super) const fn incarnation(&self) -> Incarnation {
+        self.ids.current
+    }
+
+    pub(super) fn listener(&self) -> Result<JoinListener, StartError> {
+        JoinListener::new(&self.sockets, SharedStatus::new(self.identity_status()))
+    }
+
+    /// For work that locks the data directory itself.
+    pub(super) fn unlocked(
+        &mut self,
+        work: impl FnOnce(&ServerConfig) -> Result<(), StartError>,
+    ) -> Result<(), StartError> {
+        self.lock = None;
+        work(&self.config)?;
+        self.lock = Some(storage::DirLock::acquire_exclusive(&self.config.data_dir)?);
+        Ok(())
     }
 
     /// Makes the node add itself as a learner, without an operator.
@@ -92,18 +127,7 @@ impl JoiningNode {
     ///
     /// [`Server::start_with_sockets`]: super::Server::start_with_sockets
     pub fn wait(self) -> Result<(ServerConfig, Sockets), StartError> {
-        let is_done = AtomicBool::new(false);
-        let tls = self.sockets.tls.clone();
-        let listener = self.sockets.request_listener().map(|it| JoinListener::new(it, tls));
-        let listener = listener.transpose().map_err(StartError::spawn_failed)?;
-        let admission = thread::scope(|scope| {
-            if let Some(listener) = listener {
-                scope.spawn(|| listener.serve(&self.identity_status(), &is_done));
-            }
-            let admission = self.wait_for_admission();
-            is_done.store(true, Ordering::Relaxed);
-            admission
-        })?;
+        let admission = self.listener()?.serve_during(|_| self.wait_for_admission())?;
         if admission.incarnation != self.ids.current {
             identity::store_id(&self.config.data_dir, admission.incarnation)
                 .map_err(directory_error)?;

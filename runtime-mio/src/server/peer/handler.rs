@@ -26,6 +26,8 @@ use zabkeeper_core::zab::{CloseReason, Event, Message, Probe};
 use zabkeeper_proto::frame::MAX_PEER_BODY;
 use zabkeeper_proto::probe;
 
+const MAX_RETAINED_BUFFER_BYTES: usize = 2 << 20;
+
 /// Maximum bytes read from one connection per loop iteration.
 const READ_BUDGET_BYTES: usize = 256 << 10;
 
@@ -225,7 +227,9 @@ impl PeerHandler {
             self.remove(cx, *id);
             cx.pending_events.push_back(Event::Closed(*id));
         }
-        self.encode_buffer = bytes;
+        if bytes.len() <= MAX_RETAINED_BUFFER_BYTES {
+            self.encode_buffer = bytes;
+        }
     }
 
     /// Sets the protocol version for messages to this peer.

@@ -1,6 +1,7 @@
 //! Locks a data directory, so that only one process uses it.
 
 use super::io_error::is_disk_full;
+use super::markers::REVERTING_DIR;
 use super::permissions::private_open_options;
 use super::retry::retry_on_fd_limit;
 use crate::storage::error::OpenError;
@@ -28,6 +29,10 @@ impl DirLock {
         let file = retry_on_fd_limit(|| options.open(&path));
         let mut file = file.map_err(OpenError::io("open", &path))?;
         try_lock(&mut file, FlockOperation::NonBlockingLockExclusive, dir)?;
+        if dir.join(REVERTING_DIR).exists() {
+            let text = "`zabkeeper zookeeper revert` was interrupted; run it again";
+            return Err(OpenError::io("use", dir)(io::Error::other(text)));
+        }
         let pid = std::process::id().to_string();
         // Overwrite the old process id in place, because that also works on a full disk.
         let write_pid = || -> io::Result<()> {

@@ -5,7 +5,8 @@ use super::files::{create_private_dir, drop_page_cache, sync_dir};
 use super::identity::{self, BootstrapConfig};
 use super::lock::DirLock;
 use super::markers::{
-    INITIALISING_MARKER, RESTORING_MARKER, create_marker, has_unfinished_restore, remove_marker,
+    INITIALISING_MARKER, RESTORING_MARKER, REVERTING_DIR, create_marker, has_unfinished_restore,
+    remove_marker,
 };
 use super::reserve::{self, DiskReservePurpose};
 use super::retry::{RetryScope, retry_on_fd_limit};
@@ -233,6 +234,17 @@ pub(crate) fn finish_restore(dir: &Path) -> Result<(), OpenError> {
     sync_dir(dir).map_err(OpenError::io("flush", dir))
 }
 
+/// Empties a directory whose restore was not finished.
+pub(crate) fn discard_restore(dir: &Path) -> Result<(), OpenError> {
+    let _lock = DirLock::acquire_exclusive(dir)?;
+    if has_unfinished_restore(dir) {
+        let fs = DirFs::new(dir);
+        remove_journal_files(&fs, dir, &fs.names().map_err(OpenError::io("list", dir))?)?;
+        remove_other_generations(dir, 0)?;
+    }
+    finish_restore(dir)
+}
+
 /// If the directory's node never took part in an ensemble, removes the node's journal, so that the
 /// node can join an ensemble. Returns true if the directory still contains a node's data.
 pub(crate) fn clear_dir_if_never_joined(dir: &Path) -> Result<bool, OpenError> {
@@ -259,10 +271,14 @@ pub(super) fn has_never_joined_ensemble(scan: &recovery::JournalScan) -> bool {
     scan.state.is_blank() && scan.head().initial_membership.cluster().is_none()
 }
 
-/// True if the directory has a journal, or if a restore into it is unfinished.
+/// True if the directory has a journal, or if a restore or revert is unfinished.
 pub(crate) fn has_node_data(dir: &Path) -> bool {
     match list_dir(dir) {
-        Ok(names) => has_unfinished_restore(dir) || recovery::has_journal(&names),
+        Ok(names) => {
+            has_unfinished_restore(dir)
+                || dir.join(REVERTING_DIR).exists()
+                || recovery::has_journal(&names)
+        }
         // If the directory cannot be read, assume that it has data. Opening it then reports the
         // error.
         Err(error) => error.kind() != io::ErrorKind::NotFound,

@@ -29,6 +29,8 @@ impl<T> PerPortClass<T> {
 pub(crate) enum Outcome {
     /// An accepted connection that has not begun a handshake. None of its bytes were read.
     Plain(TcpStream, SocketAddr),
+    /// The same, on the ZooKeeper port.
+    PlainZooKeeper(TcpStream, SocketAddr),
     Accepted(Established),
     Dialed(ConnId, Result<Established, DialError>),
     Failed(Failure),

@@ -233,6 +233,8 @@ impl Worker {
                 };
                 if !tls.is_zookeeper() {
                     self.emit(tls.class(), Outcome::Plain(stream, addr));
+                } else if tls.passes_on_plain_text() {
+                    self.emit(tls.class(), Outcome::PlainZooKeeper(stream, addr));
                 } else if count > 0 {
                     let text =
                         format!("audit: refused the connection from {addr}: {PLAIN_TEXT_REFUSAL}");
@@ -356,7 +358,7 @@ impl Worker {
         let now = Instant::now();
         while let Some(&(_, id)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
             let may_be_plain = |connection: &PendingConnection| {
-                matches!(connection.stage, Stage::Sniffing) && !connection.tls.is_zookeeper()
+                matches!(connection.stage, Stage::Sniffing) && connection.tls.passes_on_plain_text()
             };
             if self.connections.get(&id).is_some_and(may_be_plain) {
                 self.sniff(id, true);

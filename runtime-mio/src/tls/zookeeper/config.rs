@@ -21,6 +21,8 @@ pub struct ZooKeeperTlsConfig {
     pub client_auth: ClientAuth,
     /// How often the files are read again. The default is the node's interval, or 10 s.
     pub reload_interval: Option<Duration>,
+    /// True if the port for plain text accepts TLS too. [`Self::addr`] may then be that port's.
+    pub has_port_unification: bool,
 }
 
 impl ZooKeeperTlsConfig {
@@ -33,6 +35,7 @@ impl ZooKeeperTlsConfig {
             ca: None,
             client_auth: ClientAuth::Need,
             reload_interval: None,
+            has_port_unification: false,
         }
     }
 }

@@ -109,6 +109,10 @@ impl ZooKeeperTls {
         self.0.config.client_auth
     }
 
+    pub(crate) fn has_port_unification(&self) -> bool {
+        self.0.config.has_port_unification
+    }
+
     /// Changes with the files of the listener and of the node, and when a CA of the listener expires.
     pub(crate) fn generation(&self) -> u64 {
         let node_generation = self.0.node.as_ref().map_or(0, NodeTls::generation);

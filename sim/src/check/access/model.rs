@@ -105,7 +105,7 @@ impl AccessModel {
             Command::Access(command) => self.apply_change(caller, command, applied).map(|()| false),
             Command::Session(command) => self.apply_session(caller, *command, applied, sessions),
             Command::ZooKeeper(command) => {
-                self.apply_session(caller, to_session_command(command), applied, sessions)
+                self.apply_session(caller, to_session_command(command, applied), applied, sessions)
             }
             Command::Sequenced(seq, command) => {
                 let session = seq.attachment.session;

@@ -61,11 +61,11 @@ impl World {
         self.deliver(leader, Event::Administer(request))
     }
 
-    /// Requests the feature level of the ZooKeeper port, if the leader would accept it.
+    /// Requests a feature level with the ZooKeeper port, if the leader would accept it.
     pub(crate) fn raise_feature_level(&mut self, leader: NodeId) -> CheckResult {
         let Some(process) = &self.host(leader).process else { return Ok(()) };
         let node = process.replica.node();
-        let request = AdminRequest::RaiseLevel(ZOOKEEPER_FEATURE_LEVEL);
+        let request = AdminRequest::RaiseLevel(self.upgraded_level());
         // An absent node might run an older release.
         if node.ensemble().latest().level() >= ZOOKEEPER_FEATURE_LEVEL
             || !node.status().absent_members().is_empty()

@@ -4,10 +4,11 @@ use crate::clients::access::credentials::{ZOOKEEPER_USER, access_name};
 use crate::clients::connections::ClientConnections;
 use crate::model::codec;
 use crate::model::host::{Process, host_index};
+use crate::plan::fault::Fault;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
-use zabkeeper_core::api::ZOOKEEPER_FEATURE_LEVEL;
+use zabkeeper_core::api::{DERIVED_PASSWORDS_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::types::{BootToken, NodeId, Version, VersionRange};
 use zabkeeper_core::zab::{HaltReason, MIN_RECONFIG_LEVEL};
@@ -69,7 +70,22 @@ impl World {
             connections.service.set_authenticates_members(true);
             connections.service.set_zookeeper_user(Some(access_name(ZOOKEEPER_USER)));
         }
+        // A new ensemble reuses the ids of sessions, so only random passwords keep old clients out.
+        let mut faults = self.plan.faults.iter();
+        let is_recreated = faults.any(|it| matches!(it.fault, Fault::RecreateEnsemble { .. }));
+        // The setting differs between the nodes, and changes with each restart.
+        let derives_passwords = (u64::from(node.get()) + boot).is_multiple_of(2);
+        connections.service.set_derives_session_passwords(derives_passwords && !is_recreated);
         connections
+    }
+
+    /// In a run with mixed releases, the level of the release that serves ZooKeeper's clients.
+    pub(crate) fn upgraded_level(&self) -> Version {
+        if self.plan.seed.is_multiple_of(2) {
+            DERIVED_PASSWORDS_FEATURE_LEVEL
+        } else {
+            ZOOKEEPER_FEATURE_LEVEL
+        }
     }
 
     /// Protocol versions of the release that a new process runs, or `None` if the run does not vary
@@ -87,7 +103,7 @@ impl World {
         // Users need the same feature level as ZooKeeper's clients.
         let has_users = self.plan.options.security.is_some();
         let release = if zookeeper.map_or(has_users, |options| self.now >= options.upgrade_at) {
-            VersionRange::upto(ZOOKEEPER_FEATURE_LEVEL)
+            VersionRange::upto(self.upgraded_level())
         } else if formed && self.has_spare_machines() {
             // The members can change only if all nodes support this feature level.
             VersionRange::upto(MIN_RECONFIG_LEVEL)

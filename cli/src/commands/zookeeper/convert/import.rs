@@ -100,11 +100,15 @@ pub(super) fn build_tree(
     let mut acls = AclConverter::default();
     let mut dropped = DroppedNodes::default();
     let mut refused = BoundedList::default();
+    let mut large_values = BoundedList::default();
     let limits = Limits::default();
     let mut lists = ListSizes::new(limits.memory_bytes / 4 * 3);
     for (index, (path, node)) in tree.into_iter().enumerate() {
         progress.report(format_args!("converting: {index} of {total} znodes"));
         lists.add(&path);
+        if let Some(data) = node.data.as_ref().filter(|it| it.len() > limits.max_value_bytes) {
+            large_values.push(|| format!("{} ({} bytes)", excerpt(&path), data.len()));
+        }
         let acl = acls.convert(&path, node.acl);
         let stat = to_imported_stat(&node.stat);
         match builder.add_node(&path, node.data.as_deref(), acl, &stat) {
@@ -122,6 +126,13 @@ pub(super) fn build_tree(
     }
     dropped.report(summary);
     report_oversized_lists(lists, summary);
+    if large_values.count > 0 {
+        summary.warnings.push(format!(
+            "values above 1 MiB are kept, but clients can write such values only with a raised \
+             Limits.ValueBytes (jute.maxbuffer): {}",
+            large_values.join(", ")
+        ));
+    }
     if summary.kept.sessions > limits.max_clients {
         summary.warnings.push(format!(
             "there are {} sessions, but by default a node accepts {} connections, and the first \

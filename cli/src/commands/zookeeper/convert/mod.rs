@@ -3,7 +3,8 @@
 mod acls;
 mod import;
 mod lists;
-mod progress;
+pub(crate) mod local;
+pub(super) mod progress;
 mod server_files;
 mod source;
 mod summary;

@@ -5,16 +5,16 @@ use std::fmt;
 use std::time::Instant;
 
 /// Limits the rate of reports, so that a short run prints none.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     last_report_at: Instant,
 }
 
 impl Progress {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { last_report_at: Instant::now() }
     }
 
-    pub(super) fn report(&mut self, text: fmt::Arguments<'_>) {
+    pub(crate) fn report(&mut self, text: fmt::Arguments<'_>) {
         if self.last_report_at.elapsed() >= PROGRESS_INTERVAL {
             self.last_report_at = Instant::now();
             let text = output::escape_controls(&text.to_string());

@@ -1,6 +1,7 @@
 //! Finds the snapshots and logs of one ZooKeeper server, and notices if they change.
 
-use crate::commands::zookeeper::config::{read_file, read_properties};
+use crate::commands::zookeeper::fence;
+use crate::commands::zookeeper::server_config::{read_file, read_properties};
 use crate::exit::{Failure, unreadable_file_error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -8,7 +9,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use zabkeeper_zookeeper::files::{
-    FileOpener, has_log_prefix, has_snapshot_prefix, highest_zxid, is_log, is_snapshot,
+    FENCE_NAME, FileOpener, has_log_prefix, has_snapshot_prefix, highest_zxid, is_log, is_snapshot,
 };
 
 /// The subdirectory of `dataDir` and `dataLogDir` in which ZooKeeper keeps its files.
@@ -31,15 +32,19 @@ pub(super) struct ServerFiles {
     data_dir: PathBuf,
     log_dir: PathBuf,
     listing: Listing,
+    /// An empty log that continues the snapshot of `revert`, which writes none.
+    implied_log: Option<String>,
+    /// True for the directories with which the server runs, and which it creates if necessary.
+    pub(super) is_configured: bool,
     /// `None` for a standalone server.
     pub(super) current_epoch: Option<u32>,
 }
 
-/// Opens the files of [`ServerFiles::names`], for reading only.
-pub(super) struct DiskOpener;
-
-impl FileOpener for DiskOpener {
+impl FileOpener for ServerFiles {
     fn open(&self, name: &str) -> io::Result<Box<dyn Read + '_>> {
+        if self.implied_log.as_deref() == Some(name) {
+            return Ok(Box::new(io::empty()));
+        }
         Ok(Box::new(File::open(name)?))
     }
 }
@@ -52,15 +57,13 @@ impl ServerFiles {
             if metadata.is_dir() { (source.to_owned(), None) } else { configured_dirs(source)? };
         let log_dir = log_dir_arg.map(Path::to_owned).or(configured_log_dir);
         let log_dir = log_dir.unwrap_or_else(|| data_dir.clone());
-        let mut server = Self {
-            source: source.to_owned(),
-            data_dir,
-            log_dir,
-            listing: Listing::new(),
-            current_epoch: None,
-        };
-        server.listing = server.list()?;
-        server.check_misplaced_files()?;
+        let fence = version_dir(&log_dir).join(FENCE_NAME);
+        if fence.exists() {
+            let text = "Zabkeeper has taken over from this server, so its files may be outdated; \
+                        use `zabkeeper backup`, or run `zabkeeper zookeeper revert` first";
+            return Err(unreadable_file_error(&fence, text));
+        }
+        let server = Self::new(source, data_dir, log_dir, false)?;
         if !server.listing.keys().any(|name| is_snapshot(name) || is_log(name)) {
             return Err(Failure::usage(format_args!(
                 "{} has no snapshots or logs of ZooKeeper; name the dataDir of its zoo.cfg, or \
@@ -68,13 +71,39 @@ impl ServerFiles {
                 server.data_dir.display()
             )));
         }
+        Ok(server)
+    }
+
+    /// Unlike [`Self::find`], accepts a server without files.
+    pub(super) fn in_configured_dirs(data_dir: &Path, log_dir: &Path) -> Result<Self, Failure> {
+        Self::new(data_dir, data_dir.join(VERSION_DIR), log_dir.join(VERSION_DIR), true)
+    }
+
+    fn new(
+        source: &Path,
+        data_dir: PathBuf,
+        log_dir: PathBuf,
+        is_configured: bool,
+    ) -> Result<Self, Failure> {
+        let mut server = Self {
+            source: source.to_owned(),
+            data_dir,
+            log_dir,
+            listing: Listing::new(),
+            implied_log: None,
+            is_configured,
+            current_epoch: None,
+        };
+        server.listing = server.list()?;
+        server.check_misplaced_files()?;
+        server.implied_log = server.find_implied_log();
         server.current_epoch = read_epoch(&version_dir(&server.data_dir).join(EPOCH_FILE))?;
         Ok(server)
     }
 
     /// The paths of all files.
     pub(super) fn names(&self) -> Vec<String> {
-        self.listing.keys().cloned().collect()
+        self.listing.keys().chain(&self.implied_log).cloned().collect()
     }
 
     /// The files and directories that belong to the server.
@@ -115,10 +144,11 @@ impl ServerFiles {
             (&self.log_dir, is_snapshot, "snapshots"),
         ] {
             let dir = version_dir(dir);
-            let names: Vec<String> = list_dir(&dir, is_misplaced)?.into_keys().collect();
-            let zxid = highest_zxid(&names, &DiskOpener).map_err(Failure::usage)?;
+            let names: Vec<String> =
+                self.list_version_dir(&dir, is_misplaced)?.into_keys().collect();
+            let zxid = highest_zxid(&names, self).map_err(Failure::usage)?;
             // Damage in the regular files is reported when they are read.
-            if zxid > 0 && highest_zxid(&self.names(), &DiskOpener).is_ok_and(|it| zxid > it) {
+            if zxid > 0 && highest_zxid(&self.names(), self).is_ok_and(|it| zxid > it) {
                 return Err(Failure::usage(format_args!(
                     "{} has {kind} up to zxid {zxid:#x}, which are newer than the snapshots in \
                      dataDir and the logs in dataLogDir; check both settings and --log-dir. If the \
@@ -133,9 +163,31 @@ impl ServerFiles {
 
     fn list(&self) -> Result<Listing, Failure> {
         let is_state = |name: &str| has_snapshot_prefix(name) || name.ends_with(EPOCH_FILE);
-        let mut listing = list_dir(&version_dir(&self.data_dir), is_state)?;
-        listing.extend(list_dir(&version_dir(&self.log_dir), has_log_prefix)?);
+        let mut listing = self.list_version_dir(&self.data_dir, is_state)?;
+        listing.extend(self.list_version_dir(&self.log_dir, has_log_prefix)?);
         Ok(listing)
+    }
+
+    fn list_version_dir(
+        &self,
+        dir: &Path,
+        is_wanted: fn(&str) -> bool,
+    ) -> Result<Listing, Failure> {
+        if self.is_configured && matches!(dir.try_exists(), Ok(false)) && !dir.is_symlink() {
+            return Ok(Listing::new());
+        }
+        list_dir(&version_dir(dir), is_wanted)
+    }
+
+    fn find_implied_log(&self) -> Option<String> {
+        let dir = version_dir(&self.log_dir);
+        let has_logs = self.listing.keys().any(|name| is_log(name));
+        let zxid = (!has_logs).then(|| highest_zxid(&self.names(), self))?.ok()?;
+        let log = format!("{}/log.{:x}", dir.display(), zxid.checked_add(1)?);
+        let marker = format!("{}{zxid:x}", fence::REVERTED_PREFIX);
+        // `revert --output` puts it beside the snapshot, which says nothing about a missing directory.
+        let is_beside_snapshot = dir.exists() && version_dir(&self.data_dir).join(&marker).exists();
+        (is_beside_snapshot || dir.join(marker).exists()).then_some(log)
     }
 }
 

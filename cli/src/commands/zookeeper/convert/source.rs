@@ -1,14 +1,14 @@
 //! Interprets the sources, picks the newest server, and reads its state.
 
 use super::progress::Progress;
-use super::server_files::{DiskOpener, ServerFiles};
+use super::server_files::ServerFiles;
 use super::summary::{ServerPosition, Summary};
 use crate::commands::zookeeper::remote::{RemoteArgs, copy_tree};
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_zookeeper::data_tree::DataTree;
 use zabkeeper_zookeeper::files::{self, FileError, Problem};
 
@@ -153,7 +153,7 @@ fn pick_newest<'a>(
     let mut readable = Vec::new();
     let mut unreadable = Vec::new();
     for server in servers {
-        match files::last_zxid(&server.names(), &DiskOpener) {
+        match files::last_zxid(&server.names(), server) {
             Ok(last_zxid) => {
                 let epoch = server.current_epoch.map_or(last_zxid >> 32, i64::from);
                 let source = server.source.display().to_string();
@@ -190,7 +190,7 @@ fn pick_newest<'a>(
     Ok(newest.expect("the command line has at least one source").0)
 }
 
-fn read(
+pub(super) fn read(
     server: &ServerFiles,
     progress: &mut Progress,
     summary: &mut Summary,
@@ -202,13 +202,13 @@ fn read(
             .report(format_args!("reading {file}: {nodes} znodes, {transactions} transactions"));
     };
     let (tree, report) =
-        files::load(&server.names(), &DiskOpener, MAX_VALUE_BYTES, &mut on_progress)?;
+        files::load(&server.names(), server, MAX_LARGE_VALUE_BYTES, &mut on_progress)?;
     summary.source = server.source.display().to_string();
     summary.snapshot = report.snapshot;
     summary.logs = report.logs;
     summary.transactions = report.transactions;
     summary.warnings.extend(report.notes.iter().map(ToString::to_string));
-    if summary.transactions == 0 && server.has_one_dir() {
+    if summary.transactions == 0 && server.has_one_dir() && !server.is_configured {
         let text = "no transaction follows the snapshot; if the server has a dataLogDir, its later \
                     writes are missing, so name that directory with --log-dir";
         summary.warnings.push(text.to_owned());
@@ -220,11 +220,5 @@ fn read(
 
 /// Prints all lines but the last, which becomes the message.
 pub(super) fn multiline_failure(error: &impl fmt::Display) -> Failure {
-    let text = error.to_string();
-    let mut lines = text.lines();
-    let last = lines.next_back().unwrap_or_default();
-    for line in lines {
-        Failure::usage(line).report();
-    }
-    Failure::usage(last)
+    Failure::usage_of_several(&error.to_string().lines().collect::<Vec<_>>())
 }

@@ -125,7 +125,7 @@ impl Summary {
 }
 
 impl KeptCounts {
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         format!(
             "{} ({} ephemeral, {}, {} with a TTL, {} with an ACL), {}",
             pluralize(self.znodes, "znode"),

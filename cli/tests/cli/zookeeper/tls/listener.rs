@@ -60,6 +60,30 @@ fn both_listeners_are_one_port_and_a_subject_is_an_id() {
 }
 
 #[test]
+fn unified_port_accepts_plain_text_and_tls() {
+    let ca = SelfSigned::ca("ca");
+    let (mut node, separate) = start_node(&ca, &ca.store.cert, "need");
+    let addr = node.addr(Port::ZooKeeper);
+    let dialer = Dialer::new(addr.clone(), &ca.store.cert);
+    let kafka = ca.issue("kafka", &[]);
+    node.configure(json!({"ZooKeeper": {"PortUnification": true}}));
+    restart(&mut node);
+    ZkClient::connect(&addr).create("/a", b"x", CreateFlags::Persistent);
+    for dialer in [&dialer, &separate] {
+        assert_eq!(dialer.connect(Some(&kafka)).unwrap().get_and_watch("/a"), b"x");
+        dialer.expect_alert(None);
+    }
+    assert!(ZkClient::try_connect(&separate.addr).is_none());
+
+    node.stop();
+    node.configure(json!({"ZooKeeper": {"Tls": {"Addr": null}, "RequiredSchemes": ["x509"]}}));
+    node.restart();
+    wait_until("the node serves", || send_word(&addr, "isro") == "rw");
+    assert_eq!(dialer.connect(Some(&kafka)).unwrap().get_and_watch("/a"), b"x");
+    assert_eq!(ZkClient::connect(&addr).call(&Request::Ping), Response::Error(-124));
+}
+
+#[test]
 fn listed_certificates_count_until_a_reload_removes_them() {
     let ca = SelfSigned::ca("ca");
     let keytool = SelfSigned::new(params("keytool", &[]));

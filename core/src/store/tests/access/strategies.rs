@@ -186,6 +186,10 @@ fn session_command(sessions: &Sessions) -> impl Strategy<Value = Command> + use<
         select(vec![
             open_native(secret),
             open_zookeeper(secret),
+            Command::ZooKeeper(ZkCommand::OpenWithDerivedPassword {
+                timeout_millis: timeout,
+                cluster: CLUSTER,
+            }),
             Command::Session(SessionCommand::End(attachment)),
             Command::Session(SessionCommand::Claim { attachment, secret }),
             Command::Session(SessionCommand::Attach {

@@ -34,7 +34,7 @@ operations! {
         WithCredential;
     Step: Check Get Add AddSequential Set Delete;
     SessionCommand: Open Attach End Claim;
-    ZkCommand: Open Resume Write;
+    ZkCommand: Open Resume Write OpenWithDerivedPassword;
     ZkOp: Create Delete SetData SetAcl Check Fail;
     AccessCommand: AddUser DeleteUser AddToken RevokeToken SetCertificateNames GrantRole RevokeRole
         AddRole DeleteRole AddGrants RemoveGrants SetMode;

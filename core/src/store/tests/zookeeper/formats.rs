@@ -6,14 +6,14 @@ use super::fixture::{
 };
 use super::strategies::arb_op;
 use crate::api::{
-    Acl, AclEntry, AclScheme, Attachment, Command, Permissions, SessionCommand, SessionSeq, Step,
-    Txn, ZkCommand, ZkError, ZkId, ZkIds, ZkLifetime, ZkOp,
+    Acl, AclEntry, AclScheme, Attachment, Command, MAX_LARGE_VALUE_BYTES, Permissions,
+    SessionCommand, SessionSeq, Step, Txn, ZkCommand, ZkError, ZkId, ZkIds, ZkLifetime, ZkOp,
 };
+use crate::store::DecodeError;
 use crate::store::session::record::SessionState;
 use crate::store::tests::fixture::SECRET;
 use crate::store::tests::{path, set};
 use crate::store::tree::node::Node;
-use crate::store::{DecodeError, MAX_VALUE_BYTES};
 use crate::types::{Revision, SessionId};
 use alloc::boxed::Box;
 use alloc::vec;
@@ -79,20 +79,20 @@ pub(in crate::store::tests) fn commands_of_level_4() -> Vec<Command> {
 #[test]
 fn invalid_commands_are_refused() {
     let attachment = ZkFixture::new().attachment;
-    let too_large = data(&"a".repeat(MAX_VALUE_BYTES + 1));
+    let too_large = data(&"a".repeat(MAX_LARGE_VALUE_BYTES + 1));
     let set_too_large = ZkOp::SetData { path: path("a"), data: too_large, version: 0 };
     for (command, error) in [
         (sequenced(attachment, 1, OPEN_SESSION), DecodeError::Kind(11)),
         (sequenced(attachment, 1, Command::Expiry(Txn::default())), DecodeError::Kind(12)),
         (
             write(ZkIds::default(), vec![set_too_large]),
-            DecodeError::ValueTooLarge(MAX_VALUE_BYTES + 1),
+            DecodeError::ValueTooLarge(MAX_LARGE_VALUE_BYTES + 1),
         ),
     ] {
         assert_eq!(Command::decode(&command.encode()), Err(error));
     }
     for (bytes, error) in [
-        (b"\x01\x0b\x04".as_slice(), DecodeError::Kind(4)),
+        (b"\x01\x0b\x05".as_slice(), DecodeError::Kind(5)),
         (b"\x01\x0b\x03\x01\x08\x00\x00", DecodeError::Kind(8)),
         (b"\x01\x0b\x03\x00\xff\xff\xff\xff\x0f", DecodeError::Short),
         (b"\x01\x0b\x03\x00\x01\x06\x01", DecodeError::Number),

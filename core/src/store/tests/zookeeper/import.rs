@@ -6,8 +6,8 @@ use super::fixture::{
 };
 use super::lifetimes::Leader;
 use crate::api::{
-    Acl, Command, PathError, Query, Response, Secret, SessionCommand, SessionError, Step,
-    ZkCommand, ZkError, ZkRead, ZkResponse, ZkStat,
+    Acl, Command, MAX_LARGE_VALUE_BYTES, PathError, Query, Response, Secret, SessionCommand,
+    SessionError, Step, ZkCommand, ZkError, ZkRead, ZkResponse, ZkStat, session_password,
 };
 use crate::replica::application::Application;
 use crate::store::tests::fixture::SECRET;
@@ -149,7 +149,7 @@ fn counter_below_the_children_is_raised_and_the_state_follows_all_zxids() {
 fn refused_nodes_leave_no_trace() {
     let mut builder = builder_with_root(0);
     let long_path = "/x".repeat(3_000);
-    let large = vec![0; MAX_VALUE_BYTES + 1];
+    let large = vec![0; MAX_LARGE_VALUE_BYTES + 1];
     let plain = plain_stat();
     for (path, data, stat, error) in [
         (&*long_path, &[][..], plain, ImportError::Path(PathError::TooLong(5_999))),
@@ -165,6 +165,29 @@ fn refused_nodes_leave_no_trace() {
     assert_eq!(builder.finish().unwrap().store.element_count(), 1);
     let error = TreeBuilder::new(1 << 62, WallTime::default()).unwrap_err();
     assert_eq!(error, ImportError::Zxid(1 << 62));
+}
+
+#[test]
+fn only_a_large_value_raises_the_feature_level() {
+    for (bytes, level) in
+        [(MAX_VALUE_BYTES, 4), (MAX_VALUE_BYTES + 1, 5), (MAX_LARGE_VALUE_BYTES, 5)]
+    {
+        let mut builder = builder_with_root(1);
+        builder.add_node("/a", Some(&vec![0; bytes]), &Acl::OPEN, &plain_stat()).unwrap();
+        assert_eq!(builder.finish().unwrap().store.feature_level().get(), level);
+    }
+}
+
+#[test]
+fn derived_password_follows_the_id_even_if_that_is_not_the_revision() {
+    let mut builder = builder_with_root(0);
+    builder.add_session(LAST_ZXID + 4, 4_000, SECRET).unwrap();
+    let mut fixture = start(builder);
+    let open = ZkCommand::OpenWithDerivedPassword { timeout_millis: 4_000, cluster: CLUSTER };
+    let opened = attachment_of(fixture.base.apply(&Command::ZooKeeper(open)));
+    assert_ne!(opened.session.get(), opened.since.get());
+    let session = fixture.base.tree.get_session(opened.session).unwrap();
+    assert_eq!(session.secret, session_password(opened.session));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod errors;
 mod fixture;
 mod formats;
 mod import;
+mod large_values;
 mod lifetimes;
 mod model;
 mod partial_listings;

@@ -9,7 +9,7 @@ use crate::api::{
 };
 use crate::replica::application::Application;
 use crate::store::tests::path;
-use crate::store::{Store, WatchFanout};
+use crate::store::{MAX_EVENT_BYTES_PER_ENTRY, Store, WatchFanout};
 use crate::types::Revision;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -57,6 +57,20 @@ fn restarted(fixture: &ZkFixture) -> Store {
     tree.finish_load(Revision::new(fixture.base.applied_revision)).unwrap();
     tree.set_feature_level(ZOOKEEPER_FEATURE_LEVEL);
     tree
+}
+
+#[test]
+fn history_keeps_a_large_value_up_to_the_limit_of_an_event() {
+    for (excess, status) in [(0, WatchStatus::Live), (1, WatchStatus::ChangesLost)] {
+        let data = Some(vec![7; MAX_EVENT_BYTES_PER_ENTRY + excess].into());
+        let set = ZkOp::SetData { path: path("a"), data, version: ANY_VERSION };
+        let fixture = with_history([create("/a"), set]);
+        for tree in [&fixture.base.tree, &restarted(&fixture)] {
+            let report =
+                resume(tree, CallerId::Anonymous, &subtree("a"), Revision::new(2)).unwrap();
+            assert_eq!((report.status, report.changes.len()), (status, 1 - excess));
+        }
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ use crate::zab::state::RetentionHold;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::mem;
 
 /// The minimum size of a snapshot chunk in bytes, unless the message limit is lower.
 const MIN_CHUNK_BYTES: usize = 4 << 10;
@@ -40,8 +41,9 @@ pub(crate) struct SnapshotSender {
     /// True once the application has frozen its state for this transfer, or if the follower already
     /// has the whole snapshot.
     is_open: bool,
-    /// Snapshot bytes that the application has read but that are not sent yet.
-    unsent: Vec<u8>,
+    /// Snapshot bytes that the application has read but that are not sent yet. One large element
+    /// can fill thousands of chunks, so taking a chunk must not move the rest.
+    unsent: VecDeque<u8>,
     is_reading: bool,
     is_fully_read: bool,
     /// Snapshot chunks sent but not yet acknowledged, oldest first.
@@ -81,7 +83,7 @@ impl SnapshotSender {
             position: at,
             membership: cx.state.log.membership_at(at.txid),
             is_open: false,
-            unsent: Vec::new(),
+            unsent: VecDeque::new(),
             is_reading: false,
             is_fully_read: false,
             in_flight: VecDeque::new(),
@@ -109,7 +111,7 @@ impl SnapshotSender {
             position: at,
             membership: cx.state.log.membership_at(at.txid),
             is_open: true,
-            unsent: Vec::new(),
+            unsent: VecDeque::new(),
             is_reading: false,
             is_fully_read: true,
             in_flight: VecDeque::new(),
@@ -173,8 +175,8 @@ impl SnapshotSender {
                 return;
             }
             let size = self.chunk_bytes.min(self.unsent.len());
-            let rest = self.unsent.split_off(size);
-            let bytes: Payload = core::mem::replace(&mut self.unsent, rest).into();
+            let bytes = Payload::from(self.unsent.make_contiguous().split_at(size).0);
+            self.unsent.drain(..size);
             let is_last = self.is_fully_read && self.unsent.is_empty();
             let chunk = SentChunk { offset: self.bytes_sent, bytes, is_last, sent_at: cx.now.at };
             self.bytes_sent = chunk.end_offset();
@@ -207,7 +209,9 @@ impl SnapshotSender {
         is_last: bool,
     ) {
         self.is_reading = false;
-        items.iter().for_each(|item| stream::encode_item(item, &mut self.unsent));
+        let mut unsent = Vec::from(mem::take(&mut self.unsent));
+        items.iter().for_each(|item| stream::encode_item(item, &mut unsent));
+        self.unsent = unsent.into();
         self.is_fully_read = is_last;
         if is_last {
             self.close(cx);
@@ -264,8 +268,8 @@ impl SnapshotSender {
         let first_offset = self.in_flight.front().map_or(bytes_received, |chunk| chunk.offset);
         let skip_bytes =
             usize::try_from(bytes_received.saturating_sub(first_offset)).unwrap_or(usize::MAX);
-        unacked.append(&mut self.unsent);
-        self.unsent = unacked.split_off(skip_bytes.min(unacked.len()));
+        unacked.extend_from_slice(self.unsent.make_contiguous());
+        self.unsent = unacked.split_off(skip_bytes.min(unacked.len())).into();
         self.in_flight.clear();
         if bytes_received.saturating_sub(self.conn_start_offset)
             < MIN_CHUNKS_PER_CONN * self.chunk_bytes as u64

@@ -1,7 +1,7 @@
 //! The codec for ZooKeeper's protocol.
 
 use crate::metrics::Counter;
-use crate::server::client::protocol::{DecodedRequest, InvalidInput, RequestProgress};
+use crate::server::client::codec::{DecodedRequest, InvalidInput, RequestProgress};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use std::io;

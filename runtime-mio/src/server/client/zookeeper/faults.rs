@@ -34,6 +34,14 @@ pub(crate) fn report_auth_failure(cx: &mut Context, client: SocketAddr, failure:
     cx.telemetry.log_and_count(Counter::ZooKeeperAuthFailed, Level::Warn, cx.now, &text);
 }
 
+pub(crate) fn report_kerberos_overload(cx: &mut Context, client: SocketAddr) {
+    let text = format!(
+        "disconnected the ZooKeeper client {client}, which will try again: too many Kerberos \
+         logins are waiting. If this lasts, check the disks of the keytab and the replay cache"
+    );
+    cx.telemetry.log_and_count(Counter::ClientRefused, Level::Warn, cx.now, &text);
+}
+
 pub(crate) fn report_missing_x509_id(cx: &mut Context, client: SocketAddr, reason: &str) {
     let text = format!("audit: the ZooKeeper client {client} gets no x509 id: {reason}");
     cx.telemetry.log_warning(Counter::ZooKeeperAccepted, cx.now, &text);
@@ -55,7 +63,8 @@ pub(crate) fn report_exceeded_limit(cx: &mut Context, client: SocketAddr, respon
             let text = format!(
                 "the ZooKeeper client {client} got BadArguments for a write. Either the request is \
                  invalid, or it exceeds a limit that ZooKeeper lacks: {MAX_PATH_BYTES} bytes for a \
-                 path, Limits.ValueBytes for data, or {MAX_KEYS_PER_DELETE} ephemeral nodes per session"
+                 path, Limits.ValueBytes for data (at most 1 MiB below feature level 5), or \
+                 {MAX_KEYS_PER_DELETE} ephemeral nodes per session"
             );
             cx.telemetry.log_warning(Counter::ClientInvalid, cx.now, &text);
         }
@@ -131,7 +140,8 @@ const fn describe_refusal(refusal: Refusal) -> (Level, &'static str) {
         }
         Refusal::TooLarge => (
             Level::Warn,
-            "its write is too large for one log entry; split the multi, or raise Limits.ValueBytes",
+            "its write is too large for one log entry; split the multi, or raise Limits.ValueBytes \
+             on all nodes. More than 1 MiB needs feature level 5: see `zabkeeper upgrade`",
         ),
         Refusal::Full => (Level::Warn, "there are too many clients; raise Limits.Clients"),
         Refusal::NoSpace => (

@@ -5,6 +5,7 @@ pub(super) mod codec;
 pub(super) mod faults;
 mod host;
 mod identities;
+pub(super) mod kerberos;
 pub(crate) mod port;
 mod sasl_reload;
 pub(super) mod stats;

@@ -1,19 +1,25 @@
-//! The settings of an open ZooKeeper port, and its reminder of the feature level.
+//! The settings of an open ZooKeeper port, and its warnings about them.
 
 use super::host::Host;
 use super::identities::ClientIdentities;
 use super::sasl_reload::spawn_reloader;
 use crate::config::{ServerConfig, ZooKeeperConfig};
+use crate::kerberos::KerberosConfig;
 use crate::metrics::Counter;
 use crate::reload::ReloadFailures;
 use crate::server::context::Context;
 use std::io;
 use std::sync::Arc;
-use zabkeeper_core::api::ZOOKEEPER_FEATURE_LEVEL;
+use zabkeeper_core::api::{
+    AccessMode, DERIVED_PASSWORDS_FEATURE_LEVEL, LARGE_VALUES_FEATURE_LEVEL,
+    ZOOKEEPER_FEATURE_LEVEL,
+};
 use zabkeeper_core::service::Service;
-use zabkeeper_core::types::{Instant, Micros};
-use zabkeeper_zookeeper::CodecConfig;
+use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_core::types::{Instant, Micros, Version};
+use zabkeeper_core::zab::Limits;
 use zabkeeper_zookeeper::words::{Settings, Whitelist};
+use zabkeeper_zookeeper::{CodecConfig, MAX_PACKET_BYTES};
 
 const LEVEL_CHECK_INTERVAL: Micros = Micros::millis(1_000);
 const LEVEL_REMINDER_INTERVAL: Micros = Micros::millis(60_000);
@@ -23,13 +29,16 @@ pub(crate) struct ZooKeeperPort {
     pub(crate) codec_config: Arc<CodecConfig>,
     pub(crate) sasl_reload_failures: Arc<ReloadFailures>,
     pub(crate) identities: ClientIdentities,
+    pub(crate) kerberos: Option<KerberosConfig>,
+    pub(crate) derives_session_passwords: bool,
     pub(super) whitelist: Whitelist,
     pub(super) settings: Settings,
     pub(super) host: Host,
     pub(super) started_at: Instant,
-    /// `None` once the ensemble has the port's feature level.
+    /// `None` once the ensemble has the feature level that the port's settings need.
     pub(crate) next_level_check_at: Option<Instant>,
     was_serving_at_last_check: bool,
+    was_access_on: bool,
 }
 
 /// The port numbers and the backlog of a node's sockets.
@@ -44,7 +53,7 @@ pub(crate) struct BoundPorts {
 impl ZooKeeperPort {
     pub(crate) fn new(
         config: &ZooKeeperConfig,
-        codec_config: CodecConfig,
+        mut codec_config: CodecConfig,
         node: &ServerConfig,
         service: &Service,
         ports: &BoundPorts,
@@ -66,33 +75,68 @@ impl ZooKeeperPort {
             init_millis: timeouts.init.get() / 1000,
             sync_millis: timeouts.sync.get() / 1000,
         };
+        if node.net.value_bytes > MAX_VALUE_BYTES {
+            codec_config.max_packet_bytes = node.net.value_bytes + Limits::COMMAND_OVERHEAD;
+        }
         let codec_config = Arc::new(codec_config);
         let sasl_reload_failures = Arc::default();
-        if let Some(file) = &config.sasl_users_file {
-            spawn_reloader(&codec_config, file.clone(), Arc::clone(&sasl_reload_failures))?;
+        if let Some(file) = config.users_file() {
+            spawn_reloader(&codec_config, file, Arc::clone(&sasl_reload_failures))?;
         }
         Ok(Self {
             codec_config,
             sasl_reload_failures,
             identities: ClientIdentities::new(config.user.clone()),
+            kerberos: config.kerberos.clone(),
+            derives_session_passwords: config.derives_session_passwords,
             whitelist: config.words.clone(),
             settings,
             host: Host::inspect(),
             started_at: now,
             next_level_check_at: Some(now),
             was_serving_at_last_check: false,
+            was_access_on: false,
         })
     }
 
-    /// Warns once a minute while the ensemble's feature level keeps the port from serving.
+    /// Warns whenever access is turned on while session passwords can be computed.
+    pub(crate) fn check_session_passwords(&mut self, cx: &Context) {
+        let is_access_on = cx.replica.app().access().mode() == AccessMode::On;
+        if self.derives_session_passwords && is_access_on && !self.was_access_on {
+            log::warn!(
+                "{}: access is on, but ZooKeeper.SessionPasswords is zookeeper, so whoever knows a \
+                 session's id can take it over; set it to random once you no longer need the way \
+                 back to ZooKeeper",
+                cx.shared.node
+            );
+        }
+        self.was_access_on = is_access_on;
+    }
+
+    /// What does not work at the ensemble's feature level, and the level that it needs.
+    fn missing_feature(&self, level: Version) -> Option<(&'static str, Version)> {
+        let has_large_values = self.codec_config.max_packet_bytes > MAX_PACKET_BYTES;
+        if level < ZOOKEEPER_FEATURE_LEVEL {
+            Some(("the ZooKeeper port refuses clients", ZOOKEEPER_FEATURE_LEVEL))
+        } else if self.derives_session_passwords && level < DERIVED_PASSWORDS_FEATURE_LEVEL {
+            Some(("ZooKeeper.SessionPasswords has no effect", DERIVED_PASSWORDS_FEATURE_LEVEL))
+        } else if has_large_values && level < LARGE_VALUES_FEATURE_LEVEL {
+            Some(("Limits.ValueBytes above 1 MiB has no effect", LARGE_VALUES_FEATURE_LEVEL))
+        } else {
+            None
+        }
+    }
+
+    /// Warns once a minute while the ensemble's feature level is too low for the port's settings.
     pub(crate) fn check_feature_level(&mut self, cx: &mut Context) {
         if self.next_level_check_at.is_none_or(|at| cx.now.at < at) {
             return;
         }
-        if has_feature_level(cx) {
+        let level = cx.replica.app().feature_level();
+        let Some((problem, needed_level)) = self.missing_feature(level) else {
             self.next_level_check_at = None;
             return;
-        }
+        };
         // A node that has only just begun to serve may not have applied the level yet.
         let node = cx.replica.node();
         let has_formed = node.ensemble().committed().cluster().is_some();
@@ -103,11 +147,11 @@ impl ZooKeeperPort {
         self.next_level_check_at = Some(cx.now.at.after(pause));
         if should_warn {
             let text = format!(
-                "{}: the ZooKeeper port refuses clients, because it needs feature level {}, and the \
-                 ensemble has {}; update all nodes, then run `zabkeeper upgrade --raise`",
+                "{}: {problem}, because it needs feature level {}, and the ensemble has {}; update \
+                 all nodes, then run `zabkeeper upgrade --raise`",
                 cx.shared.node,
-                ZOOKEEPER_FEATURE_LEVEL.get(),
-                cx.replica.app().feature_level().get(),
+                needed_level.get(),
+                level.get(),
             );
             cx.telemetry.log_warning(Counter::ZooKeeperAccepted, cx.now, &text);
         }

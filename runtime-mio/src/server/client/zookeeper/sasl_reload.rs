@@ -1,9 +1,8 @@
-//! Reads `ZooKeeper.SaslUsersFile` again.
+//! Reads the file with the SASL users again.
 
-use crate::config::sasl_users::read_sasl_users;
+use crate::config::sasl_users::SaslUsersFile;
 use crate::reload::{self, ReloadFailures};
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_zookeeper::{CodecConfig, SharedSaslUsers};
@@ -13,7 +12,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The thread ends one interval after `config` is dropped.
 pub(super) fn spawn_reloader(
     config: &Arc<CodecConfig>,
-    file: PathBuf,
+    file: SaslUsersFile,
     failures: Arc<ReloadFailures>,
 ) -> io::Result<()> {
     let mut reloader = UsersReloader { file, last_error: None };
@@ -26,13 +25,13 @@ pub(super) fn spawn_reloader(
 }
 
 struct UsersReloader {
-    file: PathBuf,
+    file: SaslUsersFile,
     last_error: Option<String>,
 }
 
 impl UsersReloader {
     fn reload(&mut self, shared: &SharedSaslUsers) {
-        let users = match read_sasl_users(&self.file) {
+        let users = match self.file.read() {
             Ok(users) => users,
             Err(error) => {
                 self.last_error = Some(format!("{error}. The previous users stay in use"));
@@ -43,7 +42,10 @@ impl UsersReloader {
         if has_recovered || *shared.current() != users {
             let count = users.count();
             shared.replace(users);
-            log::info!("reloaded the SASL users in {}: there are {count}", self.file.display());
+            log::info!(
+                "reloaded the SASL users in {}: there are {count}",
+                self.file.path.display()
+            );
         }
     }
 }
@@ -59,7 +61,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("users");
         let shared = SharedSaslUsers::from(SaslUsers::parse(b"#").unwrap());
-        let mut reloader = UsersReloader { file: file.clone(), last_error: None };
+        let mut reloader = UsersReloader {
+            file: SaslUsersFile { path: file.clone(), is_jaas: false },
+            last_error: None,
+        };
         for (content, expected_count) in [
             (Some("a:1"), 1),
             (Some("a:1\nb:2\nc"), 1),

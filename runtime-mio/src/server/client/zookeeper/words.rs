@@ -10,9 +10,10 @@ use std::time::Duration;
 use zabkeeper_core::api::{CallerId, Path, Query, Response, ZkWatchCounts};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::SessionId;
+use zabkeeper_core::zab::Membership;
 use zabkeeper_zookeeper::words::{
-    self, Client, ClientSession, Environment, FollowerCounts, Mode, Resources, Settings, Summary,
-    WordSource,
+    self, Client, ClientSession, Environment, Figures, FollowerCounts, Mode, Resources, Settings,
+    Summary, WordSource,
 };
 
 /// `/zookeeper` and its two children, which the store does not count.
@@ -28,6 +29,16 @@ pub(crate) fn answer(
 ) -> String {
     let Some(port) = &sockets.zookeeper_port else { return String::new() };
     words::render(word, &port.whitelist, &NodeFacts { cx, port, sockets, watches })
+}
+
+/// `None` if the node does not serve ZooKeeper's clients.
+pub(crate) fn figures(
+    cx: &Context,
+    sockets: &ClientSockets,
+    watches: ZkWatchCounts,
+) -> Option<Figures> {
+    let facts = NodeFacts { cx, port: sockets.zookeeper_port.as_ref()?, sockets, watches };
+    Some(words::monitor_figures(&facts, &facts.summary()?))
 }
 
 struct NodeFacts<'a> {
@@ -78,6 +89,10 @@ impl WordSource for NodeFacts<'_> {
 
     fn settings(&self) -> Settings {
         self.port.settings.clone()
+    }
+
+    fn membership(&self) -> &Membership {
+        self.cx.latest_members()
     }
 
     fn environment(&self) -> Environment {

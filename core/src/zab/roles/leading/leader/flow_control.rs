@@ -12,6 +12,7 @@ use crate::types::{ConnId, NodeId, RefuseReason};
 use crate::zab::context::{Context, Transition};
 use crate::zab::history::entry::{EntryBody, RequestOrigin};
 use crate::zab::message::{ForwardedWrite, Message};
+use crate::zab::note::Note;
 use crate::zab::roles::leading::forward_queue::QueuedWrite;
 use crate::zab::state::NodeState;
 use alloc::vec::Vec;
@@ -135,6 +136,10 @@ impl Leading {
         } else {
             None
         };
+        if let Some(request) = large.first() {
+            let limit_bytes = limits.command_bytes;
+            cx.note(Note::ForwardTooLarge { bytes: request.body.len(), limit_bytes });
+        }
         refuse_forwards(cx, conn, &large, RefuseReason::TooLarge);
         refuse_forwards(cx, conn, &unsupported, RefuseReason::Unsupported);
         if let Some(why) = why {

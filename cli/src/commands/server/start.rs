@@ -1,0 +1,105 @@
+//! Binds the ports of a node, and starts it once it belongs to an ensemble.
+
+use super::retry::{BIND_TIMEOUT, StartupRetry};
+use super::systemd::notify;
+use crate::commands::zookeeper::convert::local::LocalFiles;
+use crate::commands::zookeeper::drop_in::ReplacedServer;
+use crate::exit::{Failure, OTHER_FAILURE};
+use log::{info, warn};
+use std::io::ErrorKind;
+use zabkeeper_runtime_mio::admin_port::ZooKeeperHttp;
+use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
+use zabkeeper_runtime_mio::server::{JoiningNode, Server, Sockets, StartError, takeover};
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        Self::new(error.exit_code(), error)
+    }
+}
+
+/// A node that joins an ensemble waits, without a time limit, until the ensemble has added it.
+pub(super) fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
+    let Some(joining) = retry_bind(|| bind_joining_node(&options))? else {
+        let sockets = bind(&options)?;
+        return Server::start_bound(options, sockets);
+    };
+    let address = joining.request_addr();
+    if options.is_learner() {
+        info!("asking the ensemble to add this node as a learner")
+    } else {
+        info!(
+            "waiting to be added to the ensemble: run `zabkeeper member add {address}`, or \
+             `zabkeeper member replace OLD {address}` if it replaces a node"
+        )
+    }
+    notify("READY=1\nSTATUS=waiting to be added to the ensemble");
+    let (config, sockets) = joining.wait()?;
+    info!("added to the ensemble as {}", config.node);
+    *options.node_mut() = config;
+    Server::start_bound(options, sockets)
+}
+
+/// Also returns the configuration, whose host may come from the other servers.
+pub(super) fn start_in_place_of(
+    mut replaced: ReplacedServer,
+    mut options: ServerOptions,
+) -> Result<(Server, ServerConfig, Option<ZooKeeperHttp>), Failure> {
+    let sockets = bind(&options).map_err(|failure| match &failure {
+        StartError::Bind { error, .. } if error.kind() == ErrorKind::AddrInUse => {
+            Failure::new(OTHER_FAILURE, format_args!("{failure}. If ZooKeeper runs, stop it first"))
+        }
+        _ => failure.into(),
+    })?;
+    let http = start_zookeeper_http(&options, true)?;
+    let mut files = LocalFiles::of(&replaced);
+    let on_wait = || notify("READY=1\nSTATUS=taking over from ZooKeeper");
+    let sockets =
+        takeover::prepare(&mut options, sockets, &mut replaced.servers, &mut files, on_wait)?;
+    let config = options.node().clone();
+    let server = Server::start_bound(options, sockets)?;
+    takeover::spawn_member_setup(server.handle(), config.data_dir.clone(), replaced.servers)?;
+    Ok((server, config, http))
+}
+
+/// With `zoo.cfg`, the AdminServer is optional: ZooKeeper's ensembles run without it too if another
+/// program has its port.
+pub(super) fn start_zookeeper_http(
+    options: &ServerOptions,
+    is_from_zoo_cfg: bool,
+) -> Result<Option<ZooKeeperHttp>, Failure> {
+    let Some(mut config) = options.zookeeper().cloned() else { return Ok(None) };
+    let ports = ZooKeeperHttp::start(&config).or_else(|error| {
+        if !is_from_zoo_cfg || config.admin_server_addr.take().is_none() {
+            return Err(error);
+        }
+        ZooKeeperHttp::start(&config).inspect(|_| warn!("{error}; the node runs without this port"))
+    });
+    ports.map(Some).map_err(|error| Failure::new(OTHER_FAILURE, error))
+}
+
+fn bind(options: &ServerOptions) -> Result<Sockets, StartError> {
+    retry_bind(|| Sockets::bind(options.node())?.with_options(options))
+}
+
+/// `None` if the node need not wait to be added.
+fn bind_joining_node(options: &ServerOptions) -> Result<Option<JoiningNode>, StartError> {
+    let endpoints = options.join_endpoints().to_vec();
+    if endpoints.is_empty() {
+        return Ok(None);
+    }
+    let joining = JoiningNode::prepare(options.node().clone(), endpoints)?.ok();
+    joining.map(|node| node.with_options(options)).transpose()
+}
+
+/// Waits up to [`BIND_TIMEOUT`] until the node can listen on its addresses.
+fn retry_bind<T>(bind: impl Fn() -> Result<T, StartError>) -> Result<T, StartError> {
+    let mut retry = StartupRetry::new(BIND_TIMEOUT);
+    loop {
+        match bind() {
+            Err(error) if error.is_transient() && !retry.is_expired() => {
+                retry.wait_for_next_attempt(error)
+            }
+            result => return result,
+        }
+    }
+}

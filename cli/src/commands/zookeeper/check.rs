@@ -1,0 +1,194 @@
+//! `zookeeper check`: finds everything that would prevent a takeover, and changes nothing.
+
+use super::convert::local::LocalFiles;
+use super::drop_in::{ReplacedServer, Translation};
+use super::server_config::is_zoo_cfg;
+use crate::commands::server::check::check_options;
+use crate::duration;
+use crate::exit::{Failure, OTHER_FAILURE, ignore_broken_pipe};
+use crate::output::{self, OutputFormat, escape_controls, pluralize};
+use clap::Args;
+use serde::Serialize;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
+use zabkeeper_runtime_mio::server::StartError;
+use zabkeeper_runtime_mio::server::takeover::{
+    StoredData, ZooKeeperFiles, check_servers, has_finished_data,
+};
+
+/// A file that ZooKeeper is writing can look damaged.
+const MAX_READ_ATTEMPTS: usize = 5;
+/// The node also writes the converted data, and loads it again.
+const STOP_PER_CONVERSION_TIME: u32 = 2;
+/// For the agreement among the nodes, and the clients' pauses between their attempts.
+const MIN_STOP: Duration = Duration::from_secs(2);
+
+/// The arguments of `zookeeper check`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example, on all machines at about the same time, while ZooKeeper runs:
+  zabkeeper zookeeper check /etc/zookeeper/conf/zoo.cfg
+
+Run it as ZooKeeper's user, with Java's flags in SERVER_JVMFLAGS or JVMFLAGS. It converts the data
+in memory, and needs about 400 bytes for each small znode.
+
+Exit codes: 0 no obstacle   1 obstacles   2 wrong command line")]
+pub(super) struct CheckArgs {
+    /// ZooKeeper's configuration file
+    #[arg(value_name = "ZOO_CFG")]
+    file: PathBuf,
+    /// How long to wait for the checks on the other machines
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration::parse_timeout)]
+    wait: Duration,
+    /// The format of the result
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
+}
+
+/// The fields are those of the JSON output.
+#[derive(Default, Serialize)]
+struct CheckReport {
+    obstacles: Vec<String>,
+    remarks: Vec<String>,
+    data: Option<String>,
+    expected_stop_ms: Option<u128>,
+    shortest_session_ms: Option<u128>,
+}
+
+pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
+    // The warnings name the addresses of refused servers.
+    let mut logger = env_logger::Builder::new();
+    let _ = logger.filter_level(log::LevelFilter::Warn).format_target(false).try_init();
+    let Translation { node, errors, remarks } =
+        Translation::of(&args.file, &ConfigOverrides::default());
+    let remarks = remarks.iter().map(ToString::to_string).collect();
+    let mut report = CheckReport { obstacles: errors, remarks, ..CheckReport::default() };
+    if let Some((options, server)) = &node {
+        if !is_zoo_cfg(&args.file) {
+            let text = "`server --config` needs a file named *.cfg, *.conf or *.properties";
+            report.obstacles.push(text.to_owned());
+        }
+        report.check_node(options, server, args.wait);
+    }
+    ignore_broken_pipe(report.print(args.output).map_err(Failure::from))?;
+    if report.obstacles.is_empty() { Ok(()) } else { Err(Failure::new(OTHER_FAILURE, "")) }
+}
+
+impl CheckReport {
+    fn check_node(&mut self, options: &ServerOptions, server: &ReplacedServer, wait: Duration) {
+        match check_options(options, options.admin(), true) {
+            Ok(findings) => {
+                self.remarks.extend(findings.warnings);
+                self.obstacles.extend(findings.listener_problems);
+                let dir = options.node().data_dir.display();
+                self.obstacles
+                    .extend(findings.data_dir.err().map(|state| format!("{dir} is {state}")));
+            }
+            Err(error) => self.obstacles.push(error),
+        }
+        let mut files = LocalFiles::of(server);
+        let mut result = self.check_files(&mut files, options);
+        for _ in 1..MAX_READ_ATTEMPTS {
+            if result.is_err() && files.check_unchanged().is_err() {
+                result = self.check_files(&mut files, options);
+            }
+        }
+        let data = result.map_err(|error| self.add_obstacle(&error)).ok();
+        if server.servers.lines.len() > 1 {
+            let text = format!("waiting up to {wait:?} for the checks on the other servers");
+            output::print_stderr(format_args!("zabkeeper: {text}"));
+        }
+        match check_servers(options, &server.servers, data, wait) {
+            Ok(obstacles) => self.obstacles.extend(obstacles),
+            Err(error) => self.add_obstacle(&error),
+        }
+    }
+
+    fn check_files(
+        &mut self,
+        files: &mut LocalFiles,
+        options: &ServerOptions,
+    ) -> Result<StoredData, StartError> {
+        let dir = &options.node().data_dir;
+        if files.has_fence()? {
+            let text =
+                "a node has taken over here already; `zabkeeper zookeeper revert` undoes that";
+            return Err(StartError::Takeover(text.to_owned()));
+        }
+        if has_finished_data(dir) {
+            let text = format!("{} has the data of an earlier node; move it away", dir.display());
+            return Err(StartError::Takeover(text));
+        }
+        let started_at = Instant::now();
+        let data = files.scan()?;
+        if !matches!(data, StoredData::Complete(_)) {
+            self.data =
+                Some("no transactions; if all voters have none, the tree begins empty".into());
+            return Ok(data);
+        }
+        let conversion = files.read_tree()?;
+        let stop = MIN_STOP + started_at.elapsed() * STOP_PER_CONVERSION_TIME;
+        self.remarks.extend(conversion.warnings);
+        if conversion.shortest_session.is_some_and(|timeout| stop > timeout / 2) {
+            let text = "the stop exceeds half of the shortest session timeout, so some clients may \
+                        give up their sessions; raise their timeout first";
+            self.remarks.push(text.to_owned());
+        }
+        self.data = Some(conversion.description);
+        self.expected_stop_ms = Some(stop.as_millis());
+        self.shortest_session_ms = conversion.shortest_session.map(|timeout| timeout.as_millis());
+        let needed =
+            conversion.tree.store.memory_bytes() as u64 + options.node().storage.free_bytes;
+        if let Some(free) = free_bytes(dir).filter(|free| *free < needed) {
+            let dir = dir.display();
+            self.obstacles
+                .push(format!("{dir} needs {needed} free bytes, but has {free}; make room"));
+        }
+        Ok(data)
+    }
+
+    fn add_obstacle(&mut self, error: &StartError) {
+        self.obstacles.push(match error {
+            StartError::Takeover(text) => text.clone(),
+            error => error.to_string(),
+        });
+    }
+
+    fn print(&self, format: OutputFormat) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        if matches!(format, OutputFormat::Json) {
+            return output::print_json(&mut out, serde_json::to_string(self)?);
+        }
+        let seconds = |millis: u128| format!("{:.1} s", millis as f64 / 1000.0);
+        let session =
+            self.shortest_session_ms.map_or("there are no sessions".to_owned(), |millis| {
+                format!("the shortest session timeout is {}", seconds(millis))
+            });
+        let stop =
+            self.expected_stop_ms.map(|millis| format!("about {}; {session}", seconds(millis)));
+        let result = match self.obstacles.len() {
+            0 => "no obstacles on this server".to_owned(),
+            count => pluralize(count, "obstacle"),
+        };
+        for (label, texts) in [
+            ("remark", self.remarks.as_slice()),
+            ("data", self.data.as_slice()),
+            ("stop", stop.as_slice()),
+            ("obstacle", &self.obstacles),
+            ("result", &[result]),
+        ] {
+            texts
+                .iter()
+                .try_for_each(|text| writeln!(out, "{label:<9} {}", escape_controls(text)))?;
+        }
+        Ok(())
+    }
+}
+
+fn free_bytes(dir: &Path) -> Option<u64> {
+    let stat = dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok())?;
+    Some(stat.f_bavail.saturating_mul(stat.f_frsize))
+}

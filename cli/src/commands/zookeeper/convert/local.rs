@@ -1,0 +1,191 @@
+//! Converts the files of this machine's server, for a takeover or its check.
+
+use super::import::build_tree;
+use super::progress::Progress;
+use super::server_files::ServerFiles;
+use super::source::{self, SourceState};
+use super::summary::Summary;
+use crate::commands::zookeeper::drop_in::ReplacedServer;
+use crate::commands::zookeeper::fence;
+use crate::exit::Failure;
+use crate::output::escape_controls;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::ImportedTree;
+use zabkeeper_runtime_mio::backup::stage_imported_tree;
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::server::StartError;
+use zabkeeper_runtime_mio::server::takeover::{Position, StoredData, ZooKeeperFiles};
+use zabkeeper_zookeeper::data_tree::{DataNode, DataTree, PersistedStat, RawAclEntry};
+use zabkeeper_zookeeper::files::{self, FileError, Problem, has_log_prefix, is_log};
+
+const DAMAGE_ADVICE: &str = "nothing was changed. If the other servers are a majority and intact, \
+                             move this server's version-2 away, and it gets their data";
+
+pub(crate) struct LocalFiles {
+    data_dir: PathBuf,
+    log_dir: PathBuf,
+    scanned: Option<(ServerFiles, StoredData)>,
+}
+
+pub(in crate::commands::zookeeper) struct Conversion {
+    pub(in crate::commands::zookeeper) tree: ImportedTree,
+    pub(in crate::commands::zookeeper) description: String,
+    pub(in crate::commands::zookeeper) warnings: Vec<String>,
+    pub(in crate::commands::zookeeper) shortest_session: Option<Duration>,
+}
+
+impl LocalFiles {
+    pub(crate) fn of(server: &ReplacedServer) -> Self {
+        let layout = &server.layout;
+        Self { data_dir: layout.data_dir.clone(), log_dir: layout.log_dir.clone(), scanned: None }
+    }
+
+    /// Converts the scanned files. Without a history, the result is an empty tree.
+    pub(in crate::commands::zookeeper) fn read_tree(&self) -> Result<Conversion, StartError> {
+        let (mut progress, mut summary) = (Progress::new(), Summary::default());
+        let state = match &self.scanned {
+            Some((server, StoredData::Complete(_))) => {
+                source::read(server, &mut progress, &mut summary).map_err(damaged)?
+            }
+            _ => empty_state(),
+        };
+        let timeouts = state.tree.sessions().map(|session| session.timeout_ms.unsigned_abs());
+        let shortest_session = timeouts.min().map(|millis| Duration::from_millis(millis.into()));
+        let tree = build_tree(state, &mut progress, &mut summary).map_err(refused)?;
+        summary.set_memory_bytes(tree.store.memory_bytes());
+        let description = format!("{}, up to zxid {:#x}", summary.kept.text(), summary.last_zxid);
+        Ok(Conversion { tree, description, warnings: summary.warnings, shortest_session })
+    }
+
+    fn list(&self) -> Result<ServerFiles, StartError> {
+        ServerFiles::in_configured_dirs(&self.data_dir, &self.log_dir).map_err(refused)
+    }
+
+    /// Both get the fence, because the node does not need the volume of the logs.
+    fn dirs(&self) -> [&Path; 2] {
+        [&self.log_dir, &self.data_dir]
+    }
+}
+
+impl ZooKeeperFiles for LocalFiles {
+    fn has_fence(&self) -> Result<bool, StartError> {
+        let found =
+            self.dirs().into_iter().try_fold(false, |any, dir| Ok(any || fence::exists(dir)?));
+        found.map_err(|error| StartError::System { what: "check the fence", error })
+    }
+
+    fn scan(&mut self) -> Result<StoredData, StartError> {
+        let server = self.list()?;
+        let (server, data) = self.scanned.insert((server, StoredData::Empty));
+        *data = stored_data(server).map_err(damaged)?;
+        let data = *data;
+        // Otherwise, this server would fail only after the others have created their fences.
+        for fence in self.dirs().map(fence::path) {
+            let Some(dir) = fence.ancestors().skip(1).find(|dir| dir.exists()) else { continue };
+            rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).map_err(|error| {
+                let dir = dir.display();
+                StartError::Takeover(format!("{dir}: {error}; run this as ZooKeeper's user"))
+            })?;
+        }
+        Ok(data)
+    }
+
+    fn convert(&mut self, config: &ServerConfig) -> Result<(), StartError> {
+        let dir = self.data_dir.display();
+        if matches!(self.scanned, Some((_, StoredData::Complete(_)))) {
+            log::info!("this server has the newest data: converting the files in {dir}");
+        } else {
+            log::warn!(
+                "no voter has ZooKeeper's data, here in {dir}, so the ensemble begins empty"
+            );
+        }
+        let Conversion { tree, description, warnings, .. } = self.read_tree()?;
+        for warning in warnings {
+            log::warn!("{}", escape_controls(&warning));
+        }
+        log::info!("writing {description}");
+        stage_imported_tree(tree, config).map_err(|error| StartError::System {
+            what: "write the converted data",
+            error: io::Error::other(error.to_string()),
+        })
+    }
+
+    fn check_unchanged(&self) -> Result<(), StartError> {
+        let Some((server, _)) = &self.scanned else { return Ok(()) };
+        let Some(file) = server.changed_file().map_err(refused)? else { return Ok(()) };
+        // ZooKeeper closes its ports before its files, so a supervisor should try again.
+        let text = format!("{file} has changed; start the node again once ZooKeeper has exited");
+        Err(StartError::System { what: "take over", error: io::Error::other(text) })
+    }
+
+    fn check_no_history(&self, data_dir: &Path) -> Result<(), StartError> {
+        if !self.list()?.names().iter().any(|name| is_log(name)) {
+            return Ok(());
+        }
+        let fence = fence::path(&self.log_dir);
+        Err(StartError::Takeover(format!(
+            "both ZooKeeper and {0} have data, and no fence shows which is newer. To keep \
+             ZooKeeper's, move {0} away on all machines. To keep the node's, write any sentence \
+             into {1}",
+            data_dir.display(),
+            fence.display()
+        )))
+    }
+
+    fn ensure_fence(&self) -> Result<(), StartError> {
+        let created = self.dirs().into_iter().try_for_each(fence::ensure);
+        created.map_err(|error| StartError::System { what: "create the fence", error })
+    }
+}
+
+fn stored_data(server: &ServerFiles) -> Result<StoredData, FileError> {
+    let mut names = server.names();
+    let position =
+        |zxid: i64| Position { epoch: server.current_epoch.map_or(zxid >> 32, i64::from), zxid };
+    let is_epoch_start = |zxid: i64| zxid as u32 == 0;
+    match files::last_zxid(&names, server) {
+        Ok(0) => Ok(StoredData::Empty),
+        // Such a snapshot may be from the leader. Then the leader must win, which has the logs.
+        Ok(zxid) if is_epoch_start(zxid) => {
+            names.retain(|name| has_log_prefix(name));
+            let epoch = position(zxid).epoch;
+            Ok(StoredData::Complete(Position { epoch, zxid: files::highest_zxid(&names, server)? }))
+        }
+        Ok(zxid) => Ok(StoredData::Complete(position(zxid))),
+        Err(error) => match error.problem {
+            Problem::NoFiles
+                if !names.iter().any(|it| has_log_prefix(it) || files::has_snapshot_prefix(it)) =>
+            {
+                Ok(StoredData::Empty)
+            }
+            // ZooKeeper creates its log directory at once, so a missing one is a missing volume.
+            Problem::NoLogs { next_zxid: 1 } if server.canonical_dirs().is_ok() => {
+                Ok(StoredData::Empty)
+            }
+            Problem::NoLogs { next_zxid } if is_epoch_start(next_zxid - 1) => {
+                Ok(StoredData::WithoutLogs(Position { zxid: 0, ..position(next_zxid) }))
+            }
+            Problem::NoLogs { next_zxid } => Ok(StoredData::WithoutLogs(position(next_zxid - 1))),
+            _ => Err(error),
+        },
+    }
+}
+
+fn empty_state() -> SourceState {
+    let mut tree = DataTree::new();
+    let acl = [RawAclEntry::open()].into();
+    tree.insert_node("/", DataNode { data: Some(Vec::new()), acl, stat: PersistedStat::default() });
+    SourceState { tree, last_visible_zxid: 0 }
+}
+
+fn damaged(error: FileError) -> StartError {
+    let text = format!("{error}; {DAMAGE_ADVICE}");
+    StartError::Takeover(escape_controls(&text.replace('\n', "; ")).to_string())
+}
+
+fn refused(failure: Failure) -> StartError {
+    StartError::Takeover(failure.message)
+}

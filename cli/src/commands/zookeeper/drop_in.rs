@@ -1,0 +1,120 @@
+//! `--config zoo.cfg`: the options of a node that runs in the place of a ZooKeeper server, and the
+//! addresses at which commands reach it.
+
+use super::members::{Members, OwnHost};
+use super::node_config::{NodeConfig, Purpose};
+use super::server_config::{ZkLayout, ZkServerConfig, is_zoo_cfg};
+use crate::exit::Failure;
+use std::path::{Path, PathBuf};
+use zabkeeper_runtime_mio::config::{AdminConfig, ClientConfig, ConfigOverrides, ServerOptions};
+use zabkeeper_runtime_mio::server::takeover::ServerList;
+use zabkeeper_zookeeper::zoo_cfg::Diagnostic;
+
+/// The ZooKeeper server that a node replaces.
+pub(crate) struct ReplacedServer {
+    pub(crate) servers: ServerList,
+    pub(super) layout: ZkLayout,
+}
+
+/// The result of translating a `zoo.cfg` as far as possible.
+#[derive(Default)]
+pub(super) struct Translation {
+    pub(super) node: Option<(ServerOptions, ReplacedServer)>,
+    /// The node must not start unless this is empty.
+    pub(super) errors: Vec<String>,
+    pub(super) remarks: Vec<Diagnostic>,
+}
+
+impl Translation {
+    pub(super) fn of(path: &Path, overrides: &ConfigOverrides) -> Self {
+        let mut translation = Self::default();
+        match translation.translate(path, overrides) {
+            Ok(node) => translation.node = Some(node),
+            Err(error) => translation.errors.push(error.to_string()),
+        }
+        translation
+    }
+
+    fn translate(
+        &mut self,
+        path: &Path,
+        overrides: &ConfigOverrides,
+    ) -> Result<(ServerOptions, ReplacedServer), Box<dyn std::error::Error>> {
+        let server = ZkServerConfig::read(path)?;
+        let config = &server.config;
+        self.remarks.clone_from(&config.remarks);
+        let errors = config.unsupported.iter().chain(&config.lost_restrictions);
+        self.errors.extend(errors.chain(&server.unseen_flags).map(ToString::to_string));
+        let members = read_members(&server)?;
+        let node = NodeConfig::new(&server, &members, Purpose::Run, &mut self.remarks)?;
+        let json = serde_json::to_string(&node)?;
+        let options =
+            ServerOptions::load_translated(path, &json, server.settings.as_deref(), overrides)?;
+        if options.tls().is_none_or(|tls| !tls.mode().requires_node_tls()) {
+            self.errors.extend(config.quorum_security.iter().map(ToString::to_string));
+        }
+        Ok((options, ReplacedServer { servers: members.list, layout: server.layout()? }))
+    }
+}
+
+fn read_members(server: &ZkServerConfig) -> Result<Members, Diagnostic> {
+    let own_id = server.own_id()?;
+    Members::new(&server.config, own_id, OwnHost::FromOthers, &server.file, &mut Vec::new())
+}
+
+/// Reads a node's configuration in either format, and logs the remarks on a `zoo.cfg`.
+pub(crate) fn load_server_options(
+    path: &Path,
+    overrides: &ConfigOverrides,
+) -> Result<(ServerOptions, Option<ReplacedServer>), Failure> {
+    if !is_zoo_cfg(path) {
+        let options = ServerOptions::load_with_overrides(path, overrides);
+        return Ok((options.map_err(Failure::usage)?, None));
+    }
+    if overrides.is_learner {
+        return Err(Failure::usage(
+            "with zoo.cfg, write :observer in server.N instead of --learner",
+        ));
+    }
+    let Translation { node, errors, remarks } = Translation::of(path, overrides);
+    for remark in remarks {
+        log::warn!("{}", crate::output::escape_controls(&remark.to_string()));
+    }
+    let node = node.filter(|_| errors.is_empty());
+    let (options, server) = node.ok_or_else(|| Failure::usage_of_several(&errors))?;
+    Ok((options, Some(server)))
+}
+
+/// Commands run without the flags and secrets of the node, so they read only its addresses.
+fn read_addresses(path: &Path) -> Result<(Members, Option<PathBuf>), Failure> {
+    let server = ZkServerConfig::read(path).map_err(Failure::usage)?;
+    Ok((read_members(&server).map_err(Failure::usage)?, server.settings))
+}
+
+pub(crate) fn load_client_config(path: &Path) -> Result<ClientConfig, Failure> {
+    if !is_zoo_cfg(path) {
+        return ClientConfig::load(path).map_err(Failure::usage);
+    }
+    let (Members { own, peers, .. }, _) = read_addresses(path)?;
+    let endpoints = [own].iter().chain(&peers).map(|member| member.request_addr()).collect();
+    Ok(ClientConfig { endpoints, silent: 0 })
+}
+
+pub(crate) fn load_tls_dir(path: &Path) -> Result<Option<PathBuf>, Failure> {
+    let json = if is_zoo_cfg(path) { read_addresses(path)?.1 } else { Some(path.to_owned()) };
+    json.map_or(Ok(None), |json| ClientConfig::load_tls_dir(&json).map_err(Failure::usage))
+}
+
+pub(crate) fn load_admin_config(path: &Path) -> Result<Option<AdminConfig>, Failure> {
+    if !is_zoo_cfg(path) {
+        return AdminConfig::load(path).map_err(Failure::usage);
+    }
+    let (members, settings) = read_addresses(path)?;
+    let addr = members.own.admin_addr();
+    match settings {
+        Some(json) => {
+            AdminConfig::load_with_default_addr(&json, Some(&addr)).map_err(Failure::usage)
+        }
+        None => Ok(Some(AdminConfig::new(addr))),
+    }
+}

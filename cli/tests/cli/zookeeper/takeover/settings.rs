@@ -1,0 +1,140 @@
+//! Java's flags, `zabkeeper.settings`, and the doors that must stay closed.
+
+use super::machine::{machines, run_all};
+use crate::security::certificates::Certificates;
+use crate::support::{Port, TestNode, own_host, unused_addr};
+use crate::zookeeper_client::{ZkClient, send_word};
+use serde_json::{Value, json};
+use std::fs;
+use zabkeeper_zookeeper::client::{CreateFlags, Request};
+
+const REQUIRE_DIGEST: &str = "enforce.auth.enabled=true\nenforce.auth.schemes=digest";
+
+#[test]
+fn setting_that_cannot_be_honoured_fails_before_anything_is_changed() {
+    for (lines, flags, message) in [
+        ("sslQuorum=true", "", "zabkeeper.settings"),
+        ("", "-Dzookeeper.quorum.auth.enableSasl=true", "SERVER_JVMFLAGS: quorum.auth"),
+        ("enforceQuota=true", "", "no quotas"),
+        ("admin.forceHttps=true", "", "no TLS"),
+        ("security.auth_to_local=RULE:[1:$1]", "", "only DEFAULT"),
+        ("DigestAuthenticationProvider.enabled=false", "", "always on"),
+        ("zabkeeper.setting=a.json", "", "write zabkeeper.settings"),
+        ("zabkeeper.settings=missing.json", "", "missing.json"),
+        ("kerberos.removeHostFromPrincipal=true", "", "needs the JAAS file"),
+        ("", "-Djava.security.auth.login.config=/missing", "/missing"),
+        ("", "-Djute.maxbuffer=4M", "number of bytes"),
+        ("server.2=0.0.0.0:1:2", "", "correct myid"),
+        ("secureClientPort=1\nssl.keyStore.location=/k.jks", "", "keytool"),
+    ] {
+        let [mut machine] = machines();
+        machine.append(lines);
+        machine.flags = Some(flags.to_owned());
+        machine.assert_start_fails(message);
+        assert!(!machine.node.path("zabkeeper").exists() && !machine.has_fence());
+    }
+}
+
+#[test]
+fn check_lists_all_obstacles_at_once() {
+    let [machine, _absent] = machines();
+    machine.append("sslQuorum=true\nweight.1=2\nenforceQuota=true");
+    let output = machine.run(&["zookeeper", "check", "--wait", "1s", "--output", "json"]);
+    assert_eq!(output.exit_code, 1, "{output:#?}");
+    let obstacles = serde_json::from_str::<Value>(&output.stdout).unwrap()["obstacles"].to_string();
+    for part in ["sslQuorum", "weight.1", "enforceQuota", "server.2 does not answer"] {
+        assert!(obstacles.contains(part), "{obstacles}");
+    }
+}
+
+#[test]
+fn flags_in_a_script_must_be_passed_and_then_apply() {
+    let mut machines = machines::<1>();
+    let flags = "-Djute.maxbuffer=0x300000";
+    machines[0].node.write("java.env", &format!("export SERVER_JVMFLAGS=\"-Xmx1g {flags}\""));
+    for incomplete in [None, Some("-Xmx1g".to_owned())] {
+        machines[0].flags = incomplete;
+        machines[0].assert_start_fails("java.env:1: -Djute.maxbuffer is not read");
+    }
+    machines[0].flags = Some(flags.to_owned());
+    run_all(&mut machines, 1);
+    let mut client = ZkClient::connect(machines[0].node.addr(Port::ZooKeeper));
+    client.create("/large", &vec![1; 2 << 20], CreateFlags::Persistent);
+}
+
+#[test]
+fn required_login_closes_keys_and_backups_to_anonymous_callers() {
+    let mut machines = machines::<1>();
+    machines[0].append(REQUIRE_DIGEST);
+    machines[0].set(json!({"AdminKeyApi": true}));
+    run_all(&mut machines, 1);
+    let node = &machines[0].node;
+    let mut client = ZkClient::connect(node.addr(Port::ZooKeeper));
+    client.call(&Request::Auth { scheme: "digest".into(), credentials: "a:b".into() });
+    client.create("/a", b"secret", CreateFlags::Persistent);
+    for command in ["get a", "get a --local", "set a 1", "export", "watch a", "session list"] {
+        let output = node.run(&command.split(' ').collect::<Vec<_>>());
+        assert!(output.exit_code != 0 && output.stderr.contains("TLS"), "{command}: {output:#?}");
+    }
+    for route in ["/v1/kv/a", "/v1/kv/a?watch", "/v1/sessions", "/v1/backup"] {
+        node.http().get(route).expect(403);
+    }
+    node.succeed(&["status"]);
+
+    node.write("token", "the-token");
+    machines[0].set(json!({"AdminKeyApi": true, "AdminTokenFile": "token"}));
+    machines[0].node.stop();
+    run_all(&mut machines, 1);
+    let http = machines[0].node.http();
+    http.get("/v1/kv/a").expect(401);
+    assert_eq!(http.with_token("the-token").get("/v1/kv/a").text(), "secret");
+}
+
+#[test]
+fn settings_add_tls_between_nodes_and_credentials_open_the_native_port() {
+    let certs = Certificates::new();
+    let [ca, cert, key] =
+        ["node/ca.crt", "node/node.crt", "node/node.key"].map(|it| certs.path(it));
+    let mut machines = machines::<2>();
+    for machine in &mut machines {
+        machine.add_data();
+        machine.append(&format!("sslQuorum=true\n{REQUIRE_DIGEST}"));
+        machine.set(json!({"Tls": {"Ca": ca, "Cert": cert, "Key": key, "Mode": "allow"}}));
+        machine.assert_start_fails("sslQuorum");
+        machine
+            .set(json!({"Tls": {"Ca": ca, "Cert": cert, "Key": key, "Mode": "require-internode"}}));
+        machine.node.credentials = Some(certs.path("admin").into());
+    }
+    run_all(&mut machines, 2);
+    let node = &machines[0].node;
+    let dir = node.path("client");
+    fs::create_dir(&dir).unwrap();
+    fs::copy(&ca, dir.join("ca.crt")).unwrap();
+    let may_read = || node.run_as(&dir, &["list", "early"]).stdout.contains("queue");
+    assert!(!may_read());
+    fs::remove_dir_all(&dir).unwrap();
+    node.succeed(&["user", "add", "ann", "--out", dir.to_str().unwrap()]);
+    assert!(may_read());
+    node.succeed(&["user", "delete", "ann"]);
+    assert!(!may_read());
+}
+
+#[test]
+fn json_stays_json_in_a_file_with_zookeepers_extension() {
+    let node = TestNode::new();
+    let json = fs::read_to_string(&node.config_file).unwrap();
+    node.write("node.conf", &format!("\u{feff}\n {json}"));
+    let file = node.path("node.conf").display().to_string();
+    let report = node.succeed(&["server", "--check", "--config", &file]);
+    assert!(report.contains(&own_host().to_string()), "{report}");
+}
+
+#[test]
+fn node_that_waits_to_be_added_answers_probes() {
+    let mut node =
+        TestNode::new().with_port(Port::ZooKeeper).with(json!({"Join": [unused_addr()]}));
+    node.spawn();
+    node.wait_for_log(&["waiting to be added"]);
+    assert_eq!(send_word(node.addr(Port::ZooKeeper), "ruok\n"), "imok");
+    assert!(send_word(node.addr(Port::ZooKeeper), "srvr").contains("not currently serving"));
+}

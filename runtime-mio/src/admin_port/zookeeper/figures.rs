@@ -1,0 +1,44 @@
+//! The figures of `mntr`, as last received from the node.
+
+use crate::metrics::Metrics;
+use crate::server::Handle;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use zabkeeper_zookeeper::words::Figures;
+
+/// Time for which figures are reused, so that frequent requests do not burden the node.
+const CACHE_TTL: Duration = Duration::from_millis(250);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(super) struct FigureCache {
+    node: OnceLock<Handle>,
+    last: Mutex<Option<(Instant, Option<Figures>)>>,
+}
+
+impl FigureCache {
+    pub(super) fn attach(&self, node: Handle) {
+        self.node.get_or_init(|| node);
+    }
+
+    pub(super) fn metrics(&self) -> Arc<Metrics> {
+        self.node.get().map(Handle::metrics).unwrap_or_default()
+    }
+
+    /// `None` if the node does not serve, or does not answer.
+    pub(super) async fn current(&self) -> Option<Figures> {
+        let node = self.node.get()?;
+        let mut last = self.last.lock().await;
+        if let Some((received_at, figures)) = &*last
+            && received_at.elapsed() < CACHE_TTL
+        {
+            return figures.clone();
+        }
+        let reply = timeout(NODE_TIMEOUT, node.zookeeper_figures()).await;
+        let figures = reply.ok().and_then(Result::ok).flatten();
+        *last = Some((Instant::now(), figures.clone()));
+        figures
+    }
+}

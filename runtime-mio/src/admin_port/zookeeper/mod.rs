@@ -1,0 +1,84 @@
+//! The HTTP ports of a ZooKeeper server. They have no TLS and no logins, so they share the admin
+//! port's listener and limits, but none of its routes or state.
+
+mod figures;
+mod routes;
+
+use super::connection::{WRITE_TIMEOUT, http_builder};
+use super::listener::{self, ListenerThread};
+use super::socket::HttpSocket;
+use crate::config::ZooKeeperConfig;
+use crate::net::resolve_blocking;
+use crate::server::{Handle, listen_like_zookeeper};
+use figures::FigureCache;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use routes::Routes;
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+use tokio::net::TcpStream;
+use tokio::runtime;
+use tokio::task::yield_now;
+
+const MAX_CONNECTIONS_PER_PORT: usize = 32;
+
+/// The ports at [`ZooKeeperConfig::admin_server_addr`] and [`ZooKeeperConfig::metrics_addr`], for
+/// probes and dashboards that were written for ZooKeeper. Dropping this closes them.
+#[derive(Debug)]
+pub struct ZooKeeperHttp {
+    figures: Arc<FigureCache>,
+    _thread: Option<ListenerThread>,
+}
+
+impl ZooKeeperHttp {
+    /// Opens the ports that are configured. Until [`Self::attach`] is called, they answer `ruok`,
+    /// and report that the node does not serve.
+    pub fn start(config: &ZooKeeperConfig) -> io::Result<Self> {
+        let figures = Arc::<FigureCache>::default();
+        if config.admin_server_addr.is_none() && config.metrics_addr.is_none() {
+            return Ok(Self { figures, _thread: None });
+        }
+        let commands = Routes::Commands { prefix: config.admin_server_path.clone() };
+        let ports = [
+            (bind("AdminServerAddr", config.admin_server_addr.as_deref())?, commands),
+            (bind("MetricsAddr", config.metrics_addr.as_deref())?, Routes::Metrics),
+        ];
+        let runtime = runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+        for (socket, routes) in ports {
+            let Some(socket) = socket else { continue };
+            let figures = Arc::clone(&figures);
+            listener::spawn(&runtime, socket, MAX_CONNECTIONS_PER_PORT, move |stream, _| {
+                serve(stream, routes.clone(), Arc::clone(&figures))
+            })?;
+        }
+        Ok(Self { figures, _thread: Some(ListenerThread::spawn("zookeeper http", runtime)?) })
+    }
+
+    /// Sets the node whose figures the ports report. Further calls have no effect.
+    pub fn attach(&self, node: Handle) {
+        self.figures.attach(node);
+    }
+}
+
+fn bind(field: &str, addr: Option<&str>) -> io::Result<Option<TcpListener>> {
+    let Some(addr) = addr else { return Ok(None) };
+    resolve_blocking(addr).and_then(listen_like_zookeeper).map(Some).map_err(|error| {
+        let text = format!("cannot listen on {addr} (ZooKeeper.{field}): {error}");
+        io::Error::new(error.kind(), text)
+    })
+}
+
+async fn serve(stream: TcpStream, routes: Routes, figures: Arc<FigureCache>) {
+    let (routes, figures) = (&routes, &*figures);
+    let service = service_fn(|request: Request<Incoming>| async move {
+        // A client that sends many requests at once takes turns with the others.
+        yield_now().await;
+        io::Result::Ok(routes.respond(&request.into_parts().0, figures).await)
+    });
+    let socket = HttpSocket::new(Arc::new(stream), WRITE_TIMEOUT);
+    // An error affects only this client, which notices it itself.
+    let _ = http_builder().serve_connection(TokioIo::new(socket), service).await;
+}

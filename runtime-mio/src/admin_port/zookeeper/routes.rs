@@ -1,0 +1,74 @@
+//! The responses of ZooKeeper's AdminServer and of its provider for Prometheus.
+
+use super::figures::FigureCache;
+use crate::admin_port::response::{self, HttpResponse};
+use crate::metrics::{Counter, Metrics, Timer};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use serde_json::{Number, Value};
+use zabkeeper_zookeeper::words::{Figures, NOT_SERVING};
+
+#[derive(Clone)]
+pub(super) enum Routes {
+    Commands { prefix: String },
+    Metrics,
+}
+
+impl Routes {
+    pub(super) async fn respond(&self, head: &Parts, cache: &FigureCache) -> HttpResponse {
+        if !matches!(head.method, Method::GET | Method::HEAD) {
+            return response::method_not_allowed("GET, HEAD");
+        }
+        let path = head.uri.path().trim_end_matches('/');
+        match self {
+            Self::Metrics if path == "/metrics" => {
+                let figures = cache.current().await.unwrap_or_default();
+                response::metrics(render_metrics(&figures, &cache.metrics()))
+            }
+            Self::Metrics => response::plain_text(StatusCode::NOT_FOUND, "use /metrics\n".into()),
+            Self::Commands { prefix } => {
+                if let Some(name) = path.strip_prefix(prefix).and_then(|it| it.strip_prefix('/')) {
+                    // As in ZooKeeper 3.8, only the field `error` reports a failure.
+                    let json = run_command(name, cache).await;
+                    return response::with_full_body(StatusCode::OK, "application/json", json);
+                }
+                let status = if path == prefix { StatusCode::OK } else { StatusCode::NOT_FOUND };
+                response::plain_text(status, format!("use {prefix}/ruok or {prefix}/monitor\n"))
+            }
+        }
+    }
+}
+
+async fn run_command(name: &str, cache: &FigureCache) -> String {
+    match name {
+        "ruok" => render_command(name, Ok(Figures::new())),
+        "monitor" | "mntr" => {
+            render_command("monitor", cache.current().await.ok_or(NOT_SERVING.trim_end()))
+        }
+        _ => render_command(name, Err(&format!("Unknown command: {name}"))),
+    }
+}
+
+/// Probes search for whole lines, so the spacing is ZooKeeper's.
+fn render_command(name: &str, result: Result<Figures, &str>) -> String {
+    let error = Value::from(result.as_ref().err().copied());
+    let figures = result
+        .unwrap_or_default()
+        .into_iter()
+        .map(|(key, text)| (key, text.parse().map_or(Value::String(text), Value::Number)));
+    let fields = figures.chain([("command", name.into()), ("error", error)]);
+    let lines: Vec<_> = fields.map(|(key, value)| format!("  \"{key}\" : {value}")).collect();
+    format!("{{\n{}\n}}\n", lines.join(",\n"))
+}
+
+fn render_metrics(figures: &Figures, metrics: &Metrics) -> String {
+    let mut text = String::new();
+    for (name, value) in figures.iter().filter(|(_, value)| value.parse::<Number>().is_ok()) {
+        text += &format!("# TYPE {name} gauge\n{name} {value}\n");
+    }
+    let elections = metrics.count(Counter::NoteEstablished) + metrics.count(Counter::NoteServing);
+    text += &format!("# TYPE election_time summary\nelection_time_count {elections}\n");
+    let flushes = metrics.histogram(Timer::DiskFlush);
+    let (count, millis) = (flushes.count(), flushes.sum().as_millis());
+    text + &format!("# TYPE fsynctime summary\nfsynctime_count {count}\nfsynctime_sum {millis}\n")
+}

@@ -1,0 +1,83 @@
+//! Tries the ports that a takeover needs, while ZooKeeper still runs.
+
+use super::decision::{compare_servers, find_newest};
+use super::poller::Poller;
+use super::report::{Peers, Report, ServerList, Stage, StoredData};
+use crate::config::ServerOptions;
+use crate::server::join::listener::{JoinListener, SharedStatus};
+use crate::server::sockets::Sockets;
+use crate::server::start_error::StartError;
+use crate::tls::node_connector;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Waits up to `timeout` for the same call on the other servers, and returns the obstacles. `data`
+/// is `None` if this server's files are unusable.
+pub fn check_servers(
+    options: &ServerOptions,
+    servers: &ServerList,
+    data: Option<StoredData>,
+    timeout: Duration,
+) -> Result<Vec<String>, StartError> {
+    let sockets = Sockets::bind_beside_zookeeper(options)?;
+    let mut poller = Poller::start(servers, &node_connector(sockets.tls.as_ref()))?;
+    let started_at = Instant::now();
+    // The best result for each server, because its check may end before this one.
+    let mut peers = Peers::new();
+    let listener = JoinListener::new(&sockets, SharedStatus::without_identity(options.node()))?;
+    listener.serve_during(|status| {
+        while started_at.elapsed() < timeout {
+            let has_reached_all = servers
+                .others()
+                .all(|(id, _)| peers.get(&id).is_some_and(|it| it.failures.is_empty()));
+            let stage = Stage::Checking { data, has_reached_all };
+            status.set_takeover_report(Report::encode(servers, stage));
+            let mut stages = poller.peers.values().filter_map(|it| Some(it.report.as_ref()?.stage));
+            let is_needed = |stage| matches!(stage, Stage::Checking { has_reached_all: false, .. });
+            if has_reached_all && !stages.any(is_needed) {
+                return;
+            }
+            poller.update();
+            for (id, peer) in &poller.peers {
+                if peers.get(id).is_none_or(|best| peer.failures.len() <= best.failures.len()) {
+                    peers.insert(*id, peer.clone());
+                }
+            }
+        }
+    });
+    Ok(find_obstacles(servers, data, &peers))
+}
+
+fn find_obstacles(servers: &ServerList, data: Option<StoredData>, peers: &Peers) -> Vec<String> {
+    let mut obstacles = Vec::new();
+    let mut all_data = BTreeMap::from([(servers.own_id, data)]);
+    for (id, _) in servers.others() {
+        let peer = peers.get(&id);
+        let failures = peer.map_or("no answer over TCP".to_owned(), |it| it.failures.join(", "));
+        if !failures.is_empty() {
+            obstacles.push(format!(
+                "server.{id} does not answer ({failures}); run this check there at the same time, \
+                 and open these ports between the servers"
+            ));
+        }
+        let report = peer.and_then(|peer| peer.report.as_ref());
+        obstacles.extend(report.and_then(|it| compare_servers(servers, id, &it.servers).err()));
+        let data = match report.map(|report| report.stage) {
+            Some(Stage::Checking { data, .. }) => data,
+            Some(Stage::Offering(offer)) => Some(offer.data),
+            Some(Stage::Member | Stage::Joining) if servers.voter(id).is_some() => {
+                obstacles.push(format!(
+                    "server.{id} runs a node of an earlier ensemble, so no takeover would begin; \
+                     see its log"
+                ));
+                None
+            }
+            _ => None,
+        };
+        all_data.insert(id, data);
+    }
+    all_data.retain(|id, _| servers.voter(*id).is_some());
+    let voters = all_data.into_iter().map(|(id, data)| Some((id, data?))).collect::<Option<_>>();
+    obstacles.extend(voters.and_then(|voters| find_newest(&voters).err()));
+    obstacles
+}

@@ -1,0 +1,195 @@
+//! The decisions of a takeover. They depend only on the reports of the voters, which may be
+//! outdated, and involve no I/O.
+
+use super::report::{Ballot, Offer, Peer, Peers, Position, ServerList, Stage, StoredData};
+use std::collections::BTreeMap;
+
+/// A voter that has no data directory yet, and whose ZooKeeper has stopped.
+#[derive(Clone, Debug)]
+pub(super) struct Takeover {
+    servers: ServerList,
+    offer: Offer,
+    has_converted: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Action {
+    /// Contains whom the node waits for.
+    Wait(String),
+    Fail(String),
+    /// Write ZooKeeper's data into the data directory, but leave that unfinished.
+    Convert,
+    /// Store the ballot, and then create the fence.
+    Promise(Ballot),
+    /// Finish the data directory, start, and add these directories of the other voters.
+    Commit(BTreeMap<u32, u64>),
+    /// An ensemble exists, so wait to be added to it.
+    Join,
+}
+
+impl Takeover {
+    /// A fence without a promise is left from an ensemble that has run, so the files are outdated.
+    pub(super) const fn may_offer(has_fence: bool, stored_promise: Option<Ballot>) -> bool {
+        !has_fence || stored_promise.is_some()
+    }
+
+    pub(super) fn new(
+        servers: ServerList,
+        incarnation: u64,
+        data: StoredData,
+        has_fence: bool,
+        stored_promise: Option<Ballot>,
+    ) -> Self {
+        let promise = stored_promise.filter(|_| has_fence);
+        let offer = Offer { incarnation, data, is_ready: false, promise };
+        Self { servers, offer, has_converted: false }
+    }
+
+    pub(super) const fn offer(&self) -> Offer {
+        self.offer
+    }
+
+    pub(super) const fn on_converted(&mut self) {
+        self.has_converted = true;
+    }
+
+    pub(super) const fn on_promised(&mut self, ballot: Ballot) {
+        self.offer.promise = Some(ballot);
+    }
+
+    pub(super) fn step(&mut self, peers: &Peers) -> Action {
+        let result = self.collect_offers(peers).and_then(|offers| {
+            let ballot = self.choose_ballot(&offers).map_err(Action::Fail)?;
+            Ok(self.advance(ballot, &offers))
+        });
+        self.offer.is_ready = result.is_ok();
+        result.unwrap_or_else(|action| action)
+    }
+
+    fn collect_offers(&self, peers: &Peers) -> Result<BTreeMap<u32, Offer>, Action> {
+        let stage_of = |id| Some(peers.get(&id)?.report.as_ref()?.stage);
+        if self.servers.other_voters().any(|(id, _)| stage_of(id) == Some(Stage::Member)) {
+            return Err(Action::Join);
+        }
+        let mut offers = BTreeMap::from([(self.servers.own_id, self.offer)]);
+        let mut missing = Vec::new();
+        for (id, _) in self.servers.other_voters() {
+            let Peer { report, failures } = peers.get(&id).cloned().unwrap_or_default();
+            if let Some(report) = &report {
+                compare_servers(&self.servers, id, &report.servers).map_err(Action::Fail)?;
+            }
+            let reason = match report.map(|report| report.stage) {
+                _ if !failures.is_empty() => &failures.join(", "),
+                Some(Stage::Offering(offer)) => {
+                    offers.insert(id, offer);
+                    continue;
+                }
+                Some(Stage::Checking { .. }) => "it runs only `zabkeeper zookeeper check`",
+                Some(Stage::Joining) => {
+                    "it waits for an earlier ensemble; see its log, and restart it"
+                }
+                _ => "it is starting",
+            };
+            missing.push(format!("server.{id} ({reason})"));
+        }
+        if missing.is_empty() { Ok(offers) } else { Err(Action::Wait(missing.join(" and "))) }
+    }
+
+    fn choose_ballot(&self, offers: &BTreeMap<u32, Offer>) -> Result<Ballot, String> {
+        let data = offers.iter().map(|(id, offer)| (*id, offer.data)).collect();
+        let (position, server_id) = find_newest(&data)?;
+        let incarnation = offers.get(&server_id).map_or(0, |offer| offer.incarnation);
+        let ballot = Ballot { position, server_id, incarnation };
+        // A higher ballot proves that ZooKeeper has run since, so the promised one has not won.
+        match self.offer.promise {
+            Some(promise) if promise != ballot && promise.rank() >= ballot.rank() => Err(format!(
+                "server.{} began the takeover, and may have accepted writes, but no longer has \
+                 that data. Give it its directories back. If they are lost for good, stop all \
+                 nodes, and delete each version-2/log.7fffffffffffffff on every machine",
+                promise.server_id
+            )),
+            _ => Ok(ballot),
+        }
+    }
+
+    fn advance(&self, ballot: Ballot, offers: &BTreeMap<u32, Offer>) -> Action {
+        let others = || offers.iter().filter(|(id, _)| **id != self.servers.own_id);
+        let has_promised = |offer: &Offer| offer.promise == Some(ballot);
+        let newest = ballot.server_id;
+        if newest != self.servers.own_id {
+            // The newest node promises first, so that a failed conversion leaves no fence.
+            if offers.get(&newest).is_some_and(has_promised) && !has_promised(&self.offer) {
+                return Action::Promise(ballot);
+            }
+            return Action::Wait(format!("server.{newest} (it has the newest data, and begins)"));
+        }
+        if let Some((id, _)) = others().find(|(_, offer)| !offer.is_ready) {
+            Action::Wait(format!("server.{id} (it does not reach all voters yet; see its log)"))
+        } else if !self.has_converted {
+            Action::Convert
+        } else if !has_promised(&self.offer) {
+            Action::Promise(ballot)
+        } else if let Some((id, _)) = others().find(|(_, offer)| !has_promised(offer)) {
+            Action::Wait(format!("server.{id} (it has not created the fence yet)"))
+        } else {
+            Action::Commit(others().map(|(id, offer)| (*id, offer.incarnation)).collect())
+        }
+    }
+}
+
+/// Fails unless `other`, which has answered at the address of server `id`, has the same voters.
+pub(super) fn compare_servers(own: &ServerList, id: u32, other: &ServerList) -> Result<(), String> {
+    if other.own_id != id {
+        return Err(format!(
+            "the machine of server.{id} has the myid {}; give each server the number of its line",
+            other.own_id
+        ));
+    }
+    for number in own.lines.keys().chain(other.lines.keys()) {
+        let [here, there] = match [own.voter(*number), other.voter(*number)] {
+            [None, None] => continue,
+            [Some(here), Some(there)] if here.matches(there) => continue,
+            lines => lines.map(|line| line.map_or("no voter".to_owned(), ToString::to_string)),
+        };
+        return Err(format!(
+            "server.{number} is {here} here, but {there} on server.{id}; give all servers the same \
+             lines server.N, apart from 0.0.0.0 in their own"
+        ));
+    }
+    Ok(())
+}
+
+/// The position and id of a voter that has all acknowledged writes.
+pub(super) fn find_newest(
+    voters: &BTreeMap<u32, StoredData>,
+) -> Result<(Option<Position>, u32), String> {
+    let ranks = voters.iter().map(|(id, data)| match data {
+        StoredData::Complete(position) => (Some(*position), *id),
+        _ => (None, *id),
+    });
+    let newest = ranks.clone().max().unwrap_or_default();
+    let has_majority = ranks.filter(|(position, _)| position.is_some()).count() > voters.len() / 2;
+    let mut empty = Vec::new();
+    for (id, data) in voters {
+        match data {
+            StoredData::WithoutLogs(position) if !has_majority || Some(*position) > newest.0 => {
+                return Err(format!(
+                    "server.{id} has a snapshot without the logs that continue it; check its \
+                     dataLogDir. If it has logged nothing since, start ZooKeeper on all machines, \
+                     and connect a client once"
+                ));
+            }
+            StoredData::Empty => empty.push(format!("server.{id}")),
+            _ => {}
+        }
+    }
+    if has_majority || empty.len() == voters.len() {
+        return Ok(newest);
+    }
+    Err(format!(
+        "only a minority of the voters has ZooKeeper's data, which may lack acknowledged writes; \
+         check dataDir and dataLogDir of {}. If their files are lost, give them a copy of the \
+         newest version-2",
+        empty.join(" and ")
+    ))
+}

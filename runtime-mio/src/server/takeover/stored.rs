@@ -1,0 +1,38 @@
+//! The small files in which a takeover survives a crash. They lie in the data directory.
+
+use crate::storage::{self, OpenError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::path::Path;
+use std::{fs, io};
+
+/// The host that the other servers have in place of `0.0.0.0`.
+pub(super) const HOST_FILE: &str = "takeover-host";
+/// The ballot for which the node has created the fence. It exists until the node has data.
+pub(super) const PROMISE_FILE: &str = "takeover-promise";
+/// The directories that the node must add. It exists from the conversion until they are voters.
+pub(super) const VOTERS_FILE: &str = "takeover-voters";
+
+pub(super) fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>, OpenError> {
+    let file = dir.join(name);
+    let value = match fs::read(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+    };
+    value.map(Some).map_err(OpenError::io("read", file))
+}
+
+pub(super) fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<(), OpenError> {
+    let write = || storage::replace_file(dir, name, &serde_json::to_string(value)?);
+    write().map_err(OpenError::io("write", dir.join(name)))
+}
+
+pub(super) fn remove(dir: &Path, name: &str) -> Result<(), OpenError> {
+    let file = dir.join(name);
+    match fs::remove_file(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => {
+            result.and_then(|()| storage::sync_dir(dir)).map_err(OpenError::io("remove", file))
+        }
+    }
+}
