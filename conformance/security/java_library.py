@@ -116,12 +116,18 @@ class JavaConnection(Client):
         self.call("close")
 
 
+def solr_directory() -> Path:
+    return Path(os.environ["SOLR_DIR"], "env/libexec/apache-solr")
+
+
+def solr_jars() -> tuple[str, ...]:
+    return (f"{solr_directory()}/server/solr-webapp/webapp/WEB-INF/lib/*", *LOGGER_JARS)
+
+
 def start_java_libraries() -> list[Java]:
     """Debian's client, and the newer one that comes with Solr."""
     options = ["-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-d", "."]
     compiler = ["javac", *options, "-cp", ":".join(ZOOKEEPER_JARS), str(SOURCE)]
     if subprocess.run(compiler, check=False).returncode != 0:
         raise SetupError(f"cannot compile {SOURCE}")
-    server = Path(os.environ["SOLR_DIR"], "env/libexec/apache-solr/server")
-    solr_jars = (f"{server}/solr-webapp/webapp/WEB-INF/lib/*", *LOGGER_JARS)
-    return [Java("3.8", ZOOKEEPER_JARS), Java("3.9", solr_jars)]
+    return [Java("3.8", ZOOKEEPER_JARS), Java("3.9", solr_jars())]

@@ -23,6 +23,9 @@ from security.client import (
 )
 
 sys.path.append(os.environ["KAZOO_DIR"])
+# Kazoo has GSSAPI only if it finds this package while it is imported.
+if "KERBEROS_DIR" in os.environ:
+    sys.path.append(os.environ["KERBEROS_DIR"])
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, ZookeeperError
