@@ -35,7 +35,10 @@ jobs:
   zookeeper:
     # The differential test needs Debian's build of ZooKeeper, and root to install it.
     runs-on: ubuntu-latest
-    container: rust:bookworm
+    container:
+      image: rust:bookworm
+      # The round trip gives each server a network namespace.
+      options: --cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt apparmor=unconfined
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
@@ -61,13 +64,17 @@ jobs:
       - run: cargo deny --config .ci/deny.toml check
 
   container:
-    # Builds the image, and starts the Compose file. .ci/debian and the scenarios of .ci/deploy need root, so they run
+    # Builds the images, and starts the Compose file. .ci/debian and the scenarios of .ci/deploy need root, so they run
     # here too.
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v5
       - run: docker build -f contrib/Containerfile -t zabkeeper .
       - run: docker run --rm zabkeeper --version
+      - run: |
+          docker build -f contrib/Containerfile --target zookeeper -t zabkeeper-zookeeper .
+          docker run --detach --name zookeeper zabkeeper-zookeeper
+          timeout 60 sh -c 'until docker exec zookeeper zkServer.sh status; do sleep 1; done'
       - run: docker compose -f contrib/compose.yaml up --detach --build --wait
       - run: docker cp "$(docker create zabkeeper):/usr/local/bin/zabkeeper" zabkeeper
       - run: ./zabkeeper set answer 42

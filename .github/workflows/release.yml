@@ -1,4 +1,4 @@
-# For a tag such as v0.4.0, builds the static binary, the Debian package and the image, and attaches them to a draft
+# For a tag such as v0.4.0, builds the static binary, the Debian package and the images, and attaches them to a draft
 # release. A manual run only keeps them as an artifact.
 name: release
 on:
@@ -21,6 +21,12 @@ jobs:
       - uses: actions/checkout@v5
       - name: Build the image
         run: docker build -f contrib/Containerfile -t zabkeeper --build-arg "ZABKEEPER_COMMIT=${GITHUB_SHA::10}" .
+      - name: Build and start the image that stands in for ZooKeeper's
+        run: |
+          docker build -f contrib/Containerfile --target zookeeper -t zabkeeper-zookeeper \
+            --build-arg "ZABKEEPER_COMMIT=${GITHUB_SHA::10}" .
+          docker run --detach --name zookeeper zabkeeper-zookeeper
+          timeout 60 sh -c 'until docker exec zookeeper zkServer.sh status; do sleep 1; done'
       - name: Copy the program from the image, so that all files contain the same one
         run: |
           container=$(docker create zabkeeper)
@@ -40,8 +46,10 @@ jobs:
           tar --create --gzip --owner 0 --group 0 --file "dist/zabkeeper-$version-x86_64-linux.tar.gz" \
             zabkeeper LICENSE third-party
           contrib/debian/build ./zabkeeper "dist/zabkeeper_${version}_amd64.deb" third-party
-          docker tag zabkeeper "zabkeeper:$version"
-          docker save "zabkeeper:$version" | gzip >"dist/zabkeeper-$version-image.tar.gz"
+          for image in zabkeeper zabkeeper-zookeeper; do
+            docker tag "$image" "$image:$version"
+            docker save "$image:$version" | gzip >"dist/$image-$version-image.tar.gz"
+          done
           cd dist
           sha256sum zabkeeper* >SHA256SUMS
       - uses: actions/upload-artifact@v6
