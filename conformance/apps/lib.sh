@@ -69,12 +69,12 @@ stop_leader() { # only with SERVER_CTL; the node stays down
 
 moves() { [ -n "${MOVE_CTL:-}" ]; }
 
-move_ensemble() { # SESSION_TIMEOUT_SECONDS: Zabkeeper replaces ZooKeeper
+move_ensemble() { # SESSION_TIMEOUT_SECONDS: Zabkeeper replaces ZooKeeper, or the reverse
     local began
     began=$(date +%s%3N)
     sh -c "$MOVE_CTL"
     stop_millis=$(($(date +%s%3N) - began))
-    printf '   %3d s  three nodes of Zabkeeper serve, %d ms after the stop of ZooKeeper\n' "$SECONDS" "$stop_millis"
+    printf '   %3d s  three new servers serve, %d ms after the stop of the old ones\n' "$SECONDS" "$stop_millis"
     # Until a session could have expired, its nodes do not prove that the application has resumed it.
     sleep $(($1 + 3))
 }

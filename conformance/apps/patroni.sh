@@ -68,7 +68,7 @@ move_under_writes() {
         "$bin/psql" -Xq -v ON_ERROR_STOP=1 -h 127.0.0.1 -p "${sql_port[a]}" -U postgres -f "$run/beats.sql"
     expect "the writer runs" t sql a "select count(*) > 0 from beats"
     identity=$(primary_identity) origin=$(zk origin "$root/pair/leader")
-    move_ensemble 20
+    for _ in $(seq "${MOVE_COUNT:-1}"); do move_ensemble 20; done
     check "the leader key has its czxid and its session" "$origin" zk origin "$root/pair/leader"
     check "a has its timeline, and was not restarted" "$identity" primary_identity
     check "a was never demoted" "" sed -n '/demot/Ip' "$run/a.log"

@@ -198,7 +198,7 @@ def end_process_group(process: subprocess.Popen[bytes]) -> None:
 
 def server_log_tails(directory: Path) -> str:
     lines = []
-    for log in sorted(directory.glob("*/node-*/server.log")):
+    for log in sorted(directory.glob("**/node-*/server.log")):
         lines.append(f"--- {log.relative_to(directory)}")
         lines += log.read_text(errors="replace").splitlines()[-SERVER_LOG_LINES:]
     return "".join(line[:240] + "\n" for line in lines)

@@ -4,8 +4,9 @@ import sys
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from harness import packages
+from harness import network, packages
 from harness.credentials import SASL_PASSWORDS, NodeSecurity
+from harness.deployment import VERSIONS
 from harness.ensemble import ZooKeeper
 from harness.packages import Package
 
@@ -98,6 +99,34 @@ def migration(name: str, script: str, *arguments: str) -> Suite:
     return Suite(name, command, (packages.KAZOO,), debian)
 
 
+def kerberos(name: str, script: str) -> Suite:
+    kdc = ("krb5-kdc", "krb5-admin-server")
+    return Suite(
+        f"kerberos/{name}",
+        (sys.executable, "-m", f"security.{script}", "{zabkeeper}"),
+        (packages.KAZOO, packages.KERBEROS, packages.SOLR),
+        (*kdc, JDK, "libzookeeper-java", "libkrb5-dev", "gcc", "libc6-dev"),
+    )
+
+
+def drop_in(name: str, script: str, version: str, *arguments: str) -> Suite:
+    """A suite with hosts of its own, and this version of ZooKeeper."""
+    command = (sys.executable, "-m", f"drop_in.{script}", "{zabkeeper}", version)
+    cached = (
+        (packages.KAZOO,) if version == "3.8.0" else (packages.KAZOO, packages.SOLR)
+    )
+    debian = (*ZooKeeper.DEBIAN_PACKAGES, *network.DEBIAN_PACKAGES, "curl", "openssl")
+    return Suite(name, (*network.UNSHARE, *command, *arguments), cached, debian)
+
+
+def with_packages_of(other: Suite, suite: Suite) -> Suite:
+    return replace(
+        suite,
+        cached_packages=suite.cached_packages + other.cached_packages,
+        debian_packages=suite.debian_packages + other.debian_packages,
+    )
+
+
 KAZOO = Suite(
     "kazoo",
     module("clients.kazoo_suite"),
@@ -147,6 +176,12 @@ NESTED_GRANT = Suite(
     (packages.KAZOO,),
     (*CURATOR, "libzookeeper-java"),
 )
+MANUAL = Suite(
+    "manual",
+    (*network.UNSHARE, sys.executable, "-m", "migration.manual", "{zabkeeper}"),
+    (packages.KAZOO,),
+    (*ZooKeeper.DEBIAN_PACKAGES, *network.DEBIAN_PACKAGES),
+)
 
 PROTOCOL_SUITES = [
     KAZOO,
@@ -168,6 +203,8 @@ PROTOCOL_SUITES = [
     TLS,
     ROLES,
     NESTED_GRANT,
+    kerberos("logins", "kerberos_logins"),
+    kerberos("hadoop", "hadoop_elector"),
     differential("differential/seeds", "--seeds", "200"),
     differential("differential/self-test", "--self-test"),
     Suite(
@@ -183,7 +220,7 @@ PROTOCOL_SUITES = [
         stops_nodes=True,
     ),
     migration("migration", "crash"),
-    migration("manual", "manual"),
+    MANUAL,
     migration("secured", "secured"),
 ]
 
@@ -201,8 +238,26 @@ APPLICATION_SUITES = [
 ]
 APPLICATION_SUITES += [moving("patroni"), moving("kafka")]
 
+DROP_IN_SUITES = [
+    *(
+        drop_in(f"drop-in/{name}-{version}", script, version, *arguments)
+        for seed, version in enumerate(VERSIONS)
+        for name, script, *arguments in (
+            ("round-trips", "round_trip", "--rounds=10", f"--seed={seed}"),
+            ("observer", "round_trip", "--observer"),
+            ("obstacles", "obstacles"),
+            ("image", "image"),
+        )
+    ),
+    drop_in("drop-in/crashes", "crashes", "3.9.4"),
+    drop_in("drop-in/ports", "ports", "3.8.0"),
+    drop_in("drop-in/solr", "solr", "3.9.4"),
+    with_packages_of(moving("patroni"), drop_in("drop-in/patroni", "patroni", "3.8.0")),
+]
+ALL_SUITES = PROTOCOL_SUITES + APPLICATION_SUITES + DROP_IN_SUITES
+
 QUICK_SUITES = [
-    replace(suite, timeout_seconds=300)
+    replace(suite, timeout_seconds=600)
     for suite in (
         replace(
             KAZOO,
@@ -217,7 +272,8 @@ QUICK_SUITES = [
         differential("quick/differential", "--seeds", "20"),
         differential("quick/self-test", "--self-test"),
         migration("quick/migration", "crash", "--runs=1", "--writes=2000"),
-        migration("quick/manual", "manual"),
+        replace(MANUAL, name="quick/manual"),
+        drop_in("quick/round-trip", "round_trip", "3.8.0"),
     )
 ]
 
@@ -225,8 +281,8 @@ QUICK_SUITES = [
 def select(name: str) -> list[Suite]:
     """The suite with this name, or the suites of this group."""
     if name == "all":
-        return PROTOCOL_SUITES + APPLICATION_SUITES
+        return ALL_SUITES
     if name == "apps":
         return APPLICATION_SUITES
-    suites = PROTOCOL_SUITES + APPLICATION_SUITES + QUICK_SUITES
+    suites = ALL_SUITES + QUICK_SUITES
     return [suite for suite in suites if name in (suite.name, suite.name.split("/")[0])]

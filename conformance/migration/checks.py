@@ -3,11 +3,13 @@
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import TypeVar
 
 from kazoo.client import KazooClient
 from kazoo.retry import KazooRetry
 
 DEADLINE_SECONDS = 90
+T = TypeVar("T")
 
 
 class Difference(Exception):
@@ -21,12 +23,24 @@ def expect_equal(description: str, actual: object, expected: object) -> None:
         )
 
 
-def expect_eventually(description: str, condition: Callable[[], object]) -> None:
+def expect_eventually(
+    description: str, condition: Callable[[], T | None], poll_seconds: float = 0.05
+) -> T:
     deadline = time.monotonic() + DEADLINE_SECONDS
-    while not condition():
+    while not (result := condition()):
         if time.monotonic() > deadline:
             raise Difference(f"not within {DEADLINE_SECONDS} s: {description}")
-        time.sleep(0.05)
+        time.sleep(poll_seconds)
+    return result
+
+
+def while_disconnected() -> KazooRetry:
+    return KazooRetry(max_tries=-1, max_delay=0.2, ignore_expire=False)
+
+
+def retry(function: Callable[..., T], *arguments: object) -> T:
+    """Repeats the call after a lost connection, but not after a lost session."""
+    return while_disconnected()(function, *arguments)
 
 
 @contextmanager
@@ -36,6 +50,7 @@ def super_client(endpoints: str, timeout_seconds: int = 60) -> Iterator[KazooCli
         timeout=timeout_seconds,
         auth_data=[("digest", "super:test")],
         connection_retry=KazooRetry(max_tries=-1, max_delay=0.2),
+        command_retry=while_disconnected(),
     )
     client.start(DEADLINE_SECONDS)
     try:

@@ -132,12 +132,15 @@ class Writer:
                     self.uncertain |= {it.path for it in (unanswered, *unanswered.ops)}
                 raise
 
+    def short_session_paths(self, prefix: str) -> list[str]:
+        return [f"{prefix}-{it}" for it in range(self.rng.randrange(4))]
+
     def run_short_session(self, endpoint: str) -> None:
         """Creates ephemeral nodes, and then closes or abandons their session."""
         with closing(Connection(endpoint)) as connection:
             connection.handshake(Session(timeout_millis=MAX_SESSION_MILLIS))
             prefix = f"{self.rng.choice(PARENTS)}/{self.name}-{connection.session.id}"
-            paths = [f"{prefix}-{it}" for it in range(self.rng.randrange(4))]
+            paths = self.short_session_paths(prefix)
             create = Request(Op.CREATE, data=self.data(), flags=Flags.EPHEMERAL)
             known = len(self.created)
             self.send(connection, [replace(create, path=path) for path in paths])
@@ -158,7 +161,8 @@ class Writer:
 
 
 class Load:
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, writer_type: type[Writer] = Writer) -> None:
+        self.writer_type = writer_type
         self.seed = seed
         self.writers: list[Writer] = []
 
@@ -173,13 +177,13 @@ class Load:
         tasks = []
         for number in range(WRITERS):
             name = f"w{len(self.writers)}"
-            writer = Writer(name, random.Random(f"{self.seed} {name}"))
+            writer = self.writer_type(name, random.Random(f"{self.seed} {name}"))
             self.writers.append(writer)
             connection = open_session(endpoints[number % len(endpoints)])
             tasks.append(pool.submit(writer.run, connection))
         pool.shutdown(wait=False)
         expect_eventually(
-            "ZooKeeper acknowledges the load",
+            "the servers acknowledge the load",
             lambda: self.acknowledged() >= target or all(it.done() for it in tasks),
         )
         yield

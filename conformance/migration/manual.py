@@ -1,32 +1,34 @@
 """Runs the commands of docs/moving-from-zookeeper.md against three ZooKeeper servers.
 
-The machines zk1 to zk3 are directories with a shell each. Paths and ports in the commands
-are rewritten, and this script takes the place of systemd.
+The machines zk1 to zk3 have a network namespace, a directory and a shell each. Paths in
+the commands are rewritten, and this script takes the place of systemd.
 """
 
 import logging
-import os
 import re
 import shlex
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from itertools import count
+from functools import partial
 from pathlib import Path
 
-from connection import Connection, ConnectionClosed, Session
 from kazoo.security import make_digest_acl
 from page import Command, output_matches, read_sections
 
 from harness import wire
-from harness.ensemble import SMALL_JVM, Ensemble, ZooKeeper
-from harness.ports import reserve_ports
-from harness.successor import Successor
-from harness.suites import ENSEMBLE_SIZE, FOLDER
-from migration.checks import Difference, expect_equal, expect_eventually, super_client
+from harness.deployment import VOTERS, Deployment
+from harness.suites import FOLDER
+from migration.checks import (
+    Difference,
+    expect_equal,
+    expect_eventually,
+    retry,
+    super_client,
+)
 from migration.survivor import Survivor
 from migration.tree import expect_same_tree, read_tree
 
@@ -36,14 +38,13 @@ UNIT_FILE = FOLDER.parent / "contrib/zabkeeper.service"
 PATHS = {
     "/etc/zookeeper/conf/": "",
     "/var/lib/zookeeper": "data",
+    "/etc/systemd/system/": "",
     "/etc/zabkeeper/": "",
     "/var/lib/zabkeeper": "zabkeeper",
 }
 PROMPTS = {"zk1": [1], "zk2": [2], "zk3": [3], "all": [1, 2, 3]}
-REHEARSAL_PORTS = ("2182", "2183", "6001", "6002", "6003")
+OVERRIDE_FILE = "zabkeeper.service.d/zoo.conf"
 END_OF_OUTPUT = "exit code of the command: "
-# `compare` prints this line if it takes longer than two seconds.
-PROGRESS_LINE = re.compile(r"^zabkeeper: so far .*\n", re.MULTILINE)
 SHELL_SETUP = """
 scp() { cp "$@"; }
 runuser() { "${@:4}"; }
@@ -51,48 +52,24 @@ chown() { test -d "${@: -1}"; }
 """
 
 
-class Service(Successor):
-    """Zabkeeper as the unit file starts it, with the files that the page has written."""
-
-    def node_directory(self, node: int) -> Path:
-        return self.predecessor.node_directory(node)
-
-    def command(self) -> list[str]:
-        unit = UNIT_FILE.read_text()
-        line = unit.split("\nExecStart=")[1].splitlines()[0]
-        for path, replacement in PATHS.items():
-            line = line.replace(path, replacement)
-        return [str(self.program), *shlex.split(line)[1:]]
-
-
 class Machines:
     def __init__(self, stack: ExitStack, program: Path) -> None:
-        ports = stack.enter_context(reserve_ports())
-        self.zookeeper = ZooKeeper(Path("machines").resolve(), ports, ENSEMBLE_SIZE)
-        self.zabkeeper = Service(Path("service"), self.zookeeper, program)
-        stack.callback(self.zookeeper.kill_all)
-        stack.callback(self.zabkeeper.kill_all)
-        self.zookeeper.start_all()
-        self.shells = {
-            node: stack.enter_context(self.shell(node)) for node in self.zookeeper.nodes
-        }
+        self.program = program
+        self.deployment = Deployment(stack, program, "3.8.0", java_flags=())
+        self.deployment.zookeeper.serve()
+        self.shells = {node: stack.enter_context(self.shell(node)) for node in VOTERS}
         self.sections = read_sections(PAGE, run_by="conformance/migration/manual.py")
         self.executed = 0
 
     @contextmanager
     def shell(self, node: int) -> Iterator[subprocess.Popen[str]]:
-        home = self.zookeeper.node_directory(node) / "home"
+        home = self.deployment.path(node, "home")
         (home / "bin").mkdir(parents=True)
-        (home / "bin/zabkeeper").symlink_to(self.zabkeeper.program)
-        environment = {
-            "PATH": f"{home}/bin:/usr/share/zookeeper/bin:/usr/bin:/bin",
-            "JMXDISABLE": "true",
-            "SERVER_JVMFLAGS": " ".join(SMALL_JVM),
-        }
+        (home / "bin/zabkeeper").symlink_to(self.program)
         with subprocess.Popen(
-            ["bash", "-o", "pipefail"],
+            [*self.deployment.network.enter(node), "bash", "-o", "pipefail"],
             cwd=home,
-            env=environment,
+            env={"PATH": f"{home}/bin:/usr/bin:/bin"},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -102,65 +79,53 @@ class Machines:
             yield shell
 
     def localize(self, text: str, node: int) -> str:
-        """Rewrites the paths and ports of the page for the machine `node`."""
-        ensemble = self.zookeeper
-        ports = dict(zip(REHEARSAL_PORTS, count(int(os.environ["FIRST_PORT"]))))
-        names = {"2181": "zookeeper", "5003": "request"}
+        """Rewrites the paths of the page for the machine `node`."""
 
         def replace(match: re.Match[str]) -> str:
-            machine = int(match["machine"] or node)
-            if match["path"]:
-                return f"{ensemble.node_directory(machine)}/{PATHS[match['path']]}"
-            if text[: match.start()].endswith(" :"):
-                return str(ensemble.port(machine, names[match["port"]]))
-            if match["port"] in names:
-                return ensemble.address(machine, names[match["port"]])
-            return str(ports[match["port"]])
+            return f"{self.deployment.path(int(match[1] or node))}/{PATHS[match[2]]}"
 
-        any_port = "|".join([*names, *ports])
-        target = rf"(?P<path>{'|'.join(PATHS)})|\b(?P<port>{any_port})\b"
-        return re.sub(rf"(?:zk(?P<machine>\d):)?(?:{target})", replace, text)
+        return re.sub(rf"(?:zk(\d):)?({'|'.join(PATHS)})", replace, text)
 
-    def localize_configuration(self, node: int) -> None:
-        """Replaces the client ports that `zookeeper config` picks with reserved ones."""
-        path = self.zookeeper.node_directory(node) / "zabkeeper.json"
-        text = re.sub(
-            r':50(\d)3"',
-            lambda match: f':{self.zookeeper.port(int(match[1]) + 1, "request")}"',
-            path.read_text(),
-        )
-        # The last ports of the block belong to no node.
-        path.write_text(re.sub(r':50\d4"', f':{self.zookeeper.ports[-node]}"', text))
+    def start_zabkeeper(self, nodes: list[int]) -> None:
+        """Runs the command of the unit file, or of the override that the page wrote."""
+        service = self.deployment.zabkeeper
+        for node in nodes:
+            override = self.deployment.path(node, OVERRIDE_FILE)
+            unit = self.localize(UNIT_FILE.read_text(), node)
+            unit += override.read_text() if override.exists() else ""
+            line = unit.split("\nExecStart=")[-1].splitlines()[0]
+            service.command_line = [str(self.program), *shlex.split(line)[1:]]
+            service.start(node)
+        for address in service.endpoints("request").split(","):
+            expect_eventually(f"{address} listens", partial(wire.is_listening, address))
+        if override.exists():
+            expect_eventually("the takeover is complete", self.has_taken_over)
+            service.wait_until_serving()
+
+    def has_taken_over(self) -> bool:
+        logs = map(self.deployment.log, VOTERS)
+        return any("the takeover is complete" in log for log in logs)
 
     def systemctl(self, command: Command, nodes: list[int]) -> None:
-        *options, unit = command.text.split()[1:]
-        units = {"zookeeper": self.zookeeper, "zabkeeper": self.zabkeeper}
-        ensemble: Ensemble = units[unit]
-        for node in nodes:
-            match options:
-                case ["enable", "--now"]:
-                    ensemble.start(node)
-                case ["disable", "--now"]:
-                    ensemble.stop(node)
-                case _:
-                    raise Difference(f"this test cannot run {command.text}")
-        if ensemble is self.zabkeeper and "enable" in options:
-            for node in nodes:
-                self.zabkeeper.wait_until_listening(node)
+        match command.text.split()[1:]:
+            case ["daemon-reload"]:
+                pass
+            case ["enable", "--now", "zabkeeper"]:
+                self.start_zabkeeper(nodes)
+            case ["enable", "--now", "zookeeper"]:
+                self.deployment.zookeeper.serve(nodes)
+            case ["disable", "--now", "zabkeeper" | "zookeeper" as unit]:
+                for node in nodes:
+                    getattr(self.deployment, unit).stop(node)
+            case _:
+                raise Difference(f"this test cannot run {command.text}")
 
     def execute(self, command: Command, node: int) -> None:
-        text = self.localize(command.text, node)
-        if "zookeeper compare" in text and "--digest-file" in text:
-            # In the rehearsal, the page tells its reader to wait for the servers.
-            for address in re.findall(r"127\.0\.0\.1:\d+", text):
-                wait_until_serving(address)
-        status, output = send(self.shells[node], text)
+        status, output = send(self.shells[node], self.localize(command.text, node))
         print(f"zk{node}$ {command.text}\n{output}", end="")
         expect_equal("the exit code", status, 0)
-        if not output_matches(command.output or [], PROGRESS_LINE.sub("", output)):
+        if not output_matches(command.output or [], output):
             raise Difference(f"the page shows this output: {command.output}")
-        if "zookeeper config" in text:
-            self.localize_configuration(node)
 
     def follow(self, title: str) -> None:
         for command in self.sections.pop(title):
@@ -169,8 +134,8 @@ class Machines:
             if command.text.startswith("systemctl "):
                 self.systemctl(command, nodes)
                 continue
-            for node in nodes:
-                self.execute(command, node)
+            with ThreadPoolExecutor(len(nodes)) as pool:
+                list(pool.map(partial(self.execute, command), nodes))
 
 
 def send(shell: subprocess.Popen[str], command: str) -> tuple[int, str]:
@@ -187,51 +152,33 @@ def send(shell: subprocess.Popen[str], command: str) -> tuple[int, str]:
     raise Difference(f"the shell has exited: {output}")
 
 
-def wait_until_serving(address: str) -> None:
-    expect_eventually(f"{address} serves", lambda: wire.has_started(address))
-
-
-def accepts_client(address: str, last_zxid: int) -> bool:
-    connection = Connection(address)
-    try:
-        connection.handshake(Session(), last_zxid)
-    except ConnectionClosed:
-        return False
-    finally:
-        connection.close()
-    return True
-
-
-def follow_page(machines: Machines) -> float:
-    """Returns the seconds from the stop of ZooKeeper until three nodes serve."""
-    endpoints = machines.zookeeper.endpoints()
-    (machines.zookeeper.node_directory(1) / "super").write_text("super:test\n")
+def expect_nothing_lost(machines: Machines, *titles: str) -> None:
+    """Follows these sections, while a client holds a lock."""
+    endpoints = machines.deployment.endpoints
+    root = f"/before-command-{machines.executed}"
     with super_client(endpoints) as client:
-        survivor = Survivor(client)
-        client.create("/app/config", b"before the move", makepath=True)
-        client.create("/app/job-", ephemeral=True, sequence=True)
-        client.create("/private", acl=[make_digest_acl("super", "test", all=True)])
-        expected = read_tree(client)
-        machines.follow("1. Check")
-        machines.follow("2. Rehearse on a copy")
-        began = time.monotonic()
-        machines.follow("3. Stop, convert and start")
-        stop_seconds = time.monotonic() - began
-        machines.follow("4. Verify")
+        survivor = Survivor(client, root)
+        client.create(f"{root}/job-", b"data", ephemeral=True, sequence=True)
+        owner = make_digest_acl("super", "test", all=True)
+        client.create(f"{root}/private", acl=[owner])
+        expected = retry(read_tree, client)
+        for title in titles:
+            machines.follow(title)
         with super_client(endpoints) as other:
-            expect_same_tree(read_tree(other), expected)
+            expect_same_tree(retry(read_tree, other), expected)
             survivor.expect_same_session(other)
-        last_zxid = client.last_zxid
-        machines.follow("Going back")
-    machines.zookeeper.wait_until_serving()
-    with super_client(endpoints) as newcomer:
-        expect_same_tree(read_tree(newcomer), expected)
-    machines.follow("Copying from a running server")
-    accepted = accepts_client(machines.zookeeper.address(1), last_zxid)
-    expect_equal("ZooKeeper accepts a client that has used Zabkeeper", accepted, False)
+
+
+def follow_page(machines: Machines) -> None:
+    deployment = machines.deployment
+    expect_nothing_lost(machines, "1. Check", "2. Switch")
+    expect_nothing_lost(machines, "3. Go back, or stay")
+    for node in VOTERS:
+        deployment.path(node, OVERRIDE_FILE).unlink()
+    expect_nothing_lost(machines, "Moving to other machines")
+    expect_equal("all have a fence", all(map(deployment.has_fence, VOTERS)), True)
     expect_equal("sections that were not run", list(machines.sections), [])
-    expect_equal("failures of nodes", machines.zabkeeper.failures, [])
-    return stop_seconds
+    expect_equal("failures of nodes", deployment.zabkeeper.failures, [])
 
 
 def main(program: str) -> int:
@@ -241,11 +188,11 @@ def main(program: str) -> int:
     with ExitStack() as stack:
         machines = Machines(stack, Path(program))
         try:
-            stop_seconds = follow_page(machines)
+            follow_page(machines)
         except Difference as error:
             print(f"{error}\nfailed at command {machines.executed} of {PAGE.name}")
             return 1
-    print(f"{machines.executed} commands work; the move took {stop_seconds:.1f} s")
+    print(f"{machines.executed} commands work")
     return 0
 
 
