@@ -88,7 +88,7 @@ impl<'a> LogReader<'a> {
         if u64::from(adler32_slice(body)) != header.checksum {
             return Err(location.error(Problem::WrongChecksum));
         }
-        let txn = RawTxn::new(body).map_err(|problem| location.error(problem))?;
+        let txn = RawTxn::new(body, header.checksum).map_err(|problem| location.error(problem))?;
         let zxid = txn.header.zxid;
         if self.expected_zxid.take().is_some_and(|expected| expected != zxid) {
             return Err(location.error(Problem::WrongLogName { first_zxid: zxid }));

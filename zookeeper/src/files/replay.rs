@@ -11,13 +11,38 @@ use super::names::DataFile;
 use super::report::{LoadReport, Note, PROGRESS_INTERVAL_RECORDS, Progress};
 use super::snapshot::Snapshot;
 use super::tree_digest::matches_digest;
-use super::txn::{RawTxn, Txn};
+use super::txn::{RawTxn, Txn, TxnHeader};
 use super::zxid::{epoch, is_epoch_start, is_first, is_successor};
 use crate::data_tree::DataTree;
+use std::collections::VecDeque;
 use std::mem;
 
 /// Each check takes two passes over the tree. After this many, only the last digest is checked.
 const MAX_CHECKED_EPOCH_CHANGES: usize = 8;
+
+/// Ten times ZooKeeper's default `globalOutstandingLimit`.
+const MAX_RECENT_TXNS: usize = 10_000;
+
+/// The headers and checksums of a log's latest transactions, sorted by zxid. A follower can log the
+/// proposals twice that were outstanding when it got a snapshot from its leader.
+#[derive(Default)]
+struct RecentTxns(VecDeque<(TxnHeader, u64)>);
+
+impl RecentTxns {
+    /// Returns false for a repetition.
+    fn insert(&mut self, txn: &RawTxn<'_>) -> bool {
+        let entry = (txn.header, txn.checksum);
+        if self.0.back().is_some_and(|(last, _)| last.zxid >= txn.header.zxid) {
+            let index = self.0.partition_point(|(header, _)| header.zxid < txn.header.zxid);
+            return self.0.get(index) != Some(&entry);
+        }
+        if self.0.len() == MAX_RECENT_TXNS {
+            self.0.pop_front();
+        }
+        self.0.push_back(entry);
+        true
+    }
+}
 
 pub(super) struct Replay<'a> {
     tree: FuzzyTree,
@@ -116,12 +141,14 @@ impl<'a> Replay<'a> {
         self.report.logs.push(log.name.into());
         let mut reader = LogReader::open(opener, log)?;
         let mut records = 0_u64;
+        let mut recent = RecentTxns::default();
         let torn_record = loop {
             if records.is_multiple_of(PROGRESS_INTERVAL_RECORDS) {
                 let transactions = self.report.transactions;
                 progress(Progress { file: log.name, nodes: self.tree.tree.len(), transactions });
             }
             match reader.read()? {
+                LogItem::Txn(txn, _) if !recent.insert(&txn) => {}
                 LogItem::Txn(txn, at) => self.handle_txn(&txn, &at).map_err(|it| at.error(it))?,
                 LogItem::End { torn_record } => break torn_record,
             }

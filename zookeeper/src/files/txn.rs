@@ -56,6 +56,7 @@ pub struct CreateTxn<'a> {
 /// A transaction of which only the header has been decoded.
 pub(super) struct RawTxn<'a> {
     pub(super) header: TxnHeader,
+    pub(super) checksum: u64,
     type_code: i32,
     record: &'a [u8],
 }
@@ -67,12 +68,12 @@ impl From<MalformedRecord> for Problem {
 }
 
 impl<'a> RawTxn<'a> {
-    pub(super) fn new(body: &'a [u8]) -> Result<Self, Problem> {
+    pub(super) fn new(body: &'a [u8], checksum: u64) -> Result<Self, Problem> {
         let mut reader = Reader::new(body);
         let session = reader.long()?;
         let _cxid = reader.int()?;
         let header = TxnHeader { session, zxid: reader.long()?, time: reader.long()? };
-        Ok(Self { header, type_code: reader.int()?, record: reader.rest() })
+        Ok(Self { header, checksum, type_code: reader.int()?, record: reader.rest() })
     }
 
     /// Returns the transaction, and the digest of the tree after it if the log has one.

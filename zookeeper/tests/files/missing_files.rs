@@ -57,8 +57,17 @@ fn gaps_are_errors() {
 }
 
 #[test]
+fn exact_repetitions_within_a_log_are_applied_once() {
+    for zxids in [[1, 1, 2, 3, 3], [1, 2, 1, 2, 3], [1, 2, 3, 1, 2]] {
+        let (tree, report) = try_load(&with_log(idle_log(zxids))).unwrap();
+        assert_eq!((tree.last_zxid(), report.transactions), (3, 3));
+    }
+}
+
+#[test]
 fn overlaps_and_wrong_names_are_errors() {
-    assert_error(&with_log(idle_log([1, 2, 2])), "zxid 0x2 follows 0x2");
+    let different = [body(1, &create("/a", 1)), body(1, &create("/b", 1))];
+    assert_error(&with_log(log_of_bodies(different)), "zxid 0x1 follows 0x1");
     assert_error(&with_log(idle_log([1, 0])), "zxid 0x0 follows 0x1");
     let overlapping = files([("log.1", idle_log(1..=3)), ("log.3", idle_log(3..=4))]);
     assert_error(&overlapping, "log.3, offset 16: zxid 0x3 follows 0x3");

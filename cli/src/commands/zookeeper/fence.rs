@@ -1,7 +1,7 @@
 //! The fence: a file that keeps ZooKeeper from starting with outdated data.
 //!
 //! It has the name of the newest possible log, but no valid header. `log_dir` is ZooKeeper's
-//! `dataLogDir`, or else its `dataDir`.
+//! `dataLogDir`, or its `dataDir`. A node fences both, because either may get lost.
 
 use super::durable::{self, path_error};
 use std::path::{Path, PathBuf};
