@@ -7,7 +7,8 @@ use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::RefuseReason;
 
 const PERMISSION_DENIED_MESSAGE: &str = "permission denied: the roles of this user, or the ZooKeeper \
-    ACL of a key, do not permit this; `zabkeeper access explain` shows what the roles grant";
+    ACL of a key, do not permit this; `zabkeeper access explain` shows what the roles grant. If \
+    AnonymousAccess is false, a client also needs a certificate or token";
 const AUTHENTICATION_REQUIRED_MESSAGE: &str = "the client has no certificate or token, or its token \
     is unknown or revoked; put a valid one into the directory of --tls or ZABKEEPER_TLS";
 const TLS_REQUIRED_MESSAGE: &str = "the node requires TLS; name a directory with ca.crt and a \

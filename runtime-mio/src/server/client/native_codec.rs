@@ -34,8 +34,8 @@ pub(super) struct NativeCodec {
     bytes_to_skip: usize,
     /// The id for notifications, if the client has subscribed to the membership.
     members_subscription_id: Option<u64>,
-    /// The answer to reads and writes, while `AnonymousAccess` forbids them.
-    login_refusal: Option<Refusal>,
+    /// True while `AnonymousAccess` forbids reads and writes.
+    awaits_login: bool,
     allows_anonymous_operators: bool,
 }
 
@@ -45,27 +45,26 @@ impl NativeCodec {
             max_request_bytes: max_command_bytes + REQUEST_OVERHEAD_BYTES,
             bytes_to_skip: 0,
             members_subscription_id: None,
-            login_refusal: None,
+            awaits_login: false,
             allows_anonymous_operators: true,
         }
     }
 
     /// The client keeps the status. Unless all nodes have certificates, it also keeps operators'
     /// requests, because nodes send them too.
-    pub(super) const fn require_login(&mut self, is_encrypted: bool, requires_node_tls: bool) {
-        self.login_refusal =
-            Some(if is_encrypted { Refusal::AuthenticationRequired } else { Refusal::TlsRequired });
+    pub(super) const fn require_login(&mut self, requires_node_tls: bool) {
+        self.awaits_login = true;
         self.allows_anonymous_operators = !requires_node_tls;
     }
 
     /// Only the reply proves a login: a token can time out before the service has checked it.
     pub(super) fn on_reply(&mut self, result: &RequestResult<Response>) {
-        if self.login_refusal.is_some()
+        if self.awaits_login
             && let RequestResult::Done { response: Response::Access(response), .. } = result
             && let AccessResponse::Authenticated(found) = &**response
             && found.caller != CallerId::Anonymous
         {
-            self.login_refusal = None;
+            self.awaits_login = false;
         }
     }
 
@@ -158,9 +157,9 @@ impl NativeCodec {
         }
         match client::decode_request(frame) {
             Ok(ClientRequest { id, timeout_ms, op }) => {
-                if let Some(refusal) = self.login_refusal
-                    && self.needs_login(&op)
-                {
+                if self.awaits_login && self.needs_login(&op) {
+                    // After `AuthenticationRequired`, a client would connect again and again.
+                    let refusal = Refusal::PermissionDenied;
                     let refused = rejected_request(id, RequestResult::Refused(refusal));
                     return Ok(InboundRequest { bytes: cost, ..refused });
                 }
@@ -273,7 +272,7 @@ mod tests {
             RequestResult::Done { revision: Revision::ZERO, response }
         };
         let mut codec = NativeCodec::new(MAX_COMMAND_BYTES);
-        codec.require_login(true, true);
+        codec.require_login(true);
         for (result, expected) in [
             (RequestResult::Refused(Refusal::TimedOut), false),
             (authenticated(CallerId::Anonymous), false),
@@ -289,7 +288,7 @@ mod tests {
     fn operators_need_a_login_only_if_nodes_have_certificates() {
         for requires_node_tls in [false, true] {
             let mut codec = NativeCodec::new(MAX_COMMAND_BYTES);
-            codec.require_login(false, requires_node_tls);
+            codec.require_login(requires_node_tls);
             let request = Box::new(OperatorRequest::Execute(AdminRequest::MoveLeader(None)));
             assert_eq!(passes(&mut codec, Op::Operator(request)), !requires_node_tls);
         }

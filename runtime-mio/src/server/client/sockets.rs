@@ -137,7 +137,7 @@ impl ClientSockets {
             && !cx.allows_anonymous
         {
             let requires_node_tls = cx.tls.iter().any(|tls| tls.mode().requires_node_tls());
-            codec.require_login(!is_plain_text, requires_node_tls);
+            codec.require_login(requires_node_tls);
         }
         self.insert(cx, id, conn, protocol, certificate, is_plain_text);
         Ok(())

@@ -74,7 +74,10 @@ fn required_login_closes_keys_and_backups_to_anonymous_callers() {
     client.create("/a", b"secret", CreateFlags::Persistent);
     for command in ["get a", "get a --local", "set a 1", "export", "watch a", "session list"] {
         let output = node.run(&command.split(' ').collect::<Vec<_>>());
-        assert!(output.exit_code != 0 && output.stderr.contains("TLS"), "{command}: {output:#?}");
+        assert!(
+            output.exit_code == 1 && output.stderr.contains("AnonymousAccess"),
+            "{command}: {output:#?}"
+        );
     }
     for route in ["/v1/kv/a", "/v1/kv/a?watch", "/v1/sessions", "/v1/backup"] {
         node.http().get(route).expect(403);
