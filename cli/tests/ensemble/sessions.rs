@@ -114,7 +114,7 @@ fn keys_of_an_isolated_client_disappear_soon_after_its_timeout() {
 
 /// Returns the time from the isolation until the client's key is gone.
 fn isolate_client(timeout: Duration) -> Duration {
-    let ensemble = TestEnsemble::start();
+    let ensemble = TestEnsemble::builder().default_timeouts().start();
     let leader = ensemble.leader();
     let others = ensemble.others(leader);
     let (mut isolated, _) = start_session_client(&ensemble, &[others[0]], timeout);
