@@ -99,8 +99,12 @@ fn released_clients_get_a_large_value_or_an_error_that_names_their_limit() {
         node.program = released(release);
         assert!(node.succeed(&["get", "large"]).trim_end() == value, "{release}");
         assert!(node.succeed(&["list", "/"]).contains("largest"), "{release}");
-        let output = node.run(&["get", "largest", "--timeout", "5s"]);
+        let output = node.run(&["get", "largest"]);
         assert!(output.exit_code != 0 && output.stdout.is_empty(), "{release}");
-        assert!(output.stderr.contains("8388608"), "{release}: {}", output.stderr);
+        assert!(
+            output.stderr.contains("8388608 bytes that this client"),
+            "{release}: {}",
+            output.stderr
+        );
     }
 }

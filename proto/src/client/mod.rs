@@ -38,9 +38,16 @@ pub fn encode_request(request: &ClientRequest, out: &mut Vec<u8>) {
 }
 
 /// Like [`encode_request`], for a status request that subscribes to the membership: the node sends
-/// its status with the id `members_id` whenever the membership changes.
+/// its status with the id `members_id` whenever the membership changes. It also allows
+/// [large replies](accepts_large_replies).
 pub fn encode_subscription(request: &ClientRequest, members_id: u64, out: &mut Vec<u8>) {
-    frame::write(out, Kind::Request, &wire::ClientRequest { members_id, ..request.into() });
+    let request = wire::ClientRequest { members_id, accepts_large_replies: true, ..request.into() };
+    frame::write(out, Kind::Request, &request);
+}
+
+/// True if the sender of this status request accepts replies up to [`frame::MAX_REPLY_BODY`].
+pub fn accepts_large_replies(frame: &Frame<'_>) -> bool {
+    wire::ClientRequest::decode(frame.body()).is_ok_and(|request| request.accepts_large_replies)
 }
 
 /// The id for notifications about the membership, if the request has one. See [`encode_subscription`].

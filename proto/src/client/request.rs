@@ -26,6 +26,7 @@ impl From<&ClientRequest> for wire::ClientRequest {
             id: request.id,
             timeout_ms: request.timeout_ms,
             members_id: 0,
+            accepts_large_replies: false,
             // A request that this protocol cannot express stays empty, so the node replies that it
             // is invalid.
             op: match &request.op {

@@ -23,7 +23,7 @@ fn peer_message_decode_error(message: wire::peer_message::Message) -> DecodeErro
 }
 
 fn request_decode_error(op: Option<wire::client_request::Op>) -> DecodeError {
-    let request = wire::ClientRequest { id: 7, timeout_ms: 1, members_id: 0, op };
+    let request = wire::ClientRequest { id: 7, timeout_ms: 1, op, ..Default::default() };
     let bytes = encode_to_vec(|out| frame::write(out, Kind::Request, &request));
     let frame = parse_frame(&bytes, Kind::Request);
     assert_eq!(client::request_id(&frame), Some(7));

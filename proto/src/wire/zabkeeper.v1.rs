@@ -1284,6 +1284,9 @@ pub struct ClientRequest {
     /// changes, between other replies. Nodes before release 0.3.0 skip this field.
     #[prost(uint64, tag = "3")]
     pub members_id: u64,
+    /// Only for `status`. If true, later replies on this connection may exceed 8 MiB.
+    #[prost(bool, tag = "20")]
+    pub accepts_large_replies: bool,
     #[prost(oneof = "client_request::Op", tags = "10, 11, 12, 13, 14")]
     pub op: ::core::option::Option<client_request::Op>,
 }

@@ -230,7 +230,8 @@ impl ClientHandler {
         if let Some(identity) = &client.identity {
             self.service.set_identity(id, identity.clone());
         }
-        let protocol = Protocol::Native(NativeCodec::new(cx.shared.max_command_bytes));
+        let protocol =
+            Protocol::Native(NativeCodec::new(cx.shared.max_command_bytes).with_large_replies());
         let opened = self.sockets.open_in_process(cx, id, client, protocol);
         let is_open = opened.is_ok();
         self.finish_opening(cx, id, from, has_slot, opened);

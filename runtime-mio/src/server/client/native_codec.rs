@@ -26,6 +26,8 @@ const REQUEST_ID_PREFIX_BYTES: usize = 11;
 /// Size in bytes up to which a request is accepted without counting its checks and steps, because
 /// it cannot contain many.
 const SHORT_REQUEST_BYTES: usize = 1 << 10;
+/// Clients before 0.4.0 take a longer reply for a broken connection, and retry until they time out.
+const MAX_ORDINARY_REPLY_BYTES: usize = 8 << 20;
 
 pub(super) struct NativeCodec {
     /// The limit for a request's size in bytes, and for its [`request_cost`].
@@ -37,6 +39,7 @@ pub(super) struct NativeCodec {
     /// True while `AnonymousAccess` forbids reads and writes.
     awaits_login: bool,
     allows_anonymous_operators: bool,
+    accepts_large_replies: bool,
 }
 
 impl NativeCodec {
@@ -47,7 +50,12 @@ impl NativeCodec {
             members_subscription_id: None,
             awaits_login: false,
             allows_anonymous_operators: true,
+            accepts_large_replies: false,
         }
+    }
+
+    pub(super) const fn with_large_replies(self) -> Self {
+        Self { accepts_large_replies: true, ..self }
     }
 
     /// The client keeps the status. Unless all nodes have certificates, it also keeps operators'
@@ -90,12 +98,30 @@ impl NativeCodec {
         Ok(decoded)
     }
 
-    pub(super) fn encode_reply(reply: Reply<'_>, cache: &mut EncodingCache, output: &mut Vec<u8>) {
+    pub(super) fn encode_reply(
+        &self,
+        reply: Reply<'_>,
+        cache: &mut EncodingCache,
+        output: &mut Vec<u8>,
+    ) {
+        let start = output.len();
         match reply.result {
             RequestResult::Done { response: Response::Status(status), .. } => {
                 encode_status(reply.id, status, &cache.status_details, output);
             }
             result => cache.native.encode_result(reply.id, result, output),
+        }
+        // Only reads have such replies, so nothing was changed.
+        if output.len() - start > frame::HEADER_BYTES + MAX_ORDINARY_REPLY_BYTES
+            && !self.accepts_large_replies
+        {
+            output.truncate(start);
+            output.shrink_to_fit();
+            let reason = format!(
+                "a value exceeds the {MAX_ORDINARY_REPLY_BYTES} bytes that this client accepts, so \
+                 it needs release 0.4.0 or later"
+            );
+            client::encode_result(reply.id, &RequestResult::Invalid(reason), output);
         }
     }
 
@@ -163,10 +189,10 @@ impl NativeCodec {
                     let refused = rejected_request(id, RequestResult::Refused(refusal));
                     return Ok(InboundRequest { bytes: cost, ..refused });
                 }
-                if matches!(op, Op::Status)
-                    && let Some(subscription_id) = client::subscription_id(frame)
-                {
-                    self.members_subscription_id = Some(subscription_id);
+                if matches!(op, Op::Status) {
+                    self.members_subscription_id =
+                        client::subscription_id(frame).or(self.members_subscription_id);
+                    self.accepts_large_replies |= client::accepts_large_replies(frame);
                 }
                 let timeout = Micros::millis(u64::from(timeout_ms));
                 Ok(InboundRequest { id, timeout, bytes: cost, op: Ok(op) })

@@ -45,7 +45,7 @@ impl Protocol {
         match self {
             Self::Native(codec) => {
                 codec.on_reply(reply.result);
-                NativeCodec::encode_reply(reply, cache, output);
+                codec.encode_reply(reply, cache, output);
             }
             Self::ZooKeeper { codec, .. } => codec.encode(reply, output),
         }
