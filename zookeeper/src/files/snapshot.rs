@@ -49,7 +49,8 @@ pub(super) fn read_snapshot(
         newest_zxid: 0,
         newest_zxid_location: input.location(),
     };
-    let mut reader = SnapshotReader { input, snapshot, acls: BTreeMap::new() };
+    let mut reader =
+        SnapshotReader { input, file_zxid: file.zxid, snapshot, acls: BTreeMap::new() };
     reader.input.file_header(SNAPSHOT_MAGIC)?;
     reader.read_sessions()?;
     reader.read_acls()?;
@@ -68,6 +69,7 @@ pub(super) fn read_snapshot(
 
 struct SnapshotReader<'a> {
     input: Input<'a>,
+    file_zxid: i64,
     snapshot: Snapshot,
     acls: BTreeMap<i64, AclIndex>,
 }
@@ -193,13 +195,17 @@ impl SnapshotReader<'_> {
         });
         if has_trailer {
             let last_zxid = self.input.long()?;
-            self.note_zxid(last_zxid, location);
+            if !zxid::is_epoch_start(last_zxid) {
+                self.note_zxid(last_zxid, location);
+            }
         }
         Ok(())
     }
 
     fn note_zxid(&mut self, zxid: i64, location: Location) {
-        if zxid > self.snapshot.newest_zxid && !zxid::is_epoch_start(zxid) {
+        // No log has the start of an epoch, so the name of the snapshot must cover it.
+        let needs_log = !zxid::is_epoch_start(zxid) || zxid > self.file_zxid;
+        if zxid > self.snapshot.newest_zxid && needs_log {
             self.snapshot.newest_zxid = zxid;
             self.snapshot.newest_zxid_location = location;
         }
