@@ -87,7 +87,7 @@ const RESTRICTIONS: [(&str, &str, &str); 9] = [
     ("ensembleAuthName", "", "clients cannot verify the name; remove the key, and their addauth"),
 ];
 
-/// True if some value of this key changes who may do what.
+/// True if this key affects authentication or permissions.
 pub(super) fn is_security_key(key: &str) -> bool {
     let unsupported = UNSUPPORTED_FEATURES.iter().flat_map(|(prefixes, _)| *prefixes);
     let restrictions = RESTRICTIONS.iter().map(|(prefix, ..)| prefix);

@@ -2,7 +2,7 @@
 //!
 //! Each node writes its own state, committed or not, and ZooKeeper's election picks the newest.
 //! Until the node's files are retired, the node may run again, so every run writes ZooKeeper's files
-//! anew. The fence is removed only after that.
+//! again. The fence is removed only after that.
 
 mod args;
 mod checks;
