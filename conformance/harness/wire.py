@@ -1,16 +1,11 @@
 """A minimal ZooKeeper client, for the scripts' own look at the servers."""
 
-import io
 import socket
 import ssl
 import struct
 
-CREATE = 1
-EXISTS = 3
-GET_DATA = 4
-GET_ACL = 6
-GET_CHILDREN = 8
-CLOSE_SESSION = -11
+from wire import Flags, Op, Reader, Request, buffer
+
 SESSION_TIMEOUT_MILLIS = 30_000
 SOCKET_TIMEOUT_SECONDS = 20
 # A ZooKeeper that is just starting can leave a four-letter word unanswered forever.
@@ -62,22 +57,6 @@ def leader_number(endpoints: list[str]) -> int | None:
     return modes.index("leader") + 1 if modes.count("leader") == 1 else None
 
 
-def encode_int(value: int) -> bytes:
-    return struct.pack("!i", value)
-
-
-def encode_buffer(data: bytes) -> bytes:
-    return encode_int(len(data)) + data
-
-
-def read_int(reader: io.BytesIO) -> int:
-    return int.from_bytes(reader.read(4), "big", signed=True)
-
-
-def read_string(reader: io.BytesIO) -> str:
-    return reader.read(max(read_int(reader), 0)).decode(errors="replace")
-
-
 class Session:
     def __init__(self, endpoint: str, tls: ssl.SSLContext | None = None) -> None:
         self.socket = socket.create_connection(
@@ -89,54 +68,49 @@ class Session:
         self.input = self.socket.makefile("rb")
         self.last_xid = 0
         header = struct.pack("!iqiq", 0, 0, SESSION_TIMEOUT_MILLIS, 0)
-        reply = self.exchange(header + encode_buffer(bytes(16)) + b"\0")
-        self.id: int = struct.unpack("!iiQ", reply.read(16))[2]
+        reply = self.exchange(header + buffer(bytes(16)) + b"\0")
+        self.id = reply.unpack("!iiQ")[2]
 
-    def exchange(self, packet: bytes) -> io.BytesIO:
-        self.socket.sendall(encode_buffer(packet))
+    def exchange(self, packet: bytes) -> Reader:
+        self.socket.sendall(buffer(packet))
         length = self.input.read(4)
         if len(length) < 4:
             raise ConnectionError("the server closed the connection")
-        return io.BytesIO(self.input.read(int.from_bytes(length, "big")))
+        return Reader(self.input.read(int.from_bytes(length, "big")))
 
-    def request(self, opcode: int, path: str, rest: bytes = b"") -> io.BytesIO:
+    def send(self, request: Request) -> Reader:
         self.last_xid += 1
-        header = encode_int(self.last_xid) + encode_int(opcode)
-        reply = self.exchange(header + encode_buffer(path.encode()) + rest)
-        _xid, _zxid, error = struct.unpack("!iqi", reply.read(16))
+        header = struct.pack("!ii", self.last_xid, request.op)
+        return self.exchange(header + request.record())
+
+    def request(self, request: Request) -> Reader:
+        reply = self.send(request)
+        _xid, _zxid, error = reply.unpack("!iqi")
         if error:
             raise ServerError(error)
         return reply
 
     def create_ephemeral(self, path: str) -> None:
-        anyone = encode_buffer(b"world") + encode_buffer(b"anyone")
-        open_acl = encode_int(1) + encode_int(31) + anyone
-        self.request(CREATE, path, encode_buffer(b"") + open_acl + encode_int(1))
+        self.request(Request(Op.CREATE, path, flags=Flags.EPHEMERAL))
 
     def watch(self, path: str) -> None:
-        self.request(EXISTS, path, b"\1")
+        self.request(Request(Op.EXISTS, path, watch=True))
 
     def get(self, path: str) -> str:
-        return read_string(self.request(GET_DATA, path, b"\0"))
+        data = self.request(Request(Op.GET_DATA, path)).data()
+        return (data or b"").decode(errors="replace")
 
-    def origin(self, path: str) -> tuple[int, int]:
+    def origin(self, path: str) -> tuple[int, ...]:
         """The node's czxid and ephemeralOwner."""
-        stat = self.request(EXISTS, path, b"\0").read()
-        return struct.unpack_from("!q36xQ", stat)
+        return self.request(Request(Op.EXISTS, path)).unpack("!q36xQ")
 
     def children(self, path: str) -> list[str]:
-        reply = self.request(GET_CHILDREN, path, b"\0")
-        return sorted(read_string(reply) for _ in range(read_int(reply)))
+        return list(self.request(Request(Op.GET_CHILDREN, path)).names())
 
     def acl(self, path: str) -> list[str]:
-        """The entries as scheme:id:permissions."""
-        reply = self.request(GET_ACL, path)
-        entries = []
-        for _ in range(read_int(reply)):
-            permissions = read_int(reply)
-            entries.append(f"{read_string(reply)}:{read_string(reply)}:{permissions}")
-        return entries
+        entries = self.request(Request(Op.GET_ACL, path)).acl()
+        return [f"{it.scheme}:{it.id}:{it.permissions}" for it in entries]
 
     def close(self) -> None:
         with self.socket, self.input:
-            self.exchange(encode_int(self.last_xid + 1) + encode_int(CLOSE_SESSION))
+            self.send(Request(Op.CLOSE_SESSION))

@@ -9,7 +9,6 @@ from typing import NamedTuple
 READ = 1
 ALL = 31
 SESSION_TIMEOUT_SECONDS = 60
-WHO_AM_I = 107
 
 
 class Code(IntEnum):

@@ -1,16 +1,15 @@
 """DIGEST-MD5 (RFC 2831) by hand, to see the packets that client libraries hide."""
 
 import hashlib
-import io
 import re
-import struct
 from dataclasses import dataclass
 
-from harness import wire
-from security.client import WHO_AM_I, Code, Login
+from wire import Op, Reader, Request, buffer
 
-SASL = 102
-NULL_TOKEN = wire.encode_int(-1)
+from harness import wire
+from security.client import Code, Login
+
+NULL_TOKEN = buffer(None)
 REALM = "zk-sasl-md5"
 CLIENT_NONCE = "0123456789"
 CHALLENGE = rf'realm="{REALM}",nonce="([^"]{{16,}})",charset=utf-8,algorithm=md5-sess'
@@ -55,19 +54,18 @@ class Response:
         return text.encode()
 
     def success(self) -> Reply:
-        return Reply(0, 0, wire.encode_buffer(f"rspauth={self.digest('')}".encode()))
+        return Reply(0, 0, buffer(f"rspauth={self.digest('')}".encode()))
 
 
 class SaslSession(wire.Session):
-    def call(self, opcode: int, body: bytes = b"") -> Reply:
-        self.last_xid += 1
-        reply = self.exchange(struct.pack("!ii", self.last_xid, opcode) + body)
-        xid, zxid, error = struct.unpack("!iqi", reply.read(16))
+    def call(self, request: Request) -> Reply:
+        reply = self.send(request)
+        xid, zxid, error = reply.unpack("!iqi")
         assert xid == self.last_xid, f"xid {xid} in the reply to {self.last_xid}"
-        return Reply(error, zxid, reply.read())
+        return Reply(error, zxid, reply.packet[reply.offset :])
 
     def send_token(self, token: bytes) -> Reply:
-        return self.call(SASL, wire.encode_buffer(token))
+        return self.call(Request(Op.SASL, data=token))
 
     def assert_refused(self, token: bytes) -> None:
         reply = self.send_token(token)
@@ -76,14 +74,10 @@ class SaslSession(wire.Session):
 
     def request_nonce(self) -> str:
         reply = self.send_token(b"")
-        challenge = re.fullmatch(CHALLENGE, wire.read_string(io.BytesIO(reply.body)))
+        challenge = re.fullmatch(CHALLENGE, Reader(reply.body).path())
         assert challenge and (reply.error, reply.zxid) == (0, 0), reply
         return challenge[1]
 
     def sasl_users(self) -> list[str]:
-        reply = io.BytesIO(self.call(WHO_AM_I).body)
-        ids = [
-            (wire.read_string(reply), wire.read_string(reply))
-            for _ in range(wire.read_int(reply))
-        ]
+        ids = Reader(self.call(Request(Op.WHO_AM_I)).body).ids()
         return [user for scheme, user in ids if scheme == "sasl"]

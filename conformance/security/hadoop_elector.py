@@ -6,7 +6,8 @@ import sys
 import time
 from pathlib import Path
 
-from harness import wire
+from wire import Op, Request
+
 from harness.ensemble import Zabkeeper
 from harness.errors import SetupError
 from harness.ports import reserve_ports
@@ -19,7 +20,7 @@ from security.java_library import solr_directory, solr_jars
 CLASS_PATH = ":".join(
     [".", *solr_jars(), f"{solr_directory()}/modules/hadoop-auth/lib/*"]
 )
-LOCK = b"/hadoop-ha/test/ActiveStandbyElectorLock"
+LOCK = "/hadoop-ha/test/ActiveStandbyElectorLock"
 EVENT_TIMEOUT_SECONDS = 180
 
 
@@ -62,8 +63,7 @@ def standby_takes_over_only_from_a_dead_elector(nodes: Nodes) -> None:
     first.wait_for("active")
     second = Elector("second", kdc.SECOND_HDFS, nodes.endpoints())
     second.wait_for("standby")
-    get_lock = wire.encode_buffer(LOCK) + b"\0"
-    reply = SaslSession(nodes.address(1)).call(wire.GET_DATA, get_lock)
+    reply = SaslSession(nodes.address(1)).call(Request(Op.GET_DATA, LOCK))
     assert_equal(reply.error, Code.NO_AUTH)
 
     # This kills the leader at least once, and makes both electors log in again.

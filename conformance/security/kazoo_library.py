@@ -1,6 +1,5 @@
 """Kazoo as a `Library`."""
 
-import io
 import logging
 import os
 import ssl
@@ -9,11 +8,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from harness import wire
+from wire import Op, Reader
+
 from harness.credentials import key_of
 from security.client import (
     SESSION_TIMEOUT_SECONDS,
-    WHO_AM_I,
     Client,
     Entry,
     Library,
@@ -51,18 +50,14 @@ class Handler(SequentialThreadingHandler):
 class WhoAmI:
     """A request that kazoo lacks."""
 
-    type = WHO_AM_I
+    type = Op.WHO_AM_I
 
     def serialize(self) -> bytes:
         return b""
 
     @staticmethod
     def deserialize(packet: bytes, offset: int) -> list[str]:
-        reply = io.BytesIO(packet[offset:])
-        return [
-            f"{wire.read_string(reply)}:{wire.read_string(reply)}"
-            for _ in range(wire.read_int(reply))
-        ]
+        return [":".join(it) for it in Reader(packet[offset:]).ids()]
 
 
 @contextmanager

@@ -6,11 +6,11 @@ import struct
 import sys
 from base64 import b64decode, b64encode
 
-from harness import wire
+from wire import Op, buffer
+
 from security import kdc
 from security.checks import assert_equal
-from security.client import WHO_AM_I
-from security.digest_md5 import NULL_TOKEN, SASL, Reply, SaslSession
+from security.digest_md5 import NULL_TOKEN, Reply, SaslSession
 
 sys.path.append(os.environ["KERBEROS_DIR"])
 
@@ -93,12 +93,12 @@ def request_behind_a_token_waits_for_it(endpoint: str) -> None:
     for client in clients:
         client.receive_offer()
     for client in clients:
-        answer = wire.encode_buffer(client.wrap(NO_SECURITY_LAYER))
+        answer = buffer(client.wrap(NO_SECURITY_LAYER))
         packets = (
-            struct.pack("!ii", 3, SASL) + answer,
-            struct.pack("!ii", 4, WHO_AM_I),
+            struct.pack("!ii", 3, Op.SASL) + answer,
+            struct.pack("!ii", 4, Op.WHO_AM_I),
         )
-        client.session.socket.sendall(b"".join(map(wire.encode_buffer, packets)))
+        client.session.socket.sendall(b"".join(map(buffer, packets)))
     for client in clients:
         for expected in (NULL_TOKEN, kdc.ALICE.encode()):
             length = int.from_bytes(client.session.input.read(4), "big")
