@@ -45,8 +45,6 @@ mod settings;
 mod syntax;
 mod tls;
 mod zookeeper;
-mod zookeeper_logins;
-mod zookeeper_tls;
 
 #[doc(no_inline)]
 pub use crate::tls::{ClientAuth, TlsConfig, TlsMode, ZooKeeperTlsConfig};

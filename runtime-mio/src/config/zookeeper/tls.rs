@@ -1,10 +1,10 @@
 //! The field `ZooKeeper.Tls` of a server's configuration file.
 
-use super::admin::take_listen_address;
-use super::error::{ConfigError, ConfigErrorKind};
-use super::file::resolve_path_field;
-use super::json::ObjectFields;
-use super::tls::{RELOAD_MILLIS, take_path};
+use crate::config::admin::take_listen_address;
+use crate::config::error::{ConfigError, ConfigErrorKind};
+use crate::config::file::resolve_path_field;
+use crate::config::json::ObjectFields;
+use crate::config::tls::{RELOAD_MILLIS, take_path};
 use crate::tls::{ClientAuth, ZooKeeperTlsConfig};
 use std::path::Path;
 use std::time::Duration;

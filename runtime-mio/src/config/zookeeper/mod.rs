@@ -1,22 +1,25 @@
 //! The fields `ZooKeeperAddr` and `ZooKeeper` of a server's configuration file.
 
+mod logins;
+mod tls;
+
 use super::admin::{AdminConfig, read_single_line, take_listen_address};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::file::resolve_path_field;
 use super::json::{JsonValue, ObjectFields};
 use super::sasl_users::SaslUsersFile;
 use super::server::ServerConfig;
-use super::zookeeper_logins::{
+use crate::kerberos::KerberosConfig;
+use crate::tls::{ClientAuth, ZooKeeperTlsConfig};
+use logins::{
     SuperUsers, check_digest, take_kerberos, take_parsed_list, take_required_schemes,
     take_super_users,
 };
-use super::zookeeper_tls::{resolve_listener_files, take_listener};
-use crate::kerberos::KerberosConfig;
-use crate::tls::{ClientAuth, ZooKeeperTlsConfig};
 use std::io;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use tls::{resolve_listener_files, take_listener};
 use zabkeeper_core::api::{AccessName, AclScheme};
 use zabkeeper_core::service::Limits;
 use zabkeeper_core::zab::Member;

@@ -1,7 +1,7 @@
 //! The fields of `ZooKeeper` that say who must log in, how, and who passes all ACLs.
 
-use super::error::{ConfigError, ConfigErrorKind};
-use super::json::{JsonValue, ObjectFields};
+use crate::config::error::{ConfigError, ConfigErrorKind};
+use crate::config::json::{JsonValue, ObjectFields};
 use crate::kerberos::KerberosConfig;
 use std::{fmt, io};
 use zabkeeper_core::api::{AclScheme, ZkId};
