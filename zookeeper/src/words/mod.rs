@@ -21,6 +21,10 @@ use whitelist::Word;
 /// What ZooKeeper answers while it has no quorum.
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
+/// What operators use in place of the words that are not implemented.
+pub(crate) const ALTERNATIVES: &str =
+    "`zabkeeper top` shows requests and watches, and `zabkeeper du` shows sizes";
+
 pub(crate) fn is_implemented(word: &str) -> bool {
     Word::parse(word.as_bytes()).is_some()
 }
@@ -50,7 +54,9 @@ fn find_allowed(word: [u8; 4], whitelist: &Whitelist) -> Result<Word, String> {
     match Word::parse(&word) {
         Some(known) if whitelist.contains(known) => Ok(known),
         Some(_) => Err(format!("{name} is not executed because it is not in the whitelist.\n")),
-        None => Err(format!("{name} is not executed because Zabkeeper does not implement it.\n")),
+        None => Err(format!(
+            "{name} is not executed because Zabkeeper does not implement it. {ALTERNATIVES}.\n"
+        )),
     }
 }
 

@@ -163,7 +163,8 @@ fn default_whitelist_reveals_no_clients_or_keys() {
         let text = render(bytes, &Whitelist::default(), &node);
         assert!(!text.contains("10.0.0.1") && !text.contains("/a/b"), "{text}");
     }
-    let refusal = "wchc is not executed because Zabkeeper does not implement it.\n";
+    let refusal = "wchc is not executed because Zabkeeper does not implement it. `zabkeeper top` \
+                   shows requests and watches, and `zabkeeper du` shows sizes.\n";
     assert_eq!(reply(b"wchc", &node), refusal);
     assert_eq!(Whitelist::parse(["wchc", "ruok"]).unwrap().to_string(), "ruok");
     assert_eq!(Whitelist::parse(["*"]), Ok(Whitelist::all()));
