@@ -62,7 +62,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The data is close to its memory limit
-          description: At Limits.TreeBytes, writes are refused. Delete keys, or raise the limit on all nodes.
+          description: At Limits.TreeBytes, writes are refused. Delete keys (`zabkeeper du`), or raise it on all nodes.
       - alert: ZabkeeperFollowerBehind
         expr: zabkeeper_follower_lag_entries > 10000
         for: 5m
@@ -112,6 +112,13 @@ groups:
         annotations:
           summary: A node has too many clients
           description: Spread the clients, or raise Limits.Clients.
+      - alert: ZabkeeperSessionsExpired
+        expr: increase(zabkeeper_session_expired_keys_total[5m]) > 0
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: Expired sessions have lost their locks or registrations
+          description: The lines with `expired` in the log of this node name the sessions. Look for crashes and pauses of their clients.
       - alert: ZabkeeperForeignVotes
         expr: increase(zabkeeper_election_elsewhere_total[2m]) > 0
         for: 5m

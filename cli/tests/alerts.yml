@@ -161,3 +161,21 @@ tests:
             exp_annotations:
               summary: The admin port keeps refusing requests
               description: "The lines with `audit:` in the log of the node name the address and the reason."
+  # A lock has expired while n1 led. n2 led long ago, and has been restarted.
+  - interval: 1m
+    input_series:
+      - series: 'zabkeeper_session_expired_keys_total{instance="n1"}'
+        values: '0+0x5 1+0x10'
+      - series: 'zabkeeper_session_expired_keys_total{instance="n2"}'
+        values: '7+0x5 0+0x10'
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: ZabkeeperSessionsExpired
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: Expired sessions have lost their locks or registrations
+              description: The lines with `expired` in the log of this node name the sessions. Look for crashes and pauses of their clients.
+      - eval_time: 13m
+        alertname: ZabkeeperSessionsExpired
+        exp_alerts: []

@@ -313,6 +313,11 @@ impl<A: Application> Replica<A> {
         &self.app
     }
 
+    /// `None` unless this node leads.
+    pub(crate) fn app_and_leader_state(&mut self) -> Option<(&A, &mut A::LeaderState)> {
+        Some((&self.app, self.leader_state.as_mut()?))
+    }
+
     /// True if committed entries are waiting to be applied, because they exceeded the limits of
     /// earlier steps.
     pub fn is_applying(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use super::earlier_timeouts::EarlierLeases;
 use super::timers::ExpiryTimers;
-use crate::api::{Attachment, CallerId, Key};
+use crate::api::{Attachment, CallerId, Key, SessionInfo};
 use crate::types::{Instant, Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -42,6 +42,8 @@ pub struct ExpiryState {
     pub(crate) session_timers: BTreeSet<(Instant, SessionId)>,
     /// The latest attachments whose end the leader has proposed, oldest first.
     pub(super) pending_session_ends: VecDeque<Attachment>,
+    /// The sessions whose end the leader has proposed, until the runtime takes them for its log.
+    pub(super) unreported_expiries: VecDeque<SessionInfo>,
     pub(super) caller_of_session_ends: CallerId,
     /// Expired keys whose deletion the leader has proposed, each with the revision of its last
     /// change.

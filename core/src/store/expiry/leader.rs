@@ -334,6 +334,7 @@ impl Store {
                 let attachment = Attachment { session: id, since: session.attached_at };
                 ended.push(attachment);
                 expiry.pending_session_ends.push_back(attachment);
+                expiry.record_expiry(self.session_info(id, &session));
                 // The leader proposes the end of a session only once. If the session is attached
                 // again before this command is applied, the command has no effect, and the leader
                 // tracks the session like a new one.

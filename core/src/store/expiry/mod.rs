@@ -3,4 +3,5 @@
 pub(super) mod earlier_timeouts;
 pub(super) mod keepalives;
 mod leader;
+mod report;
 mod timers;

@@ -377,7 +377,7 @@ impl Store {
         self.session_buffer = bytes;
     }
 
-    fn session_info(&self, id: SessionId, session: &SessionState) -> SessionInfo {
+    pub(crate) fn session_info(&self, id: SessionId, session: &SessionState) -> SessionInfo {
         let opened_at = self.internal_element(&session_key(id)).map(|it| it.stat().created_at);
         SessionInfo {
             attachment: Attachment { session: id, since: session.attached_at },

@@ -9,6 +9,7 @@ use log::Level;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use zabkeeper_core::api::SessionInfo;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Now};
 use zabkeeper_core::zab::{Membership, MisaddressedVotes, Note, Status};
 
@@ -144,6 +145,26 @@ impl Telemetry {
         log::info!("{text}");
         self.remember_line(now, Level::Info, &text);
         self.last_role_line = Some(RoleLine { text, logged_at: now.at, repeat_pause });
+    }
+
+    /// Sessions with keys have a rate limit of their own, so that others cannot hide a lost lock.
+    #[cold]
+    pub(crate) fn on_session_expired(&mut self, now: Now, session: &SessionInfo) {
+        let SessionInfo { attachment, timeout, keys, .. } = *session;
+        self.metrics.increment(Counter::SessionExpired);
+        self.metrics.add(Counter::SessionExpiredKeys, keys);
+        let id = attachment.session.get();
+        let noun = if keys == 1 { "key" } else { "keys" };
+        let text = format!(
+            "{}: session {id} ({id:#x}) expired after its timeout of {timeout} ms; deleted {keys} \
+             ephemeral {noun}",
+            self.node
+        );
+        if keys == 0 {
+            self.log_rate_limited(Counter::SessionExpired, Level::Info, now, &text);
+        } else {
+            self.log_warning(Counter::SessionExpiredKeys, now, &text);
+        }
     }
 
     /// Records a vote that names `node` as its sender, but came from the unexpected address `from`.
