@@ -4,14 +4,14 @@ use clap::ValueEnum;
 use std::fmt;
 use std::io::{self, Write};
 use std::time::Duration;
-use zabkeeper_core::api::{Permissions, Stat};
+use zabkeeper_core::api::Stat;
 use zabkeeper_core::types::Revision;
 pub(crate) use zabkeeper_runtime_mio::formats::escape::{
     escape_controls, escape_for_terminal, escape_json, excerpt, printable, shorten,
 };
 use zabkeeper_runtime_mio::formats::json::write_json;
 pub(crate) use zabkeeper_runtime_mio::formats::json::{
-    insert_has_acl, insert_value, key_json, listed_key_json,
+    insert_has_acl, insert_value, key_json, listed_key_json, permission_letters,
 };
 
 /// Interval between progress reports.
@@ -23,19 +23,6 @@ pub(crate) enum OutputFormat {
     Text,
     /// One JSON object per line, with stable fields
     Json,
-}
-
-/// The permissions of an entry of an ACL, in the notation of zkCli's `setAcl`.
-pub(crate) fn permission_letters(permissions: Permissions) -> String {
-    let letters = [
-        (Permissions::CREATE, 'c'),
-        (Permissions::DELETE, 'd'),
-        (Permissions::READ, 'r'),
-        (Permissions::WRITE, 'w'),
-        (Permissions::ADMIN, 'a'),
-    ];
-    let granted = letters.iter().filter(|(permission, _)| permissions.intersects(*permission));
-    granted.map(|(_, letter)| letter).collect()
 }
 
 /// Prints the result of a write.

@@ -40,7 +40,8 @@ def call(method, path, status, body=None, headers=None):
         used_parameters[description.pattern_of(path), method.lower()].update(query, headers or {})
     if "watch" not in query:
         absent = {name for name in described.get("headers", {}) if name not in response.headers}
-        assert absent == ({"ETag"} if "list" in query and status == 200 else set()), f"{place} lacks {absent}"
+        is_without_value = "list" in query or "acl" in query
+        assert absent == ({"ETag"} if is_without_value and status == 200 else set()), f"{place} lacks {absent}"
     if "content" not in described:
         assert not response.read(), place
         return response
@@ -82,6 +83,8 @@ def check_keys():
     call("HEAD", "/v1/kv/app/a", 200)
     call("PUT", "/v1/kv/app/a", 200, b"\xff", {"If-Match": old})
     assert "value_base64" in call("GET", "/v1/kv/app/a?meta", 200)
+    assert call("GET", "/v1/kv/app/a?acl", 200)["acl"]
+    assert call("GET", "/v1/kv/app?list&contains=a&order=created", 200)["matches"] == 1
     assert call("PUT", "/v1/kv/app/b?ttl=1h", 201, b"")["owner"]
     assert call("GET", "/v1/kv/held?meta=true", 200)["owner"]
     page = call("GET", "/v1/kv/app?list&limit=1", 200)

@@ -28,7 +28,7 @@ impl Prefix {
             _ if self.0.is_root() => Ok(()),
             Op::Write(command) => self.add_to_command(command),
             Op::Read { query, .. } => match query {
-                Query::Get { path } => self.add_to_path(path),
+                Query::Get { path } | Query::Acl { path } => self.add_to_path(path),
                 Query::List { path, after, .. }
                 | Query::PartialList { path, after, .. }
                 | Query::SessionKeys { path, after, .. } => {
@@ -39,7 +39,7 @@ impl Prefix {
                 Query::Session(_) | Query::Sessions { .. } | Query::Access(_) => Ok(()),
                 _ => Err(unsupported_request_error()),
             },
-            Op::Status | Op::Operator(_) | Op::Authenticate(_) => Ok(()),
+            Op::Status | Op::Operator(_) | Op::Authenticate(_) | Op::SessionClients(_) => Ok(()),
             _ => Err(unsupported_request_error()),
         }
     }

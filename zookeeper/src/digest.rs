@@ -3,6 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use sha1::{Digest, Sha1};
 use std::hint::black_box;
+use zabkeeper_core::api::{AclScheme, ZkId};
 
 /// The id that the credentials `user:password` give a connection: the user, a colon, and the hash
 /// of the credentials.
@@ -12,6 +13,22 @@ pub fn digest_id(credentials: &[u8]) -> String {
     id.push(':');
     BASE64_STANDARD.encode_string(Sha1::digest(credentials), &mut id);
     id
+}
+
+/// A connection's id as operators may see it, such as `digest:ann`. `None` unless it is a login.
+pub fn login_name(id: &ZkId) -> Option<String> {
+    let name = match id.scheme {
+        AclScheme::Sasl | AclScheme::X509 => &id.id,
+        AclScheme::Digest => {
+            let user = id.id.split(':').next().unwrap_or_default();
+            // Credentials without a colon become the user's name as a whole.
+            let may_be_secret =
+                digest_id(user.as_bytes()) == id.id || user.contains(char::REPLACEMENT_CHARACTER);
+            if may_be_secret { "?" } else { user }
+        }
+        _ => return None,
+    };
+    Some(format!("{}:{name}", id.scheme.name()))
 }
 
 /// Takes the same time wherever the texts differ.

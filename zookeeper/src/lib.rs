@@ -21,7 +21,7 @@ pub mod zoo_cfg;
 pub use codec::{
     AuthFailure, Codec, CodecConfig, ConnStats, Decoded, FOUR_LETTER_WORDS, ProtocolError,
 };
-pub use digest::digest_id;
+pub use digest::{digest_id, login_name};
 pub use opcode::Opcode;
 pub use records::{AUTH_XID, EVENT_XID, MAX_PACKET_BYTES, PING_XID, SET_WATCHES_XID};
 pub use sasl::{SaslFailure, SaslStep, SaslUsers, SaslUsersError, SharedSaslUsers};

@@ -1,20 +1,24 @@
 //! `session`: lists the sessions of clients, and ends them.
 
+use crate::commands::kv::list::for_each_key;
 use crate::exit::{Failure, OUTCOME_UNKNOWN, REFUSED};
-use crate::keys::printable_path;
+use crate::keys::{not_found, parse_list_path, printable_path, protected_failure, read_failure};
 use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
-use serde_json::Value;
-use std::io::{self, Write};
-use std::num::ParseIntError;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufWriter, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use zabkeeper_core::api::{
-    Command, Op, Owner, Path, Response, SessionCommand, SessionError, SessionInfo,
+    Command, KeyValue, Op, Owner, Path, Response, SessionClient, SessionCommand, SessionError,
+    SessionInfo,
 };
-use zabkeeper_core::types::{ReadLevel, SessionId};
+use zabkeeper_core::types::{ReadLevel, SessionId, WallTime};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
-use zabkeeper_runtime_mio::formats::json::session_json;
+use zabkeeper_runtime_mio::cluster_status::{ClusterStatus, SessionClients};
+use zabkeeper_runtime_mio::formats::json::{insert_client, session_json};
+use zabkeeper_runtime_mio::formats::session_id::parse_session_id;
 
 /// Maximum number of attempts to end a session. An attempt fails if another client takes over the
 /// session at the same time.
@@ -24,7 +28,8 @@ const MAX_KILL_ATTEMPTS: u32 = 5;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  zabkeeper session list
+  zabkeeper session list                   # with each client's address, node and user
+  zabkeeper session list --key locks/job   # who holds this lock, and who waits?
   zabkeeper session show 17                # including its temporary keys
   zabkeeper session kill 17                # the next request of its client fails")]
 pub(crate) struct SessionArgs {
@@ -36,85 +41,180 @@ pub(crate) struct SessionArgs {
 pub(crate) enum SessionSubcommand {
     /// List all sessions by id: the oldest first, apart from those imported from ZooKeeper
     List {
+        /// List only the owners of this key or its children, in the order in which these keys were
+        /// created: the holder of a lock, and then its waiters
+        #[arg(long)]
+        key: Option<String>,
         #[command(flatten)]
         connect: ConnectOptions,
     },
-    /// Show a session and its temporary keys
+    /// Show a session, its client and its temporary keys
     Show {
         /// The number of the session, or 0x and hexadecimal digits as in ZooKeeper's clients
-        #[arg(value_parser = parse_session_id)]
-        id: u64,
+        #[arg(value_parser = parse_session_id, allow_negative_numbers = true)]
+        id: SessionId,
         #[command(flatten)]
         connect: ConnectOptions,
     },
     /// End a session, and delete its temporary keys
     Kill {
         /// The number of the session, or 0x and hexadecimal digits as in ZooKeeper's clients
-        #[arg(value_parser = parse_session_id)]
-        id: u64,
+        #[arg(value_parser = parse_session_id, allow_negative_numbers = true)]
+        id: SessionId,
         #[command(flatten)]
         connect: ConnectOptions,
     },
 }
 
-fn parse_session_id(text: &str) -> Result<u64, ParseIntError> {
-    match text.strip_prefix("0x") {
-        Some(digits) => u64::from_str_radix(digits, 16),
-        None => text.parse(),
-    }
-}
-
 pub(crate) fn run(args: &SessionArgs) -> Result<(), Failure> {
     match &args.command {
-        SessionSubcommand::List { connect } => list(connect),
-        SessionSubcommand::Show { id, connect } => show(connect, *id),
-        SessionSubcommand::Kill { id, connect } => kill(connect, *id),
+        SessionSubcommand::List { key: None, connect } => list(connect),
+        SessionSubcommand::List { key: Some(key), connect } => list_owners(connect, key),
+        SessionSubcommand::Show { id, connect } => show(connect, id.get()),
+        SessionSubcommand::Kill { id, connect } => kill(connect, id.get()),
     }
 }
 
 fn list(connect: &ConnectOptions) -> Result<(), Failure> {
-    let mut client = connect.client()?;
-    let mut rows = Vec::new();
-    let mut after = None;
+    let sessions = all_sessions(&mut connect.client()?)?;
+    let clients = find_clients(connect, sessions.keys().copied())?;
+    let mut out = BufWriter::new(io::stdout().lock());
+    if connect.output == OutputFormat::Json {
+        for info in sessions.values() {
+            output::print_json(&mut out, json_with_client(info, &clients))?;
+        }
+    } else if !sessions.is_empty() {
+        let mut rows = vec![table_header()];
+        rows.extend(sessions.values().map(|info| table_row(info, &clients)));
+        output::print_table(&mut out, &rows)?;
+    }
+    Ok(out.flush()?)
+}
+
+fn all_sessions(client: &mut Client) -> Result<BTreeMap<SessionId, SessionInfo>, Failure> {
+    let mut sessions = BTreeMap::new();
     loop {
-        let (sessions, has_more) = client.sessions(after)?;
-        after = sessions.last().map(|info| info.attachment.session);
-        match connect.output {
-            OutputFormat::Text => rows.extend(sessions.iter().map(table_row)),
-            OutputFormat::Json => {
-                let mut out = io::stdout().lock();
-                sessions
-                    .iter()
-                    .try_for_each(|info| output::print_json(&mut out, session_json(info)))?;
-            }
-        }
+        let (page, has_more) = client.sessions(sessions.keys().next_back().copied())?;
+        sessions.extend(page.into_iter().map(|info| (info.attachment.session, info)));
         if !has_more {
-            break;
+            return Ok(sessions);
         }
     }
-    if !rows.is_empty() {
-        rows.insert(0, table_header());
-        output::print_table(&mut io::stdout().lock(), &rows)?;
+}
+
+/// Asks all nodes, and names those on stderr that have not answered.
+fn find_clients(
+    connect: &ConnectOptions,
+    sessions: impl IntoIterator<Item = SessionId>,
+) -> Result<SessionClients, Failure> {
+    let sessions: Vec<_> = sessions.into_iter().collect();
+    if sessions.is_empty() {
+        return Ok(SessionClients::default());
     }
-    Ok(())
+    let options = connect.options()?;
+    let cluster = ClusterStatus::query_with_options(&options)?;
+    let clients = SessionClients::query(&cluster, &options.to_connector(), &sessions, None);
+    for warning in clients.warnings() {
+        output::print_stderr(format_args!("zabkeeper: {}", output::escape_controls(warning)));
+    }
+    Ok(clients)
+}
+
+/// Lists the holder of a lock and its waiters.
+fn list_owners(connect: &ConnectOptions, key: &str) -> Result<(), Failure> {
+    let keys = keys_by_creation(&mut connect.client()?, parse_list_path(key)?)?;
+    let owner = |entry: &KeyValue| match entry.stat.owner {
+        Owner::Session(session) => Some(session),
+        _ => None,
+    };
+    let clients = find_clients(connect, keys.iter().filter_map(owner).collect::<BTreeSet<_>>())?;
+    let mut out = BufWriter::new(io::stdout().lock());
+    let mut rows = vec![["id", "client", "node", "user", "age", "key"].map(str::to_owned).to_vec()];
+    for entry in &keys {
+        let Some(session) = owner(entry) else { continue };
+        if connect.output == OutputFormat::Json {
+            let mut fields = json!({
+                "session": session.get(),
+                "key": entry.path.to_string(),
+                "created": entry.stat.created.get(),
+                "created_at_ms": entry.stat.created_at.as_millis(),
+            });
+            insert_client(&mut fields, clients.get(session));
+            output::print_json(&mut out, fields)?;
+        } else {
+            let mut row = vec![session.get().to_string()];
+            row.extend(client_cells(clients.get(session)));
+            row.extend([format_age(entry.stat.created_at), printable_path(&entry.path)]);
+            rows.push(row);
+        }
+    }
+    if rows.len() > 1 {
+        output::print_table(&mut out, &rows)?;
+    }
+    out.flush()?;
+    // The first row must not pass for the holder if an ACL may hide an older key.
+    let protected = keys.iter().find(|entry| entry.is_protected());
+    protected.map_or(Ok(()), |entry| Err(protected_failure(&entry.path)))
+}
+
+/// Those of a key and its children that are ephemeral or protected, oldest first.
+fn keys_by_creation(client: &mut Client, path: Path) -> Result<Vec<KeyValue>, Failure> {
+    let level = ReadLevel::Linearizable;
+    let read = client.get(&path, level);
+    let top = read.map_err(|error| read_failure(client, &path, level, error))?.answer;
+    let top = top.ok_or_else(|| not_found(&path))?;
+    if matches!(top.stat.owner, Owner::Session(_)) {
+        return Ok(vec![top]);
+    }
+    let mut keys = Vec::new();
+    let revisions = for_each_key(client, Listing::below(path), level, |entry| {
+        if entry.is_protected() || matches!(entry.stat.owner, Owner::Session(_)) {
+            keys.push(entry.clone());
+        }
+        Ok(())
+    })?;
+    revisions.warn_if_inconsistent();
+    keys.sort_by_key(|entry| entry.stat.created);
+    Ok(keys)
+}
+
+fn json_with_client(info: &SessionInfo, clients: &SessionClients) -> Value {
+    let mut fields = session_json(info);
+    insert_client(&mut fields, clients.get(info.attachment.session));
+    fields
 }
 
 fn table_header() -> Vec<String> {
-    ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec()
+    ["id", "timeout", "keys", "commands", "age", "client", "node", "user"]
+        .map(str::to_owned)
+        .to_vec()
 }
 
-fn table_row(info: &SessionInfo) -> Vec<String> {
-    // The age of a session is approximate, because the ensemble's clock and this machine's clock
-    // may differ.
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let age = now.saturating_sub(Duration::from_millis(info.opened_at.as_millis()));
-    vec![
+fn table_row(info: &SessionInfo, clients: &SessionClients) -> Vec<String> {
+    let mut row = vec![
         info.attachment.session.get().to_string(),
         format!("{:?}", Duration::from_millis(info.timeout)),
         info.keys.to_string(),
         info.last.to_string(),
-        format!("{:?}", Duration::from_secs(age.as_secs())),
-    ]
+        format_age(info.opened_at),
+    ];
+    row.extend(client_cells(clients.get(info.attachment.session)));
+    row
+}
+
+fn client_cells(client: Option<&SessionClient>) -> [String; 3] {
+    let Some(client) = client else { return ["-"; 3].map(str::to_owned) };
+    let user = client.user.iter().map(ToString::to_string);
+    let names: Vec<_> = user.chain(client.logins.iter().cloned()).collect();
+    let names = if names.is_empty() { "-".to_owned() } else { names.join(",") };
+    [client.address.to_string(), client.node.to_string(), names]
+}
+
+/// An age is approximate, because the ensemble's clock and this machine's clock may differ.
+fn format_age(since: WallTime) -> String {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let age = now.saturating_sub(Duration::from_millis(since.as_millis()));
+    format!("{}s", age.as_secs())
 }
 
 fn find_session(client: &mut Client, id: u64) -> Result<Option<SessionInfo>, Failure> {
@@ -141,13 +241,14 @@ fn show(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
             output::pluralize(info.keys - keys.len() as u64, "key")
         ));
     }
+    let clients = find_clients(connect, [info.attachment.session])?;
     let mut out = io::stdout().lock();
     if connect.output == OutputFormat::Json {
-        let mut fields = session_json(&info);
+        let mut fields = json_with_client(&info, &clients);
         fields["owned"] = keys.iter().map(|path| Value::from(path.to_string())).collect();
         return Ok(output::print_json(&mut out, fields)?);
     }
-    output::print_table(&mut out, &[table_header(), table_row(&info)])?;
+    output::print_table(&mut out, &[table_header(), table_row(&info, &clients)])?;
     keys.iter().try_for_each(|path| writeln!(out, "{}", printable_path(path)))?;
     Ok(())
 }

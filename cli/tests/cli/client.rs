@@ -205,6 +205,23 @@ fn session_show_searches_the_tree_of_an_older_node() {
 }
 
 #[test]
+fn session_list_names_a_node_that_is_too_old_to_show_its_clients() {
+    let handler: RequestHandler = |request| match request.op {
+        Op::Status => {
+            let response = Response::Status(Box::new(leader_status(1, Version::FIRST)));
+            reply(request, RequestResult::Done { revision: Revision::ZERO, response })
+        }
+        Op::SessionClients(_) => reply(request, RequestResult::Invalid("no request.op".to_owned())),
+        _ => reply_with_session(request, None),
+    };
+    let node = MockNode::start(handler, handler);
+    let output = run(&["session", "list", "--endpoints", &node.addr]);
+    let warning = format!("n1 ({}) are not shown: it needs release 0.4.0", node.addr);
+    assert!(output.exit_code == 0 && output.stderr.contains(&warning), "{output:#?}");
+    assert_eq!(output.stdout.lines().count(), 2, "{output:#?}");
+}
+
+#[test]
 fn unanswered_session_kill_has_an_unknown_result() {
     let node = MockNode::on_request(|request| reply_with_session(request, None));
     let output = run_against(&[&node.addr], &["session", "kill", "5"]);

@@ -1,6 +1,7 @@
 //! A small HTTP/1.1 client that sends exactly what a test specifies.
 
 use crate::cli_support::TEST_TIMEOUT;
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::Value;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -17,11 +18,13 @@ pub(crate) struct Http {
     addr: String,
     headers: Vec<(String, String)>,
     tls: Option<Arc<ClientConfig>>,
+    server_name: Option<ServerName<'static>>,
 }
 
 impl Http {
     pub(crate) fn new(addr: &str) -> Self {
-        Self { addr: addr.to_owned(), headers: Vec::new(), tls: None }.with("Host", addr)
+        Self { addr: addr.to_owned(), headers: Vec::new(), tls: None, server_name: None }
+            .with("Host", addr)
     }
 
     /// A copy with this header, which replaces an earlier one of the same name.
@@ -38,6 +41,11 @@ impl Http {
 
     pub(crate) fn with_tls(&self, config: Arc<ClientConfig>) -> Self {
         Self { tls: Some(config), ..self.clone() }
+    }
+
+    /// Expects the name that all nodes have in their certificates, instead of the IP address.
+    pub(crate) fn with_node_name(&self) -> Self {
+        Self { server_name: "node.main.zabkeeper.internal".try_into().ok(), ..self.clone() }
     }
 
     pub(crate) fn get(&self, target: &str) -> HttpReply {
@@ -92,7 +100,8 @@ impl Http {
         socket.set_nodelay(true)?;
         let stream: Box<dyn Stream> = match self.tls.clone() {
             Some(config) => {
-                let tls = ClientConnection::new(config, socket.peer_addr()?.ip().into()).unwrap();
+                let name = self.server_name.clone().unwrap_or(socket.peer_addr()?.ip().into());
+                let tls = ClientConnection::new(config, name).unwrap();
                 Box::new(StreamOwned::new(tls, socket))
             }
             None => Box::new(socket),

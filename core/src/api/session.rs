@@ -1,7 +1,11 @@
 //! Sessions. A session identifies a client across connections. Its state is replicated.
 
-use crate::types::{Revision, SessionId, WallTime};
+use super::access::name::AccessName;
+use crate::types::{Micros, NodeId, Revision, SessionId, WallTime};
+use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
+use core::net::SocketAddr;
 
 /// Shortest timeout of a session, in milliseconds. With a shorter timeout, a session could expire
 /// before a node notices that it has lost contact with the leader.
@@ -9,6 +13,35 @@ pub const MIN_SESSION_MILLIS: u64 = 1_000;
 
 /// Longest timeout of a session, in milliseconds: a day.
 pub const MAX_SESSION_MILLIS: u64 = 24 * 60 * 60 * 1000;
+
+/// Maximum number of sessions in one [`Op::SessionClients`](super::Op::SessionClients).
+pub const MAX_SESSIONS_PER_LOOKUP: usize = 1_000;
+
+/// A connection that uses a session. Only its node knows it: it is not replicated.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct SessionClient {
+    /// The session that the connection has used last.
+    pub session: SessionId,
+    /// The node to which the client is connected.
+    pub node: NodeId,
+    /// The client's end of the connection.
+    pub address: SocketAddr,
+    /// The user whose roles apply.
+    pub user: Option<AccessName>,
+    /// The logins of a ZooKeeper client, such as `digest:ann`.
+    pub logins: Vec<String>,
+    /// Time since the connection last used the session. After a client has reconnected, a node may
+    /// still have its old connection.
+    pub idle: Micros,
+}
+
+impl SessionClient {
+    /// An anonymous client that has just used its session.
+    pub const fn new(session: SessionId, node: NodeId, address: SocketAddr) -> Self {
+        Self { session, node, address, user: None, logins: Vec::new(), idle: Micros::new(0) }
+    }
+}
 
 /// Random bytes that prove ownership of a session. The client generates the secret. It must never
 /// be displayed.

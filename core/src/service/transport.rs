@@ -2,12 +2,12 @@
 //! runtime and the simulator implement it.
 
 use crate::api::{
-    Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response, Token, TokenDigest,
-    ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts,
+    Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response, SessionClient, Token,
+    TokenDigest, ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts,
 };
 use crate::replica::Replica;
 use crate::store::{AccessTable, AclChanges, Store};
-use crate::types::{ClusterId, ConnId, Instant, Micros, Payload, Revision, Version};
+use crate::types::{ClusterId, ConnId, Instant, Micros, Payload, Revision, SessionId, Version};
 use crate::zab::Status;
 use alloc::boxed::Box;
 
@@ -107,6 +107,11 @@ pub trait Transport {
     /// [`ZOOKEEPER_FEATURE_LEVEL`](crate::api::ZOOKEEPER_FEATURE_LEVEL).
     fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
         ZkNodeState::of(self.replica()?)
+    }
+
+    /// The node, address and logins of a connection that uses `session`.
+    fn describe_client(&mut self, _conn: ConnId, _session: SessionId) -> Option<SessionClient> {
+        None
     }
 
     /// The reply to a four-letter word on the connection `conn`.

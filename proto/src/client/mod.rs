@@ -1,6 +1,7 @@
 //! Requests from clients and replies from nodes.
 
 mod access;
+mod acl;
 mod command_error;
 mod key_value;
 mod reply;

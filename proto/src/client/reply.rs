@@ -9,7 +9,9 @@ use crate::convert::{
 };
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{CommandError, KeyValue, Page, RequestResult, Response, WriteResult};
+use zabkeeper_core::api::{
+    Acl, CommandError, KeyValue, Page, RequestResult, Response, WriteResult,
+};
 use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::Status;
 
@@ -65,6 +67,11 @@ pub(super) fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::
                         more: *more,
                     })
                 }
+                Response::SessionClients(clients) => Wire::SessionClients(wire::SessionClients {
+                    revision: revision.get(),
+                    clients: clients.iter().map(wire::SessionClient::from).collect(),
+                }),
+                Response::Acl(acl) => Wire::Read(read_result_to_wire(*revision, acl_to_wire(acl))),
                 Response::PermissionDenied => {
                     Wire::Invalid(CommandError::PermissionDenied.to_string())
                 }
@@ -74,6 +81,7 @@ pub(super) fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::
                 Response::Audited(_) | Response::AuditedAcl(_) => {
                     Wire::Invalid("a reply for the audit log".into())
                 }
+                Response::Undeleted(_) => Wire::Invalid("a reply of the admin port".into()),
                 Response::ZooKeeper(_) => Wire::Invalid("a reply of the ZooKeeper port".into()),
                 _ => unknown_variant(),
             },
@@ -121,6 +129,10 @@ impl TryFrom<wire::ClientReply> for ClientReply {
                     sessions: decode_repeated(sessions)?,
                     has_more: more,
                 },
+            },
+            Wire::SessionClients(found) => RequestResult::Done {
+                revision: Revision::new(found.revision),
+                response: Response::SessionClients(decode_repeated(found.clients)?),
             },
             Wire::Access(access) => RequestResult::Done {
                 revision: Revision::new(access.revision),
@@ -180,6 +192,11 @@ fn key_value_to_wire(key_value: &Option<KeyValue>) -> wire::read_result::Answer 
         .map_or(Wire::NoNode(wire::Empty {}), |key_value| Wire::Node(key_value.into()))
 }
 
+fn acl_to_wire(acl: &Option<Acl>) -> wire::read_result::Answer {
+    use wire::read_result::Answer as Wire;
+    acl.as_ref().map_or(Wire::NoAcl(wire::Empty {}), |acl| Wire::Acl(acl.into()))
+}
+
 fn page_to_wire(page: &Option<Page>) -> wire::read_result::Answer {
     use wire::read_result::Answer as Wire;
     page.as_ref().map_or(Wire::NoParent(wire::Empty {}), |page| {
@@ -200,6 +217,8 @@ impl TryFrom<wire::read_result::Answer> for Response {
                 Self::List(Some(Page { nodes: decode_repeated(page.nodes)?, more: page.more }))
             }
             Wire::NoParent(wire::Empty {}) => Self::List(None),
+            Wire::Acl(acl) => Self::Acl(Some(acl.into())),
+            Wire::NoAcl(wire::Empty {}) => Self::Acl(None),
         })
     }
 }

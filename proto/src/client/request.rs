@@ -42,6 +42,10 @@ impl From<&ClientRequest> for wire::ClientRequest {
                 Op::Authenticate(token) => {
                     Some(Wire::Authenticate(access::requests::token_to_wire(token.as_ref())))
                 }
+                Op::SessionClients(sessions) => {
+                    let sessions = sessions.iter().map(|session| session.get()).collect();
+                    Some(Wire::SessionClients(wire::FindSessionClients { sessions }))
+                }
                 Op::ZooKeeper(_) => None,
                 _ => unknown_variant(),
             },
@@ -62,6 +66,7 @@ impl TryFrom<wire::ClientRequest> for ClientRequest {
             },
             Wire::Status(wire::Empty {}) => Op::Status,
             Wire::Admin(request) => Op::Operator(Box::new(request.try_into()?)),
+            Wire::SessionClients(lookup) => Op::SessionClients(sessions::lookup_from_wire(lookup)?),
             Wire::Authenticate(request) => {
                 Op::Authenticate(access::requests::token_from_wire(&request)?)
             }
@@ -104,6 +109,7 @@ impl From<&Command> for wire::Write {
                 Command::Access(command) => Wire::Access((&**command).into()),
                 Command::ZooKeeper(_)
                 | Command::Expiry(_)
+                | Command::Undelete(_)
                 | Command::AsCaller(..)
                 | Command::WithCredential(..) => {
                     return Self::default();
@@ -181,6 +187,7 @@ fn query_to_wire(query: &Query) -> Option<wire::read::Query> {
     use wire::read::Query as Wire;
     Some(match query {
         Query::Get { path } => Wire::Get(wire::Get { path: path.as_str().to_owned() }),
+        Query::Acl { path } => Wire::Acl(wire::Get { path: path.as_str().to_owned() }),
         Query::List { path, recursive, after, limit, with_values: values }
         | Query::PartialList { path, recursive, after, limit, with_values: values } => {
             Wire::List(wire::List {
@@ -217,6 +224,7 @@ impl TryFrom<wire::read::Query> for Query {
     fn try_from(wire: wire::read::Query) -> Result<Self, DecodeError> {
         Ok(match wire {
             wire::read::Query::Get(get) => Self::Get { path: Path::parse(&get.path)? },
+            wire::read::Query::Acl(get) => Self::Acl { path: Path::parse(&get.path)? },
             wire::read::Query::List(list) => {
                 let wire::List { path, recursive, after, limit, values: with_values, partial } =
                     list;

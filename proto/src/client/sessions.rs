@@ -1,13 +1,13 @@
 //! Converts sessions between the core's types and the wire types.
 
-use crate::convert::{decode_required, unknown_variant};
+use crate::convert::{decode_node_id, decode_required, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
 use zabkeeper_core::api::{
-    Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionError,
-    SessionInfo, SessionSeq,
+    AccessName, Attachment, MAX_SESSION_MILLIS, MAX_SESSIONS_PER_LOOKUP, MIN_SESSION_MILLIS,
+    Secret, SessionClient, SessionCommand, SessionError, SessionInfo, SessionSeq,
 };
-use zabkeeper_core::types::{Revision, SessionId, WallTime};
+use zabkeeper_core::types::{Micros, Revision, SessionId, WallTime};
 
 /// Converts a session command to its protobuf form, which is part of a write request.
 #[deny(clippy::wildcard_enum_match_arm)]
@@ -147,6 +147,45 @@ impl TryFrom<wire::Session> for SessionInfo {
             last: wire.last,
             keys: wire.keys,
         })
+    }
+}
+
+pub(super) fn lookup_from_wire(
+    wire: wire::FindSessionClients,
+) -> Result<Box<[SessionId]>, DecodeError> {
+    if wire.sessions.len() > MAX_SESSIONS_PER_LOOKUP {
+        return Err(DecodeError::Invalid("session_clients.sessions"));
+    }
+    wire.sessions.into_iter().map(session_id_from_wire).collect()
+}
+
+impl From<&SessionClient> for wire::SessionClient {
+    fn from(client: &SessionClient) -> Self {
+        Self {
+            session: client.session.get(),
+            node: client.node.get(),
+            address: client.address.to_string(),
+            user: client.user.as_ref().map(ToString::to_string),
+            logins: client.logins.clone(),
+            idle_us: client.idle.get(),
+        }
+    }
+}
+
+impl TryFrom<wire::SessionClient> for SessionClient {
+    type Error = DecodeError;
+
+    fn try_from(wire: wire::SessionClient) -> Result<Self, DecodeError> {
+        let mut client = Self::new(
+            session_id_from_wire(wire.session)?,
+            decode_node_id(wire.node, "session_client.node")?,
+            wire.address.parse().map_err(|_| DecodeError::Invalid("session_client.address"))?,
+        );
+        let user = wire.user.as_deref().map(AccessName::parse).transpose();
+        client.user = user.map_err(|_| DecodeError::Invalid("session_client.user"))?;
+        client.logins = wire.logins;
+        client.idle = Micros::new(wire.idle_us);
+        Ok(client)
     }
 }
 

@@ -1287,7 +1287,7 @@ pub struct ClientRequest {
     /// Only for `status`. If true, later replies on this connection may exceed 8 MiB.
     #[prost(bool, tag = "20")]
     pub accepts_large_replies: bool,
-    #[prost(oneof = "client_request::Op", tags = "10, 11, 12, 13, 14")]
+    #[prost(oneof = "client_request::Op", tags = "10, 11, 12, 13, 14, 15")]
     pub op: ::core::option::Option<client_request::Op>,
 }
 /// Nested message and enum types in `ClientRequest`.
@@ -1306,6 +1306,8 @@ pub mod client_request {
         /// The reply is `access`, or `refused`.
         #[prost(message, tag = "14")]
         Authenticate(super::Authenticate),
+        #[prost(message, tag = "15")]
+        SessionClients(super::FindSessionClients),
     }
 }
 /// An operator's request. Only the leader executes it, except `identify`.
@@ -1648,7 +1650,7 @@ pub struct Clear {
 pub struct Read {
     #[prost(oneof = "read::Level", tags = "1, 2, 3")]
     pub level: ::core::option::Option<read::Level>,
-    #[prost(oneof = "read::Query", tags = "10, 11, 12, 13, 14, 15, 16")]
+    #[prost(oneof = "read::Query", tags = "10, 11, 12, 13, 14, 15, 16, 17")]
     pub query: ::core::option::Option<read::Query>,
 }
 /// Nested message and enum types in `Read`.
@@ -1684,6 +1686,9 @@ pub mod read {
         Access(super::AccessRead),
         #[prost(message, tag = "16")]
         SessionKeys(super::SessionKeys),
+        /// The answer is `acl` or `no_acl`. Nodes before release 0.4.0 reply with `invalid`.
+        #[prost(message, tag = "17")]
+        Acl(super::Get),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1770,7 +1775,7 @@ pub struct ClientReply {
     /// A later release may add results only for new kinds of requests.
     #[prost(
         oneof = "client_reply::Result",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
     )]
     pub result: ::core::option::Option<client_reply::Result>,
 }
@@ -1804,6 +1809,8 @@ pub mod client_reply {
         Changes(super::Changes),
         #[prost(message, tag = "20")]
         Access(super::AccessResult),
+        #[prost(message, tag = "21")]
+        SessionClients(super::SessionClients),
     }
 }
 /// All replies to a watch have the same id, and can report changes. The first one confirms the
@@ -1884,6 +1891,41 @@ pub struct SessionPage {
     /// True if there are more sessions after this page.
     #[prost(bool, tag = "3")]
     pub more: bool,
+}
+/// Asks one node which of its connections use these sessions. The reply is `session_clients`, without
+/// the sessions that `Sessions` would not list. Nodes before release 0.4.0 reply with `invalid`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindSessionClients {
+    /// At most 1,000.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub sessions: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SessionClients {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub clients: ::prost::alloc::vec::Vec<SessionClient>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionClient {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// The node to which the client is connected.
+    #[prost(uint32, tag = "2")]
+    pub node: u32,
+    /// The client's IP address and port.
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    /// The user whose roles apply.
+    #[prost(string, optional, tag = "4")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// The logins of a ZooKeeper client, such as `digest:ann`.
+    #[prost(string, repeated, tag = "5")]
+    pub logins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The time since the connection last used the session.
+    #[prost(uint64, tag = "6")]
+    pub idle_us: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Written {
@@ -2028,7 +2070,7 @@ pub struct ReadResult {
     /// The last revision that the read saw. May be 0.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    #[prost(oneof = "read_result::Answer", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "read_result::Answer", tags = "2, 3, 4, 5, 6, 7")]
     pub answer: ::core::option::Option<read_result::Answer>,
 }
 /// Nested message and enum types in `ReadResult`.
@@ -2045,7 +2087,28 @@ pub mod read_result {
         /// The key whose children were requested does not exist.
         #[prost(message, tag = "5")]
         NoParent(super::Empty),
+        #[prost(message, tag = "6")]
+        Acl(super::Acl),
+        /// The key whose ACL was requested does not exist.
+        #[prost(message, tag = "7")]
+        NoAcl(super::Empty),
     }
+}
+/// A ZooKeeper ACL, with `x` in place of each password hash.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Acl {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<AclEntry>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AclEntry {
+    /// ZooKeeper's bits.
+    #[prost(uint32, tag = "1")]
+    pub permissions: u32,
+    #[prost(string, tag = "2")]
+    pub scheme: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Node {

@@ -18,12 +18,15 @@ mod quorum;
 mod release;
 mod reports;
 mod security;
+mod session_clients;
 mod split_brain;
 mod summary;
 mod text;
 
 pub use json::members_json;
 pub use reports::{NO_ADDRESS_ERROR, NodeReport};
+#[doc(hidden)]
+pub use session_clients::SessionClients;
 pub use summary::ClusterStatus;
 pub use text::{describe_issue, role_name};
 

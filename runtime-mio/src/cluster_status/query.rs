@@ -17,7 +17,7 @@ use zabkeeper_core::zab::Status;
 use zabkeeper_proto::StatusDetails;
 
 /// Maximum time to wait for a node. A healthy node replies immediately.
-const MAX_NODE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const MAX_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two requests to an address that several nodes share.
 const SHARED_ADDRESS_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of rounds of status requests. The first round queries the endpoints, and each

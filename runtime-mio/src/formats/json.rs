@@ -3,7 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
-use zabkeeper_core::api::{KeyValue, Owner, Path, SessionInfo, Stat, StepResult, TxnResult};
+use zabkeeper_core::api::{
+    Acl, AclEntry, KeyValue, Owner, Path, Permissions, SessionClient, SessionInfo, Stat,
+    StepResult, TxnResult, ZkId,
+};
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Revision;
 
@@ -122,6 +125,40 @@ pub fn session_json(info: &SessionInfo) -> Value {
         "keys": info.keys,
         "commands": info.last,
     })
+}
+
+/// Adds the field `client` to a session, if its client was found.
+pub fn insert_client(session: &mut Value, client: Option<&SessionClient>) {
+    if let Some(client) = client {
+        session["client"] = json!({
+            "address": client.address.to_string(),
+            "node": client.node.to_string(),
+            "user": client.user.as_ref().map(ToString::to_string),
+            "logins": client.logins,
+        });
+    }
+}
+
+/// The permissions of an entry of an ACL, in the notation of zkCli's `setAcl`.
+pub fn permission_letters(permissions: Permissions) -> String {
+    let letters = [
+        (Permissions::CREATE, 'c'),
+        (Permissions::DELETE, 'd'),
+        (Permissions::READ, 'r'),
+        (Permissions::WRITE, 'w'),
+        (Permissions::ADMIN, 'a'),
+    ];
+    let granted = letters.iter().filter(|(permission, _)| permissions.intersects(*permission));
+    granted.map(|(_, letter)| letter).collect()
+}
+
+pub(crate) fn acl_json(acl: &Acl) -> Value {
+    let open = [AclEntry { permissions: Permissions::ALL, id: ZkId::anyone() }];
+    let entries = acl.entries().unwrap_or(&open).iter().map(|entry| {
+        let (scheme, id) = entry.id.scheme_and_id();
+        json!({"scheme": scheme, "id": id, "permissions": permission_letters(entry.permissions)})
+    });
+    entries.collect()
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ pub use config::CodecConfig;
 pub use handshake::FOUR_LETTER_WORDS;
 pub use identity::AuthFailure;
 
+use crate::digest::login_name;
 use crate::jute::{LENGTH_BYTES, MalformedRecord, Reader, Writer};
 use crate::opcode::Opcode;
 use crate::records::MAX_PACKET_BYTES;
@@ -253,6 +254,11 @@ impl Codec {
     /// The session and its timeout in milliseconds, once the handshake has been answered.
     pub fn session(&self) -> Option<(SessionId, u64)> {
         self.handshake.session()
+    }
+
+    /// The connection's logins, without their hashes.
+    pub fn login_names(&self) -> impl Iterator<Item = String> {
+        self.identity.authenticated_ids().filter_map(login_name)
     }
 
     /// The reason of the connection's last failed authentication, for the server's log.

@@ -1,6 +1,7 @@
 //! Chromium with one tab, controlled through its debugging pipe.
 
 use crate::cli_support::TEST_TIMEOUT;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -130,6 +131,34 @@ impl Browser {
         self.tab_to(label);
         self.evaluate("document.activeElement.select()");
         self.call("Input.insertText", json!({"text": text}));
+    }
+
+    /// Selects an option of the list with this label.
+    pub(crate) fn choose(&self, label: &str, option: &str) {
+        self.tab_to(label);
+        let options = "[...document.activeElement.options]";
+        let index =
+            self.evaluate(&format!("{options}.findIndex(it => it.text === {})", json!(option)));
+        self.press("Home", 36, "");
+        for _ in 0..index.as_u64().expect("the option exists") {
+            self.press("ArrowDown", 40, "");
+        }
+    }
+
+    pub(crate) fn toggle(&self, checkbox: &str) {
+        self.tab_to(checkbox);
+        self.press(" ", 32, " ");
+    }
+
+    /// Saves the page in both widths, if the variable `SCREENSHOT_DIR` names a directory.
+    pub(crate) fn save_screenshot(&self, name: &str) {
+        let Ok(dir) = std::env::var("SCREENSHOT_DIR") else { return };
+        for width in [PHONE_WIDTH, DESKTOP_WIDTH] {
+            self.set_width(width);
+            let image = self.call("Page.captureScreenshot", json!({}));
+            let bytes = BASE64_STANDARD.decode(image["data"].as_str().unwrap()).unwrap();
+            std::fs::write(format!("{dir}/{name}-{width}.png"), bytes).unwrap();
+        }
     }
 
     fn set_width(&self, width: u32) {

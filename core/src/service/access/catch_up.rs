@@ -36,7 +36,9 @@ impl Service {
                 !reads_own_log || self.has_outdated_roles(caller)
             }
             // A node answers a repeated command from its own state.
-            Op::Write(Command::Sequenced(..)) | Op::Operator(_) => self.has_outdated_roles(caller),
+            Op::Write(Command::Sequenced(..)) | Op::Operator(_) | Op::SessionClients(_) => {
+                self.has_outdated_roles(caller)
+            }
             _ => false,
         }
     }

@@ -19,6 +19,7 @@ pub(super) mod operations;
 mod preview;
 mod refresh;
 pub(super) mod requests;
+mod session_clients;
 mod settings;
 pub(super) mod state;
 mod unauthenticated;

@@ -4,10 +4,11 @@ use super::access;
 use super::values::{EPOCH, membership, path, payload, refuse_reasons, txid};
 use crate::client::{ClientReply, ClientRequest};
 use zabkeeper_core::api::{
-    Attachment, Check, Command, CommandError, CreateMode, Effect, ExpectedState, KeyValue, Op,
-    Owner, Page, ParentPolicy, Path, Query, Refusal, RequestResult, Response, RevisionChanges,
-    Secret, SessionCommand, SessionError, SessionInfo, SessionSeq, Stat, Step, StepResult, Txn,
-    TxnFailure, TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
+    AccessName, Acl, AclEntry, Attachment, Check, Command, CommandError, CreateMode, Effect,
+    ExpectedState, KeyValue, Op, Owner, Page, ParentPolicy, Path, Permissions, Query, Refusal,
+    RequestResult, Response, RevisionChanges, Secret, SessionClient, SessionCommand, SessionError,
+    SessionInfo, SessionSeq, Stat, Step, StepResult, Txn, TxnFailure, TxnResult, Watch,
+    WatchReport, WatchScope, WatchStatus, ZkId,
 };
 use zabkeeper_core::types::{
     Digest, Incarnation, Micros, NodeId, ReadLevel, Revision, Round, SessionId, Txid, WallTime,
@@ -99,7 +100,30 @@ pub(super) fn requests() -> Vec<ClientRequest> {
         },
     ];
     let request = |op| ClientRequest { id: 7, timeout_ms: 5000, op };
-    ops.into_iter().chain(access::ops()).chain(partial_listings()).map(request).collect()
+    let ops = ops.into_iter().chain(access::ops()).chain(partial_listings());
+    ops.chain(client_and_acl_lookups()).map(request).collect()
+}
+
+fn client_and_acl_lookups() -> [Op; 2] {
+    [
+        Op::SessionClients([ATTACHMENT.session].into()),
+        Op::Read { query: Query::Acl { path: path("a") }, level: ReadLevel::Linearizable },
+    ]
+}
+
+fn clients_and_acls() -> [Response; 4] {
+    let mut client =
+        SessionClient::new(ATTACHMENT.session, NodeId::new(2), ([10, 0, 0, 7], 9).into());
+    client.user = AccessName::parse("ann").ok();
+    client.logins = vec!["sasl:bob".into()];
+    client.idle = Micros::new(300);
+    let entry = AclEntry { permissions: Permissions::READ, id: ZkId::imported("digest", "ann:x") };
+    [
+        Response::SessionClients(vec![client]),
+        Response::Acl(None),
+        Response::Acl(Some(Acl::OPEN)),
+        Response::Acl(Some(Acl::new(vec![entry]))),
+    ]
 }
 
 fn partial_listings() -> [Op; 2] {
@@ -259,6 +283,7 @@ pub(super) fn replies() -> Vec<ClientReply> {
     results.push(done_result(4, Response::Written(Err(CommandError::Other))));
     results.push(RequestResult::Refused(Refusal::Other));
     results.extend(access::results());
+    results.extend(clients_and_acls().map(|response| done_result(7, response)));
     let reply = |result| ClientReply { id: 7, result };
     results.into_iter().map(reply).collect()
 }

@@ -71,8 +71,9 @@ function table(columns, rows) {
 
 /** The links below a listing. `after` is the start of this page, and `next` that of the next one. */
 function pagerLinks(firstPage, after, next) {
+  const separator = firstPage.includes("?") ? "&" : "?";
   return [
     after && html("a", { href: firstPage }, "First page"),
-    next && html("a", { href: `${firstPage}?after=${encodeURIComponent(next)}` }, "Next page"),
+    next && html("a", { href: `${firstPage}${separator}after=${encodeURIComponent(next)}` }, "Next page"),
   ];
 }

@@ -4,6 +4,7 @@ const NO_VALUE = "–";
 /** Control characters, and those that reorder or hide text. */
 const INVISIBLE_CHARACTERS = /[\p{Cc}\u200b\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]/gu;
 const HEX_BYTES_PER_LINE = 16;
+const JSON_TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g;
 
 function formatNumber(value) {
   return value.toLocaleString("en", { maximumFractionDigits: value < 1 ? 2 : value < 10 ? 1 : 0 });
@@ -48,6 +49,39 @@ const joinKey = names => `/${names.join("/")}`;
 const encodeKey = key => keyNames(key).map(encodeURIComponent).join("/");
 const keyHref = key => `#/keys/${encodeKey(key)}`;
 const keyLink = (key, text = key) => html("a", { href: keyHref(key), class: "mono" }, html("bdi", {}, printable(text)));
+
+/** Adds those parameters to a URL that have a value. */
+function withParams(url, params) {
+  const query = String(new URLSearchParams(Object.entries(params).filter(([, value]) => value)));
+  return query ? `${url}${url.includes("?") ? "&" : "?"}${query}` : url;
+}
+
+/** True for a JSON object or array. */
+function isJson(text) {
+  try {
+    return JSON.parse(text) instanceof Object;
+  } catch {
+    return false;
+  }
+}
+
+/** Changes only white space, because parsing would round numbers and reorder fields. Stops beyond `maxChars`. */
+function indentJson(text, maxChars) {
+  let output = "";
+  let depth = 0;
+  const newLine = () => `\n${"  ".repeat(depth)}`;
+  for (const [part] of text.matchAll(JSON_TOKENS)) {
+    if (output.length > maxChars) break;
+    if (part === "}" || part === "]") {
+      depth--;
+      output += newLine();
+    }
+    output += part === ":" ? ": " : part;
+    if (part === "{" || part === "[") depth++;
+    if (part === "{" || part === "[" || part === ",") output += newLine();
+  }
+  return output;
+}
 
 /** The value of a key in the JSON of the API. */
 function valueBytes(entry) {

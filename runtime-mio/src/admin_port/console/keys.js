@@ -9,16 +9,25 @@ const MAX_PREVIEW_CHARS = 120;
 const MAX_SHOWN_CHARS = 65536;
 const MAX_SHOWN_BINARY_BYTES = 4096;
 const MAX_EDITABLE_BYTES = 1 << 20;
+const FILTER_DELAY_MS = 300;
+/** A filter or an order makes the node read all children, so it gets a pause of this many times their duration. */
+const SEARCH_PAUSE_FACTOR = 10;
+const PERMISSION_NAMES = { c: "create", d: "delete", r: "read", w: "write", a: "admin" };
 
 /** The key in the URL, and its value and metadata if they were read. */
 let shownKey = { key: null, entry: null };
+let filterTimer;
 
 /** Shows a key, and keeps it current until `signal` aborts. */
-async function followKey(key, after, signal) {
+async function followKey(key, params, signal) {
   if (shownKey.key !== key) clearKey(key);
+  signal.addEventListener("abort", () => clearTimeout(filterTimer));
+  byId("filter").value = params.contains ?? "";
+  byId("order").value = params.order ?? "";
+  const read = url => attempt(url, { signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]) });
   // Denied requests are not repeated, because they would fill the audit log.
   const denied = new Map();
-  const unlessDenied = async (url, send = attempt) => {
+  const unlessDenied = async (url, send = read) => {
     const result = denied.get(url) ?? await send(url);
     if (result.error?.isDenied) denied.set(url, result);
     return result;
@@ -30,8 +39,11 @@ async function followKey(key, after, signal) {
     // busy subtree would flood the browser.
     const { value: watch } = await unlessDenied(`${keyUrl(key)}?watch`, url => watchOnce(url, signal));
     if (signal.aborted) return;
+    const startedAt = performance.now();
     const [detail, listing] =
-      await Promise.all([unlessDenied(`${keyUrl(key)}?meta`), listChildren(key, after, unlessDenied)]);
+      await Promise.all([readDetail(key, unlessDenied), listChildren(key, params, unlessDenied)]);
+    const wasSearch = listing.value?.matches !== undefined;
+    const searchPause = wasSearch && sleep(SEARCH_PAUSE_FACTOR * (performance.now() - startedAt));
     if (signal.aborted) return;
     const isProtected = isKeyProtected(key, listing);
     const mayBeReadableAgain = wasProtected && !isProtected;
@@ -41,7 +53,7 @@ async function followKey(key, after, signal) {
       watch?.close();
       continue;
     }
-    showKey(key, after, detail, listing);
+    showKey(key, params, detail, listing);
     const hasFailed = ({ error }) => error && !error.isMissingKey;
     const isLive = watch && [detail, listing].every(result => !hasFailed(result) || result.error.isDenied);
     const hasState = isProtected || !hasFailed(detail);
@@ -50,12 +62,19 @@ async function followKey(key, after, signal) {
     const poll = sleep(KEY_POLL_INTERVAL_MS);
     await Promise.all([pause, isLive ? Promise.race([watch.ended, Promise.all([watch.progressed, poll])]) : poll]);
     watch?.close();
+    await searchPause;
   }
 }
 
-function listChildren(key, after, read) {
-  const start = after ? `&after=${encodeURIComponent(after)}` : "";
-  return read(`${keyUrl(key)}?list&values&partial&limit=${KEYS_PER_PAGE}${start}`);
+/** The value and metadata of a key. If it has an ACL, `acl` is the result of reading that. */
+async function readDetail(key, read) {
+  const detail = await read(`${keyUrl(key)}?meta`);
+  if (detail.value?.has_acl) detail.value.acl = await read(`${keyUrl(key)}?acl`);
+  return detail;
+}
+
+function listChildren(key, { after, contains, order }, read) {
+  return read(withParams(`${keyUrl(key)}?list&values&partial`, { limit: KEYS_PER_PAGE, after, contains, order }));
 }
 
 /** The listing of a key that an ACL protects has that key in place of its children. */
@@ -78,7 +97,7 @@ function clearKey(key) {
   byId("detail").hidden = true;
 }
 
-function showKey(key, after, detail, listing) {
+function showKey(key, params, detail, listing) {
   const isProtected = isKeyProtected(key, listing);
   const entry = isProtected ? undefined : detail.value;
   const page = isProtected ? undefined : listing.value;
@@ -97,8 +116,8 @@ function showKey(key, after, detail, listing) {
   byId("detail").hidden = !entry || (isRoot && valueBytes(entry).length === 0);
   byId("delete-key").hidden = isRoot;
   if (entry) showDetail(entry);
-  byId("children").hidden = !page || (page.keys.length === 0 && !isRoot && !after);
-  if (page) showChildren(key, after, page);
+  byId("children").hidden = !page || (page.keys.length === 0 && !isRoot && !params.after && !params.contains);
+  if (page) showChildren(key, params, page);
 }
 
 function valuePreview(entry) {
@@ -107,33 +126,38 @@ function valuePreview(entry) {
   return text && html("bdi", { class: "preview mono" }, printable(text));
 }
 
-function showChildren(key, after, { keys, next }) {
+function showChildren(key, { after, contains, order }, { keys, next, matches }) {
+  const [timeColumn, timeField] =
+    order?.endsWith("created") ? ["Created", "created_at_ms"] : ["Modified", "modified_at_ms"];
+  const noKeys = contains ? "No name contains this text." : "There are no keys yet. Create one with “New key”.";
   const protectedRow = entry => [keyLink(entry.key, keyNames(entry.key).at(-1)), badge("neutral", "Protected by an ACL")];
   const readableRow = entry => [
     [keyLink(entry.key, keyNames(entry.key).at(-1) + (entry.children > 0 ? "/" : "")),
-      entry.owner?.session && hint("ephemeral")],
+      entry.owner?.session && hint("ephemeral, ", sessionLink(entry.owner.session))],
     valuePreview(entry),
     entry.children > 0 && hint(formatCount(entry.children, "key")),
-    html("time", { class: "hint", title: formatTime(entry.modified_at_ms) }, shortTime(entry.modified_at_ms)),
+    html("time", { class: "hint", title: formatTime(entry[timeField]) }, shortTime(entry[timeField])),
   ];
   const row = entry => entry.protected ? protectedRow(entry) : readableRow(entry);
   render(byId("children-table"), keys.length > 0
-    ? table(["Name", "Value", "Children", "Modified"], keys.map(row))
-    : emptyState(after ? "There are no further keys." : "There are no keys yet. Create one with “New key”."));
-  render(byId("children-pager"), pagerLinks(keyHref(key), after, next));
+    ? table(["Name", "Value", "Children", timeColumn], keys.map(row))
+    : emptyState(after ? "There are no further keys." : noKeys));
+  render(byId("matches"), contains && formatCount(matches, "match", "matches"));
+  render(byId("children-pager"), pagerLinks(withParams(keyHref(key), { contains, order }), after, next));
 }
 
 const shortTime = millis => formatDay(millis) === formatDay(Date.now()) ? formatClock(millis) : formatDay(millis);
 
 /** A value as text, or as a hex dump if it is not UTF-8. */
-function valueView(entry) {
+function valueView(entry, indentsJson = false) {
   const bytes = valueBytes(entry);
   if (bytes.length === 0) return html("pre", {}, hint("empty"));
   const isBinary = entry.value_base64 !== undefined;
-  const isCut = isBinary ? bytes.length > MAX_SHOWN_BINARY_BYTES : entry.value.length > MAX_SHOWN_CHARS;
+  const value = indentsJson ? indentJson(entry.value, MAX_SHOWN_CHARS) : entry.value;
+  const isCut = isBinary ? bytes.length > MAX_SHOWN_BINARY_BYTES : value.length > MAX_SHOWN_CHARS;
   const text = isBinary
     ? hexDump(bytes.subarray(0, MAX_SHOWN_BINARY_BYTES))
-    : printable(entry.value.slice(0, MAX_SHOWN_CHARS), "\n\t");
+    : printable(value.slice(0, MAX_SHOWN_CHARS), "\n\t");
   return [
     html("pre", { class: isBinary ? "hex" : undefined, tabindex: 0 }, text),
     isCut && hint("This is only the beginning. Download the value to see all of it."),
@@ -141,30 +165,54 @@ function valueView(entry) {
 }
 
 function describeLifetime(owner) {
-  if (owner?.session) {
-    return ["Ephemeral: ends with ", html("a", { href: sessionHref(owner.session) }, `session ${owner.session}`)];
-  }
+  if (owner?.session) return ["Ephemeral: ends with ", sessionLink(owner.session)];
   if (owner?.time_to_live_ms) return `Time to live of ${formatDuration(owner.time_to_live_ms)}`;
   return owner?.container ? "Container: ends with its last child" : "Persistent";
 }
 
+function describeAcl({ value, error }) {
+  if (error) return hint(sentence(error.message));
+  const item = ({ scheme, id, permissions }) => html("li", {},
+    html("bdi", { class: "mono" }, printable(`${scheme}:${id}`)), " ",
+    hint(Array.from(permissions, letter => PERMISSION_NAMES[letter]).join(", ") || "nothing"));
+  return html("ul", {}, value.acl.map(item));
+}
+
 function showDetail(entry) {
-  const kind = entry.value_base64 === undefined ? "text" : "binary";
   const size = valueBytes(entry).length;
   const isTooLarge = size > MAX_EDITABLE_BYTES;
+  const isJsonValue = !isTooLarge && isJson(entry.value);
+  const kind = isJsonValue ? "JSON" : entry.value_base64 === undefined ? "text" : "binary";
+  byId("format-json-field").hidden = !isJsonValue;
   byId("edit-key").hidden = isTooLarge;
   render(byId("value-summary"), `${kind}, ${formatBytes(size)}${isTooLarge ? ", too large to edit here" : ""}`);
-  render(byId("value"), valueView(entry));
+  render(byId("value"), valueView(entry, isJsonValue && byId("format-json").checked));
   const fields = {
     Lifetime: describeLifetime(entry.owner),
     Modified: [formatTime(entry.modified_at_ms), " ", hint(`revision ${entry.modified}`)],
     Created: [formatTime(entry.created_at_ms), " ", hint(`revision ${entry.created}`)],
     Version: entry.version,
     Children: formatNumber(entry.children),
+    ACL: entry.acl ? describeAcl(entry.acl) : "Open",
   };
   const field = ([name, value]) => [html("dt", {}, name), html("dd", {}, value)];
   render(byId("metadata"), Object.entries(fields).map(field));
 }
+
+/** Does not assign to `location.hash`, which would take the focus from the field. */
+function applyFilterAndOrder() {
+  const params = { contains: byId("filter").value, order: byId("order").value };
+  history.replaceState(null, "", withParams(keyHref(shownKey.key), params));
+  render(byId("matches"), "Searching …");
+  showView();
+}
+
+byId("filter").oninput = () => {
+  clearTimeout(filterTimer);
+  filterTimer = setTimeout(applyFilterAndOrder, FILTER_DELAY_MS);
+};
+byId("order").onchange = applyFilterAndOrder;
+byId("format-json").onchange = () => showDetail(shownKey.entry);
 
 byId("go-form").onsubmit = event => {
   event.preventDefault();

@@ -1,23 +1,51 @@
-// The sessions, with the locks and registrations that they hold.
+// The sessions, with their clients, and the locks and registrations that they hold.
 
 const SESSIONS_PER_PAGE = 50;
 const SESSION_POLL_INTERVAL_MS = 5000;
 
-/** The page of sessions that begins with this one. */
-const sessionHref = id => `#/sessions?after=${BigInt(id) - 1n}`;
+const sessionHref = id => withParams("#/sessions", { id });
+const sessionLink = id => html("a", { href: sessionHref(id) }, `session ${id}`);
 
-async function followSessions(after, signal) {
-  const url = `v1/sessions?limit=${SESSIONS_PER_PAGE}${after ? `&after=${encodeURIComponent(after)}` : ""}`;
-  if (byId("sessions").hidden) render(byId("sessions-notice"), emptyState("Loading …"));
+/** Null unless the text is a decimal or hexadecimal id. ZooKeeper's clients may print a negative one. */
+function parseSessionId(text) {
+  const id = /^(-?\d+|0x[\da-f]+)$/i.test(text) && BigInt(text);
+  return id && id >= -(2n ** 63n) && id < 2n ** 64n ? BigInt.asUintN(64, id) : null;
+}
+
+/** Shows the session `params.id`, or else a page of all sessions. */
+async function followSessions(params, signal) {
+  byId("find-session").value = params.id ?? "";
+  byId("sessions").hidden = true;
+  const id = parseSessionId(params.id);
+  if (params.id && !id) {
+    return render(byId("sessions-notice"), notice("warn", "This is not a session id", "Write it as 26, or as 0x1a."));
+  }
+  const page = id ? { limit: 1, after: id - 1n } : { limit: SESSIONS_PER_PAGE, after: params.after };
+  const url = withParams("v1/sessions", page);
+  render(byId("sessions-notice"), emptyState("Loading …"));
   while (!signal.aborted) {
     const { value, error } = await attempt(url);
     if (signal.aborted) return;
-    render(byId("sessions-notice"), error && readFailureNotice(error, "the sessions"));
+    render(byId("sessions-notice"), error ? readFailureNotice(error, "the sessions") : missingClientsNotice(value));
     byId("sessions").hidden = !value;
-    if (value) showSessions(value, after);
+    if (value) showSessions(value, params.after, id);
     if (error?.isDenied) return;
     await sleep(SESSION_POLL_INTERVAL_MS);
   }
+}
+
+function missingClientsNotice({ warnings }) {
+  return warnings?.length > 0 &&
+    notice("warn", "Some clients are unknown", html("ul", {}, warnings.map(text => html("li", {}, sentence(text)))));
+}
+
+function clientCells(client) {
+  if (!client) return [hint("no connection found"), null];
+  const names = [client.user, ...client.logins].filter(name => name);
+  return [
+    [html("span", { class: "mono" }, client.address), hint(`connected to ${client.node}`)],
+    names.length > 0 ? names.map(name => html("div", {}, printable(name))) : hint("anonymous"),
+  ];
 }
 
 function ownedKeysCell({ keys, owned }) {
@@ -29,15 +57,24 @@ function ownedKeysCell({ keys, owned }) {
   ];
 }
 
-function showSessions({ sessions, next }, after) {
+function showSessions({ sessions, next }, after, id) {
+  const shown = sessions.filter(session => !id || session.id === String(id));
+  const noSessions = id ? `There is no session ${id} that you may see.` : "There are no sessions that you may see.";
   const row = session => [
     [html("strong", {}, session.id), hint(`0x${BigInt(session.id).toString(16)}`)],
+    ...clientCells(session.client),
     html("time", { title: formatTime(session.opened_at_ms) }, shortTime(session.opened_at_ms)),
     formatDuration(session.timeout_ms),
     ownedKeysCell(session),
   ];
-  render(byId("sessions-table"), sessions.length > 0
-    ? table(["Session", "Opened", "Timeout", "Locks and registrations"], sessions.map(row))
-    : emptyState(after ? "There are no further sessions." : "There are no sessions that you may see."));
-  render(byId("sessions-pager"), pagerLinks("#/sessions", after, next));
+  render(byId("sessions-table"), shown.length > 0
+    ? table(["Session", "Client", "User", "Opened", "Timeout", "Locks and registrations"], shown.map(row))
+    : emptyState(after ? "There are no further sessions." : noSessions));
+  render(byId("sessions-pager"),
+    id ? html("a", { href: "#/sessions" }, "All sessions") : pagerLinks("#/sessions", after, next));
 }
+
+byId("find-session-form").onsubmit = event => {
+  event.preventDefault();
+  location.hash = sessionHref(byId("find-session").value.trim());
+};

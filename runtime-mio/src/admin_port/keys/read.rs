@@ -1,4 +1,4 @@
-//! Reads a key, or one page of a listing. All reads are linearizable.
+//! Reads a key, its ACL, or one page of a listing. All reads are linearizable.
 
 use super::body::{self, MAX_JSON_EXPANSION, MAX_METADATA_JSON_BYTES, max_json_bytes};
 use super::request::KeyRequest;
@@ -7,7 +7,7 @@ use super::target::parse_path;
 use super::{conditions, errors};
 use crate::admin_port::budget::MemoryReservation;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
-use crate::formats::json::{listed_key_json, read_json};
+use crate::formats::json::{acl_json, listed_key_json, read_json};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use zabkeeper_client::{Completion, Read};
@@ -23,7 +23,7 @@ pub(super) async fn get_key(
     path: Path,
 ) -> Result<HttpResponse, HttpError> {
     // The others cannot occur here, but the error for a misspelt parameter should name them.
-    request.params.allow_only(&["meta", "list", "watch"])?;
+    request.params.allow_only(&["meta", "list", "watch", "acl"])?;
     let headers = &request.head.headers;
     let expected = conditions::if_match(headers)?;
     let mut connection = request.connect().await?;
@@ -68,12 +68,43 @@ pub(super) async fn read_key(
     }
 }
 
+pub(super) async fn get_acl(
+    request: &KeyRequest<'_>,
+    path: Path,
+) -> Result<HttpResponse, HttpError> {
+    request.params.allow_only(&["acl"])?;
+    let mut connection = request.connect().await?;
+    let op = Op::Read { query: Query::Acl { path: path.clone() }, level: ReadLevel::Linearizable };
+    let Completion { revision, response, .. } = connection.execute(op).await?;
+    let acl = match response {
+        Response::Acl(Some(acl)) => acl,
+        Response::Acl(None) => return Ok(not_found(&path, revision)),
+        other => return Err(errors::failed_read(&other)),
+    };
+    let entries = acl.entries().unwrap_or_default();
+    let id_bytes: usize = entries.iter().map(|entry| entry.id.id.len()).sum();
+    let max_bytes = MAX_METADATA_JSON_BYTES * (entries.len() + 1) + MAX_JSON_EXPANSION * id_bytes;
+    let render = move || json!({"revision": revision.get(), "acl": acl_json(&acl)});
+    let mut response = request.json_response(max_bytes, render).await?;
+    conditions::set_revision(&mut response, revision);
+    Ok(response)
+}
+
 pub(super) async fn get_listing(
     request: &KeyRequest<'_>,
     path: Path,
 ) -> Result<HttpResponse, HttpError> {
     let params = &request.params;
-    params.allow_only(&["list", "recursive", "values", "partial", "limit", "after"])?;
+    params.allow_only(&[
+        "list",
+        "recursive",
+        "values",
+        "partial",
+        "limit",
+        "after",
+        "contains",
+        "order",
+    ])?;
     let after = params.text("after").filter(|key| !key.is_empty()).map(parse_path).transpose()?;
     if after.as_ref().is_some_and(|after| !after.starts_with(&path)) {
         let text = format!("after takes the whole name of a key below {path}, as in \"next\"");
@@ -136,7 +167,7 @@ fn page_json(page: &Page, revision: Revision) -> Value {
 }
 
 /// Contains the revision, so that a client can watch for the key from there.
-fn not_found(path: &Path, revision: Revision) -> HttpResponse {
+pub(super) fn not_found(path: &Path, revision: Revision) -> HttpResponse {
     let mut response = response::json(Err(errors::key_not_found(path)));
     conditions::set_revision(&mut response, revision);
     response

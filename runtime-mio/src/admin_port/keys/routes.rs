@@ -2,7 +2,7 @@
 
 use super::request::KeyRequest;
 use super::target::{KeyParams, KeyText};
-use super::{conditions, errors, events, read, sessions, txn, write};
+use super::{conditions, errors, events, read, search, sessions, txn, write};
 use crate::admin_port::access::Permit;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use crate::admin_port::state::AdminPortState;
@@ -94,7 +94,14 @@ async fn route_key(
         }
         Method::GET | Method::HEAD if request.params.flag("list") => {
             conditions::reject(&request.head.headers, &IF_MATCH)?;
+            if search::is_requested(&request.params) {
+                return search::get_children(request, key.for_subtree()?).await;
+            }
             read::get_listing(request, key.for_subtree()?).await
+        }
+        Method::GET | Method::HEAD if request.params.flag("acl") => {
+            conditions::reject(&request.head.headers, &IF_MATCH)?;
+            read::get_acl(request, key.for_read()?).await
         }
         Method::GET | Method::HEAD => read::get_key(request, key.for_read()?).await,
         Method::PUT => write::put_key(request, key.for_write()?, body).await,

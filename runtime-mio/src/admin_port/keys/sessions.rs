@@ -1,19 +1,23 @@
-//! Lists the sessions, with the ephemeral keys that they own.
+//! Lists the sessions, with their clients and the ephemeral keys that they own.
 
 use super::body::{MAX_JSON_EXPANSION, MAX_METADATA_JSON_BYTES};
 use super::request::KeyRequest;
 use super::service::ServiceConnection;
-use super::{conditions, errors};
+use super::{conditions, errors, session_clients};
 use crate::admin_port::response::{HttpError, HttpResponse};
-use crate::formats::json::session_json;
+use crate::cluster_status::SessionClients;
+use crate::formats::json::{insert_client, session_json};
+use crate::formats::session_id::parse_session_id;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use zabkeeper_client::Completion;
-use zabkeeper_core::api::{MAX_PATH_BYTES, Op, Path, Query, Response, SessionInfo};
+use zabkeeper_core::api::{
+    MAX_PATH_BYTES, MAX_SESSIONS_PER_LOOKUP, Op, Path, Query, Response, SessionInfo,
+};
 use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
 
 const DEFAULT_PAGE_SESSIONS: u32 = 100;
-const MAX_PAGE_SESSIONS: u32 = 1000;
+const MAX_PAGE_SESSIONS: u32 = MAX_SESSIONS_PER_LOOKUP as u32;
 /// A page ends before the session with which it would have more keys. Of a session that has more
 /// keys itself, only this number is shown.
 const MAX_PAGE_KEYS: u64 = 1000;
@@ -22,7 +26,7 @@ pub(super) async fn get_sessions(request: &KeyRequest<'_>) -> Result<HttpRespons
     request.params.allow_only(&["limit", "after"])?;
     let limit = request.params.limit(DEFAULT_PAGE_SESSIONS, MAX_PAGE_SESSIONS)?;
     let after = request.params.text("after").filter(|id| !id.is_empty());
-    let after = after.map(|id| id.parse().map(SessionId::new)).transpose();
+    let after = after.map(parse_session_id).transpose();
     let after = after.map_err(|_| HttpError::invalid("after must be the id of a session"))?;
     let mut connection = request.connect().await?;
     let op = Op::Read { query: Query::Sessions { after, limit }, level: ReadLevel::Linearizable };
@@ -33,6 +37,9 @@ pub(super) async fn get_sessions(request: &KeyRequest<'_>) -> Result<HttpRespons
     let page_len = page_len(&sessions);
     let has_more = has_more || page_len < sessions.len();
     sessions.truncate(page_len);
+    let ids = sessions.iter().map(|it| it.attachment.session).collect();
+    let clients = session_clients::find(request.state, &mut connection, ids).await?;
+    connection.release_reply_memory();
     let key_count = sessions.iter().map(|it| it.keys).sum::<u64>().min(MAX_PAGE_KEYS) as usize;
     // The length of the keys is not known before they are in memory.
     let budget = &request.state.key_budget;
@@ -43,8 +50,10 @@ pub(super) async fn get_sessions(request: &KeyRequest<'_>) -> Result<HttpRespons
         owned.insert(session.attachment.session, keys);
     }
     let key_bytes: usize = owned.values().flatten().map(|path| path.as_str().len() + 1).sum();
-    let max_bytes = MAX_METADATA_JSON_BYTES * (page_len + 1) + MAX_JSON_EXPANSION * key_bytes;
-    let render = move || page_json(&sessions, &owned, has_more, revision);
+    let logins = owned.keys().filter_map(|id| clients.get(*id)).flat_map(|client| &client.logins);
+    let text_bytes = key_bytes + logins.chain(clients.warnings()).map(String::len).sum::<usize>();
+    let max_bytes = MAX_METADATA_JSON_BYTES * (2 * page_len + 1) + MAX_JSON_EXPANSION * text_bytes;
+    let render = move || page_json(&sessions, &owned, &clients, has_more, revision);
     let mut response = request.json_response(max_bytes, render).await?;
     conditions::set_revision(&mut response, revision);
     Ok(response)
@@ -93,6 +102,7 @@ async fn owned_keys(
 fn page_json(
     sessions: &[SessionInfo],
     owned: &BTreeMap<SessionId, Vec<Path>>,
+    clients: &SessionClients,
     has_more: bool,
     revision: Revision,
 ) -> Value {
@@ -102,10 +112,12 @@ fn page_json(
         let mut fields = session_json(session);
         fields["id"] = id_text(session).into();
         fields["owned"] = keys.map(Path::to_string).collect();
+        insert_client(&mut fields, clients.get(session.attachment.session));
         fields
     };
     let next = sessions.last().filter(|_| has_more).map(id_text);
-    let mut fields = json!({"revision": revision.get(), "next": next});
+    let mut fields =
+        json!({"revision": revision.get(), "next": next, "warnings": clients.warnings()});
     fields["sessions"] = sessions.iter().map(to_json).collect();
     fields
 }

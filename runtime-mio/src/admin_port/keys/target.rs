@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use zabkeeper_core::api::Path;
 
 /// The parameters that need no value.
-const BOOLEAN_PARAMS: [&str; 8] =
-    ["meta", "list", "recursive", "values", "partial", "watch", "only", "initial"];
+const BOOLEAN_PARAMS: [&str; 9] =
+    ["meta", "acl", "list", "recursive", "values", "partial", "watch", "only", "initial"];
 
 /// The query parameters of a request. A flag that is set to false counts as absent.
 #[derive(Debug)]

@@ -43,7 +43,9 @@ pub(super) const fn timer_for(op: &Op) -> Timer {
         | Op::ZooKeeper(ZkRequest::Write(_) | ZkRequest::Connect(_) | ZkRequest::CloseSession) => {
             Timer::ClientWrite
         }
-        Op::Status | Op::Operator(_) | Op::Authenticate(_) => Timer::ClientMonitoring,
+        Op::Status | Op::Operator(_) | Op::Authenticate(_) | Op::SessionClients(_) => {
+            Timer::ClientMonitoring
+        }
         _ => Timer::ClientRead,
     }
 }

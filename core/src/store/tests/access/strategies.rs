@@ -275,6 +275,7 @@ pub(super) fn query(sessions: &Sessions) -> BoxedStrategy<Query> {
     };
     prop_oneof![
         2 => any_path().prop_map(|path| Query::Get { path }),
+        1 => any_path().prop_map(|path| Query::Acl { path }),
         3 => (list, any::<bool>()).prop_map(|((path, recursive, after, limit, with_values), is_partial)| {
             if is_partial {
                 Query::PartialList { path, recursive, after, limit, with_values }
