@@ -16,6 +16,7 @@ mod export;
 mod generate;
 mod habits;
 mod http;
+mod incidents;
 mod input;
 mod lock;
 mod lock_job;

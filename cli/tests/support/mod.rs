@@ -9,7 +9,7 @@ mod http;
 mod node;
 
 pub(crate) use addresses::{Addresses, Port, own_host, spare_host, unused_addr};
-pub(crate) use ensemble::TestEnsemble;
+pub(crate) use ensemble::{TestEnsemble, TestEnsembleBuilder};
 pub(crate) use http::{Connection, Http, HttpReply, http_get};
 pub(crate) use node::TestNode;
 

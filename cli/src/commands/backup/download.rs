@@ -1,286 +1,64 @@
-//! Requests a backup from the admin port of a node.
+//! Reads the elements of a backup from a node or a file, without storing them.
 
-use super::https::TlsConnector;
-use crate::commands::zookeeper::drop_in::load_admin_config;
-use crate::exit::{Failure, NOT_EXECUTED};
-use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
-use crate::output::excerpt;
-use crate::tls_options::TlsArgs;
-use crate::{duration, env};
-use clap::Args;
+use super::admin_port::AdminPorts;
+use crate::exit::{Failure, NOT_EXECUTED, unreadable_file_error};
+use crate::output::{self, PROGRESS_INTERVAL};
 use std::fs::File;
-use std::io::Read;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-use ureq::http::{HeaderValue, StatusCode};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector, TcpConnector};
-use ureq::{Agent, BodyReader};
-use zabkeeper_runtime_mio::client::parts::tls::{
-    DialConfig, TOKEN_PREFIX, TlsFailure, format_token,
-};
-use zabkeeper_runtime_mio::config::parse_listen_address;
-use zabkeeper_runtime_mio::text;
-use zabkeeper_runtime_mio::tls::TlsConfig;
+use std::time::Instant;
+use zabkeeper_core::zab::SnapshotItem;
+use zabkeeper_runtime_mio::backup::{BackupError, BackupHeader, BackupReader};
 
-/// The admin port of the first node of `zabkeeper dev`.
-const DEV_ADMIN_ADDR: &str = "127.0.0.1:4214";
-/// A busy node may need some time to catch up before it begins a backup.
-const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// Limit for the head of a response, for the text of an error, and for a token file.
-const MAX_TEXT_BYTES: usize = 16 << 10;
-
-/// The options that name the admin port.
-#[derive(Args, Debug)]
-pub(crate) struct BackupSourceArgs {
-    /// The admin port of any node (see AdminAddr): HOST:PORT, a URL, or a port of this machine. If
-    /// you list several, the first one that sends a backup is used [default: that of `zabkeeper
-    /// dev`]
-    #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_address_list)]
-    admin: Option<AddressList>,
-    /// The configuration file of a node, from which AdminAddr, AdminTokenFile and Tls are read
-    #[arg(long, value_name = "FILE", conflicts_with = "admin")]
-    config: Option<PathBuf>,
-    /// The file with the token of the admin port
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
-    /// Give up on a node that is silent for this time. A whole backup may take longer [default: the
-    /// variable ZABKEEPER_TIMEOUT, or 10s to connect and 60s afterwards]
-    #[arg(long, value_name = "TIME", value_parser = duration::parse_timeout)]
-    timeout: Option<Duration>,
-    #[command(flatten)]
-    tls: TlsArgs,
+/// A [`BackupReader`] that reports its progress and explains its errors.
+pub(crate) struct BackupStream {
+    reader: BackupReader<Box<dyn Read>>,
+    file: Option<PathBuf>,
+    last_report_at: Instant,
 }
 
-#[derive(Clone, Debug)]
-struct AddressList {
-    addresses: Vec<String>,
-    has_https_url: bool,
-}
-
-/// The admin ports from which a backup can be requested.
-pub(crate) struct BackupSource {
-    addresses: Vec<String>,
-    scheme: &'static str,
-    authorization: Option<HeaderValue>,
-    agent: Agent,
-}
-
-impl BackupSource {
-    pub(crate) fn new(args: &BackupSourceArgs) -> Result<Self, Failure> {
-        let mut token_file = args.token_file.clone();
-        let mut node_tls = None;
-        let addresses = match (&args.admin, &args.config) {
-            (Some(list), _) => list.addresses.clone(),
-            (None, Some(file)) => {
-                let config = load_admin_config(file)?.ok_or_else(|| {
-                    let remedy = "add it and restart the node, or name an admin port with --admin";
-                    Failure::usage(format_args!("{} has no AdminAddr: {remedy}", file.display()))
-                })?;
-                token_file = token_file.or(config.token_file);
-                node_tls = config.tls;
-                vec![wildcard_to_loopback(config.addr)]
-            }
-            (None, None) => vec![default_address()?],
-        };
-        let tls = match args.tls.resolve()? {
-            Some(settings) => Some(settings.load()?.dial_config()),
-            None => node_tls.as_ref().map(node_dial_config).transpose()?,
-        };
-        if tls.is_none() && args.admin.as_ref().is_some_and(|list| list.has_https_url) {
-            return Err(Failure::usage(
-                "https:// needs the directory with ca.crt: add --tls DIR, or set ZABKEEPER_TLS",
-            ));
-        }
-        let authorization = match (&token_file, tls.as_ref().and_then(|tls| tls.token)) {
-            (Some(file), _) => Some(read_auth_header(file, tls.is_some())?),
-            (None, Some(token)) => auth_header(&format_token(&token)),
-            (None, None) => None,
-        };
-        let scheme = if tls.is_some() { "https" } else { "http" };
-        Ok(Self { addresses, scheme, authorization, agent: create_agent(args.timeout, tls)? })
+impl BackupStream {
+    pub(crate) fn download(ports: &AdminPorts) -> Result<Self, Failure> {
+        Ok(Self::download_with_address(ports)?.1)
     }
 
-    /// Returns the backup of the first node that sends one.
-    pub(crate) fn open(&self) -> Result<BodyReader<'static>, Failure> {
-        let mut reasons = Vec::new();
-        for address in &self.addresses {
-            match self.request(address) {
-                Ok(body) => return Ok(body),
-                Err(reason) => reasons.push(format!("from {address}: {reason}")),
-            }
-        }
-        Err(Failure::new(
-            NOT_EXECUTED,
-            format_args!("cannot get a backup {}", reasons.join("; nor ")),
-        ))
+    /// Also returns the address of the node that sends the backup.
+    pub(crate) fn download_with_address(ports: &AdminPorts) -> Result<(String, Self), Failure> {
+        let (address, body) = ports.open_backup()?;
+        Ok((address.to_owned(), Self::new(Box::new(body), None)?))
     }
 
-    fn request(&self, address: &str) -> Result<BodyReader<'static>, String> {
-        let mut request = self.agent.get(format!("{}://{address}/v1/backup", self.scheme));
-        if let Some(authorization) = &self.authorization {
-            request = request.header("Authorization", authorization);
+    pub(crate) fn open(file: &Path) -> Result<Self, Failure> {
+        let input = File::open(file).map_err(|error| unreadable_file_error(file, error))?;
+        Self::new(Box::new(BufReader::new(input)), Some(file))
+    }
+
+    fn new(input: Box<dyn Read>, file: Option<&Path>) -> Result<Self, Failure> {
+        let reader = BackupReader::new(input).map_err(|error| to_failure(file, error))?;
+        Ok(Self { reader, file: file.map(Path::to_owned), last_report_at: Instant::now() })
+    }
+
+    pub(crate) fn header(&self) -> &BackupHeader {
+        self.reader.header()
+    }
+
+    /// The next elements, or `None` at the end of a complete backup.
+    pub(crate) fn next_part(&mut self) -> Result<Option<Vec<SnapshotItem>>, Failure> {
+        if self.last_report_at.elapsed() >= PROGRESS_INTERVAL {
+            self.last_report_at = Instant::now();
+            let megabytes = self.reader.offset() / 1_000_000;
+            output::print_stderr(format_args!("zabkeeper: read {megabytes} MB"));
         }
-        let (head, body) = request.call().map_err(describe_http_error)?.into_parts();
-        if head.status == StatusCode::OK {
-            return Ok(body.into_reader());
-        }
-        let body = body.into_reader().take(MAX_TEXT_BYTES as u64);
-        let body: serde_json::Value = serde_json::from_reader(body).unwrap_or_default();
-        Err(match body["error"].as_str() {
-            // The node's own text asks for a header, which users of this command cannot send.
-            Some(_) if head.status == StatusCode::UNAUTHORIZED && self.scheme == "http" => {
-                "it needs valid credentials: name the file of its AdminTokenFile with \
-                 --token-file, or, if access control is on, an admin's directory with --tls"
-                    .to_owned()
-            }
-            Some(reason) if head.status == StatusCode::UNAUTHORIZED => {
-                format!("{reason}; this command takes its credentials from --tls and --token-file")
-            }
-            Some(reason) => reason.to_owned(),
-            None => format!("it answered {}; is this the admin port of a node?", head.status),
-        })
+        self.reader.next_part().map_err(|error| to_failure(self.file.as_deref(), error))
     }
 }
 
-fn create_agent(timeout: Option<Duration>, tls: Option<DialConfig>) -> Result<Agent, Failure> {
-    let timeout = match timeout {
-        Some(timeout) => Some(timeout),
-        None => env::parse_var(TIMEOUT_ENV_VAR, duration::parse_timeout).map_err(Failure::usage)?,
+fn to_failure(file: Option<&Path>, error: BackupError) -> Failure {
+    let reason = match (file, error) {
+        (Some(file), error) => return unreadable_file_error(file, error),
+        (None, BackupError::Io(error)) => format!("{error}; try again"),
+        (None, BackupError::Damaged { what, .. }) => format!("{what}; try again"),
+        (None, error) => error.to_string(),
     };
-    let connect_timeout = Some(timeout.unwrap_or(DEFAULT_TIMEOUT));
-    let read_timeout = Some(timeout.unwrap_or(DEFAULT_READ_TIMEOUT));
-    let config = Agent::config_builder()
-        // The token and the data must go nowhere else, whatever `http_proxy` says.
-        .proxy(None)
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .max_response_header_size(MAX_TEXT_BYTES)
-        .timeout_resolve(connect_timeout)
-        .timeout_connect(connect_timeout)
-        .timeout_send_request(read_timeout)
-        .timeout_recv_response(read_timeout)
-        .timeout_per_read(read_timeout)
-        .build();
-    let Some(tls) = tls else { return Ok(config.into()) };
-    let connector = Connector::<()>::chain(TcpConnector::default(), TlsConnector(tls));
-    Ok(Agent::with_parts(config, connector, DefaultResolver::default()))
-}
-
-/// Connects as the node of a configuration file does. That is no admin, so it needs a token too.
-fn node_dial_config(config: &TlsConfig) -> Result<DialConfig, Failure> {
-    let tls = config.open().map_err(|error| {
-        Failure::usage(format_args!("{error}. To use other files than the node's, add --tls DIR"))
-    })?;
-    let (config, server_name) = tls.dial_config();
-    Ok(DialConfig::new(config, server_name))
-}
-
-fn describe_http_error(error: ureq::Error) -> String {
-    const ADMIN_PORT_HINT: &str =
-        "--admin must name the admin port of a node, which AdminAddr enables";
-    match error {
-        ureq::Error::Timeout(_) => "no answer in time (see --timeout)".to_owned(),
-        ureq::Error::Protocol(_) | ureq::Error::LargeResponseHeader(..) => {
-            format!("the answer is not HTTP; {ADMIN_PORT_HINT}")
-        }
-        ureq::Error::Io(error) if TlsFailure::of(&error).is_some() => error.to_string(),
-        ureq::Error::Io(error) => format!("{error}; {ADMIN_PORT_HINT}"),
-        error => format!("{error}; {ADMIN_PORT_HINT}"),
-    }
-}
-
-fn parse_address_list(text: &str) -> Result<AddressList, String> {
-    let mut addresses = Vec::new();
-    let mut has_https_url = false;
-    for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-        has_https_url |= item.starts_with("https://");
-        let host_port =
-            item.strip_prefix("http://").or(item.strip_prefix("https://")).unwrap_or(item);
-        let host_port = host_port.trim_end_matches("/v1/backup").trim_end_matches('/');
-        // In a URL, these characters would change which host gets the request.
-        if host_port.contains(['@', '?', '#']) {
-            return Err("write it as host:port".to_owned());
-        }
-        addresses.push(wildcard_to_loopback(parse_listen_address(host_port)?));
-    }
-    if addresses.is_empty() {
-        Err("it is empty; write it as host:port".to_owned())
-    } else {
-        Ok(AddressList { addresses, has_https_url })
-    }
-}
-
-/// Replaces a wildcard address by the loopback address, at which a backup needs no token.
-fn wildcard_to_loopback(address: String) -> String {
-    match address.parse::<SocketAddr>() {
-        Ok(wildcard) if wildcard.ip().is_unspecified() => match wildcard {
-            SocketAddr::V4(_) => format!("{}:{}", Ipv4Addr::LOCALHOST, wildcard.port()),
-            SocketAddr::V6(_) => format!("[{}]:{}", Ipv6Addr::LOCALHOST, wildcard.port()),
-        },
-        _ => address,
-    }
-}
-
-/// The admin port of `zabkeeper dev`, unless `ZABKEEPER_ENDPOINTS` names another ensemble.
-fn default_address() -> Result<String, Failure> {
-    let endpoints = env::read_var(ENDPOINTS_ENV_VAR).map_err(Failure::usage)?;
-    let is_dev = endpoints.is_none_or(|endpoints| {
-        let endpoints = endpoints.replace("localhost", "127.0.0.1");
-        let mut endpoints = endpoints.split(',').map(str::trim);
-        endpoints.any(|endpoint| DEFAULT_ENDPOINTS.split(',').any(|default| default == endpoint))
-    });
-    if is_dev {
-        Ok(DEV_ADMIN_ADDR.to_owned())
-    } else {
-        Err(Failure::usage(
-            "name the admin port of a node, such as --admin 10.0.0.1:5004, or its file with --config",
-        ))
-    }
-}
-
-/// Reads a token file, and returns the value of the `Authorization` header.
-fn read_auth_header(file: &Path, is_encrypted: bool) -> Result<HeaderValue, Failure> {
-    let invalid = |reason: String| {
-        let name = excerpt(&file.to_string_lossy());
-        Failure::usage(format_args!("the token file {name}: {reason}"))
-    };
-    let mut bytes = Vec::new();
-    File::open(file)
-        .and_then(|file| file.take(MAX_TEXT_BYTES as u64).read_to_end(&mut bytes))
-        .map_err(|error| invalid(error.to_string()))?;
-    let token = text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
-    if !is_encrypted && token.trim().starts_with(TOKEN_PREFIX) {
-        let reason = "a user's token is sent only over TLS; add --tls DIR, or set ZABKEEPER_TLS";
-        return Err(invalid(reason.to_owned()));
-    }
-    auth_header(&token).ok_or_else(|| invalid("the token must be a single line of text".to_owned()))
-}
-
-fn auth_header(token: &str) -> Option<HeaderValue> {
-    let mut header = HeaderValue::from_bytes(format!("Bearer {}", token.trim()).as_bytes()).ok()?;
-    header.set_sensitive(true);
-    Some(header)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn admin_address_accepts_node_address_formats() {
-        for text in ["5004", "127.0.0.1:5004", "http://127.0.0.1:5004/", "0.0.0.0:5004", " :5004,"]
-        {
-            assert_eq!(parse_address_list(text).unwrap().addresses, ["127.0.0.1:5004"], "{text}");
-        }
-        let list = parse_address_list("a:1, http://b:2/v1/backup,[::]:3").unwrap();
-        assert_eq!(list.addresses, ["a:1", "b:2", "[::1]:3"]);
-        assert!(
-            !list.has_https_url && parse_address_list("a:1,https://b:2").unwrap().has_https_url
-        );
-        for text in ["", "host", "a:0", "ftp://a:1", "http://a:1/x", "a@b:1", "a:1 b:2"] {
-            assert!(parse_address_list(text).is_err(), "{text}");
-        }
-    }
+    Failure::new(NOT_EXECUTED, format_args!("cannot read the node's data: {reason}"))
 }

@@ -10,5 +10,5 @@ mod port;
 mod probes;
 mod revert;
 mod sasl;
-mod takeover;
+pub(crate) mod takeover;
 mod tls;

@@ -11,13 +11,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use zabkeeper_zookeeper::files::FENCE_NAME;
 
-pub(super) struct Machine {
-    pub(super) node: TestNode,
-    pub(super) flags: Option<String>,
+pub(crate) struct Machine {
+    pub(crate) node: TestNode,
+    pub(crate) flags: Option<String>,
 }
 
 /// Servers without data. The native ports of all lie in the first one's block of ports.
-pub(super) fn machines<const COUNT: usize>() -> [Machine; COUNT] {
+pub(crate) fn machines<const COUNT: usize>() -> [Machine; COUNT] {
     let mut machines = [(); COUNT].map(|()| Machine { node: TestNode::new(), flags: None });
     let lines: String = (1..).zip(&machines).map(|(id, machine)| machine.line(id) + "\n").collect();
     let (host, first_port) = (own_host(), machines[0].node.addresses.port(Port::Request));
@@ -40,34 +40,34 @@ pub(super) fn machines<const COUNT: usize>() -> [Machine; COUNT] {
 }
 
 impl Machine {
-    pub(super) fn line(&self, id: usize) -> String {
+    pub(crate) fn line(&self, id: usize) -> String {
         let election_port = self.node.addresses.port(Port::Election);
         format!("server.{id}={}:{election_port}", self.node.addr(Port::Message))
     }
 
     /// Appends to `zoo.cfg`, in which the last of equal keys wins.
-    pub(super) fn append(&self, lines: &str) {
+    pub(crate) fn append(&self, lines: &str) {
         let text = fs::read_to_string(&self.node.config_file).unwrap();
         self.node.write("zoo.cfg", &format!("{text}{lines}\n"));
     }
 
     /// Replaces the file of `zabkeeper.settings`.
-    pub(super) fn set(&self, mut settings: Value) {
+    pub(crate) fn set(&self, mut settings: Value) {
         settings["AdminAddr"] = self.node.admin_addr.as_str().into();
         settings["limits"] = json!({"FreeBytes": 0});
         settings["Timeouts"] = json!({"SyncMs": 10_000, "InitMs": 10_000, "DiskMs": 30_000});
         self.node.write("settings.json", &settings.to_string());
     }
 
-    pub(super) fn add_data(&self) {
+    pub(crate) fn add_data(&self) {
         copy_sample("ensemble-snappy", "", &self.node.path(""));
     }
 
-    pub(super) fn file(&self, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.node.path("version-2").join(name)
     }
 
-    pub(super) fn has_fence(&self) -> bool {
+    pub(crate) fn has_fence(&self) -> bool {
         self.file(FENCE_NAME).exists()
     }
 
@@ -76,32 +76,32 @@ impl Machine {
         command
     }
 
-    pub(super) fn spawn(&mut self) {
+    pub(crate) fn spawn(&mut self) {
         let command = self.node.server_command(&["--config", &self.node.config_file]);
         self.node.spawn_command(self.with_flags(command));
     }
 
     /// Runs a command with `zoo.cfg` as its last argument.
-    pub(super) fn run(&self, args: &[&str]) -> RunOutput {
+    pub(crate) fn run(&self, args: &[&str]) -> RunOutput {
         let mut command = self.with_flags(zabkeeper_command(args));
         command.arg(&self.node.config_file).env("ZABKEEPER_TIMEOUT", "50s");
         to_run_output(&run_with_input(&mut command, b""))
     }
 
     #[track_caller]
-    pub(super) fn succeed(&self, args: &[&str]) -> String {
+    pub(crate) fn succeed(&self, args: &[&str]) -> String {
         let output = self.run(args);
         assert_eq!(output.exit_code, 0, "{output:#?}");
         output.stdout
     }
 
     #[track_caller]
-    pub(super) fn assert_start_fails(&self, message: &str) {
+    pub(crate) fn assert_start_fails(&self, message: &str) {
         let output = self.run(&["server", "--config"]);
         assert!(output.exit_code == 2 && output.stderr.contains(message), "{output:#?}");
     }
 
-    pub(super) fn word(&self, word: &str) -> String {
+    pub(crate) fn word(&self, word: &str) -> String {
         let addr = self.node.addr(Port::ZooKeeper);
         wait_until("the ZooKeeper port is open", || TcpStream::connect(&addr).is_ok());
         send_word(addr, word)
@@ -109,7 +109,7 @@ impl Machine {
 }
 
 /// Starts the stopped nodes, and waits until all serve, with this number of voters.
-pub(super) fn run_all(machines: &mut [Machine], voters: usize) {
+pub(crate) fn run_all(machines: &mut [Machine], voters: usize) {
     for machine in machines.iter_mut().filter(|machine| !machine.node.is_running()) {
         machine.spawn();
     }

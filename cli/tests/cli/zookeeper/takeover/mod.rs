@@ -1,5 +1,5 @@
 //! Nodes that run from `zoo.cfg`, with files that ZooKeeper has written.
 
 mod data;
-mod machine;
+pub(crate) mod machine;
 mod settings;
