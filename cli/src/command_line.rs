@@ -13,6 +13,7 @@ use crate::commands::certs::args::CertsArgs;
 use crate::commands::dev::DevArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::generate::{CompletionsArgs, ManPagesArgs};
+use crate::commands::history::HistoryArgs;
 use crate::commands::import::ImportArgs;
 use crate::commands::kv::add::AddArgs;
 use crate::commands::kv::cas::CasArgs;
@@ -21,6 +22,8 @@ use crate::commands::kv::get::GetArgs;
 use crate::commands::kv::list::ListArgs;
 use crate::commands::kv::set::SetArgs;
 use crate::commands::leader::LeaderArgs;
+use crate::commands::load::du::DuArgs;
+use crate::commands::load::top::TopArgs;
 use crate::commands::lock::args::LockArgs;
 use crate::commands::lock::register::RegisterArgs;
 use crate::commands::member::args::MemberArgs;
@@ -29,6 +32,7 @@ use crate::commands::server::args::ServerArgs;
 use crate::commands::session::SessionArgs;
 use crate::commands::status::StatusArgs;
 use crate::commands::txn::TxnArgs;
+use crate::commands::undelete::UndeleteArgs;
 use crate::commands::upgrade::UpgradeArgs;
 use crate::commands::watch::WatchArgs;
 use crate::commands::zookeeper::ZooKeeperArgs;
@@ -102,6 +106,10 @@ pub(crate) enum Command {
     Session(SessionArgs),
     /// Show the role and progress of all nodes, and whether their data agrees
     Status(StatusArgs),
+    /// Show which clients and keys cause the most requests
+    Top(TopArgs),
+    /// Show which subtrees use the most memory
+    Du(DuArgs),
     /// List, add, remove or replace the nodes of a running ensemble
     Member(MemberArgs),
     /// Transfer the leadership to another node
@@ -116,8 +124,12 @@ pub(crate) enum Command {
     Role(RoleArgs),
     /// Show who you are, turn access control on or off, or explain a permission
     Access(AccessArgs),
+    /// Show who has changed or deleted a key, and when
+    History(HistoryArgs),
     /// Save the whole state of a running ensemble to a file
     Backup(BackupArgs),
+    /// Bring back deleted keys from the history or a backup, while the ensemble runs
+    Undelete(UndeleteArgs),
     /// Create a new ensemble from a backup
     Restore(RestoreArgs),
     /// Create a new ensemble from the remaining nodes after a majority was lost for good

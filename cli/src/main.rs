@@ -25,8 +25,8 @@ use clap::CommandFactory;
 use command_line::{Cli, Command};
 use commands::repl::ProgramSyntax;
 use commands::{
-    access, backup, bench, certs, dev, export, generate, import, kv, leader, lock, member, repl,
-    server, session, status, txn, upgrade, watch, zookeeper,
+    access, backup, bench, certs, dev, export, generate, history, import, kv, leader, load, lock, member, repl,
+    server, session, status, txn, undelete, upgrade, watch, zookeeper,
 };
 use exit::{Failure, USAGE_ERROR};
 use signals::StopSignals;
@@ -65,6 +65,8 @@ fn main() -> ExitCode {
         Command::Register(args) => lock::register::run(&args),
         Command::Session(args) => session::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Top(args) => load::top::run(&args),
+        Command::Du(args) => load::du::run(&args),
         Command::Member(args) => member::run(&args),
         Command::Leader(args) => leader::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
@@ -72,7 +74,9 @@ fn main() -> ExitCode {
         Command::User(args) => access::user::run(&args),
         Command::Role(args) => access::role::run(&args),
         Command::Access(args) => access::mode::run(&args),
+        Command::History(args) => history::run(&args),
         Command::Backup(args) => backup::run(&args),
+        Command::Undelete(args) => undelete::run(&args),
         Command::Restore(args) => backup::restore::run(&args),
         Command::Recover(args) => backup::recover::run(&args),
         Command::Inspect(args) => backup::inspect::run(&args),

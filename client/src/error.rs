@@ -219,7 +219,7 @@ pub(super) fn describe_refusal(reason: RefuseReason) -> &'static str {
         }
         RefuseReason::NoSpace => {
             "there is no room for more data: delete keys. `zabkeeper status` shows whether a disk is full, \
-             or Limits.TreeBytes or Limits.TreeKeys is reached"
+             or Limits.TreeBytes or Limits.TreeKeys is reached, and `zabkeeper du` shows the largest subtrees"
         }
         RefuseReason::Unsupported => {
             "the leader runs an older release, which does not know this command; update all nodes"

@@ -42,8 +42,13 @@ pub(crate) fn expect_ready(address: &str) {
 /// The metrics of a node with a certificate, because some exist only then.
 fn all_metrics() -> String {
     let certs = Certificates::new();
-    let node = certs.node("allow").start();
-    http_get(&node.admin_addr, "/metrics").1
+    let node = certs.node("allow").with(json!({"History": {}})).start();
+    let mut text = String::new();
+    wait_until("the node has a history", || {
+        text = http_get(&node.admin_addr, "/metrics").1;
+        text.contains("zabkeeper_history_recording 1\n")
+    });
+    text
 }
 
 /// The names of all metrics that occur in a text, without the suffixes of histograms.
@@ -249,7 +254,11 @@ fn api_responses_match_the_openapi_spec() {
             continue;
         };
         let query = if path.ends_with("safe-to-stop") { "?nodes=n1" } else { "" };
-        let value = get_json(&address, &format!("{path}{query}"));
+        let value = match path.as_str() {
+            // Like a backup, this needs a local name in `Host`.
+            "/v1/top" => Http::new(&address).get(path).expect(200).json(),
+            _ => get_json(&address, &format!("{path}{query}")),
+        };
         for field in schema["required"].as_array().unwrap() {
             assert!(value.get(field.as_str().unwrap()).is_some(), "{path} lacks {field}: {value}");
             checked += 1;

@@ -65,7 +65,7 @@ pub use transport::{
     SocketWriteResult, Transport, ZkNodeState,
 };
 
-use crate::api::{Query, RequestResult};
+use crate::api::{AccessName, Query, RequestResult, ZkId};
 use crate::replica::ClientRequest;
 use crate::store::WatchFanout;
 use crate::types::{ConnId, ConnTable, Instant, RequestId, Revision, SessionId, slot_index};
@@ -91,6 +91,16 @@ struct WatcherId {
     conn_id: ConnId,
     /// The id that the client gave the watch.
     wire_id: u64,
+}
+
+/// Who uses a connection, and how many watches it has.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct ConnSummary<'a> {
+    pub session: Option<SessionId>,
+    pub user: Option<&'a AccessName>,
+    pub zookeeper_ids: &'a [ZkId],
+    pub watch_count: usize,
 }
 
 /// All client connections of a node. The [module](self) describes the policy.
@@ -286,6 +296,18 @@ impl Service {
     /// Number of connections, and number of watches.
     pub fn conn_and_watch_counts(&self) -> (usize, usize) {
         (self.conns.len(), self.fanout.watch_count())
+    }
+
+    /// `None` if the connection is closed.
+    #[doc(hidden)]
+    pub fn conn_summary(&self, conn_id: ConnId) -> Option<ConnSummary<'_>> {
+        let conn = self.conns.get(conn_id)?;
+        let (zookeeper_ids, watch_count) = match &conn.protocol {
+            Protocol::Native(watches) => ([].as_slice(), watches.len()),
+            Protocol::ZooKeeper(zookeeper) => (zookeeper.ids.as_slice(), zookeeper.watches.len()),
+        };
+        let user = conn.access.name();
+        Some(ConnSummary { session: conn.session, user, zookeeper_ids, watch_count })
     }
 
     /// Limits that apply to clients.

@@ -36,9 +36,13 @@ pub use export::{ExportedNode, ExportedSession};
 pub use import::{ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder};
 pub use native::list::MAX_PAGE_BYTES;
 pub(crate) use session::resume::Resumption;
+#[doc(hidden)]
+pub use snapshot::size::ElementSize;
 pub use tree::Store;
 pub use tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES};
 pub use tree::cost::request_cost;
+#[doc(hidden)]
+pub use tree::undelete_plan::{UndeletePlan, UndeleteStep};
 #[doc(hidden)]
 pub use watch::acl_changes::AclChanges;
 pub use watch::fanout::WatchFanout;

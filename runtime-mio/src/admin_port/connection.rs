@@ -226,7 +226,7 @@ impl HttpConnection<'_> {
         if self.has_had_request.swap(true, Ordering::Relaxed) {
             yield_now().await;
         }
-        let is_read = head.method.is_safe();
+        let needs_client = !head.method.is_safe() || head.uri.path() == routes::TOP_PATH;
         let mut response = pin!(self.authorize_and_route(head, body));
         loop {
             if let Ok(mut reply) = timeout(DISCONNECT_CHECK_INTERVAL, response.as_mut()).await {
@@ -236,8 +236,9 @@ impl HttpConnection<'_> {
                 }
                 return Ok(reply);
             }
-            // A change must not begin long after its client has given up.
-            if !is_read && HttpSocket::is_closed_by_client(self.stream).await {
+            // A change must not begin long after its client has given up, and an abandoned
+            // measurement must not block the next one.
+            if needs_client && HttpSocket::is_closed_by_client(self.stream).await {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
         }

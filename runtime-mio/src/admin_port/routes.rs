@@ -4,6 +4,7 @@ use super::access::{HttpClient, Operation, Permit};
 use super::api::{self, QueryParams};
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
+use super::undelete::{UNDELETE_PATH, post_undelete};
 use super::{changes, console, download, health, keys, prometheus, safe_to_stop};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
@@ -18,10 +19,11 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const OPENAPI_JSON: &str = include_str!("openapi.json");
 pub(super) const BACKUP_PATH: &str = "/v1/backup";
+pub(super) const TOP_PATH: &str = "/v1/top";
 /// The paths for monitoring. They wait for no other node.
 pub(super) const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1/health"];
 /// All paths. The error message for an unknown path lists them.
-const KNOWN_PATHS: [&str; 16] = [
+const KNOWN_PATHS: [&str; 18] = [
     "/",
     "/metrics",
     "/livez",
@@ -35,6 +37,8 @@ const KNOWN_PATHS: [&str; 16] = [
     "/v1/changes",
     "/v1/safe-to-stop",
     BACKUP_PATH,
+    UNDELETE_PATH,
+    TOP_PATH,
     "/v1/kv/KEY",
     "/v1/txn",
     "/v1/sessions",
@@ -55,7 +59,9 @@ fn operation_of(state: &AdminPortState, parts: &Parts) -> Operation {
         (_, "/") => Operation::Page,
         (_, "/livez" | "/readyz") => Operation::Probe,
         (&Method::GET | &Method::HEAD, BACKUP_PATH) => Operation::Backup,
+        (&Method::GET | &Method::HEAD, TOP_PATH) => Operation::Top,
         (&Method::GET | &Method::HEAD, "/v1/safe-to-stop") => Operation::Diagnose,
+        (&Method::POST, UNDELETE_PATH) => Operation::Undelete,
         (&Method::POST, "/v1/changes") => Operation::Change,
         (&Method::DELETE, path) if path.starts_with("/v1/tasks/") => Operation::Change,
         (_, path) if state.has_key_api && keys::is_key_path(path) => Operation::Keys,
@@ -78,6 +84,12 @@ pub(super) async fn route_request(
     let task_id = path.strip_prefix("/v1/tasks/");
     if path == "/v1/changes" || task_id.is_some() {
         return route_change(state, permit, parts, task_id, body).await;
+    }
+    if path == UNDELETE_PATH {
+        return match parts.method {
+            Method::POST => response::json(post_undelete(state, permit, body).await),
+            _ => response::method_not_allowed("POST"),
+        };
     }
     let is_read = match parts.method {
         Method::GET | Method::HEAD => true,
@@ -105,6 +117,10 @@ pub(super) async fn route_request(
         "/v1/status" => response::json(api::get_status(state, permit).await),
         "/v1/health" => response::json(Ok(api::get_health(&node.current_state().await))),
         "/v1/history" => response::json(api::get_history(state, permit).await),
+        TOP_PATH => {
+            let result = api::get_top(state, permit, &query).await;
+            result.unwrap_or_else(|error| response::json(Err(error)))
+        }
         "/v1/topology" => response::json(api::get_topology(state, &query).await),
         "/v1/tasks" => response::json(changes::get_tasks(state, permit, &query).await),
         "/v1/safe-to-stop" => response::json(safe_to_stop::get_safe_to_stop(state, &query).await),

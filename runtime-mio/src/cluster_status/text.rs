@@ -57,7 +57,8 @@ pub fn describe_issue(issue: &HealthIssue, members: &Membership) -> String {
         }
         HealthIssue::StateFull => {
             "the state has reached Limits.TreeBytes or Limits.TreeKeys: what makes it grow is \
-             refused; delete keys, or raise the limit on all nodes"
+             refused; delete keys (`zabkeeper du` shows the largest subtrees), or raise the limit \
+             on all nodes"
                 .to_owned()
         }
         HealthIssue::EnsembleFull => {

@@ -4,6 +4,8 @@
 pub mod duration;
 pub mod escape;
 pub mod json;
+pub mod session_id;
+pub mod top;
 pub mod txn;
 pub mod watch;
 pub mod words;

@@ -46,6 +46,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::api::{Refusal, RequestResult};
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
 use zabkeeper_core::service::NodeBacklog;
 use zabkeeper_core::store::Store;
@@ -195,8 +196,12 @@ impl EventLoop {
         self.disk.submit_pending(&self.cx);
         self.cx.publish_access_mode();
         self.write_ports(PortClass::Clients);
+        while let Some(session) = self.cx.replica.take_expired_session() {
+            self.cx.telemetry.on_session_expired(self.cx.now, &session);
+        }
         self.sweep_slow_connections_if_due();
         self.handlers.clients.complete_local_requests();
+        self.backup.end_unread_copy(&mut self.cx.replica, self.cx.now.at);
         self.continue_shutdown();
         self.end_phase(LoopPhase::Write);
         self.cx.telemetry.end_iteration(self.cx.now);
@@ -504,10 +509,27 @@ impl EventLoop {
                         let _ = reply_sender.send(());
                     }
                 }
-                LoopRequest::Copy(request) => {
+                LoopRequest::Copy(purpose, request) => {
                     // The admin port checks the mode again when it has received the copy.
                     self.cx.publish_access_mode();
-                    self.backup.handle_request(&mut self.cx.replica, request)
+                    self.backup.handle_request(
+                        &mut self.cx.replica,
+                        self.cx.now.at,
+                        purpose,
+                        request,
+                    )
+                }
+                LoopRequest::StateBytes(reply_sender) => {
+                    let _ = reply_sender.try_send(self.cx.replica.app().memory_bytes() as u64);
+                }
+                LoopRequest::HistoryWarning(text) => {
+                    let text = format!("{}: {text}", self.cx.shared.node);
+                    self.cx.telemetry.log_and_count(
+                        Counter::HistoryWarnings,
+                        log::Level::Warn,
+                        self.cx.now,
+                        &text,
+                    );
                 }
                 LoopRequest::Observe(reply_sender) => {
                     let _ =
@@ -515,6 +537,9 @@ impl EventLoop {
                 }
                 LoopRequest::ZooKeeperFigures(reply_sender) => {
                     let _ = reply_sender.send(self.handlers.clients.zookeeper_figures(&self.cx));
+                }
+                LoopRequest::SampleLoad(request) => {
+                    self.handlers.clients.begin_load_sample(self.cx.now.at, request);
                 }
                 LoopRequest::ProbeResults(results) => {
                     self.cx.replica.handle_probes(self.cx.now, &results, &mut self.outputs);

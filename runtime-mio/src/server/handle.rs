@@ -1,11 +1,12 @@
 //! Lets other threads send requests to the event loop.
 
-use super::backup::CopyRequest;
+use super::backup::{CopyPurpose, CopyRequest};
+use super::client::load_sampler::{SampleRequest, SampleResult};
 use super::client::sockets::InProcessClient;
 use super::exit_reason::ExitReason;
 use super::monitoring::disk_space::disk_space;
 use super::monitoring::observation::Observation;
-use super::shared::ServerShared;
+use super::shared::{HistoryGauges, ServerShared};
 use crate::metrics::Metrics;
 use crate::tls::{NodeTls, TlsMode};
 use mio::Waker;
@@ -46,7 +47,10 @@ pub(super) enum LoopRequest {
     ZooKeeperFigures(oneshot::Sender<Option<Figures>>),
     Authenticate(VerifiedIdentity, oneshot::Sender<Result<Authentication, AccessError>>),
     Connect(InProcessClient, oneshot::Sender<()>),
-    Copy(CopyRequest),
+    Copy(CopyPurpose, CopyRequest),
+    StateBytes(SyncSender<u64>),
+    HistoryWarning(String),
+    SampleLoad(SampleRequest),
     ProbeResults(Vec<ProbeResult>),
     Stop,
 }
@@ -83,6 +87,10 @@ impl Handle {
     /// The node's id.
     pub fn node(&self) -> NodeId {
         self.shared.node
+    }
+
+    pub(crate) fn data_dir(&self) -> &std::path::Path {
+        &self.shared.data_dir
     }
 
     /// The address at which this process can always reach the node's client port.
@@ -183,6 +191,17 @@ impl Handle {
         self.request_without_blocking(LoopRequest::ZooKeeperFigures)
     }
 
+    /// Counts the requests of clients. The channel closes if the node cannot take the request.
+    pub(crate) fn sample_load(
+        &self,
+        duration: Micros,
+        depth: usize,
+    ) -> oneshot::Receiver<SampleResult> {
+        self.request_without_blocking(|reply_sender| {
+            LoopRequest::SampleLoad(SampleRequest { duration, depth, reply_sender })
+        })
+    }
+
     /// Adds a client. The channel closes if the node does not accept it.
     pub(crate) fn connect(&self, client: InProcessClient) -> oneshot::Receiver<()> {
         self.request_without_blocking(|reply| LoopRequest::Connect(client, reply))
@@ -197,6 +216,22 @@ impl Handle {
             let _ = self.waker.wake();
         }
         reply
+    }
+
+    /// The approximate memory of all keys, values and sessions.
+    pub(crate) fn state_bytes(&self) -> Result<u64, NotRunningError> {
+        let (reply_sender, bytes) = sync_channel(1);
+        self.send_request(LoopRequest::StateBytes(reply_sender))?;
+        bytes.recv().map_err(|_| NotRunningError)
+    }
+
+    /// Shows a warning in the log and in the console, unless the node has stopped.
+    pub(crate) fn warn_about_history(&self, text: String) {
+        let _ = self.send_request(LoopRequest::HistoryWarning(text));
+    }
+
+    pub(crate) fn set_history_gauges(&self, gauges: HistoryGauges) {
+        *self.shared.history.lock().unwrap_or_else(PoisonError::into_inner) = Some(gauges);
     }
 
     /// True if the event loop has ended. The storage threads may still write to the disk.

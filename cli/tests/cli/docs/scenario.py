@@ -37,6 +37,7 @@ def configure_curl(command: Command) -> None:
 
 def without_numbers(text: str) -> str:
     """Keeps names such as n1. Drops padding, whose width depends on the numbers."""
+    text = re.sub(r"(?<!\S)\d+\.\d+(?!\S)", "0", text)
     return re.sub(r" +", " ", re.sub(r"(?<![n\d])\d+", "0", text))
 
 

@@ -114,6 +114,21 @@ start_dev() {
     export ZABKEEPER_ENDPOINTS=127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233
 }
 
+# Starts a reader and a watcher. The long key keeps the reader's traffic in KiB per second, also on a slow machine.
+start_example_clients() {
+    local key
+    key=app/jobs/$(printf %02000d 7)
+    zabkeeper set "$key" "$key" || return
+    zabkeeper watch app --initial --endpoints 127.0.0.1:4223 >watcher.out 2>&1 &
+    while sleep 0.01 && echo "get $key"; do :; done | zabkeeper client --endpoints 127.0.0.1:4213 >reader.out 2>&1 &
+    eventually test -s watcher.out && eventually test -s reader.out
+}
+
+# Usage: import_example_keys PARENT COUNT
+import_example_keys() {
+    seq "$2" | jq -c --arg parent "$1" '{key: "\($parent)/\(.)", value: ("x" * 1000)}' | zabkeeper import -
+}
+
 setup_none() {
     create_network
 }

@@ -5,3 +5,4 @@ pub(super) mod checkpoint;
 pub(super) mod format;
 pub(super) mod frozen;
 mod load;
+pub(super) mod size;

@@ -5,6 +5,7 @@ use super::headers::{bearer_token, is_local, strip_port};
 use super::origin::{OriginGuard, is_same_name};
 use super::policy::{CredentialProblem, Denial, Operation, Policy};
 use super::sender::{Authenticator, HttpClient, Sender};
+use super::undelete_token::{UNDELETE_TOKEN_FILE, UndeleteToken};
 use crate::admin_port::node::NodeMonitor;
 use crate::admin_port::response::HttpError;
 use crate::config::AdminConfig;
@@ -13,6 +14,7 @@ use crate::tls::{NodeTls, describe_refusal_with_tls12};
 use hyper::http::request::Parts;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use zabkeeper_core::api::{AccessMode, VerifiedIdentity};
 
 #[derive(Debug)]
@@ -20,6 +22,7 @@ pub(in crate::admin_port) struct AccessControl {
     authenticator: Authenticator,
     origin_guard: OriginGuard,
     audit_log: AuditLog,
+    undelete_token: UndeleteToken,
     allows_anonymous: bool,
 }
 
@@ -44,7 +47,14 @@ impl AccessControl {
             authenticator: Authenticator::new(config, tls),
             origin_guard: OriginGuard::new(config),
             audit_log: AuditLog::default(),
+            undelete_token: UndeleteToken::default(),
             allows_anonymous: config.allows_anonymous,
+        }
+    }
+
+    pub(in crate::admin_port) fn issue_undelete_token(&self, data_dir: &Path) {
+        if self.authenticator.token_file.is_none() {
+            self.undelete_token.issue(data_dir);
         }
     }
 
@@ -95,6 +105,10 @@ impl AccessRequest<'_> {
             self.audit(Counter::AdminRefused, "refused", &browser, denial);
             return Err(policy.explain(denial));
         }
+        if self.has_valid_undelete_token(policy) {
+            // The sender gets no privilege, so `log-only` reports that `on` would refuse it.
+            return Ok((policy, Sender { name: UNDELETE_TOKEN_FILE.to_owned(), ..stranger }));
+        }
         let is_open = policy.check(self.operation, stranger.privilege).is_ok();
         let sender = if self.needs_sender(policy, is_open) {
             match self.control.authenticator.identify(self.node, self.client, self.head).await {
@@ -120,7 +134,20 @@ impl AccessRequest<'_> {
         }
     }
 
+    fn has_valid_undelete_token(&self, policy: Policy) -> bool {
+        matches!(self.operation, Operation::Undelete | Operation::Backup | Operation::Top)
+            && policy.is_local
+            && !policy.is_restricted()
+            && bearer_token(self.head).is_some_and(|it| self.control.undelete_token.matches(it))
+    }
+
     fn check_origin(&self, policy: Policy) -> Result<(), Denial> {
+        // A foreign page could not read a measurement, but it could block those of operators.
+        if self.operation == Operation::Top
+            && !self.control.origin_guard.is_same_origin(self.head, policy.is_encrypted)
+        {
+            return Err(Denial::CrossOrigin);
+        }
         if self.operation != Operation::Keys {
             return Ok(());
         }
@@ -180,6 +207,11 @@ impl Permit<'_> {
 
     pub(in crate::admin_port) const fn client(&self) -> &HttpClient {
         self.request.client
+    }
+
+    /// The sender's name for the audit log.
+    pub(in crate::admin_port) fn sender_name(&self) -> &str {
+        &self.sender.name
     }
 
     /// True if the request says that it comes from the console. Only the metrics depend on this.

@@ -45,7 +45,7 @@ impl OriginGuard {
         self.host_names.iter().any(|configured| is_same_name(name, configured))
     }
 
-    fn is_same_origin(&self, request: &Parts, is_encrypted: bool) -> bool {
+    pub(super) fn is_same_origin(&self, request: &Parts, is_encrypted: bool) -> bool {
         let site = request.headers.get("sec-fetch-site");
         // `none` stands for an address that the user has typed.
         if site.is_some_and(|site| site != "same-origin" && site != "none") {

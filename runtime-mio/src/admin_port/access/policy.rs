@@ -19,7 +19,11 @@ pub(in crate::admin_port) enum Operation {
     /// A read that makes nodes test their disks and ports.
     Diagnose,
     Change,
+    /// Needs what a change needs, or the token in the data directory.
+    Undelete,
     Backup,
+    /// A sample of the load. It names keys, so it needs what a backup needs.
+    Top,
     /// Keys, transactions and sessions. The client service decides what the sender may do with them.
     Keys,
 }
@@ -30,7 +34,9 @@ impl Operation {
             Self::Probe | Self::Page | Self::Read | Self::ReadLog | Self::ReadDigest => "read",
             Self::Diagnose => "safe-to-stop request",
             Self::Change => "change of members",
+            Self::Undelete => "request to undelete",
             Self::Backup => "backup",
+            Self::Top => "measurement of the load",
             Self::Keys => "request for keys",
         }
     }
@@ -108,9 +114,11 @@ impl Policy {
             Operation::Read | Operation::ReadLog | Operation::ReadDigest | Operation::Diagnose => {
                 !self.is_restricted()
             }
-            Operation::Backup | Operation::Keys if !self.allows_anonymous => false,
-            Operation::Backup => !self.is_restricted() && self.is_local && !self.has_token_file,
-            Operation::Change => false,
+            Operation::Backup | Operation::Top | Operation::Keys if !self.allows_anonymous => false,
+            Operation::Backup | Operation::Top => {
+                !self.is_restricted() && self.is_local && !self.has_token_file
+            }
+            Operation::Change | Operation::Undelete => false,
             // As on the client port, invalid credentials are refused even if none are needed.
             Operation::Keys => {
                 !self.is_restricted() && privilege == Privilege::None(CredentialProblem::Missing)
@@ -167,7 +175,8 @@ impl Policy {
                 "this is not the token in AdminTokenFile, and the token of a user needs https://",
             ),
             Denial::CrossOrigin => forbidden(
-                "a page of another origin may not use keys; a proxy must pass on the header Host",
+                "a page of another origin may not use keys or measure the load; a proxy must pass \
+                 on the header Host",
             )
             .with_code("cross_origin"),
             Denial::UnknownHost => forbidden(

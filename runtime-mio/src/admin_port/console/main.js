@@ -9,31 +9,32 @@ const isEncrypted = location.protocol === "https:";
 let viewActivity = new AbortController();
 let statusActivity = new AbortController();
 
-/** The fragment is `#/VIEW[/KEY][?after=START]`. */
+/** The fragment is `#/VIEW[/KEY][?PARAMETERS]`. */
 function currentRoute() {
   const [path, query] = location.hash.slice(1).split("?");
   const [name, ...names] = keyNames(path);
-  const view = ["keys", "sessions", "log"].includes(name) ? name : "overview";
-  const after = new URLSearchParams(query).get("after");
+  const view = ["keys", "sessions", "load", "log"].includes(name) ? name : "overview";
+  const params = Object.fromEntries(new URLSearchParams(query));
   try {
-    return { view, key: joinKey(keyNames(decodeURIComponent(names.join("/")))), after };
+    return { view, key: joinKey(keyNames(decodeURIComponent(names.join("/")))), params };
   } catch {
-    return { view, key: joinKey(names), after };
+    return { view, key: joinKey(names), params };
   }
 }
 
 function showView() {
   viewActivity.abort();
   viewActivity = new AbortController();
-  const { view, key, after } = currentRoute();
+  const { view, key, params } = currentRoute();
   for (const tab of byId("tabs").children) {
     byId(`${tab.dataset.view}-view`).hidden = tab.dataset.view !== view;
     tab.ariaCurrent = tab.dataset.view === view ? "page" : null;
   }
   // A browser opens only six connections to a host, so tabs in the background must not keep streams open.
   if (document.hidden || byId("main").hidden) return;
-  if (view === "keys") followKey(key, after, viewActivity.signal);
-  if (view === "sessions") followSessions(after, viewActivity.signal);
+  if (view === "keys") followKey(key, params, viewActivity.signal);
+  if (view === "load" && !loadSample) measureLoad();
+  if (view === "sessions") followSessions(params, viewActivity.signal);
 }
 
 /** Each path has its own loop, so that a slow one does not delay the others. */
@@ -83,6 +84,7 @@ function askForToken(reason) {
   // The next user must not see what this one has read.
   clearKey("/");
   byId("sessions").hidden = true;
+  clearLoad();
   render(byId("log"));
   document.title = "Zabkeeper";
   setLoginVisible(true);

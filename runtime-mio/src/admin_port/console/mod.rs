@@ -18,6 +18,7 @@ const SCRIPT: &str = concat!(
     include_str!("keys.js"),
     include_str!("editor.js"),
     include_str!("sessions.js"),
+    include_str!("top.js"),
     include_str!("main.js"),
 );
 

@@ -15,7 +15,7 @@ pub(super) fn unavailable(message: impl ToString) -> HttpError {
     HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-pub(super) fn unknown_outcome() -> HttpError {
+pub(in crate::admin_port) fn unknown_outcome() -> HttpError {
     let text = "the write was sent, but not answered, so it may have been executed, or may still \
                 be executed; read the key before you try again";
     HttpError::new(StatusCode::GATEWAY_TIMEOUT, text).with_code("unknown")
@@ -46,7 +46,7 @@ pub(super) fn acl_removed(path: &Path) -> HttpError {
     HttpError::new(StatusCode::GATEWAY_TIMEOUT, text).with_code("acl_removed")
 }
 
-pub(super) fn refusal(refusal: Refusal) -> HttpError {
+pub(in crate::admin_port) fn refusal(refusal: Refusal) -> HttpError {
     let (code, text) = match refusal {
         Refusal::PermissionDenied => return permission_denied(),
         Refusal::AuthenticationRequired => {
@@ -69,7 +69,8 @@ pub(super) fn refusal(refusal: Refusal) -> HttpError {
         }
         Refusal::NoSpace => (
             "no_space",
-            "the disk or the tree is full; delete keys, free disk space, or raise Limits.TreeBytes",
+            "the disk or the tree is full; delete keys, free disk space, or raise Limits.TreeBytes. \
+             `zabkeeper du` shows the largest subtrees",
         ),
         Refusal::Stopping => ("unavailable", "the node is stopping; try another node"),
         Refusal::TimedOut => ("unavailable", "the request has timed out; try again"),

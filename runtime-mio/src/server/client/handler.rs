@@ -3,10 +3,11 @@
 
 use super::audit::{AuditLine, AuditLog};
 use super::credentials::CertificateChecker;
+use super::load_sampler::{LoadSampler, SampleRequest, SampleResult};
 use super::local_requests::LocalRequests;
 use super::native_codec::NativeCodec;
 use super::protocol::Protocol;
-use super::sockets::{ClientSockets, InProcessClient};
+use super::sockets::{ClientSocket, ClientSockets, InProcessClient};
 use super::transport::ClientTransport;
 use super::zookeeper::codec::new_codec;
 use super::zookeeper::faults::report_missing_x509_id;
@@ -114,6 +115,9 @@ impl PortHandler for ClientHandler {
 
     fn write(&mut self, cx: &mut Context) {
         let now = cx.now.at;
+        if let Some(sampler) = &mut self.sockets.load_sampler {
+            sampler.identify_senders(&self.service);
+        }
         self.service.write_replies(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.sockets.announce_members(cx, &self.service);
         self.write_audit_events(cx);
@@ -130,6 +134,7 @@ impl PortHandler for ClientHandler {
         let now = cx.now.at;
         self.service.sweep(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.report_overload(cx);
+        self.finish_load_sample_if_due(cx);
         self.check_certificates(cx);
         self.write_audit_events(cx);
         self.audit_log.take_summaries(now).iter().for_each(write_audit_line);
@@ -144,7 +149,14 @@ impl PortHandler for ClientHandler {
         let certificate_check_at = (!self.unchecked_conns.is_empty()).then_some(next_regular);
         let service_sweep_at = self.service.next_sweep_at(next_regular);
         let summary_at = self.audit_log.next_summary_at().map(|at| at.max(next_regular));
-        Instant::earliest([service_sweep_at, level_check_at, certificate_check_at, summary_at])
+        let sample_end_at = self.sockets.load_sampler.as_ref().map(|sampler| sampler.ends_at());
+        Instant::earliest([
+            service_sweep_at,
+            sample_end_at,
+            level_check_at,
+            certificate_check_at,
+            summary_at,
+        ])
     }
 }
 
@@ -186,6 +198,23 @@ impl ClientHandler {
 
     pub(crate) fn zookeeper_figures(&self, cx: &Context) -> Option<Figures> {
         words::figures(cx, &self.sockets, self.service.zookeeper_watch_counts())
+    }
+
+    pub(crate) fn begin_load_sample(&mut self, now: Instant, request: SampleRequest) {
+        if let Some(running) = self.sockets.load_sampler.as_ref().filter(|it| !it.is_abandoned()) {
+            let remaining = running.ends_at().since(now);
+            let _ = request.reply_sender.send(SampleResult::Busy { remaining });
+        } else {
+            self.sockets.load_sampler = Some(Box::new(LoadSampler::new(request, now)));
+        }
+    }
+
+    fn finish_load_sample_if_due(&mut self, cx: &Context) {
+        let now = cx.now.at;
+        if let Some(sampler) = self.sockets.load_sampler.take_if(|it| it.ends_at() <= now) {
+            let open_conns = self.sockets.iter().map(ClientSocket::to_sampled_conn);
+            sampler.finish(now, &cx.status(), open_conns, &self.service);
+        }
     }
 
     fn open(

@@ -3,6 +3,7 @@
 use super::codec::{EncodingCache, InvalidInput, RequestProgress};
 use super::credentials::{ClientCertificate, PlainTextClients};
 use super::latency::LatencyTracker;
+use super::load_sampler::{LoadSampler, SampledConn};
 use super::protocol::Protocol;
 use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
@@ -48,6 +49,7 @@ pub(super) struct ClientSockets {
     pub(super) zookeeper_port: Option<ZooKeeperPort>,
     pub(super) zookeeper_stats: PortStats,
     pub(super) kerberos_logins: Option<KerberosLogins>,
+    pub(super) load_sampler: Option<Box<LoadSampler>>,
     /// Stays empty on a node without TLS.
     plain_text_clients: PlainTextClients,
 }
@@ -59,11 +61,21 @@ pub(super) struct ClientSocket {
     pub(super) latency: LatencyTracker,
     pub(super) certificate: Option<Box<ClientCertificate>>,
     is_plain_text: bool,
+    is_http: bool,
 }
 
 impl ClientSocket {
     fn identity(&self) -> VerifiedIdentity {
         self.certificate.as_ref().map(|it| it.identity.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn to_sampled_conn(&self) -> SampledConn {
+        let protocol = match self.protocol {
+            Protocol::Native(_) if self.is_http => "http",
+            Protocol::Native(_) => "native",
+            Protocol::ZooKeeper { .. } => "zookeeper",
+        };
+        SampledConn { id: self.id, addr: self.conn.peer(), protocol }
     }
 
     /// The port whose TLS has verified the certificate of this socket, if it has one.
@@ -103,6 +115,7 @@ impl ClientSockets {
             zookeeper_port,
             zookeeper_stats: PortStats::default(),
             kerberos_logins: None,
+            load_sampler: None,
             plain_text_clients: PlainTextClients::default(),
         }
     }
@@ -156,6 +169,7 @@ impl ClientSockets {
         self.insert(cx, id, conn, protocol, None, client.identity.is_none());
         if let Some(socket) = self.get_mut(id) {
             socket.latency.is_console = client.is_console;
+            socket.is_http = true;
         }
         Ok(())
     }
@@ -185,6 +199,7 @@ impl ClientSockets {
                 latency,
                 certificate,
                 is_plain_text,
+                is_http: false,
             });
             if socket.protocol.is_zookeeper()
                 && let Some(port) = &mut self.zookeeper_port
@@ -221,6 +236,9 @@ impl ClientSockets {
             if let Some(port) = &mut self.zookeeper_port {
                 port.identities.remove(&socket.identity());
             }
+        }
+        if let Some(sampler) = &mut self.load_sampler {
+            sampler.on_closed(socket.to_sampled_conn());
         }
         if socket.is_plain_text {
             self.plain_text_clients.remove(socket.conn.peer().ip(), socket.protocol.is_zookeeper());

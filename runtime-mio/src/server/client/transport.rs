@@ -5,6 +5,7 @@ use super::protocol::Protocol;
 use super::sockets::{ClientSocket, ClientSockets};
 use super::zookeeper::{faults, words};
 use super::{latency, operator};
+use crate::formats::escape::shorten;
 use crate::metrics::{Counter, Timer};
 use crate::net::ReadStatus;
 use crate::server::context::Context;
@@ -14,14 +15,14 @@ use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_client::parts::tls::digest_token;
 use zabkeeper_core::api::{
-    OperatorRequest, RequestResult, Response, Token, TokenDigest, ZkWatchCounts,
+    OperatorRequest, RequestResult, Response, SessionClient, Token, TokenDigest, ZkWatchCounts,
 };
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::{
     ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
 };
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{ConnId, Payload};
+use zabkeeper_core::types::{ConnId, Payload, SessionId};
 use zabkeeper_core::zab::Status;
 
 /// Approximate maximum time per iteration of the event loop for reading from clients. The same
@@ -32,6 +33,10 @@ const CLIENT_IO_TIME_BUDGET: Duration = Duration::from_millis(5);
 
 /// Maximum input that is read and dropped before the connection of a ZooKeeper client is closed.
 const MAX_DISCARDED_BYTES: usize = 64 << 10;
+
+/// Clients choose their logins, which must not make the description of many clients too large.
+const MAX_SHOWN_LOGINS: usize = 4;
+const MAX_SHOWN_LOGIN_BYTES: usize = 200;
 
 /// Access to the sockets during one phase of a loop iteration, for a limited time.
 pub(super) struct ClientTransport<'a> {
@@ -85,6 +90,9 @@ impl Transport for ClientTransport<'_> {
         };
         let bytes = conn.unread().len() - unread_before;
         self.cx.telemetry.metrics().add(Counter::ClientBytesReceived, bytes as u64);
+        if let Some(sampler) = &mut self.sockets.load_sampler {
+            sampler.on_received(id, bytes as u64);
+        }
         Some(SocketReadResult {
             bytes,
             has_more: status == ReadStatus::MaybeMore,
@@ -118,6 +126,11 @@ impl Transport for ClientTransport<'_> {
         socket.latency.on_request(self.cx.now.at, timer);
         if let Protocol::ZooKeeper { stats, .. } = &mut socket.protocol {
             port_stats.on_request(stats, &request, metrics);
+        }
+        if let Some(sampler) = &mut self.sockets.load_sampler
+            && let Ok(op) = &request.op
+        {
+            sampler.on_request(id, op);
         }
         NextRequest::Request(request)
     }
@@ -168,8 +181,12 @@ impl Transport for ClientTransport<'_> {
         }
         let bytes = conn.total_written() - written_before;
         self.cx.telemetry.metrics().add(Counter::ClientBytesSent, bytes);
+        let unsent = conn.unsent_len();
+        if let Some(sampler) = &mut self.sockets.load_sampler {
+            sampler.on_sent(id, bytes);
+        }
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        Some(SocketWriteResult { bytes, unsent: conn.unsent_len() })
+        Some(SocketWriteResult { bytes, unsent })
     }
 
     fn buffer_bytes(&mut self, id: ConnId, should_trim: bool) -> usize {
@@ -213,6 +230,17 @@ impl Transport for ClientTransport<'_> {
 
     fn digest_token(&self, token: &Token) -> Option<TokenDigest> {
         Some(digest_token(token))
+    }
+
+    fn describe_client(&mut self, id: ConnId, session: SessionId) -> Option<SessionClient> {
+        let socket = self.sockets.get_mut(id)?;
+        let mut client = SessionClient::new(session, self.cx.shared.node, socket.conn.peer());
+        client.address.set_ip(client.address.ip().to_canonical());
+        if let Protocol::ZooKeeper { codec, .. } = &socket.protocol {
+            let logins = codec.login_names().take(MAX_SHOWN_LOGINS);
+            client.logins = logins.map(|name| shorten(&name, MAX_SHOWN_LOGIN_BYTES)).collect();
+        }
+        Some(client)
     }
 
     fn four_letter_word(&mut self, _: ConnId, word: [u8; 4], watches: ZkWatchCounts) -> Payload {

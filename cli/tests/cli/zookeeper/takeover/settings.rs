@@ -79,7 +79,7 @@ fn required_login_closes_keys_and_backups_to_anonymous_callers() {
             "{command}: {output:#?}"
         );
     }
-    for route in ["/v1/kv/a", "/v1/kv/a?watch", "/v1/sessions", "/v1/backup"] {
+    for route in ["/v1/kv/a", "/v1/kv/a?watch", "/v1/sessions", "/v1/backup", "/v1/top"] {
         node.http().get(route).expect(403);
     }
     node.succeed(&["status"]);
