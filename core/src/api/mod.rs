@@ -17,6 +17,7 @@ mod result;
 mod session;
 mod stat;
 mod txn;
+mod undelete;
 mod watch;
 mod zookeeper;
 
@@ -42,12 +43,16 @@ pub use request::{Command, Op, Query};
 pub use response::{Page, Response};
 pub use result::{Refusal, RequestResult};
 pub use session::{
-    Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionError,
-    SessionInfo, SessionSeq,
+    Attachment, MAX_SESSION_MILLIS, MAX_SESSIONS_PER_LOOKUP, MIN_SESSION_MILLIS, Secret,
+    SessionClient, SessionCommand, SessionError, SessionInfo, SessionSeq,
 };
 pub use stat::{AclRef, KeyValue, Owner, Stat};
 pub use txn::{
     Check, CreateMode, ExpectedState, ParentPolicy, Step, StepResult, Txn, TxnFailure, TxnResult,
+};
+#[doc(hidden)]
+pub use undelete::{
+    MAX_KEYS_PER_UNDELETE, UNDELETE_FEATURE_LEVEL, UndeleteAction, UndeleteKey, UndeleteLifetime,
 };
 pub use watch::{RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus};
 pub use zookeeper::acl::{Acl, AclEntry, AclScheme, Permissions, ZkId, ZkIds};

@@ -6,12 +6,14 @@ use super::operator::OperatorRequest;
 use super::path::Path;
 use super::session::{Attachment, SessionCommand, SessionSeq};
 use super::txn::Txn;
+use super::undelete::UndeleteKey;
 use super::watch::Watch;
 use super::zookeeper::read::ZkQuery;
 use super::zookeeper::request::ZkRequest;
 use super::zookeeper::write::ZkCommand;
 use crate::types::{Operation, Payload, ReadLevel, Revision, SessionId};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 /// A command that changes keys or sessions. `Add` and `Set` create missing parents with empty
 /// values.
@@ -70,6 +72,10 @@ pub enum Command {
     /// Replaces [`Command::AsCaller`] if the sender's credential can be revoked. The command has no
     /// effect unless the credential is still valid when the command is applied.
     WithCredential(Credential, Box<Self>),
+    /// Brings back keys of an earlier state, which must be in ascending order. Roles and ACLs do
+    /// not apply, so no client protocol can express it.
+    #[doc(hidden)]
+    Undelete(Vec<UndeleteKey>),
 }
 
 impl Command {
@@ -168,6 +174,10 @@ pub enum Query {
         /// Maximum number of keys in the response.
         limit: u32,
     },
+    /// Reads the ACL of a key, with the permissions that ZooKeeper's getACL needs.
+    ///
+    /// Nodes before release 0.4.0 reply that the request is invalid.
+    Acl { path: Path },
 }
 
 impl Query {
@@ -189,13 +199,14 @@ impl Query {
         }
     }
 
-    /// True if the response is a page of keys or changes, which may be large.
+    /// True if the response is a page of keys or changes, or an ACL, which may be large.
     pub(crate) fn is_paged(&self) -> bool {
         matches!(
             self.split_caller().1,
             Self::List { .. }
                 | Self::PartialList { .. }
                 | Self::SessionKeys { .. }
+                | Self::Acl { .. }
                 | Self::Watch { after: Some(_), .. }
         )
     }
@@ -229,6 +240,12 @@ pub enum Op {
     /// Authenticates the connection with a token. Without one, only asks who the connection's
     /// caller is.
     Authenticate(Option<Token>),
+    /// Asks one node which of its connections use these sessions, of which there may be
+    /// [`MAX_SESSIONS_PER_LOOKUP`](super::MAX_SESSIONS_PER_LOOKUP). Leaves out those that
+    /// [`Query::Sessions`] would not list.
+    ///
+    /// Nodes before release 0.4.0 reply that the request is invalid.
+    SessionClients(Box<[SessionId]>),
 }
 
 impl Op {
@@ -256,7 +273,9 @@ impl Operation for Op {
             }
             Self::Operator(request) => matches!(**request, OperatorRequest::Execute(_)),
             Self::ZooKeeper(request) => matches!(request, ZkRequest::Write(_)),
-            Self::Read { .. } | Self::Status | Self::Authenticate(_) => false,
+            Self::Read { .. } | Self::Status | Self::Authenticate(_) | Self::SessionClients(_) => {
+                false
+            }
         }
     }
 
@@ -274,13 +293,16 @@ impl Operation for Op {
             Self::Read { query, .. } => {
                 matches!(query, Query::Session(_) | Query::SessionKeys { .. })
             }
-            Self::ZooKeeper(_) => true,
+            Self::ZooKeeper(_) | Self::SessionClients(_) => true,
             Self::Status | Self::Operator(_) | Self::Authenticate(_) => false,
         }
     }
 
     fn is_about_node(&self) -> bool {
-        matches!(self, Self::Status | Self::Operator(_) | Self::Authenticate(_))
+        matches!(
+            self,
+            Self::Status | Self::Operator(_) | Self::Authenticate(_) | Self::SessionClients(_)
+        )
     }
 
     fn is_local(&self) -> bool {

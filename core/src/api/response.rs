@@ -4,13 +4,15 @@ use super::access::audit::{AccessDenial, AclDenial};
 use super::access::response::AccessResponse;
 use super::effects::total_effect_bytes;
 use super::error::{CommandError, WriteResult};
-use super::session::{SessionError, SessionInfo};
+use super::session::{SessionClient, SessionError, SessionInfo};
 use super::stat::KeyValue;
-use super::txn::{StepResult, TxnResult};
+use super::txn::{StepResult, TxnFailure, TxnResult};
 use super::watch::WatchReport;
+use super::zookeeper::acl::Acl;
 use super::zookeeper::response::ZkResponse;
 use crate::zab::Status;
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 /// Response to an [`Op`](super::Op).
@@ -58,6 +60,14 @@ pub enum Response {
     /// Like [`Self::Audited`], for a request that an ACL has refused. Only a replica returns this, and
     /// only after [`Replica::audit_refusals`](crate::replica::Replica::audit_refusals).
     AuditedAcl(Box<(AclDenial, Self)>),
+    /// The keys that [`Command::Undelete`](super::Command::Undelete) has skipped.
+    #[doc(hidden)]
+    Undeleted(Vec<TxnFailure>),
+    /// Response to [`Op::SessionClients`](super::Op::SessionClients): at most one for each session.
+    SessionClients(Vec<SessionClient>),
+    /// Response to [`Query::Acl`](super::Query::Acl), always with masked digests. `None` if the key
+    /// does not exist.
+    Acl(Option<Acl>),
 }
 
 impl Response {
@@ -89,6 +99,11 @@ impl Response {
                 report.changes.iter().map(|entry| total_effect_bytes(&entry.effects)).sum()
             }
             Self::Sessions { sessions, .. } => sessions.len() * element_bytes,
+            Self::SessionClients(clients) => {
+                let logins = clients.iter().flat_map(|client| &client.logins);
+                clients.len() * element_bytes + logins.map(String::len).sum::<usize>()
+            }
+            Self::Acl(Some(acl)) => acl.memory_bytes(),
             Self::ZooKeeper(response) => response.memory_bytes(element_bytes),
             Self::Access(response) => response.memory_bytes(element_bytes),
             Self::Audited(audited) => audited.1.memory_bytes(element_bytes),

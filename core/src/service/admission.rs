@@ -3,7 +3,7 @@
 use super::Service;
 use super::WatcherId;
 use super::access::operations::{
-    access_command, command_name, query_as, query_name, without_sequence,
+    access_command, command_name, deleted_subtree, query_as, query_name, without_sequence,
 };
 use super::access::requests::is_checked_by_store;
 use super::budget::MAX_UNRESERVED_BYTES;
@@ -189,8 +189,16 @@ impl Service {
     /// The reason to refuse a request regardless of its origin, if there is one.
     pub(super) fn node_refusal(&self, op: &Op) -> Option<Refusal> {
         match op {
-            Op::Status | Op::Operator(_) | Op::ZooKeeper(_) | Op::Authenticate(_) => None,
+            Op::Status
+            | Op::Operator(_)
+            | Op::ZooKeeper(_)
+            | Op::Authenticate(_)
+            | Op::SessionClients(_) => None,
             _ if self.is_stopping => Some(Refusal::Stopping),
+            Op::Write(command @ Command::Undelete(_)) => {
+                let is_too_large = command.max_value_bytes() > self.limits.max_value_bytes;
+                is_too_large.then_some(Refusal::TooLarge)
+            }
             // The data of ZooKeeper's clients is checked when their requests are translated.
             Op::Write(command)
                 if command.max_value_bytes() > self.limits.max_value_bytes.min(MAX_VALUE_BYTES)
@@ -420,6 +428,8 @@ impl Service {
                 if let Some(change) = access_command(&command) {
                     pending.memory_bytes =
                         self.audit_change(conn_id, pending.request_id, change, transport.access());
+                } else if let Some(path) = deleted_subtree(&command) {
+                    self.audit_recursive_delete(conn_id, path);
                 }
             }
             Ok(Op::Read { query, level }) => {
@@ -450,6 +460,9 @@ impl Service {
             }
             Ok(Op::Authenticate(_)) => {
                 pending.result = Some(self.authentication_result(conn_id, transport.access()));
+            }
+            Ok(Op::SessionClients(sessions)) => {
+                pending.result = Some(self.session_clients_for(caller, &sessions, transport));
             }
             // Only a connection that was not marked as ZooKeeper's gets here.
             Ok(Op::ZooKeeper(_)) => {

@@ -1,6 +1,6 @@
 //! Requests of this process itself. They have no connection, are queued for the replica
 //! immediately, and do not count against the memory budget. Roles do not restrict them, but ACLs
-//! do.
+//! do, except when they undelete keys.
 
 use super::Service;
 use super::access::operations::{
@@ -9,7 +9,9 @@ use super::access::operations::{
 use super::delayed_writes::{DelayedWrite, DelayedWrites, LocalWrite};
 use super::outbox::LOCAL_REQUEST_SLOT;
 use super::transport::{InboundRequest, status_result};
-use crate::api::{CallerId, Command, Op, Refusal, RequestResult, Response, WatchStatus};
+use crate::api::{
+    CallerId, Command, Op, Refusal, RequestResult, Response, UNDELETE_FEATURE_LEVEL, WatchStatus,
+};
 use crate::types::{Instant, ReadLevel, RequestId, Revision};
 use crate::zab::Status;
 
@@ -30,6 +32,14 @@ impl Service {
             return;
         }
         match request.op {
+            Ok(Op::Write(command @ Command::Undelete(_))) => {
+                if get_status().membership.level() >= UNDELETE_FEATURE_LEVEL {
+                    self.accept_local_write(LocalWrite { caller_id, deadline, command });
+                } else {
+                    let refusal = RequestResult::Refused(Refusal::Unsupported);
+                    self.local_requests.replies.push_back((caller_id, refusal));
+                }
+            }
             Ok(op) if is_forged(&op) || is_zookeeper_command(&op) => {
                 let reason = FORGED_REQUEST_MESSAGE.into();
                 self.local_requests.replies.push_back((caller_id, RequestResult::Invalid(reason)));
@@ -50,7 +60,7 @@ impl Service {
             Ok(Op::Status) => {
                 self.local_requests.replies.push_back((caller_id, status_result(get_status())))
             }
-            Ok(Op::Operator(_) | Op::Authenticate(_)) => {
+            Ok(Op::Operator(_) | Op::Authenticate(_) | Op::SessionClients(_)) => {
                 let reason = "send requests of operators to the node's client port".into();
                 self.local_requests.replies.push_back((caller_id, RequestResult::Invalid(reason)));
             }

@@ -11,7 +11,7 @@ use super::tree::Store;
 use super::watch::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
 use super::zookeeper;
 use crate::api::{
-    AclDenial, Attachment, CallerId, Command, Effect, Key, Query, Response, SessionCommand,
+    Acl, AclDenial, Attachment, CallerId, Command, Effect, Key, Query, Response, SessionCommand,
 };
 use crate::replica::application::Application;
 use crate::replica::{LoadError, Request};
@@ -115,6 +115,9 @@ impl Application for Store {
                 1 + response.memory_bytes(ACCESS_BYTES_PER_COST_UNIT) / ACCESS_BYTES_PER_COST_UNIT
             }
             Response::Sessions { sessions, .. } => 1 + sessions.len(),
+            Response::SessionClients(clients) => 1 + clients.len(),
+            Response::Acl(acl) => 1 + acl.as_ref().and_then(Acl::entries).map_or(0, <[_]>::len),
+            Response::Undeleted(skipped) => 1 + skipped.len(),
             Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
             Response::List(Some(page)) => 1 + page.nodes.len(),
             // The unit of cost is one reported change. The replica also examines up to
@@ -270,6 +273,7 @@ impl Application for Store {
             }
             Ok(CommandRef::Key(_, op)) => matches!(op, KeyOp::Add(_)),
             Ok(CommandRef::Txn(txn) | CommandRef::Expiry(txn)) => txn.stores_values(),
+            Ok(CommandRef::Undelete(_)) => true,
             Ok(CommandRef::ZooKeeper(ZkCommandRef::Write(write))) => {
                 self.may_zk_write_grow(caller, &write)
             }

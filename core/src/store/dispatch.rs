@@ -76,6 +76,7 @@ impl Store {
                 let mut tree = AuthorizedTree::new(self, &roles, Principal::System);
                 Response::Txn(tree.apply_txn(meta, &txn, None))
             }
+            CommandRef::Undelete(keys) => Response::Undeleted(self.apply_undelete(meta, &keys)),
             CommandRef::Session(command) => self.apply_session_command(meta, roles, command),
             CommandRef::Access(command) => self.apply_access_command(meta, roles, command.decode()),
             CommandRef::ZooKeeper(ZkCommandRef::Handshake(handshake)) => {
@@ -139,6 +140,11 @@ impl Store {
             Query::SessionKeys { session, path, after, limit } => {
                 page_response(tree.list_session_keys(*session, path, after.as_ref(), *limit))
             }
+            Query::Acl { path } => match tree.read_acl(&path.to_key()) {
+                Ok((acl, _)) => Response::Acl(Some(acl.with_masked_digests())),
+                Err(CommandError::NotFound) => Response::Acl(None),
+                Err(_) => Response::PermissionDenied,
+            },
             Query::Watch { watch, after } => self
                 .changes_since(roles, principal, watch, *after)
                 .map_or(Response::PermissionDenied, Response::Changes),

@@ -200,7 +200,10 @@ impl TryFrom<api::Op> for Op {
                 Err(query) => Err(api::Op::Read { query, level }),
             },
             api::Op::Status => Ok(Self::Status),
-            api::Op::Operator(_) | api::Op::ZooKeeper(_) | api::Op::Authenticate(_) => Err(op),
+            api::Op::Operator(_)
+            | api::Op::ZooKeeper(_)
+            | api::Op::Authenticate(_)
+            | api::Op::SessionClients(_) => Err(op),
         }
     }
 }
@@ -233,6 +236,7 @@ impl TryFrom<api::Command> for Command {
             api::Command::Delete { path, recursive } => Self::Delete { path, recursive },
             api::Command::Clear { path } => Self::Clear { path },
             api::Command::ZooKeeper(_)
+            | api::Command::Undelete(_)
             | api::Command::Access(_)
             | api::Command::AsCaller(..)
             | api::Command::WithCredential(..) => {
@@ -274,6 +278,7 @@ impl TryFrom<api::Query> for Query {
             api::Query::ZooKeeper(_)
             | api::Query::Access(_)
             | api::Query::SessionKeys { .. }
+            | api::Query::Acl { .. }
             | api::Query::AsCaller(..)
             | api::Query::WithCredential(..) => {
                 return Err(query);

@@ -109,7 +109,10 @@ impl From<api::Response> for Answer {
             api::Response::Audited(audited) => audited.1.into(),
             api::Response::AuditedAcl(audited) => audited.1.into(),
             api::Response::ZooKeeper(_)
+            | api::Response::Undeleted(_)
             | api::Response::PermissionDenied
+            | api::Response::SessionClients(_)
+            | api::Response::Acl(_)
             | api::Response::Access(_) => Self::Written(Err(RejectReason::Other)),
             api::Response::List(page) => Self::List(page),
             api::Response::Status(status) => Self::Status(status),

@@ -38,8 +38,11 @@ mod safe_to_stop;
 mod socket;
 mod state;
 mod streams;
+mod undelete;
 mod zookeeper;
 
+#[doc(hidden)]
+pub use access::UNDELETE_TOKEN_FILE;
 pub use zookeeper::ZooKeeperHttp;
 
 use crate::config::{AdminConfig, TlsConfig};
@@ -61,9 +64,10 @@ use tokio::runtime;
 use tokio::sync::Semaphore;
 
 /// Health checks must never wait for a thread. So there is one for each waiting request, for the
-/// observation of the node, for each [`SharedLookup`], and for the [`KeyBudget`], in addition to
-/// one for a backup on each connection. Threads are started only when they are needed.
-const SHARED_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + 6;
+/// observation of the node, for each [`SharedLookup`], for the [`KeyBudget`], and for the clients
+/// of sessions, in addition to one for a backup on each connection. Threads are started only when
+/// they are needed.
+const SHARED_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + 7;
 
 /// A running admin port. Dropping it closes the port.
 #[derive(Debug)]
@@ -121,7 +125,10 @@ impl AdminPort {
     ///
     /// If the node requires TLS, so does the port. Without [`AdminConfig::tls`], the port serves
     /// HTTPS with the node's certificate from now on.
+    ///
+    /// Without [`AdminConfig::token_file`], this writes `undelete-token` into the data directory.
     pub fn attach(&self, node: Handle, endpoint: String) {
+        self.state.access.issue_undelete_token(node.data_dir());
         self.state.node.attach(node, endpoint);
         if let (None, Some(tls)) = (self.state.handshakes.get(), self.state.node.tls()) {
             match HandshakeThread::start(tls.clone()) {

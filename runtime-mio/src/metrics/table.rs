@@ -213,6 +213,13 @@ table! {
 
         ZooKeeperAuthFailed "zookeeper.auth_failed" Times "Connections of the ZooKeeper port on which SASL or addauth failed."
         ClientUnknownHost "client.unknown_host" Times "Client connections closed because their address is not in RequestHosts."
+
+        SessionExpired "session.expired" Times "Sessions that this node has ended as the leader, because their timeout had passed."
+        SessionExpiredKeys "session.expired_keys" Times "Ephemeral keys, such as locks, that were deleted with these sessions."
+
+        AuditRecursiveDeletes "audit.recursive_deletes" Times "Requests of native and HTTP clients to delete a subtree."
+        HistoryGaps "history.gaps" Times "Times that the history had to skip entries."
+        HistoryWarnings "history.warnings" Times "Warnings about the history in the log."
     }
 }
 
@@ -254,5 +261,9 @@ table! {
         TlsPlainTextMembers "tls.plain_text_members" Times "Members that the node reaches in plain text."
         TlsPlainTextClients "tls.plain_text_clients" Times "Open client connections without TLS."
         ReloadRefused "reload.refused" Times "1 while the node refuses to reload its TLS settings, certificates or SASL users. It may then fail to start again."
+        HistoryRecording "history.recording" Times "1 while the node records its history, 0 while it cannot. Absent without `History`."
+        HistoryOldest "history.oldest" Seconds "The Unix time since which the node has history."
+        HistoryLag "history.lag_entries" Times "Applied log entries that the history does not have yet."
+        HistorySize "history.size" Bytes "Size of the history's files."
     }
 }

@@ -13,7 +13,7 @@ use super::unsupported::{
     quorum_security_error, unsupported_key_error,
 };
 use crate::codec::FOUR_LETTER_WORDS;
-use crate::words::is_implemented;
+use crate::words::{ALTERNATIVES, is_implemented};
 use std::ops::RangeInclusive;
 use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
 
@@ -263,7 +263,8 @@ fn parse_words(property: &Property, remarks: &mut Vec<Diagnostic>) -> Vec<String
     let missing = FOUR_LETTER_WORDS.into_iter().filter(|it| is_listed(it) && !is_implemented(it));
     let missing: Vec<_> = missing.collect();
     if !missing.is_empty() {
-        let text = format!("Zabkeeper does not implement these words: {}", missing.join(", "));
+        let missing = missing.join(", ");
+        let text = format!("Zabkeeper does not implement these words: {missing}; {ALTERNATIVES}");
         remarks.push(property.location.diagnostic(text));
     }
     if is_listed("*") {
@@ -375,7 +376,10 @@ mod tests {
             ("metricsProvider.httpPort=7000\nmetricsProvider.className=a", "AdminAddr"),
             ("zookeeper.forceSync=no", "flushed"),
             ("forceSync=yes", "f: ignored keys: forceSync"),
-            ("4lw.commands.whitelist=dirs,stat,wchc", "does not implement these words: dirs, wchc"),
+            (
+                "4lw.commands.whitelist=dirs,stat,wchc",
+                "does not implement these words: dirs, wchc; `zabkeeper top`",
+            ),
             ("4lw.commands.whitelist=*", "does not implement these words: crst, "),
         ] {
             let remarks = texts(&parse(line, None).unwrap().remarks);

@@ -1,6 +1,6 @@
 //! Classifies requests for access control and for the audit log.
 
-use crate::api::{AccessCommand, AccessQuery, CallerId, Command, Op, Query};
+use crate::api::{AccessCommand, AccessQuery, CallerId, Command, Op, Path, Query, Step};
 use alloc::boxed::Box;
 
 /// The reason why a request with [`is_forged`] is invalid.
@@ -15,6 +15,7 @@ pub(in crate::service) fn is_forged(op: &Op) -> bool {
             Command::AsCaller(..)
                 | Command::WithCredential(..)
                 | Command::Expiry(_)
+                | Command::Undelete(_)
                 | Command::Sequenced(..)
         ),
         Op::Read { query: Query::Access(query), .. } => matches!(**query, AccessQuery::Identify(_)),
@@ -37,6 +38,18 @@ pub(in crate::service) fn access_command(command: &Command) -> Option<&AccessCom
     }
 }
 
+/// The first subtree that a command may delete.
+pub(in crate::service) fn deleted_subtree(command: &Command) -> Option<&Path> {
+    match without_sequence(command) {
+        Command::Delete { path, recursive: true } | Command::Clear { path } => Some(path),
+        Command::Txn(txn) => txn.then.iter().chain(&txn.otherwise).find_map(|step| match step {
+            Step::Delete { path, recursive: true } => Some(path),
+            _ => None,
+        }),
+        _ => None,
+    }
+}
+
 pub(in crate::service) fn query_as(caller: CallerId, query: Query) -> Query {
     if caller == CallerId::Anonymous { query } else { Query::AsCaller(caller, Box::new(query)) }
 }
@@ -50,6 +63,7 @@ pub(in crate::service) fn operation_name(op: &Op) -> &'static str {
         Op::Operator(_) => "operator request",
         Op::ZooKeeper(_) => "ZooKeeper request",
         Op::Authenticate(_) => "authenticate",
+        Op::SessionClients(_) => "session query",
     }
 }
 
@@ -62,6 +76,7 @@ pub(in crate::service) fn command_name(command: &Command) -> &'static str {
         Command::Session(_) => "session command",
         Command::ZooKeeper(_) => "ZooKeeper write",
         Command::Access(_) => "change of access",
+        Command::Undelete(_) => "undelete",
         Command::Sequenced(..)
         | Command::Expiry(_)
         | Command::AsCaller(..)
@@ -71,7 +86,7 @@ pub(in crate::service) fn command_name(command: &Command) -> &'static str {
 
 pub(in crate::service) const fn query_name(query: &Query) -> &'static str {
     match query {
-        Query::Get { .. } => "get",
+        Query::Get { .. } | Query::Acl { .. } => "get",
         Query::List { .. } | Query::PartialList { .. } => "list",
         Query::Watch { .. } => "watch",
         Query::Session(_) | Query::Sessions { .. } | Query::SessionKeys { .. } => "session query",

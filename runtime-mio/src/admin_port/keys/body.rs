@@ -24,16 +24,16 @@ pub(super) const MAX_METADATA_JSON_BYTES: usize = 400;
 
 /// The limits for the body of a request.
 #[derive(Clone, Copy)]
-pub(super) struct BodyLimit {
+pub(in crate::admin_port) struct BodyLimit {
     /// What the body contains, for the error message.
-    pub(super) subject: &'static str,
-    pub(super) max_bytes: usize,
+    pub(in crate::admin_port) subject: &'static str,
+    pub(in crate::admin_port) max_bytes: usize,
     /// The memory that the request needs for each byte of its body.
-    pub(super) memory_factor: usize,
+    pub(in crate::admin_port) memory_factor: usize,
 }
 
 /// Reads the body of a request. The caller must keep the reservation until the request has ended.
-pub(super) async fn read(
+pub(in crate::admin_port) async fn read(
     pool: &MemoryPool,
     body: &mut Incoming,
     limit: BodyLimit,

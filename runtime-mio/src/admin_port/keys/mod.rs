@@ -10,10 +10,14 @@ mod events;
 mod read;
 mod request;
 mod routes;
+mod search;
 mod service;
+mod session_clients;
 mod sessions;
 mod target;
 mod txn;
 mod write;
 
+pub(super) use body::{BodyLimit, read as read_body};
+pub(super) use errors::{refusal, unknown_outcome};
 pub(super) use routes::{is_key_path, refuse_as_busy, route_request};

@@ -31,7 +31,7 @@ trait Operation {
 
 operations! {
     Command: Add Set Delete Clear Txn DeleteExpired Session Sequenced ZooKeeper Expiry Access AsCaller
-        WithCredential;
+        WithCredential Undelete;
     Step: Check Get Add AddSequential Set Delete;
     SessionCommand: Open Attach End Claim;
     ZkCommand: Open Resume Write OpenWithDerivedPassword;
@@ -39,15 +39,16 @@ operations! {
     AccessCommand: AddUser DeleteUser AddToken RevokeToken SetCertificateNames GrantRole RevokeRole
         AddRole DeleteRole AddGrants RemoveGrants SetMode;
     Query: Get List Session Sessions Watch ZooKeeper Access AsCaller WithCredential PartialList
-        SessionKeys;
+        SessionKeys Acl;
     ZkRead: Nothing Exists GetData GetChildren GetAcl GetAllChildrenNumber GetEphemerals Multi
         SetWatches Fail;
     AccessQuery: Users Roles Explain Identify;
 }
 
 /// No client protocol can express these.
-const VARIANTS_OF_NODES: [&str; 6] = [
+const VARIANTS_OF_NODES: [&str; 7] = [
     "Command::Expiry",
+    "Command::Undelete",
     "Command::AsCaller",
     "Command::WithCredential",
     "Query::AsCaller",
