@@ -107,7 +107,8 @@ impl JournalFs for DirFs {
     fn read_part(&self, name: &str, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
         let path = self.dir.join(name);
         let read = || -> io::Result<Vec<u8>> {
-            let mut bytes = Vec::new();
+            // Without a capacity, the bytes would be read in many small calls.
+            let mut bytes = Vec::with_capacity(max_bytes.min(1 << 20));
             let mut file = retry_on_fd_limit(|| File::open(&path))?;
             file.seek(SeekFrom::Start(offset))?;
             file.take(max_bytes as u64).read_to_end(&mut bytes)?;

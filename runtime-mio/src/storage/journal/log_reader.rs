@@ -1,5 +1,5 @@
-//! Reads log entries from disk for followers that lack them, including entries that were already
-//! pruned from the log.
+//! Reads log entries from disk for followers and for the history, including entries that were
+//! already pruned from the log.
 //!
 //! The writer publishes where each segment begins and where the log was truncated. So when the
 //! reader finds an entry, it already knows whether a later truncation has removed that entry.
@@ -17,7 +17,8 @@ use super::truncations::Truncations;
 use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Entry, Position, Record};
 
-const MAX_CACHED_SEGMENTS: usize = 2;
+/// Segments are read in parts, so that following the end of the journal is cheap.
+const PART_BYTES: usize = 128 << 10;
 
 /// Maximum number of followers for which a reader remembers where to resume.
 const MAX_CURSORS: usize = 16;
@@ -72,12 +73,34 @@ impl EntryBatch {
     }
 }
 
+/// The bytes of a segment from the beginning of a record on.
+struct SegmentPart {
+    header: SegmentHeader,
+    offset: usize,
+    bytes: Vec<u8>,
+}
+
+impl SegmentPart {
+    /// The size of the record at `offset` of the segment, and its entries.
+    fn entries_at(&self, offset: usize) -> Option<(usize, Vec<Entry>)> {
+        let start_lsn = self.header.start_lsn + self.offset as u64;
+        let header = SegmentHeader { start_lsn, ..self.header };
+        let frame = segment::record_at(&self.bytes, offset.checked_sub(self.offset)?, &header)?;
+        let record =
+            (frame.kind == RecordKind::Record).then(|| codec::decode_record(frame.payload));
+        let entries = match record {
+            Some(Ok(Record::Append { entries, .. })) => entries,
+            _ => Vec::new(),
+        };
+        Some((frame.framed_bytes, entries))
+    }
+}
+
 /// Reads entries from the segment files.
 pub(crate) struct LogReader<F> {
     fs: F,
     segment_map: SharedSegmentMap,
-    /// Segments in memory, least recently used first.
-    cached_segments: Vec<(SegmentHeader, Vec<u8>)>,
+    cached_part: Option<SegmentPart>,
     /// Cursors at which the next requests of followers resume, least recently used first. Each is
     /// stored with the last entry that was read for the follower. A truncation clears the list.
     pub(crate) cursors: Vec<(Txid, LogCursor)>,
@@ -98,7 +121,7 @@ impl<F: JournalFs> LogReader<F> {
         Self {
             fs,
             segment_map,
-            cached_segments: Vec::new(),
+            cached_part: None,
             cursors: Vec::new(),
             truncations: Truncations::default(),
         }
@@ -148,88 +171,66 @@ impl<F: JournalFs> LogReader<F> {
             bytes: 0,
             last_cursor: None,
         };
-        let mut number = cursor.segment_number;
         let mut offset = cursor.offset;
-        let mut reread = false;
-        while let Some(index) = map.segments.iter().position(|it| it.number == number) {
-            let next_segment_lsn = map.segments.get(index + 1).map(|next| next.start_lsn);
-            let Some((header, content)) = self.load_segment(map, index, reread) else { break };
-            loop {
-                let lsn = header.start_lsn + offset as u64;
-                if next_segment_lsn == Some(lsn) {
-                    number += 1;
-                    offset = HEADER_BYTES;
-                    reread = false;
-                    break;
-                }
-                let Some(frame) = segment::record_at(content, offset, header) else {
-                    if reread {
+        let segments = map.segments.iter().skip_while(|it| it.number != cursor.segment_number);
+        let mut segments = segments.peekable();
+        while let Some(info) = segments.next() {
+            let end_lsn = segments.peek().map(|next| next.start_lsn);
+            while let lsn = info.start_lsn + offset as u64
+                && end_lsn != Some(lsn)
+            {
+                let Some((framed_bytes, entries)) = self.read_record(map, info, offset) else {
+                    return batch;
+                };
+                let cursor =
+                    LogCursor { segment_number: info.number, offset, log_end: batch.log_end() };
+                for entry in entries {
+                    if map.truncations.entry_survives(lsn, entry.txid)
+                        && !batch.try_add_entry(entry, cursor, request)
+                    {
                         return batch;
                     }
-                    // The writer may have added records since the segment was read, so read it
-                    // again.
-                    reread = true;
-                    break;
-                };
-                let record = match frame.kind {
-                    RecordKind::Record => codec::decode_record(frame.payload).ok(),
-                    RecordKind::Head
-                    | RecordKind::FlushMark
-                    | RecordKind::Seal
-                    | RecordKind::Unknown(_) => None,
-                };
-                if let Some(Record::Append { entries, .. }) = record {
-                    let cursor =
-                        LogCursor { segment_number: number, offset, log_end: batch.log_end() };
-                    for entry in entries {
-                        if map.truncations.entry_survives(lsn, entry.txid)
-                            && !batch.try_add_entry(entry, cursor, request)
-                        {
-                            return batch;
-                        }
-                    }
                 }
-                offset += frame.framed_bytes;
+                offset += framed_bytes;
             }
+            offset = HEADER_BYTES;
         }
         batch
     }
 
-    /// The content of a segment. Reads the file again if `reread` is true.
-    fn load_segment(
+    /// See [`SegmentPart::entries_at`].
+    fn read_record(
         &mut self,
         map: &SegmentMap,
-        index: usize,
-        reread: bool,
-    ) -> Option<&(SegmentHeader, Vec<u8>)> {
-        let SegmentInfo { number, start_lsn: lsn, .. } = *map.segments.get(index)?;
-        let cache_index =
-            self.cached_segments.iter().position(|(header, _)| header.number == number);
-        match cache_index {
-            Some(index) if !reread => {
-                let cached = self.cached_segments.remove(index);
-                self.cached_segments.push(cached);
-            }
-            stale => {
-                if let Some(index) = stale {
-                    self.cached_segments.remove(index);
-                }
-                self.cached_segments
-                    .drain(..self.cached_segments.len().saturating_sub(MAX_CACHED_SEGMENTS - 1));
-                // The writer may rename the file between the first two attempts. The third attempt
-                // then finds it under its `past` name.
-                let names = [archive_name(number), segment_name(number), archive_name(number)];
-                let content = names.iter().find_map(|name| self.fs.read(name).ok())?;
-                let is_expected = |header: &SegmentHeader| {
-                    header.number == number
-                        && header.start_lsn == lsn
-                        && header.journal_id() == map.journal_id
-                };
-                let header = SegmentHeader::decode(&content).ok().filter(is_expected)?;
-                self.cached_segments.push((header, content));
-            }
+        info: &SegmentInfo,
+        offset: usize,
+    ) -> Option<(usize, Vec<Entry>)> {
+        let cached = self.cached_part.as_ref().filter(|part| part.header.number == info.number);
+        if let Some(record) = cached.and_then(|part| part.entries_at(offset)) {
+            return Some(record);
         }
-        self.cached_segments.last()
+        // The record is outside of the part, or the writer has added it since the part was read.
+        let header = cached.map(|part| part.header).or_else(|| self.read_header(map, info))?;
+        let mut bytes = self.read_part(info, offset, PART_BYTES)?;
+        let record_bytes = segment::peek_framed_size(&bytes, info.start_lsn + offset as u64)?;
+        if record_bytes > bytes.len() {
+            bytes = self.read_part(info, offset, record_bytes)?;
+        }
+        self.cached_part.insert(SegmentPart { header, offset, bytes }).entries_at(offset)
+    }
+
+    fn read_header(&self, map: &SegmentMap, info: &SegmentInfo) -> Option<SegmentHeader> {
+        let header = SegmentHeader::decode(&self.read_part(info, 0, HEADER_BYTES)?).ok()?;
+        let is_expected = header.number == info.number
+            && header.start_lsn == info.start_lsn
+            && header.journal_id() == map.journal_id;
+        is_expected.then_some(header)
+    }
+
+    fn read_part(&self, info: &SegmentInfo, offset: usize, max_bytes: usize) -> Option<Vec<u8>> {
+        // In this order, a file is found even if the writer archives it between the attempts.
+        let names = [segment_name(info.number), archive_name(info.number)];
+        names.iter().find_map(|name| self.fs.read_part(name, offset as u64, max_bytes).ok())
     }
 }
 

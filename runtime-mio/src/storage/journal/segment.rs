@@ -189,6 +189,12 @@ pub(crate) fn write_frame(
     record[CRC_OFFSET..FRAME_HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
+/// The size of the record with which `bytes` begin, if it has this LSN. It is not verified.
+pub(crate) fn peek_framed_size(bytes: &[u8], lsn: u64) -> Option<usize> {
+    let is_frame = bytes.starts_with(&RECORD_MAGIC) && u64_at(bytes, LSN_OFFSET) == lsn;
+    is_frame.then(|| framed_size(u32_at(bytes, LENGTH_OFFSET) as usize))
+}
+
 /// Reads the record at `offset` of a segment. `None` if there is no complete, undamaged record.
 pub(crate) fn record_at<'a>(
     bytes: &'a [u8],
