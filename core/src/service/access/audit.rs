@@ -3,7 +3,8 @@
 use super::audit_queue::{AuditActor, AuditEvent, AuditKind, PendingChange};
 use super::change_text::describe_change;
 use crate::api::{
-    AccessCommand, AccessMode, CallerId, Grant, Refusal, RequestResult, Response, VerifiedIdentity,
+    AccessCommand, AccessMode, CallerId, Grant, Path, Refusal, RequestResult, Response,
+    VerifiedIdentity,
 };
 use crate::service::Service;
 use crate::store::AccessTable;
@@ -128,6 +129,11 @@ impl Service {
             self.audit(conn_id, AuditKind::InvalidCredentials);
         }
         RequestResult::Refused(Refusal::AuthenticationRequired)
+    }
+
+    #[cold]
+    pub(in crate::service) fn audit_recursive_delete(&mut self, conn_id: ConnId, path: &Path) {
+        self.audit(conn_id, AuditKind::RecursiveDelete { path: path.clone() });
     }
 
     /// Remembers a change until its result arrives. Returns the memory for this in bytes.

@@ -1,6 +1,8 @@
 //! The events for the audit log, and their queue, from which the runtime takes them.
 
-use crate::api::{AccessName, AccessResponse, AclDenial, CallerId, Grant, RequestResult, Response};
+use crate::api::{
+    AccessName, AccessResponse, AclDenial, CallerId, Grant, Path, RequestResult, Response,
+};
 use crate::types::{RequestId, Revision};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -63,6 +65,8 @@ pub enum AuditKind {
     Dropped { count: u64 },
     /// An ACL has refused a request.
     DeniedByAcl { operation: &'static str, denial: AclDenial },
+    /// A client has asked to delete a subtree. The log entry lacks the client's address.
+    RecursiveDelete { path: Path },
 }
 
 /// A change of users, roles or the mode that has no result yet.

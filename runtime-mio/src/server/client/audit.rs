@@ -1,4 +1,5 @@
-//! Writes the audit log: refused requests, and changes of users, roles and the access mode.
+//! Writes the audit log: refused requests, recursive deletes, and changes of users, roles and the
+//! access mode.
 //!
 //! The lines name keys, so they go only to the log, and never to the console.
 
@@ -76,7 +77,7 @@ impl AuditLog {
         } else {
             self.windows.admit(key, count, event)?
         };
-        Some(AuditLine { level: Level::Warn, text: format!("audit: {}", describe(&event)) })
+        Some(AuditLine { level: level_of(&event), text: format!("audit: {}", describe(&event)) })
     }
 
     /// True if a refusal in `log-only` gets its own line, because it names a further grant that a
@@ -142,7 +143,7 @@ impl AuditLog {
             }
             let Some(Suppressed { count, last }) = summary else { continue };
             let text = format!("audit: {count} more in a minute; the last: {}", describe(&last));
-            lines.push(AuditLine { level: Level::Warn, text });
+            lines.push(AuditLine { level: level_of(&last), text });
             self.window_ends.push_back((now.after(AUDIT_SUMMARY_INTERVAL), key));
         }
         lines
@@ -155,6 +156,10 @@ fn are_siblings(a: &Path, b: &Path) -> bool {
     a.is_some() && a == b
 }
 
+const fn level_of(event: &AuditEvent) -> Level {
+    if matches!(event.kind, AuditKind::RecursiveDelete { .. }) { Level::Info } else { Level::Warn }
+}
+
 const fn counter_for(kind: &AuditKind) -> Counter {
     match kind {
         AuditKind::Denied { is_enforced: true, .. } | AuditKind::DeniedByAcl { .. } => {
@@ -165,6 +170,7 @@ const fn counter_for(kind: &AuditKind) -> Counter {
         AuditKind::MissingCredentials { .. } => Counter::AuditMissingCredentials,
         AuditKind::PlainText { .. } => Counter::AuditPlainText,
         AuditKind::Changed { .. } => Counter::AuditChanges,
+        AuditKind::RecursiveDelete { .. } => Counter::AuditRecursiveDeletes,
         _ => Counter::AuditDropped,
     }
 }
@@ -200,6 +206,10 @@ fn describe(event: &AuditEvent) -> String {
         AuditKind::Changed { description, is_confirmed: false } => {
             format!("change by {actor} with an unknown result: {description}")
         }
+        AuditKind::RecursiveDelete { path } => format!(
+            "recursive delete of {:?} requested by {actor} after revision {revision}",
+            format!("/{}", path.as_str())
+        ),
         AuditKind::Dropped { count } => format!("{count} events came too fast to be logged"),
         kind => format!("{kind:?} of {actor}"),
     }
