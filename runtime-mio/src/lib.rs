@@ -30,6 +30,8 @@ mod host_filter;
 mod kerberos;
 pub mod metrics;
 mod net;
+#[doc(hidden)]
+pub mod recorder;
 mod reload;
 pub mod server;
 pub mod storage;

@@ -20,11 +20,6 @@ use zabkeeper_core::api::{Op, Path, Query, RequestResult};
 use zabkeeper_core::types::ReadLevel;
 
 const MAX_BUFFERED_BACKUP_PARTS: usize = 2;
-/// Length of the pause after each part, as a multiple of the time needed to copy the part. Without
-/// pauses, a backup would delay the requests of other clients.
-const PAUSE_TO_COPY_TIME_RATIO: u32 = 3;
-/// Maximum pause after a part. A client that receives nothing for too long could give up.
-const MAX_THROTTLE_PAUSE: Duration = Duration::from_millis(250);
 /// Time limit for the client to accept a part. Without a limit, a stalled client could make the
 /// node keep old values in memory forever.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -100,7 +95,7 @@ fn stream_backup(mut copy: StateCopy, header: &BackupHeader, mut sender: Sender<
                 let copy_time = started_at.elapsed();
                 is_connected = send_part(part);
                 if is_connected {
-                    sleep((copy_time * PAUSE_TO_COPY_TIME_RATIO).min(MAX_THROTTLE_PAUSE));
+                    sleep(StateCopy::pause_after(copy_time));
                 }
             }
             Ok(None) => {

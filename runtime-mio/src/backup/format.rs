@@ -9,7 +9,7 @@ pub const FILE_MAGIC: &[u8; 19] = b"zabkeeper backup 1\n";
 pub(super) const MAX_BLOCK_BYTES: usize = 64 << 20;
 
 /// Size of a block's kind, length and checksum.
-pub(super) const BLOCK_HEADER_BYTES: usize = 9;
+pub(crate) const BLOCK_HEADER_BYTES: usize = 9;
 
 pub(super) const HEADER_BLOCK: u8 = 1;
 pub(super) const ELEMENTS_BLOCK: u8 = 2;
@@ -27,4 +27,14 @@ pub(super) struct BackupTrailer {
 pub(super) fn block_checksum(kind: u8, length: [u8; 4], offset: u64, content: &[u8]) -> u32 {
     let prefix = [&[kind][..], &length, &offset.to_le_bytes()].concat();
     crc32c::crc32c_append(crc32c::crc32c(&prefix), content)
+}
+
+/// Appends the block at `offset` of a file to `out`, and advances `offset`.
+pub(crate) fn encode_block(kind: u8, content: &[u8], offset: &mut u64, out: &mut Vec<u8>) {
+    let length = (content.len() as u32).to_le_bytes();
+    out.push(kind);
+    out.extend(length);
+    out.extend(block_checksum(kind, length, *offset, content).to_le_bytes());
+    out.extend_from_slice(content);
+    *offset += (BLOCK_HEADER_BYTES + content.len()) as u64;
 }

@@ -1,7 +1,7 @@
 //! The header of a backup.
 
 use super::stopped_node::StoppedNode;
-use crate::server::StateCopy;
+use crate::server::state_copy::StateCopy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use zabkeeper_core::replica::application::Application;
@@ -33,7 +33,9 @@ pub struct BackupHeader {
 impl BackupHeader {
     /// Creates the header for a backup of a running node.
     pub fn for_running_node(copy: &StateCopy, status: &zabkeeper_core::zab::Status) -> Self {
-        Self::new(status.node, copy.position(), copy.digest(), &status.membership)
+        let header = Self::new(status.node, copy.position(), copy.digest(), &status.membership);
+        // The level may have been raised since the status was taken.
+        Self { feature_level: copy.feature_level().get().into(), ..header }
     }
 
     /// Creates the header for a backup of a stopped node.
@@ -56,9 +58,6 @@ impl BackupHeader {
     }
 
     fn new(node: NodeId, at: Position, digest: Digest, membership: &Membership) -> Self {
-        let to_owned_pair =
-            |(purpose, address): (&str, &str)| (purpose.to_owned(), address.to_owned());
-        let members = membership.members().iter();
         Self {
             revision: at.revision.get(),
             last: (at.txid.epoch().get(), at.txid.counter()),
@@ -67,15 +66,33 @@ impl BackupHeader {
             feature_level: membership.level().get().into(),
             cluster: membership.cluster().map(|cluster| cluster.to_string()),
             node: node.to_string(),
-            members: members
-                .map(|(node, member)| {
-                    (node.to_string(), member.addresses.iter().map(to_owned_pair).collect())
-                })
-                .collect(),
+            members: member_addresses(membership),
         }
     }
 
-    pub(super) fn feature_level(&self) -> Option<Version> {
+    pub(crate) fn set_position(&mut self, at: Position, digest: Digest) {
+        self.revision = at.revision.get();
+        self.last = (at.txid.epoch().get(), at.txid.counter());
+        self.time_ms = at.time.as_millis();
+        self.digest = digest.get();
+    }
+
+    pub(crate) fn set_membership(&mut self, membership: &Membership) {
+        self.feature_level = membership.level().get().into();
+        self.members = member_addresses(membership);
+    }
+
+    pub(crate) fn feature_level(&self) -> Option<Version> {
         self.feature_level.try_into().ok().map(Version::new)
     }
+}
+
+fn member_addresses(membership: &Membership) -> BTreeMap<String, BTreeMap<String, String>> {
+    let to_owned_pair = |(purpose, address): (&str, &str)| (purpose.to_owned(), address.to_owned());
+    let members = membership.members().iter();
+    members
+        .map(|(node, member)| {
+            (node.to_string(), member.addresses.iter().map(to_owned_pair).collect())
+        })
+        .collect()
 }

@@ -47,31 +47,38 @@ impl StoredKeys {
 /// All keys in ascending order, with their values. Includes the root only if it has a value or
 /// an ACL.
 fn list_all_keys(tree: &Store) -> Vec<KeyValue> {
-    let mut entries = Vec::new();
-    let mut after = None;
-    // A listing contains only the keys below the root, so read the root separately.
+    let root = Path::root();
     let has_value = |root: &KeyValue| root.value.as_ref().is_some_and(|value| !value.is_empty());
-    if let Response::KeyValue(Some(root)) =
-        tree.query_ignoring_acls(&Query::Get { path: Path::root() })
-        && (has_value(&root) || root.stat.access.list != 0)
-    {
-        entries.push(root);
+    let top = get_key(tree, &root).filter(|root| has_value(root) || root.stat.access.list != 0);
+    top.into_iter().chain(keys_below(tree, &root)).collect()
+}
+
+/// A key with its value, whatever its ACL.
+pub fn get_key(tree: &Store, path: &Path) -> Option<KeyValue> {
+    match tree.query_ignoring_acls(&Query::Get { path: path.clone() }) {
+        Response::KeyValue(key) => key,
+        _ => None,
     }
-    loop {
+}
+
+/// All keys below `path` in ascending order, with their values, whatever their ACLs.
+pub fn keys_below(tree: &Store, path: &Path) -> impl Iterator<Item = KeyValue> {
+    let read_page = move |after| {
         let list = Query::List {
-            path: Path::root(),
+            path: path.clone(),
             recursive: true,
             after,
             limit: 1_000,
             with_values: true,
         };
-        let Response::List(Some(page)) = tree.query_ignoring_acls(&list) else {
-            return entries;
-        };
-        after = page.nodes.last().map(|entry| entry.path.clone());
-        entries.extend(page.nodes);
-        if !page.more {
-            return entries;
+        match tree.query_ignoring_acls(&list) {
+            Response::List(page) => page,
+            _ => None,
         }
-    }
+    };
+    let pages = std::iter::successors(read_page(None), move |page| {
+        let last = page.nodes.last().filter(|_| page.more)?;
+        read_page(Some(last.path.clone()))
+    });
+    pages.flat_map(|page| page.nodes)
 }

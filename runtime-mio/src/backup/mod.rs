@@ -19,6 +19,7 @@ mod header;
 mod keys;
 mod reader;
 mod recover;
+mod replay;
 mod restore;
 mod stopped_node;
 mod writer;
@@ -28,12 +29,20 @@ pub use create::RestoredEnsemble;
 pub use create::stage_imported_tree;
 pub use error::{BackupError, RestoreFailure};
 pub use format::FILE_MAGIC;
+pub(crate) use format::{BLOCK_HEADER_BYTES, encode_block};
 pub use header::BackupHeader;
 pub use keys::StoredKeys;
+#[doc(hidden)]
+pub use keys::{get_key, keys_below};
 pub use reader::BackupReader;
+pub(crate) use reader::try_read_block;
 pub use recover::{EnsembleRecovery, RecoveryError};
+pub(crate) use replay::apply_entry;
+pub(crate) use restore::{finish_tree, load_part};
 pub use restore::{load_tree, read_keys, restore};
 pub use stopped_node::{StoppedNode, StoppedNodeError};
+#[doc(hidden)]
+pub use writer::write_tree;
 pub use writer::{BackupWriter, write_imported_tree};
 
 #[doc(hidden)]

@@ -156,8 +156,20 @@ fn read_exact(input: &mut impl Read, bytes: &mut [u8], offset: u64) -> Result<()
 
 /// Reads and checks a block. Returns its kind and content.
 fn read_block(input: &mut impl Read, offset: &mut u64) -> Result<(u8, Vec<u8>), BackupError> {
+    try_read_block(input, offset)?
+        .ok_or_else(|| BackupError::damaged(*offset, "the end is missing"))
+}
+
+/// Like [`read_block`], but returns `None` if the input ends before the block does.
+pub(crate) fn try_read_block(
+    input: &mut impl Read,
+    offset: &mut u64,
+) -> Result<Option<(u8, Vec<u8>)>, BackupError> {
     let mut block_header = [0; BLOCK_HEADER_BYTES];
-    read_exact(input, &mut block_header, *offset)?;
+    match input.read_exact(&mut block_header) {
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
+        result => result.map_err(BackupError::Io)?,
+    }
     let [kind, a, b, c, d, stored_crc @ ..] = block_header;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
     if length > MAX_BLOCK_BYTES {
@@ -169,13 +181,13 @@ fn read_block(input: &mut impl Read, offset: &mut u64) -> Result<(u8, Vec<u8>), 
     let bytes_read =
         input.take(length as u64).read_to_end(&mut content).map_err(BackupError::Io)?;
     if bytes_read < length {
-        return Err(BackupError::damaged(*offset, "the end is missing"));
+        return Ok(None);
     }
     if block_checksum(kind, [a, b, c, d], *offset, &content) != u32::from_le_bytes(stored_crc) {
         return Err(BackupError::damaged(*offset, "a checksum is wrong"));
     }
     *offset += (BLOCK_HEADER_BYTES + length) as u64;
-    Ok((kind, content))
+    Ok(Some((kind, content)))
 }
 
 /// Takes a key and its value from `content`. Takes nothing if they are incomplete.

@@ -2,6 +2,7 @@
 
 use super::create::{InitialState, RestoredEnsemble, check_dir_unused, create_data_dir};
 use super::error::{BackupError, RestoreFailure};
+use super::header::BackupHeader;
 use super::keys::StoredKeys;
 use super::reader::BackupReader;
 use crate::config::ServerConfig;
@@ -13,12 +14,23 @@ use zabkeeper_core::types::{Digest, Epoch, Revision, WallTime};
 /// Reads a whole backup into memory, and verifies it.
 pub fn load_tree<R: Read>(reader: &mut BackupReader<R>) -> Result<Store, RestoreFailure> {
     let mut tree = Store::empty();
-    while let Some(items) = reader.next_part()? {
-        for item in items {
-            tree.load(&item.key, &item.value).map_err(RestoreFailure::Load)?;
-        }
+    while load_part(reader, &mut tree)? {}
+    finish_tree(tree, reader.header())
+}
+
+/// Returns false at the end of the backup.
+pub(crate) fn load_part<R: Read>(
+    reader: &mut BackupReader<R>,
+    tree: &mut Store,
+) -> Result<bool, RestoreFailure> {
+    let Some(items) = reader.next_part()? else { return Ok(false) };
+    for item in items {
+        tree.load(&item.key, &item.value).map_err(RestoreFailure::Load)?;
     }
-    let header = reader.header();
+    Ok(true)
+}
+
+pub(crate) fn finish_tree(mut tree: Store, header: &BackupHeader) -> Result<Store, RestoreFailure> {
     tree.finish_load(Revision::new(header.revision)).map_err(RestoreFailure::Load)?;
     if tree.digest() == Digest::new(header.digest) { Ok(tree) } else { Err(RestoreFailure::Digest) }
 }

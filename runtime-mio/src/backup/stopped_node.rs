@@ -1,7 +1,9 @@
 //! The data directory of a stopped node, read without changing it.
 
 use super::keys::StoredKeys;
-use crate::server::{StartError, load_state};
+use super::replay::apply_entry;
+use crate::server::start::load_state;
+use crate::server::start_error::StartError;
 use crate::storage::{OfflineDir, OpenError, has_node_data};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,7 +11,7 @@ use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Epoch, NodeId, Revision, Txid, Version};
-use zabkeeper_core::zab::{EntryBody, Membership, Position};
+use zabkeeper_core::zab::{Membership, Position};
 
 /// The data directory of a stopped node. The node cannot start while this value exists.
 pub struct StoppedNode {
@@ -138,17 +140,8 @@ impl StoppedNode {
             tree.map_err(|error| StoppedNodeError::State(self.dir.clone(), Box::new(error)))?;
         tree.set_feature_level(log.membership_at(applied.txid).level());
         for entry in log.entries_after(applied.txid) {
-            match &entry.body {
-                EntryBody::Command(command) if !Store::supports(command) => {
-                    return Err(StoppedNodeError::Newer(self.dir.clone()));
-                }
-                EntryBody::Command(command) => {
-                    tree.apply(entry.position().meta(), command);
-                    tree.drain_effects().for_each(drop);
-                }
-                EntryBody::Membership(membership) => tree.set_feature_level(membership.level()),
-                EntryBody::Lives(_) => {}
-            }
+            apply_entry(&mut tree, entry).map_err(|_| StoppedNodeError::Newer(self.dir.clone()))?;
+            tree.drain_effects().for_each(drop);
         }
         Ok(tree)
     }

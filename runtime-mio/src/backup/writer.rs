@@ -1,30 +1,40 @@
 //! Writes backups.
 
 use super::format::{
-    BLOCK_HEADER_BYTES, BackupTrailer, ELEMENTS_BLOCK, FILE_MAGIC, HEADER_BLOCK, TRAILER_BLOCK,
-    block_checksum,
+    BackupTrailer, ELEMENTS_BLOCK, FILE_MAGIC, HEADER_BLOCK, TRAILER_BLOCK, encode_block,
 };
 use super::header::BackupHeader;
 use std::io::{self, Write};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::ImportedTree;
+use zabkeeper_core::store::{ImportedTree, Store};
 use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::SnapshotItem;
 
-/// Approximate size of a block of elements in [`write_imported_tree`].
+/// Approximate size of a block of elements in [`write_tree`].
 const BLOCK_BYTES: usize = 1 << 20;
 
 /// Writes a whole backup of a tree that was imported from ZooKeeper, and frees the tree.
 pub fn write_imported_tree(mut tree: ImportedTree, out: &mut impl Write) -> io::Result<()> {
+    let header = BackupHeader::for_imported_tree(&tree);
+    write_tree(&mut tree.store, &header, out).map(drop)
+}
+
+/// Writes a whole backup, and returns its size in bytes.
+pub fn write_tree(
+    tree: &mut Store,
+    header: &BackupHeader,
+    out: &mut impl Write,
+) -> io::Result<u64> {
     let mut writer = BackupWriter::default();
-    out.write_all(&writer.encode_header(&BackupHeader::for_imported_tree(&tree)))?;
+    out.write_all(&writer.encode_header(header))?;
     let snapshot = ConnId::default();
-    tree.store.open_snapshot(snapshot);
+    tree.open_snapshot(snapshot);
     loop {
-        let (items, is_last) = tree.store.read_snapshot(snapshot, BLOCK_BYTES);
+        let (items, is_last) = tree.read_snapshot(snapshot, BLOCK_BYTES);
         out.write_all(&writer.encode_elements(&items))?;
         if is_last {
-            return out.write_all(&writer.encode_trailer());
+            out.write_all(&writer.encode_trailer())?;
+            return Ok(writer.offset);
         }
     }
 }
@@ -74,12 +84,7 @@ impl BackupWriter {
     }
 
     fn encode_block(&mut self, kind: u8, content: &[u8], out: &mut Vec<u8>) {
-        let length = (content.len() as u32).to_le_bytes();
-        out.push(kind);
-        out.extend(length);
-        out.extend(block_checksum(kind, length, self.offset, content).to_le_bytes());
-        out.extend_from_slice(content);
-        self.offset += (BLOCK_HEADER_BYTES + content.len()) as u64;
+        encode_block(kind, content, &mut self.offset, out);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The names of the fields of a configuration file.
 
-pub(super) const ROOT_FIELDS: [&str; 15] = [
+pub(super) const ROOT_FIELDS: [&str; 16] = [
     "Host",
     "Peer",
     "Join",
@@ -16,6 +16,7 @@ pub(super) const ROOT_FIELDS: [&str; 15] = [
     "Tls",
     "Timeouts",
     "Limits",
+    "History",
 ];
 
 pub(super) const HOST_FIELDS: [&str; 5] =

@@ -21,6 +21,7 @@
 //!   [admin port](crate::admin_port).
 //! - `ZooKeeperAddr` and `ZooKeeper`: see [`ZooKeeperConfig`].
 //! - `Tls`: see [`TlsConfig`].
+//! - `History`, with `Hours`, `Bytes` and `Dir`: records all changes, for `zabkeeper history`.
 //! - `Timeouts` and `Limits`: see [`ServerConfig::parse`].
 //! - `Join`, in place of `Peer`: addresses at which nodes of a running ensemble serve clients. The
 //!   node waits until it is added to this ensemble.
@@ -35,6 +36,7 @@ mod client;
 mod error;
 mod fields;
 mod file;
+mod history;
 mod json;
 mod nodes;
 mod options;
@@ -51,6 +53,8 @@ pub use crate::tls::{ClientAuth, TlsConfig, TlsMode, ZooKeeperTlsConfig};
 pub use admin::{AdminConfig, parse_listen_address};
 pub use client::ClientConfig;
 pub use error::{ConfigError, ConfigErrorKind};
+#[doc(hidden)]
+pub use history::{DEFAULT_HISTORY_DIR, load_history_dir};
 pub use options::{ConfigOverrides, ServerOptions};
 pub use server::{JoinConfig, ServerConfig};
 pub(crate) use settings::MIN_CLIENT_MEMORY_BYTES;

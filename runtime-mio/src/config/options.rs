@@ -3,6 +3,7 @@
 use super::admin::{AdminConfig, allows_anonymous};
 use super::error::ConfigError;
 use super::file::{parse_patched_root, parse_root, read_config};
+use super::history::HistoryConfig;
 use super::json::ObjectFields;
 use super::request_hosts::{HostPattern, take_request_hosts};
 use super::server::{JoinConfig, ServerConfig};
@@ -43,6 +44,7 @@ pub struct ServerOptions {
     /// `None` if every host may connect to the native port.
     pub(crate) request_hosts: Option<Vec<HostPattern>>,
     pub(crate) allows_anonymous: bool,
+    pub(crate) history: Option<HistoryConfig>,
 }
 
 /// Settings that take precedence over a configuration file, such as those of a command line.
@@ -138,6 +140,7 @@ impl ServerOptions {
         options.is_learner = overrides.is_learner;
         options.request_hosts = take_request_hosts(&mut root)?;
         options.allows_anonymous = allows_anonymous(&root)?;
+        options.history = HistoryConfig::take(&mut root, path)?;
         options.tls = take_tls(&mut root, path)?;
         let admin_addr = overrides.admin_addr.as_deref();
         options.admin = AdminConfig::from_fields(&mut root, admin_addr, options.tls.clone())?;
@@ -246,6 +249,7 @@ impl From<ServerConfig> for ServerOptions {
             tls: None,
             request_hosts: None,
             allows_anonymous: true,
+            history: None,
         }
     }
 }

@@ -23,7 +23,7 @@ mod disk;
 mod election;
 mod event_loop;
 mod exit_reason;
-mod handle;
+pub(crate) mod handle;
 mod join;
 mod listeners;
 mod monitoring;
@@ -33,34 +33,35 @@ mod port_handler;
 mod ports;
 mod protocol_error;
 mod resources;
-mod shared;
+pub(crate) mod shared;
 mod shutdown;
 mod sockets;
-mod start;
-mod start_error;
-mod state_copy;
+pub(crate) mod start;
+pub(crate) mod start_error;
+pub(crate) mod state_copy;
 #[doc(hidden)]
 pub mod takeover;
 mod vote_auth;
 
+pub(crate) use client::load_sampler::SampleResult;
 pub(crate) use client::sockets::InProcessClient;
 pub use exit_reason::ExitReason;
 pub use handle::{Handle, NotRunningError};
 pub use join::JoiningNode;
 pub use monitoring::disk_space::DiskSpace;
 pub use monitoring::observation::{LogLine, Observation};
-#[doc(hidden)]
-pub use resources::default_tree_bytes;
 pub(crate) use resources::max_key_connections;
+#[doc(hidden)]
+pub use resources::{available_memory_bytes, default_tree_bytes, used_memory_bytes};
 pub use sockets::Sockets;
 pub(crate) use sockets::listen_like_zookeeper;
 #[doc(hidden)]
 pub use start::check_data_dir;
-pub(crate) use start::load_state;
 pub use start_error::StartError;
 pub use state_copy::{CopyError, StateCopy};
 
 use crate::config::{JoinConfig, ServerConfig, ServerOptions};
+use crate::recorder;
 use start::PreparedServer;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::sync_channel;
@@ -127,8 +128,16 @@ impl Server {
             resources::fit_clients_to_key_api(&mut config.server);
         }
         let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);
-        let PreparedServer { event_loop, waker, shared, address_change, prober } =
-            start::prepare(config, sockets, inbox)?;
+        let PreparedServer {
+            event_loop,
+            waker,
+            shared,
+            address_change,
+            prober,
+            incarnation,
+            journal,
+        } = start::prepare(config, sockets, inbox)?;
+        let history_owner = start::check_history_owner(&options, Some(incarnation))?;
         let handle = Handle::new(inbox_sender, waker, Arc::clone(&shared));
         prober.spawn(handle.clone()).map_err(StartError::spawn_failed)?;
         if let Some(address_change) = address_change {
@@ -147,6 +156,7 @@ impl Server {
                 reason
             })
             .map_err(StartError::spawn_failed)?;
+        recorder::thread::spawn(&options, history_owner, handle.clone(), journal);
         Ok(Self { handle, thread: Some(thread) })
     }
 

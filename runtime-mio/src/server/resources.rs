@@ -161,9 +161,38 @@ fn memory_limit_bytes() -> Option<u64> {
     rlimits.into_iter().chain([machine_memory, cgroup_limit]).flatten().min()
 }
 
+/// Bytes of memory that this process can take without taking them from other processes.
+pub fn available_memory_bytes() -> Option<u64> {
+    let read = |path: &Path| fs::read_to_string(path).ok();
+    let of_machine =
+        read("/proc/meminfo".as_ref()).and_then(|it| parse_kib_field(&it, "MemAvailable:"));
+    let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
+    let of_groups =
+        cgroup_memory_limit(&groups, |file| Some(unused_cgroup_bytes(file, read)?.to_string()));
+    [memory_limit_bytes(), of_machine, of_groups].into_iter().flatten().min()
+}
+
+/// The page cache counts as unused, because the kernel frees it on demand.
+fn unused_cgroup_bytes(limit_file: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit: u64 = read(limit_file)?.trim().parse().ok()?;
+    let stat = read(&limit_file.with_file_name("memory.stat"))?;
+    let used =
+        stat.lines().find_map(|it| it.strip_prefix("anon ").or(it.strip_prefix("total_rss ")))?;
+    Some(limit.saturating_sub(used.parse().ok()?))
+}
+
+/// Bytes of memory that this process uses, without its program file.
+pub fn used_memory_bytes() -> Option<u64> {
+    parse_kib_field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
+}
+
 /// Extracts the machine's memory in bytes from the text of `/proc/meminfo`.
 fn parse_mem_total(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    parse_kib_field(text, "MemTotal:")
+}
+
+fn parse_kib_field(text: &str, label: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }
@@ -219,6 +248,16 @@ mod tests {
         assert_eq!(cgroup_memory_limit("0::/slow\n", read), Some(48 << 20));
         assert_eq!(cgroup_memory_limit("0::/c\n", read), None);
         assert_eq!(parse_mem_total("MemFree: 7 kB\nMemTotal:       2048 kB\n"), Some(2 << 20));
+    }
+
+    #[test]
+    fn other_processes_of_a_cgroup_reduce_its_unused_memory() {
+        for stat in ["anon 30\nfile 60\n", "rss 5\ntotal_cache 60\ntotal_rss 30\n"] {
+            let read = |path: &Path| {
+                Some(if path.ends_with("memory.stat") { stat } else { "100\n" }.into())
+            };
+            assert_eq!(unused_cgroup_bytes("a/memory.max".as_ref(), read), Some(70));
+        }
     }
 
     #[test]

@@ -13,6 +13,15 @@ use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Limits;
 
+/// What the recorder of the history has last reported.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HistoryGauges {
+    pub(crate) is_recording: bool,
+    pub(crate) revision: Option<u64>,
+    pub(crate) oldest_seconds: Option<u64>,
+    pub(crate) bytes: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct ServerShared {
     pub(super) node: NodeId,
@@ -28,6 +37,8 @@ pub(super) struct ServerShared {
     pub(super) zookeeper_tls_addr: Option<SocketAddr>,
     pub(super) tls: Option<NodeTls>,
     pub(super) access_mode: SharedAccessMode,
+    /// `None` if the node keeps no history.
+    pub(super) history: Mutex<Option<HistoryGauges>>,
     pub(super) exit_reason: Mutex<Option<ExitReason>>,
 }
 
@@ -55,6 +66,7 @@ impl ServerShared {
             zookeeper_tls_addr,
             tls,
             access_mode: SharedAccessMode::default(),
+            history: Mutex::new(None),
             exit_reason: Mutex::new(None),
         }
     }

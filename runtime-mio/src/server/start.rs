@@ -22,7 +22,9 @@ use super::{join, resources};
 use crate::config::{JoinConfig, ServerConfig, ServerOptions, ZooKeeperConfig};
 use crate::event_log::format_members;
 use crate::net::NameCache;
-use crate::storage::{self, BootstrapConfig, OfflineDir, OpenedStorage, StorageThread};
+use crate::recorder::owner::Owner;
+use crate::storage::fs::DirFs;
+use crate::storage::{self, BootstrapConfig, LogReader, OfflineDir, OpenedStorage, StorageThread};
 use crate::tls::{Handshakes, ZooKeeperTls, node_connector};
 use mio::net::UdpSocket;
 use mio::{Poll, Waker};
@@ -48,6 +50,9 @@ pub(super) struct PreparedServer {
     /// The addresses that the ensemble must record, if the configured addresses have changed.
     pub(super) address_change: Option<AddressChange>,
     pub(super) prober: ClusterProber,
+    pub(super) incarnation: Incarnation,
+    /// For the recorder of the history.
+    pub(super) journal: LogReader<DirFs>,
 }
 
 /// Builds the event loop. The node sends and answers nothing before the loop runs.
@@ -80,6 +85,8 @@ pub(super) fn prepare(
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
     let handshakes = start_tls(&shared, zookeeper_tls.as_ref(), max_waiting, &waker)?;
     let free_space = store.space_monitor.latest_free_space();
+    let journal = LogReader::new(store.journal.fs.clone(), store.journal.segment_map.clone());
+    let incarnation = replica.status().incarnation;
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
     let authenticator = build_authenticator(&shared, &probe_socket, &name_cache)?;
     let diagnostics = Diagnostics::new(
@@ -114,7 +121,7 @@ pub(super) fn prepare(
     };
     let disk = DiskQueue::new(storage);
     let event_loop = EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox);
-    Ok(PreparedServer { event_loop, waker, shared, address_change, prober })
+    Ok(PreparedServer { event_loop, waker, shared, address_change, prober, incarnation, journal })
 }
 
 /// Ignores errors. Waking the event loop only fails if the system lacks resources, and a later call
@@ -266,11 +273,22 @@ pub fn check_data_dir(options: &ServerOptions) -> Result<(), StartError> {
     let dir = &config.data_dir;
     if !storage::has_node_data(dir) {
         check_first_start(&config, !options.join_endpoints().is_empty())?;
+        check_history_owner(options, None)?;
         return if dir.exists() { Ok(storage::check_no_orphaned_data(dir)?) } else { Ok(()) };
     }
     let offline = OfflineDir::open_as(dir, Some(&bootstrap_config(&config, None)))?;
+    check_history_owner(options, Some(offline.identity.incarnation))?;
     let state = offline.open_state()?;
     load_state(state.items, state.meta.digest, state.meta.applied).map(drop)
+}
+
+pub(super) fn check_history_owner(
+    options: &ServerOptions,
+    incarnation: Option<Incarnation>,
+) -> Result<Owner, StartError> {
+    let owner = Owner::new(options, incarnation);
+    owner.check_configured_dir(options).map_err(StartError::HistoryDir)?;
+    Ok(owner)
 }
 
 /// The node's sockets, registered with the event loop's `Poll`.

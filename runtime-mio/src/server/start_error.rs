@@ -70,6 +70,8 @@ pub enum StartError {
     ZooKeeperData(PathBuf),
     /// The node cannot take the place of its ZooKeeper server. The text gives the remedy.
     Takeover(String),
+    /// `History.Dir` belongs to another node. The text gives the remedy.
+    HistoryDir(String),
 }
 
 impl StartError {
@@ -100,6 +102,7 @@ impl StartError {
             | Self::ZooKeeperConfig(_)
             | Self::ZooKeeperData(_)
             | Self::Takeover(_)
+            | Self::HistoryDir(_)
             | Self::Tls(_) => exit_code::USAGE_ERROR,
             // A later attempt may succeed, because addresses and names may not be available right
             // after a boot.
@@ -159,6 +162,7 @@ impl fmt::Display for StartError {
                 dir.display()
             ),
             Self::Takeover(reason) => write!(f, "cannot take over from ZooKeeper: {reason}"),
+            Self::HistoryDir(reason) => write!(f, "{reason}"),
             Self::Tls(error) => write!(f, "{error}"),
             Self::Storage(error) => write!(f, "{error}"),
             Self::State { error: error @ LoadError::Unsupported(_), .. } => {

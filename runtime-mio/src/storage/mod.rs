@@ -9,6 +9,7 @@
 //! | `past-<number>.zkj` | archived segments, kept for followers that lag behind |
 //! | `spare-<number>.zkj` | preallocated files for future segments |
 //! | `state-<generation>/` | the application's state: tables, and their manifest in a sled database |
+//! | `history/` | the recorded history, which the node itself never needs |
 //! | `reserve` | space that the node frees when another program has filled the disk |
 //! | `LOCK` | locked by the process that uses the directory |
 //! | `pending-join` | the id of the directory, while the node waits to be added to an ensemble |
@@ -50,10 +51,13 @@ pub(crate) use dir::open::{
     check_no_orphaned_data, clear_dir_if_never_joined, discard_restore, finish_restore,
     has_node_data, open_for_restore,
 };
+pub(crate) use dir::permissions::private_open_options;
 pub(crate) use dir::space_monitor::LatestFreeSpace;
 pub(crate) use dir::volatile::volatility_reason;
 pub(crate) use dir::zookeeper::find_zookeeper_data;
 pub use error::{Corruption, OpenError, StorageFailure};
+pub(crate) use journal::codec::{position_from_numbers, position_to_numbers};
+pub(crate) use journal::log_reader::{LogReadRequest, LogReader};
 pub use journal::recovery::inspect_journal;
 pub use journal::writer::{Journal, JournalOptions};
 pub use journal::{fs, segment};

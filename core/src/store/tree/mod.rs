@@ -13,6 +13,8 @@ mod node_map;
 mod partial_listing;
 mod read;
 mod sequential;
+mod undelete;
+pub(super) mod undelete_plan;
 pub(super) mod view;
 mod write;
 
@@ -138,6 +140,12 @@ impl Store {
     /// Revision of the last command applied, or of the loaded state.
     pub(super) fn last_revision(&self) -> Revision {
         self.last_revision
+    }
+
+    /// Frees the list of changed keys. Only for tools that never write a checkpoint.
+    #[doc(hidden)]
+    pub fn forget_dirty_keys(&mut self) {
+        self.dirty_keys = DirtyKeys::default();
     }
 
     /// Records that the state store already has all changes up to this revision.

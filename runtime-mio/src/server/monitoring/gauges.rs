@@ -4,6 +4,7 @@ use super::observation::Observation;
 use crate::metrics::Gauge;
 use crate::server::client::handler::ClientHandler;
 use crate::server::context::Context;
+use std::sync::PoisonError;
 use zabkeeper_core::replica::application::Application;
 
 pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
@@ -12,6 +13,7 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
     let tls = details.tls.as_ref();
     let clients = handler.usage();
     let tree = cx.replica.app();
+    let history = *cx.shared.history.lock().unwrap_or_else(PoisonError::into_inner);
     let gauge_value = |gauge| {
         let count = match gauge {
             Gauge::ClientConnections => clients.connections,
@@ -40,6 +42,12 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
                 return of_zookeeper.chain(cx.tls.iter().map(|it| it.ca_expires_at())).min();
             }
             Gauge::ReloadRefused => usize::from(!details.refused_reloads.is_empty()),
+            Gauge::HistoryRecording => usize::from(history?.is_recording),
+            Gauge::HistoryOldest => return history?.oldest_seconds,
+            Gauge::HistoryLag => {
+                return Some(status.revision.get().saturating_sub(history?.revision?));
+            }
+            Gauge::HistorySize => return Some(history?.bytes),
         };
         Some(count as u64)
     };

@@ -22,7 +22,7 @@ pub(crate) struct FreeSpace {
 impl FreeSpace {
     /// Number of bytes that should be free: the configured number `min_free_bytes`, or less on a
     /// small file system.
-    pub(super) fn required_bytes(self, min_free_bytes: u64) -> u64 {
+    pub(crate) fn required_bytes(self, min_free_bytes: u64) -> u64 {
         min_free_bytes.min(self.total_bytes / FREE_SPACE_DIVISOR)
     }
 

@@ -1,0 +1,207 @@
+//! The format of a log: [`LOG_MAGIC`], and then blocks as in a [backup](crate::backup). The first
+//! has the id of the ensemble, and the second is the [`Mark`] of the base. Each later write adds a
+//! *batch*: at most one block with a `Record::Append`, and a mark.
+
+use super::error::HistoryError;
+use crate::backup::{BLOCK_HEADER_BYTES, BackupError, encode_block, try_read_block};
+use crate::storage::{position_from_numbers, position_to_numbers};
+use std::fmt;
+use std::fs::File;
+use std::io::{BufReader, Read};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use zabkeeper_core::types::{Digest, WallTime};
+use zabkeeper_core::zab::{Entry, Position, Record};
+use zabkeeper_proto::record;
+
+const LOG_MAGIC: &[u8] = b"zabkeeper history 1\n";
+
+const ENSEMBLE_BLOCK: u8 = 1;
+const ENTRIES_BLOCK: u8 = 2;
+const MARK_BLOCK: u8 = 3;
+
+/// The size is fixed, so that the end of a log is known without reading all of it.
+const MARK_BLOCK_BYTES: usize = BLOCK_HEADER_BYTES + 8 * 8;
+const MAX_ENSEMBLE_ID_BYTES: usize = 64;
+
+/// Says how far a log reaches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Mark {
+    /// The last entry.
+    pub position: Position,
+    /// No later entry was committed before this time. This tells an idle node from a stopped one.
+    pub time: WallTime,
+    /// The digest of the state, if the recorder has seen the node at this position.
+    pub digest: Option<Digest>,
+}
+
+impl Mark {
+    pub(super) const fn revision(&self) -> u64 {
+        self.position.revision.get()
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let digest = self.digest.map_or([0, 0], |digest| [1, digest.get()]);
+        let numbers = position_to_numbers(&self.position).into_iter();
+        numbers.chain([self.time.as_millis()]).chain(digest).flat_map(u64::to_le_bytes).collect()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (numbers, []) = bytes.as_chunks::<8>() else { return None };
+        let numbers = <[_; 8]>::try_from(numbers).ok()?.map(u64::from_le_bytes);
+        let [position @ .., time, has_digest, digest] = numbers;
+        let mark = Self {
+            position: position_from_numbers(position)?,
+            time: WallTime::from_millis(time),
+            digest: (has_digest != 0).then_some(Digest::new(digest)),
+        };
+        // The store adds to revisions and times, which must not overflow.
+        let is_in_range = i64::try_from(time.max(mark.revision())).is_ok();
+        (is_in_range && mark.position.time <= mark.time).then_some(mark)
+    }
+}
+
+/// Encodes a log, block by block.
+#[derive(Debug, Default)]
+pub struct LogEncoder {
+    pub(super) offset: u64,
+}
+
+impl LogEncoder {
+    /// Encodes the beginning of the file.
+    pub fn encode_start(&mut self, ensemble: &str, base: &Mark) -> Vec<u8> {
+        let mut out = LOG_MAGIC.to_vec();
+        self.offset = out.len() as u64;
+        self.encode_block(ENSEMBLE_BLOCK, ensemble.as_bytes(), &mut out);
+        self.encode_block(MARK_BLOCK, &base.encode(), &mut out);
+        out
+    }
+
+    /// Encodes entries, and the mark at their end.
+    pub fn encode_batch(&mut self, entries: Vec<Entry>, end: &Mark) -> Vec<u8> {
+        let mut out = Vec::new();
+        if !entries.is_empty() {
+            let mut content = Vec::new();
+            record::encode(&Record::append(entries), &mut content);
+            self.encode_block(ENTRIES_BLOCK, &content, &mut out);
+        }
+        self.encode_block(MARK_BLOCK, &end.encode(), &mut out);
+        out
+    }
+
+    /// Appends any block to `out`.
+    pub fn encode_block(&mut self, kind: u8, content: &[u8], out: &mut Vec<u8>) {
+        encode_block(kind, content, &mut self.offset, out);
+    }
+}
+
+/// Reads a log, which the recorder may still append to.
+pub(super) struct LogDecoder {
+    path: PathBuf,
+    input: BufReader<File>,
+    offset: u64,
+    pub(super) ensemble: String,
+    /// The end of the last complete batch, and its offset.
+    pub(super) mark: Mark,
+    pub(super) mark_offset: u64,
+}
+
+impl LogDecoder {
+    /// `None` if the beginning is incomplete. `revision` is the one in the file's name.
+    pub(super) fn open(path: &Path, revision: u64) -> Result<Option<Self>, HistoryError> {
+        let damaged = |reason: &str| HistoryError::damaged(path, revision, reason);
+        let unreadable = |error| HistoryError::unreadable(path, error);
+        let mut input = BufReader::new(File::open(path).map_err(unreadable)?);
+        let mut offset = LOG_MAGIC.len() as u64;
+        let mut magic = Vec::new();
+        input.by_ref().take(offset).read_to_end(&mut magic).map_err(unreadable)?;
+        if !LOG_MAGIC.starts_with(&magic) {
+            return Err(damaged("the file is damaged, or a newer release wrote it"));
+        }
+        let mut read = || {
+            try_read_block(&mut input, &mut offset).map_err(|it| block_error(path, revision, it))
+        };
+        let Some((first_kind, ensemble)) = read()? else { return Ok(None) };
+        let Some((second_kind, mark)) = read()? else { return Ok(None) };
+        let is_valid = (first_kind, second_kind) == (ENSEMBLE_BLOCK, MARK_BLOCK)
+            && ensemble.len() <= MAX_ENSEMBLE_ID_BYTES;
+        let mark = Mark::decode(&mark).filter(|mark| is_valid && mark.revision() == revision);
+        let mark = mark.ok_or_else(|| damaged("the file does not begin at this revision"))?;
+        let ensemble = String::from_utf8_lossy(&ensemble).into_owned();
+        Ok(Some(Self { path: path.to_owned(), input, offset, ensemble, mark, mark_offset: offset }))
+    }
+
+    /// The mark in the last bytes of the file, unless the last write is incomplete.
+    pub(super) fn peek_last_mark(&self) -> Option<Mark> {
+        let file = self.input.get_ref();
+        let mut offset = file.metadata().ok()?.len().checked_sub(MARK_BLOCK_BYTES as u64)?;
+        let mut block = [0; MARK_BLOCK_BYTES];
+        file.read_exact_at(&mut block, offset).ok()?;
+        let (kind, content) = try_read_block(&mut block.as_slice(), &mut offset).ok()??;
+        Mark::decode(&content).filter(|_| kind == MARK_BLOCK)
+    }
+
+    /// Advances to the last complete batch, or to the first damage.
+    pub(super) fn skip_to_end(&mut self) -> Result<(), HistoryError> {
+        while let Some((_, mark)) = self.read_batch()? {
+            (self.mark, self.mark_offset) = (mark, self.offset);
+        }
+        Ok(())
+    }
+
+    /// The entries of the next complete batch. They continue the earlier ones.
+    pub(super) fn next_entries(&mut self) -> Result<Option<Vec<Entry>>, HistoryError> {
+        let Some((content, mark)) = self.read_batch()? else { return Ok(None) };
+        let entries = match content.as_deref().map(record::decode) {
+            None => Vec::new(),
+            Some(Ok(Record::Append { entries, .. })) => entries,
+            Some(Ok(_)) => return Err(self.damaged("a block has no entries")),
+            Some(Err(error)) => return Err(self.damaged(error)),
+        };
+        let mut position = self.mark.position;
+        for entry in &entries {
+            entry.check_follows(position).map_err(|error| self.damaged(error))?;
+            position = entry.position();
+        }
+        if position != mark.position {
+            return Err(self.damaged("entries are missing"));
+        }
+        (self.mark, self.mark_offset) = (mark, self.offset);
+        Ok(Some(entries))
+    }
+
+    fn read_batch(&mut self) -> Result<Option<EncodedBatch>, HistoryError> {
+        let mut entries = None;
+        loop {
+            let block = try_read_block(&mut self.input, &mut self.offset);
+            match block.map_err(|error| block_error(&self.path, self.mark.revision(), error))? {
+                None => return Ok(None),
+                Some((ENTRIES_BLOCK, content)) if entries.is_none() => entries = Some(content),
+                Some((kind, content)) => {
+                    let mark = Mark::decode(&content).filter(|_| kind == MARK_BLOCK);
+                    let mark = mark.ok_or_else(|| self.damaged("a block is not understood"))?;
+                    return Ok(Some((entries, mark)));
+                }
+            }
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn damaged(&self, reason: impl fmt::Display) -> HistoryError {
+        HistoryError::damaged(&self.path, self.mark.revision(), reason)
+    }
+}
+
+type EncodedBatch = (Option<Vec<u8>>, Mark);
+
+fn block_error(path: &Path, revision: u64, error: BackupError) -> HistoryError {
+    match error {
+        BackupError::Damaged { offset, what } => {
+            HistoryError::damaged(path, revision, format!("it is damaged at byte {offset}: {what}"))
+        }
+        error => HistoryError::unreadable(path, error),
+    }
+}

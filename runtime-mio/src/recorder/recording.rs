@@ -1,0 +1,173 @@
+//! An uninterrupted recording: copies entries from the journal, and begins new pairs.
+
+use super::base_writer::BaseWriter;
+use super::directory::{Directory, PAIR_DIVISOR};
+use super::error::RecordError;
+use super::files::file_age;
+use super::journal_tail::read_committed;
+use super::log_format::Mark;
+use super::log_writer::LogWriter;
+use crate::server::handle::Handle;
+use crate::server::state_copy::StateCopy;
+use crate::storage::LogReader;
+use crate::storage::fs::DirFs;
+use std::io;
+use std::time::Instant;
+use zabkeeper_core::types::{Digest, Txid, WallTime};
+use zabkeeper_core::zab::{Entry, Status};
+
+/// Small enough that a batch fits into the smallest `History.Bytes` beside a full pair.
+const MAX_BATCH_BYTES: usize = 256 << 10;
+
+/// A state of the node, up to which the log is copied next.
+struct Target {
+    txid: Txid,
+    digest: Digest,
+    /// See [`Mark::time`].
+    time: WallTime,
+    /// Present if a new pair begins there.
+    copy: Option<StateCopy>,
+}
+
+pub(super) struct Recording {
+    node: Handle,
+    log: LogWriter,
+    base: Option<BaseWriter>,
+    target: Option<Target>,
+}
+
+impl Recording {
+    pub(super) const fn resume(node: Handle, log: LogWriter) -> Self {
+        Self { node, log, base: None, target: None }
+    }
+
+    /// Begins a pair with the node's current state.
+    pub(super) fn begin(
+        node: Handle,
+        dir: &mut Directory,
+        status: &Status,
+    ) -> Result<Self, RecordError> {
+        let (log, base) = begin_pair(dir, copy_state(&node)?, WallTime::default(), status)?;
+        Ok(Self { node, log, base: Some(base), target: None })
+    }
+
+    pub(super) const fn end(&self) -> Mark {
+        self.log.end()
+    }
+
+    /// Copies entries until `deadline`. `status` has all that was committed before `time`. Returns
+    /// true if more entries wait.
+    pub(super) fn copy_entries(
+        &mut self,
+        dir: &mut Directory,
+        journal: &mut LogReader<DirFs>,
+        status: &Status,
+        time: WallTime,
+        deadline: Instant,
+    ) -> Result<bool, RecordError> {
+        let target = match self.target.take() {
+            Some(target) => target,
+            None => self.next_target(dir, status, time)?,
+        };
+        while self.end().position.txid < target.txid {
+            // A node can apply an entry before its own disk has it.
+            let is_durable = target.txid <= status.durable;
+            if !is_durable || Instant::now() >= deadline {
+                self.target = Some(target);
+                return Ok(is_durable);
+            }
+            let entries =
+                read_committed(journal, self.end().position, target.txid, MAX_BATCH_BYTES)?;
+            self.append(dir, entries, &target)?;
+        }
+        // The time also follows a clock that was set back.
+        if target.time > self.end().position.time && target.time != self.end().time {
+            self.append(dir, Vec::new(), &target)?;
+        }
+        if let Some(copy) = target.copy {
+            self.log.flush()?;
+            let (log, base) = begin_pair(dir, copy, self.end().time, status)?;
+            (self.log, self.base) = (log, Some(base));
+        }
+        Ok(false)
+    }
+
+    fn next_target(
+        &self,
+        dir: &Directory,
+        status: &Status,
+        time: WallTime,
+    ) -> Result<Target, RecordError> {
+        if self.base.is_some() || !self.is_pair_due(dir) {
+            return Ok(Target { txid: status.applied, digest: status.digest, time, copy: None });
+        }
+        let copy = copy_state(&self.node)?;
+        Ok(Target { txid: copy.position().txid, digest: copy.digest(), time, copy: Some(copy) })
+    }
+
+    fn is_pair_due(&self, dir: &Directory) -> bool {
+        let Some(base) = dir.current_pair().and_then(|pair| pair.base.as_ref()) else {
+            return true;
+        };
+        let has_entries = dir.current_revision != Some(self.end().revision());
+        self.log.bytes() >= dir.allowed_bytes() / u64::from(PAIR_DIVISOR)
+            || has_entries && file_age(base) >= dir.retention.max_age / PAIR_DIVISOR
+    }
+
+    fn append(
+        &mut self,
+        dir: &mut Directory,
+        entries: Vec<Entry>,
+        target: &Target,
+    ) -> Result<(), RecordError> {
+        let position = entries.last().map_or(self.end().position, Entry::position);
+        let mut mark = Mark { position, time: position.time, digest: None };
+        if position.txid == target.txid {
+            mark.time = mark.time.max(target.time);
+            mark.digest = Some(target.digest);
+        }
+        self.log.append(dir, entries, mark)
+    }
+
+    /// Continues an unfinished base until `deadline`. Returns true if it is still unfinished.
+    pub(super) fn write_base(
+        &mut self,
+        dir: &mut Directory,
+        deadline: Instant,
+    ) -> Result<bool, RecordError> {
+        while let Some(base) = &mut self.base
+            && Instant::now() < deadline
+        {
+            if base.write_part(dir)? {
+                self.base = None;
+            }
+        }
+        Ok(self.base.is_some())
+    }
+
+    /// Includes the base, because one large flush at its end could delay those of the journal.
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        self.log.flush()?;
+        self.base.as_ref().map_or(Ok(()), BaseWriter::flush)
+    }
+}
+
+fn copy_state(node: &Handle) -> Result<StateCopy, RecordError> {
+    node.copy_state_for_history().map_err(|_| RecordError::BaseInterrupted)
+}
+
+fn begin_pair(
+    dir: &mut Directory,
+    copy: StateCopy,
+    time: WallTime,
+    status: &Status,
+) -> Result<(LogWriter, BaseWriter), RecordError> {
+    let position = copy.position();
+    let mark = Mark { position, time: time.max(position.time), digest: Some(copy.digest()) };
+    let log = LogWriter::create(dir, &ensemble_id(status), mark)?;
+    Ok((log, BaseWriter::create(dir, copy, status)?))
+}
+
+pub(super) fn ensemble_id(status: &Status) -> String {
+    status.membership.cluster().map(|id| id.to_string()).unwrap_or_default()
+}

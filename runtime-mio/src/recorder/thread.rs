@@ -1,0 +1,282 @@
+//! The recorder's thread: decides when to record, and turns every failure into a warning.
+
+use super::directory::{Directory, PAIR_DIVISOR, Retention};
+use super::error::{HistoryError, RecordError};
+use super::files::{list_pairs, log_path};
+use super::log_format::LogDecoder;
+use super::log_writer::LogWriter;
+use super::owner::Owner;
+use super::recording::{Recording, ensemble_id};
+use crate::config::{DEFAULT_HISTORY_DIR, ServerOptions};
+use crate::metrics::Counter;
+use crate::server::handle::Handle;
+use crate::server::shared::HistoryGauges;
+use crate::storage::fs::DirFs;
+use crate::storage::{LogReader, absolute_path};
+use std::convert::Infallible;
+use std::os::unix::fs::MetadataExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::{io, thread};
+use zabkeeper_core::api::{Op, Query, RequestResult};
+use zabkeeper_core::types::{ReadLevel, WallTime};
+use zabkeeper_core::zab::{HealthIssue, Status};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often files are flushed and pruned, and an idle node notes the time.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+/// Each attempt may copy the whole state, which an overloaded node should rarely do.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Nobody joins the thread, because its directory may hang. It ends soon after the node.
+pub(crate) fn spawn(
+    options: &ServerOptions,
+    owner: Owner,
+    node: Handle,
+    journal: LogReader<DirFs>,
+) {
+    let data_dir = absolute_path(options.node().data_dir.clone());
+    let default_dir = data_dir.join(DEFAULT_HISTORY_DIR);
+    let Some(config) = &options.history else { return warn_of_leftovers(&node, &default_dir) };
+    let min_free_bytes = options.node().storage.free_bytes;
+    let recorder = Recorder {
+        node: node.clone(),
+        journal,
+        path: config.dir.clone().map_or(default_dir, absolute_path),
+        data_dir,
+        owner,
+        retention: Retention {
+            max_age: config.max_age,
+            max_bytes: config.max_bytes,
+            min_free_bytes,
+        },
+        state_bytes: 0,
+        max_state_bytes: u64::MAX,
+        next_attempt_at: None,
+        may_resume: true,
+        last_warning: String::new(),
+        gauges: HistoryGauges::default(),
+    };
+    if let Err(error) = thread::Builder::new().name("history".to_owned()).spawn(|| recorder.run()) {
+        node.warn_about_history(format!("history is not recorded: {error}"));
+    }
+}
+
+fn warn_of_leftovers(node: &Handle, dir: &Path) {
+    if list_pairs(dir).is_ok_and(|pairs| !pairs.is_empty()) {
+        node.warn_about_history(format!(
+            "{} still has old values, but History is not set; to delete them, set History.Hours to 0",
+            dir.display()
+        ));
+    }
+}
+
+struct Recorder {
+    node: Handle,
+    journal: LogReader<DirFs>,
+    path: PathBuf,
+    data_dir: PathBuf,
+    owner: Owner,
+    retention: Retention,
+    /// The memory of the node's state, and an estimate of that at which a base is too large.
+    state_bytes: u64,
+    max_state_bytes: u64,
+    /// `None` before the first attempt to record.
+    next_attempt_at: Option<Instant>,
+    /// False if continuing the newest log would fail again.
+    may_resume: bool,
+    last_warning: String,
+    gauges: HistoryGauges,
+}
+
+impl Recorder {
+    fn run(mut self) {
+        if self.retention.max_age.is_zero() {
+            if let Err(error) = self.delete_all() {
+                self.warn(format!("cannot delete the history in {}: {error}", self.path.display()));
+            }
+            return;
+        }
+        self.node.set_history_gauges(self.gauges);
+        while !self.node.has_loop_ended() {
+            let result = catch_unwind(AssertUnwindSafe(|| self.record_until_error()));
+            let panicked =
+                |_| Err(io::Error::other("the recorder has a bug; please report it").into());
+            let Err(error) = result.unwrap_or_else(panicked);
+            self.gauges.is_recording = false;
+            self.node.set_history_gauges(self.gauges);
+            self.on_error(&error);
+            thread::sleep(MAINTENANCE_INTERVAL);
+        }
+    }
+
+    fn delete_all(&self) -> io::Result<()> {
+        if self.path.try_exists()? {
+            let mut dir = Directory::open(&self.path, self.retention, &self.owner)?;
+            dir.scan()?;
+            while dir.remove_oldest()? {}
+        }
+        Ok(())
+    }
+
+    fn record_until_error(&mut self) -> Result<Infallible, RecordError> {
+        let mut dir = Directory::open(&self.path, self.retention, &self.owner)?;
+        let mut recording = self.wait_to_begin(&mut dir)?;
+        let mut maintained_at = Instant::now();
+        loop {
+            let mut time = WallTime::default();
+            if maintained_at.elapsed() >= MAINTENANCE_INTERVAL {
+                maintained_at = Instant::now();
+                recording.flush()?;
+                self.prune(&mut dir)?;
+                time = self.catch_up()?.unwrap_or_default();
+            }
+            let status = self.status()?;
+            let deadline = Instant::now() + POLL_INTERVAL;
+            let lags =
+                recording.copy_entries(&mut dir, &mut self.journal, &status, time, deadline)?;
+            let writes_base = recording.write_base(&mut dir, Instant::now() + POLL_INTERVAL)?;
+            self.gauges.revision = Some(recording.end().revision());
+            self.gauges.is_recording |= !writes_base;
+            self.publish_gauges(&dir);
+            if !lags {
+                thread::sleep(deadline.saturating_duration_since(Instant::now()));
+            }
+        }
+    }
+
+    fn wait_to_begin(&mut self, dir: &mut Directory) -> Result<Recording, RecordError> {
+        loop {
+            self.prune(dir)?;
+            let max_base_bytes = self.retention.max_bytes / u64::from(PAIR_DIVISOR);
+            if dir.allowed_bytes() < 2 * self.state_bytes.min(max_base_bytes) {
+                return Err(RecordError::DiskShort);
+            }
+            let now = Instant::now();
+            if self.state_bytes > self.max_state_bytes || self.next_attempt_at > Some(now) {
+                thread::sleep(MAINTENANCE_INTERVAL);
+            } else if self.catch_up()?.is_some() {
+                // The first attempt does not count, because a restart often ends in a snapshot.
+                let pause = self.next_attempt_at.map_or(Duration::ZERO, |_| RETRY_INTERVAL);
+                self.next_attempt_at = Some(now + pause);
+                return self.begin(dir);
+            } else {
+                thread::sleep(POLL_INTERVAL);
+            }
+        }
+    }
+
+    /// Continues the newest log, or begins a pair. The node must have caught up.
+    fn begin(&mut self, dir: &mut Directory) -> Result<Recording, RecordError> {
+        let status = self.status()?;
+        let may_resume = std::mem::replace(&mut self.may_resume, true);
+        self.last_warning.clear();
+        if let Some((revision, log)) = read_newest_log(dir)? {
+            let end = log.peek_last_mark().unwrap_or(log.mark);
+            // A log is ahead if the disks of all nodes were rolled back.
+            if log.ensemble != ensemble_id(&status) || end.position.revision > status.revision {
+                let earlier = dir.set_aside()?;
+                self.warn(format!(
+                    "moved the history of an earlier ensemble to {}",
+                    earlier.display()
+                ));
+            } else if end.position != log.mark.position {
+                // Intact entries follow the damage, so it is no torn write that may be cut off.
+                let (file, revision) = (log.path().display(), log.mark.revision());
+                self.warn(format!(
+                    "{file} is damaged after revision {revision}; beginning a new file"
+                ));
+            } else if may_resume {
+                dir.current_revision = Some(revision);
+                return Ok(Recording::resume(self.node.clone(), LogWriter::resume(&log)?));
+            }
+        }
+        Recording::begin(self.node.clone(), dir, &status)
+    }
+
+    fn prune(&mut self, dir: &mut Directory) -> Result<(), RecordError> {
+        self.state_bytes = self.node.state_bytes().map_err(|_| RecordError::NodeStopped)?;
+        dir.prune(self.state_bytes)?;
+        self.publish_gauges(dir);
+        // The node can lack inodes or quota although enough bytes are free.
+        if self.status()?.obstacles.contains(&HealthIssue::DiskFull)
+            && self.path.metadata()?.dev() == self.data_dir.metadata()?.dev()
+        {
+            dir.remove_oldest()?;
+            return Err(RecordError::DiskShort);
+        }
+        if dir.current_revision.is_some() && dir.current_pair().is_none_or(|it| it.log.is_none()) {
+            return Err(io::Error::other("another program has deleted the newest file").into());
+        }
+        Ok(())
+    }
+
+    /// Returns a time before which the node has now applied every committed entry. Its role does
+    /// not prove that, because a node that was paused still believes in it.
+    fn catch_up(&self) -> Result<Option<WallTime>, RecordError> {
+        if !self.status()?.role.is_serving() {
+            return Ok(None);
+        }
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        // Unlike the read of a key, this cannot be refused by an ACL.
+        let query = Query::Sessions { after: None, limit: 1 };
+        let read =
+            self.node.execute(Op::Read { query, level: ReadLevel::Linearizable }, READ_TIMEOUT);
+        let now = u64::try_from(now.as_millis()).ok().map(WallTime::from_millis);
+        Ok(now.filter(|_| matches!(read, RequestResult::Done { .. })))
+    }
+
+    fn status(&self) -> Result<Status, RecordError> {
+        self.node.status().map_err(|_| RecordError::NodeStopped)
+    }
+
+    fn publish_gauges(&mut self, dir: &Directory) {
+        let oldest_base = dir.own_pairs().find_map(|pair| pair.base.as_ref());
+        self.gauges.oldest_seconds = oldest_base.and_then(|base| base.mtime().try_into().ok());
+        self.gauges.bytes = dir.used_bytes();
+        self.node.set_history_gauges(self.gauges);
+    }
+
+    fn on_error(&mut self, error: &RecordError) {
+        match error {
+            RecordError::Gap(_) | RecordError::NoRoom => {
+                self.may_resume = false;
+                self.node.metrics().increment(Counter::HistoryGaps);
+            }
+            RecordError::BaseTooLarge { min_history_bytes } => {
+                let share = self.retention.max_bytes as f64 / *min_history_bytes as f64;
+                let state_bytes = self.node.state_bytes().unwrap_or_default().max(self.state_bytes);
+                self.max_state_bytes = (state_bytes as f64 * share) as u64;
+            }
+            _ => {}
+        }
+        self.warn(format!("history is not recorded in {} for now: {error}", self.path.display()));
+    }
+
+    fn warn(&mut self, text: String) {
+        if text != self.last_warning {
+            self.last_warning.clone_from(&text);
+            self.node.warn_about_history(text);
+        }
+    }
+}
+
+/// The revision of the newest log with an intact beginning, and the end of its intact part.
+fn read_newest_log(dir: &Directory) -> io::Result<Option<(u64, LogDecoder)>> {
+    for pair in dir.own_pairs().rev().filter(|pair| pair.log.is_some()) {
+        match LogDecoder::open(&log_path(&dir.path, pair.revision), pair.revision) {
+            Ok(Some(mut log)) => {
+                return match log.skip_to_end() {
+                    // A power cut can leave any bytes after the last flush.
+                    Ok(()) | Err(HistoryError::Damaged { .. }) => Ok(Some((pair.revision, log))),
+                    Err(error) => Err(io::Error::other(error)),
+                };
+            }
+            Ok(None) | Err(HistoryError::Damaged { .. }) => {}
+            Err(error) => return Err(io::Error::other(error)),
+        }
+    }
+    Ok(None)
+}
