@@ -10,7 +10,7 @@ x-environment: &environment
   # The nodes form an ensemble only if all three volumes are empty.
   NODE_BOOTSTRAP: "true"
   NODE_SETTINGS: |
-    {"AdminAddr": "0.0.0.0:5004", "AdminKeyApi": true, "ZooKeeperAddr": "0.0.0.0:2181"}
+    {"AdminAddr": "0.0.0.0:5004", "AdminKeyApi": true, "ZooKeeperAddr": "0.0.0.0:2181", "History": {"Hours": 24}}
   ZABKEEPER_ENDPOINTS: node1:5003,node2:5003,node3:5003
 
 x-node: &node

@@ -66,7 +66,7 @@ spec:
               value: zabkeeper-0.$(DOMAIN) zabkeeper-1.$(DOMAIN) zabkeeper-2.$(DOMAIN)
             - name: NODE_SETTINGS
               value: |
-                {"AdminAddr": "0.0.0.0:5004", "ZooKeeperAddr": "0.0.0.0:2181"}
+                {"AdminAddr": "0.0.0.0:5004", "ZooKeeperAddr": "0.0.0.0:2181", "History": {"Hours": 24}}
             # For commands in `kubectl exec`.
             - name: ZABKEEPER_ENDPOINTS
               value: zabkeeper-0.$(DOMAIN):5003,zabkeeper-1.$(DOMAIN):5003,zabkeeper-2.$(DOMAIN):5003

@@ -1,5 +1,6 @@
 //! `export`: prints keys and values as lines of JSON.
 
+use super::history::past::PastArgs;
 use super::kv::list;
 use crate::exit::Failure;
 use crate::options::ConnectOptions;
@@ -7,8 +8,9 @@ use crate::{keys, output};
 use clap::Args;
 use serde_json::{Map, Value, json};
 use std::io::{self, BufWriter, Write};
-use zabkeeper_core::api::{KeyValue, Owner};
+use zabkeeper_core::api::{KeyValue, Owner, Path};
 use zabkeeper_core::types::ReadLevel;
+use zabkeeper_runtime_mio::backup::{get_key, keys_below};
 use zabkeeper_runtime_mio::client::{Listing, Operations};
 
 #[derive(Args, Debug)]
@@ -16,28 +18,27 @@ use zabkeeper_runtime_mio::client::{Listing, Operations};
 Examples:
   zabkeeper export > keys.json
   zabkeeper export app/config --endpoints 10.0.0.1:5003
+  zabkeeper export app --at 1h --config zabkeeper.json    # as it was an hour ago
 
 Ephemeral keys are left out, since their sessions cannot be moved. So are ZooKeeper's ACLs, but the
 line of such a key has \"has_acl\". If an ACL forbids reading a key, the export names it and fails.
-For all keys of a single moment, use `zabkeeper inspect BACKUP --values --output json`.")]
+For all keys of a single moment, whatever their ACLs, use --at, or --from with a backup.")]
 pub(crate) struct ExportArgs {
     /// Export only this key and the keys below it
     #[arg(default_value = "/")]
     key: String,
     #[command(flatten)]
+    past: PastArgs,
+    #[command(flatten)]
     connect: ConnectOptions,
 }
 
 pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
-    let mut listing = Listing::below(keys::parse_list_path(&args.key)?);
-    listing.recursive = true;
-    listing.values = true;
-    listing.limit = u32::MAX;
-    let mut client = args.connect.client()?;
+    let path = keys::parse_list_path(&args.key)?;
     let mut out = BufWriter::new(io::stdout().lock());
     let mut ephemeral_count = 0_u64;
     let mut acl_count = 0_u64;
-    let mut print = |entry: &KeyValue| {
+    let print = |entry: &KeyValue| {
         let owner = match entry.stat.owner {
             _ if entry.is_protected() => return Ok(()),
             Owner::Session(_) => {
@@ -57,16 +58,12 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
         output::insert_has_acl(&mut fields, &entry.stat);
         output::print_json(&mut out, Value::Object(fields))
     };
-    // A listing contains only the keys below its path.
-    let level = ReadLevel::Linearizable;
-    let top = client.get(&listing.path, level);
-    let top = top.map_err(|error| keys::read_failure(&mut client, &listing.path, level, error))?;
-    if let Some(top) = top.answer.filter(|top| !is_created_implicitly_by_import(top)) {
-        print(&top)?;
+    if args.past.is_given() {
+        for_each_past_key(args, &path, print)?;
+    } else {
+        for_each_current_key(&args.connect, path, print)?;
     }
-    let revisions = list::for_each_key(&mut client, listing, level, print)?;
     out.flush()?;
-    revisions.warn_if_inconsistent();
     if ephemeral_count > 0 {
         output::print_stderr(format_args!(
             "zabkeeper: left out {}",
@@ -81,6 +78,40 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+fn for_each_current_key(
+    connect: &ConnectOptions,
+    path: Path,
+    mut print: impl FnMut(&KeyValue) -> io::Result<()>,
+) -> Result<(), Failure> {
+    let mut listing = Listing::below(path);
+    listing.recursive = true;
+    listing.values = true;
+    listing.limit = u32::MAX;
+    let mut client = connect.client()?;
+    // A listing contains only the keys below its path.
+    let level = ReadLevel::Linearizable;
+    let top = client.get(&listing.path, level);
+    let top = top.map_err(|error| keys::read_failure(&mut client, &listing.path, level, error))?;
+    if let Some(top) = top.answer.filter(|top| !is_created_implicitly_by_import(top)) {
+        print(&top)?;
+    }
+    list::for_each_key(&mut client, listing, level, print)?.warn_if_inconsistent();
+    Ok(())
+}
+
+fn for_each_past_key(
+    args: &ExportArgs,
+    path: &Path,
+    mut print: impl FnMut(&KeyValue) -> io::Result<()>,
+) -> Result<(), Failure> {
+    let store = args.past.load(args.connect.config.as_deref())?.store;
+    let top = get_key(&store, path).ok_or_else(|| keys::not_found(path))?;
+    if !is_created_implicitly_by_import(&top) {
+        print(&top)?;
+    }
+    Ok(keys_below(&store, path).try_for_each(|entry| print(&entry))?)
 }
 
 /// True if the top key of an export needs no line, because an import creates it anyway. A line

@@ -71,6 +71,7 @@ pub(crate) struct LayoutOptions<'a> {
     /// True if the first node gets ZooKeeper's default port, provided that it is free, and that
     /// the ensemble has no TLS.
     pub(crate) wants_default_zookeeper_port: bool,
+    pub(crate) records_history: bool,
 }
 
 impl EnsembleLayout {
@@ -88,7 +89,7 @@ impl EnsembleLayout {
     /// Finds or creates the files of the nodes. Fails if there are settings for an existing
     /// ensemble.
     pub(crate) fn open(options: &LayoutOptions<'_>) -> Result<Self, Failure> {
-        let LayoutOptions { nodes, data_dir, base_port, settings, .. } = *options;
+        let LayoutOptions { nodes, data_dir, base_port, .. } = *options;
         let (dir, temp_dir) = create_dir(data_dir)?;
         let dir_lock = lock_dir(&dir)?;
         let stored = load_metadata(&dir)?;
@@ -115,7 +116,7 @@ impl EnsembleLayout {
         let specs: Vec<_> = (1..).zip(&zookeeper_ports.ports).map(to_spec).collect();
         if stored.is_none() {
             let metadata = EnsembleMetadata { base_port: base, nodes, has_formed: false, tls };
-            write_configs(&dir, &specs, metadata, settings)?;
+            write_configs(&dir, &specs, metadata, options)?;
         }
         let tls_dirs = tls.then(|| TlsDirs::new(&dir));
         let admin_tls = tls_dirs.as_ref().map(|dirs| Tls::from_dir(&dirs.admin));
@@ -209,10 +210,10 @@ fn write_configs(
     dir: &Path,
     specs: &[NodeSpec],
     metadata: EnsembleMetadata,
-    settings: &[Setting],
+    options: &LayoutOptions<'_>,
 ) -> Result<(), Failure> {
     let authority = metadata.tls.then(|| LocalAuthority::open(dir)).transpose()?;
-    let texts = render_configs(metadata, specs, settings, authority.as_ref());
+    let texts = render_configs(metadata, specs, options, authority.as_ref());
     // Check all configurations before the first file is written, so that an invalid setting leaves
     // no incomplete ensemble.
     for (spec, text) in specs.iter().zip(&texts) {
@@ -316,12 +317,12 @@ fn node_spec(dir: &Path, base: u16, node: u8, zookeeper_port: u16, has_tls: bool
     }
 }
 
-/// The configuration files of all nodes. They omit the path of the data directory, so that the
+/// The configuration files of all nodes. The path of the data directory is relative, so that the
 /// directory can be moved.
 fn render_configs(
     metadata: EnsembleMetadata,
     specs: &[NodeSpec],
-    settings: &[Setting],
+    options: &LayoutOptions<'_>,
     authority: Option<&LocalAuthority>,
 ) -> Vec<String> {
     let EnsembleMetadata { base_port: base, nodes, .. } = metadata;
@@ -341,10 +342,14 @@ fn render_configs(
         let mut config = serde_json::json!({
             "Host": address(node),
             "Peer": peers,
+            "DataDir": spec.name,
             "AdminAddr": spec.admin_addr,
             "AdminKeyApi": true,
         });
         config["ZooKeeper"] = serde_json::json!({"Words": ["*"]});
+        if options.records_history {
+            config["History"] = serde_json::json!({"Hours": 24});
+        }
         if let Some(authority) = authority {
             config["Tls"] = authority.config_section();
             config["ZooKeeper"]["Tls"] = serde_json::json!({"Addr": spec.zookeeper_addr});
@@ -352,7 +357,7 @@ fn render_configs(
             config["ZooKeeperAddr"] = spec.zookeeper_addr.as_str().into();
         }
         if let Some(config) = config.as_object_mut() {
-            setting::apply_settings(settings, config);
+            setting::apply_settings(options.settings, config);
         }
         format!("{config:#}\n")
     };

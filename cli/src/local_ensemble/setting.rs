@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 /// The sections of the configuration that all nodes of a local ensemble can share. The other
 /// sections contain addresses.
-const SHARED_SECTIONS: [&str; 4] = ["Timeouts", "Limits", "ZooKeeper", "Tls"];
+const SHARED_SECTIONS: [&str; 5] = ["Timeouts", "Limits", "ZooKeeper", "Tls", "History"];
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Setting {

@@ -6,6 +6,7 @@ mod archive;
 mod cli_support;
 mod data;
 mod examples;
+mod history;
 mod large_values;
 mod layouts;
 mod programs;

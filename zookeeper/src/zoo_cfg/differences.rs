@@ -10,7 +10,11 @@ const DIFFERENCES: [(&[&str], &str); 15] = [
         "a packet has at most 1,048,575 bytes, since ZooKeeper ignores this key too; to raise the \
          limit, pass -Djute.maxbuffer in SERVER_JVMFLAGS",
     ),
-    (&["audit."], "there is no audit log of writes"),
+    (
+        &["audit."],
+        "there is no audit log file of writes; `zabkeeper history KEY` shows who has changed a znode \
+         in the last 24 hours (History.Hours)",
+    ),
     (
         &["requireClientAuthScheme"],
         "ZooKeeper has no such setting; here too, clients may connect without logging in",

@@ -1,26 +1,28 @@
 //! `backup`: saves the state of a running ensemble. The submodules contain the commands that read
 //! saved state: `restore`, `inspect` and `recover`.
 
+pub(crate) mod admin_port;
 pub(crate) mod atomic_file;
-mod download;
+pub(crate) mod download;
 pub(crate) mod files;
 mod https;
 pub(crate) mod inspect;
 pub(crate) mod recover;
 pub(crate) mod restore;
 
+use super::history::past::PastArgs;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTPUT_FAILED};
 use crate::output::{self, PROGRESS_INTERVAL, pluralize};
+use admin_port::{AdminPortArgs, AdminPorts};
 use atomic_file::AtomicFile;
 use clap::Args;
-use download::{BackupSource, BackupSourceArgs};
 use files::{is_stream, resolve_symlinks};
 use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
-use zabkeeper_runtime_mio::backup::{BackupError, BackupReader};
+use zabkeeper_runtime_mio::backup::{BackupError, BackupReader, write_tree};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -30,6 +32,7 @@ Examples:
   zabkeeper backup today.zkb --config zabkeeper.json     # the same, with the node's configuration
   zabkeeper backup - --admin 10.0.0.1:5004 --token-file token | gzip > today.zkb.gz
   zabkeeper backup today.zkb --admin 10.0.0.1:5004 --tls certs/admin
+  zabkeeper backup before.zkb --at 1h --config zabkeeper.json    # from the history of the node
 
 You need the token if the node has an AdminTokenFile. Without this file, the node sends backups only
 to its own machine, at a loopback address. A node that requires TLS, or has access control on, needs
@@ -40,7 +43,34 @@ pub(crate) struct BackupArgs {
     /// The file to write; - for stdout
     file: PathBuf,
     #[command(flatten)]
-    source: BackupSourceArgs,
+    past: PastArgs,
+    #[command(flatten)]
+    source: AdminPortArgs,
+}
+
+enum Source<'a> {
+    Node(AdminPorts),
+    /// With the value of `--config`.
+    Past(&'a PastArgs, Option<&'a Path>),
+}
+
+impl Source<'_> {
+    /// See [`copy_and_verify`].
+    fn save(
+        &self,
+        writer: &mut impl Write,
+        to_failure: impl Fn(io::Error) -> Failure,
+    ) -> Result<String, Failure> {
+        let mut past = match self {
+            Self::Node(ports) => {
+                return copy_and_verify(ports.open_backup()?.1, writer, to_failure);
+            }
+            Self::Past(args, config) => args.load(*config)?,
+        };
+        let bytes = write_tree(&mut past.store, &past.header, writer).map_err(&to_failure)?;
+        writer.flush().map_err(to_failure)?;
+        Ok(summarize(past.header.revision, past.store.len() - 1, bytes))
+    }
 }
 
 /// A reader that copies everything it reads to a writer.
@@ -69,7 +99,11 @@ impl<R: Read, W: Write> Read for TeeReader<'_, R, W> {
 }
 
 pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
-    let source = BackupSource::new(&args.source)?;
+    let source = if args.past.is_given() {
+        Source::Past(&args.past, args.source.config.as_deref())
+    } else {
+        Source::Node(AdminPorts::new(&args.source)?)
+    };
     let to_failure = |error: io::Error| {
         Failure::new(OTHER_FAILURE, format_args!("cannot write {}: {error}", args.file.display()))
     };
@@ -79,13 +113,13 @@ pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
             Failure::new(OUTPUT_FAILED, format_args!("cannot write the result: {error}"))
         };
         refuse_terminal(&io::stdout())?;
-        copy_and_verify(source.open()?, &mut io::stdout().lock(), to_failure)?
+        source.save(&mut io::stdout().lock(), to_failure)?
     } else if is_stream(&args.file) {
         // Open a named pipe before the request. Otherwise, if the request failed, the program that
         // reads the pipe would wait forever.
         let mut stream = File::options().write(true).open(&args.file).map_err(to_failure)?;
         refuse_terminal(&stream)?;
-        let summary = copy_and_verify(source.open()?, &mut stream, to_failure)?;
+        let summary = source.save(&mut stream, to_failure)?;
         // Only devices that store data can be flushed. Pipes return one of these errors.
         let ignored_errors = [ErrorKind::InvalidInput, ErrorKind::Unsupported];
         match stream.sync_all() {
@@ -95,7 +129,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
     } else {
         // An interrupted backup must neither look complete nor replace an older one.
         let file = resolve_symlinks(&args.file).and_then(AtomicFile::create).map_err(to_failure)?;
-        let summary = copy_and_verify(source.open()?, &mut file.file(), to_failure)?;
+        let summary = source.save(&mut file.file(), to_failure)?;
         file.commit().map_err(to_failure)?;
         summary
     };
@@ -162,5 +196,9 @@ fn copy_and_verify(
     let revision = reader.header().revision;
     let bytes = reader.offset();
     writer.flush().map_err(to_failure)?;
-    Ok(format!("revision {revision}: {}, {bytes} bytes", pluralize(keys, "key")))
+    Ok(summarize(revision, keys, bytes))
+}
+
+fn summarize(revision: u64, keys: usize, bytes: u64) -> String {
+    format!("revision {revision}: {}, {bytes} bytes", pluralize(keys, "key"))
 }

@@ -47,6 +47,7 @@ impl LocalEnsemble {
             settings,
             tls: security.local_tls,
             wants_default_zookeeper_port: false,
+            records_history: false,
         })?;
         let mut ensemble = Self { nodes: Vec::new(), tls: layout.tls(), layout };
         for spec in ensemble.layout.specs.clone() {

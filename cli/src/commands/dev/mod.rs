@@ -99,6 +99,7 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
         settings: &args.set,
         tls: args.tls,
         wants_default_zookeeper_port: true,
+        records_history: true,
     })?;
 
     let mut supervisor = Supervisor {

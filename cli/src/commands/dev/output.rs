@@ -133,6 +133,10 @@ impl DevOutput {
         for command in ["set answer 42", "get answer", "status", "client"] {
             self.print_text(&format!("  {program} {command} {options}"));
         }
+        if let Some(spec) = layout.specs.first() {
+            let config = quoted_path(&spec.config_file);
+            self.print_text(&format!("  {program} history answer --values --config {config}"));
+        }
         if !layout.uses_default_ports() {
             self.print_text(&format!(
                 "\nThese nodes do not use the default ports. For commands without --endpoints, first \

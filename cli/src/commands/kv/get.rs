@@ -1,5 +1,6 @@
 //! `get`: prints the value of a key.
 
+use crate::commands::history::past::PastArgs;
 use crate::duration;
 use crate::exit::Failure;
 use crate::keys::{not_found, parse_path, parse_path_or_root, read_failure};
@@ -9,7 +10,8 @@ use clap::Args;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 use zabkeeper_core::api::{KeyValue, Path};
-use zabkeeper_core::types::Micros;
+use zabkeeper_core::types::{Micros, Revision};
+use zabkeeper_runtime_mio::backup::get_key;
 use zabkeeper_runtime_mio::client::{Operations, Read};
 use zabkeeper_runtime_mio::formats::json::read_json;
 
@@ -20,25 +22,35 @@ Examples:
   zabkeeper get app/config > file          # the value, followed by a newline
   zabkeeper get app/config --local         # from one node, without asking a majority
   zabkeeper get app/config --max-age 2s    # the same, if it is at most two seconds old
+  zabkeeper get app/config --at 45m --config zabkeeper.json    # as it was 45 minutes ago
   zabkeeper get app/config --output json")]
 pub(crate) struct GetArgs {
     /// The key: names joined by /
     pub(crate) key: String,
     /// Read from one node: fast, and works without a leader, but the result may be old
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["at", "from"])]
     pub(crate) local: bool,
     /// Read from one node if its data is known to be at most TIME old; otherwise ask a majority
-    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime, conflicts_with = "local")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime)]
+    #[arg(conflicts_with_all = ["local", "at", "from"])]
     pub(crate) max_age: Option<Duration>,
     /// Print the value without a newline after it
     #[arg(long, short)]
     pub(crate) no_newline: bool,
+    #[command(flatten)]
+    past: PastArgs,
     #[command(flatten)]
     pub(crate) connect: ConnectOptions,
 }
 
 pub(crate) fn run(args: &GetArgs) -> Result<(), Failure> {
     let path = parse_path_or_root(&args.key).map_err(|error| with_list_hint(error, &args.key))?;
+    if args.past.is_given() {
+        let past = args.past.load(args.connect.config.as_deref())?;
+        let revision = Revision::new(past.header.revision);
+        let read = Read { revision, answer: get_key(&past.store, &path) };
+        return print_read(read, &path, None, args.connect.output, !args.no_newline);
+    }
     let mut client = args.connect.client()?;
     let level = read_level(args.local, args.max_age);
     let read = client.get(&path, level);

@@ -6,7 +6,9 @@ use super::node_config::{NodeConfig, Purpose};
 use super::server_config::{ZkLayout, ZkServerConfig, is_zoo_cfg};
 use crate::exit::Failure;
 use std::path::{Path, PathBuf};
-use zabkeeper_runtime_mio::config::{AdminConfig, ClientConfig, ConfigOverrides, ServerOptions};
+use zabkeeper_runtime_mio::config::{
+    self, AdminConfig, ClientConfig, ConfigOverrides, DEFAULT_HISTORY_DIR, ServerOptions,
+};
 use zabkeeper_runtime_mio::server::takeover::ServerList;
 use zabkeeper_zookeeper::zoo_cfg::Diagnostic;
 
@@ -116,5 +118,25 @@ pub(crate) fn load_admin_config(path: &Path) -> Result<Option<AdminConfig>, Fail
             AdminConfig::load_with_default_addr(&json, Some(&addr)).map_err(Failure::usage)
         }
         None => Ok(Some(AdminConfig::new(addr))),
+    }
+}
+
+pub(crate) fn load_data_dir(path: &Path) -> Result<PathBuf, Failure> {
+    if !is_zoo_cfg(path) {
+        return Ok(ServerOptions::load(path).map_err(Failure::usage)?.node().data_dir.clone());
+    }
+    let server = ZkServerConfig::read(path).map_err(Failure::usage)?;
+    Ok(server.layout().map_err(Failure::usage)?.node_dir)
+}
+
+pub(crate) fn load_history_dir(path: &Path) -> Result<PathBuf, Failure> {
+    if !is_zoo_cfg(path) {
+        return config::load_history_dir(path, None).map_err(Failure::usage);
+    }
+    let server = ZkServerConfig::read(path).map_err(Failure::usage)?;
+    let node_dir = server.layout().map_err(Failure::usage)?.node_dir;
+    match &server.settings {
+        Some(json) => config::load_history_dir(json, Some(&node_dir)).map_err(Failure::usage),
+        None => Ok(node_dir.join(DEFAULT_HISTORY_DIR)),
     }
 }

@@ -45,6 +45,14 @@ pub(super) struct NodeConfig {
     zoo_keeper: ZooKeeperFields,
     #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<LimitFields>,
+    /// Takes the place of the old transaction logs that ZooKeeper keeps.
+    history: HistoryFields,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HistoryFields {
+    hours: u64,
 }
 
 #[derive(Serialize)]
@@ -152,6 +160,7 @@ impl NodeConfig {
             zoo_keeper_addr,
             zoo_keeper: ZooKeeperFields::new(server, is_run, remarks)?,
             limits: LimitFields::new(server, remarks)?,
+            history: HistoryFields { hours: 24 },
         })
     }
 }

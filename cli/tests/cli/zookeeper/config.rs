@@ -64,6 +64,7 @@ fn settings_carry_over_and_the_others_are_listed() {
         "Host": node(2, "b"),
         "Peer": [node(1, "a")],
         "DataDir": "/var/lib/zk/zabkeeper",
+        "History": {"Hours": 24},
         "AdminAddr": "127.0.0.1:5004",
         "ZooKeeperAddr": "[::]:2181",
         "ZooKeeper": {"MinSessionMs": 4000, "MaxSessionMs": 40000, "Words": ["mntr", "srvr"]},

@@ -1,0 +1,144 @@
+//! `history`: prints who has changed a key, from the files that a node records.
+
+mod author;
+mod changes;
+pub(crate) mod past;
+pub(crate) mod point;
+mod printer;
+mod progress;
+mod source;
+
+use crate::exit::{Failure, REFUSED};
+use crate::keys::{parse_list_path, parse_path, printable_path};
+use crate::output::{self, OutputFormat};
+use changes::ChangeTracker;
+use clap::Args;
+use point::{describe_point, earlier_by, just_before, now, parse_point};
+use printer::ChangePrinter;
+use std::path::PathBuf;
+use std::time::Duration;
+use zabkeeper_core::api::Path;
+use zabkeeper_core::types::Revision;
+use zabkeeper_runtime_mio::backup::get_key;
+use zabkeeper_runtime_mio::recorder::{Point, RecordedRange, Replay};
+
+const DEFAULT_PERIOD: Duration = Duration::from_secs(3600);
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper history app --config zabkeeper.json          # on the machine of a node
+  zabkeeper history app/limit --since 1d --values --config zoo.cfg
+  zabkeeper history / --since 8107 --until 8230 --from copied-history/
+
+WHEN is a revision, a zxid such as 0x2025, a time such as 2027-01-05T09:30:00Z, or an age such as 45m.
+
+The node needs the setting History, and you need the permission to read its files. To read an old
+state, use --at with get, export or backup. To bring keys back, use undelete.")]
+pub(crate) struct HistoryArgs {
+    /// Show the changes of this key and of the keys below it
+    key: String,
+    /// The first point to show [default: an hour before --until, or the oldest if that is a revision]
+    #[arg(long, value_name = "WHEN", value_parser = parse_point)]
+    since: Option<Point>,
+    /// The last point to show [default: the newest]
+    #[arg(long, value_name = "WHEN", value_parser = parse_point)]
+    until: Option<Point>,
+    /// Also print the old and the new value or ACL
+    #[arg(long)]
+    values: bool,
+    /// The configuration file of a node on this machine, which may be a zoo.cfg
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// A history directory [default: that of the node in --config]
+    #[arg(long, value_name = "DIR")]
+    from: Option<PathBuf>,
+    /// The format of results
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
+}
+
+/// The changes that the user asks for. Both points are included.
+struct Selection {
+    subtree: Path,
+    since: Point,
+    until: Point,
+    with_values: bool,
+}
+
+pub(crate) fn run(args: &HistoryArgs) -> Result<(), Failure> {
+    let selection = Selection::new(args)?;
+    let Selection { since, until, .. } = selection;
+    let dir = source::find_dir(args.from.as_deref(), args.config.as_deref())?;
+    let history = source::open_history(&dir, args.until.unwrap_or_else(|| Point::Time(now())))?;
+    let damage = history.damage_between(since, until).map(Failure::from);
+    let end = args.until.map_or_else(|| "now".to_owned(), describe_point);
+    let period = format!("from {} to {end}", describe_point(since));
+    let overlaps =
+        |range: &&RecordedRange| !since.is_after(range.end) && !until.is_before(range.start);
+    let ranges: Vec<_> = history.ranges().iter().filter(overlaps).collect();
+    if ranges.is_empty() {
+        let wanted = format!("the period {period} (--since, --until)");
+        return Err(damage.unwrap_or_else(|| source::not_recorded(&wanted, &history)));
+    }
+    output::print_stderr(format_args!("zabkeeper: {}", source::describe_ranges(&history)));
+    let mut printer = ChangePrinter::new(args.output, args.values);
+    let result = selection.print_changes(&ranges, &mut printer);
+    printer.flush()?;
+    let has_existed = result?;
+    damage.map_or(Ok(()), Err)?;
+    if printer.is_empty() {
+        let key = printable_path(&selection.subtree);
+        if !has_existed {
+            let message =
+                format!("{key}: the history has no such key {period}; try an earlier --since");
+            return Err(Failure::new(REFUSED, message));
+        }
+        output::print_stderr(format_args!("zabkeeper: {key}: no change was recorded {period}"));
+    }
+    Ok(())
+}
+
+impl Selection {
+    fn new(args: &HistoryArgs) -> Result<Self, Failure> {
+        // An unset variable in a script must not print the values of all keys.
+        let subtree =
+            if args.key.is_empty() { parse_path("") } else { parse_list_path(&args.key) }?;
+        // The newest entries can have a later time than this machine's clock.
+        let until = args.until.unwrap_or(Point::Revision(Revision::new(u64::MAX)));
+        let since = args.since.unwrap_or(match args.until.unwrap_or_else(|| Point::Time(now())) {
+            Point::Time(time) => Point::Time(earlier_by(time, DEFAULT_PERIOD)),
+            Point::Revision(_) => Point::Revision(Revision::ZERO),
+        });
+        let is_reversed = match (since, args.until) {
+            (Point::Time(since), Some(Point::Time(until))) => since > until,
+            (Point::Revision(since), Some(Point::Revision(until))) => since > until,
+            _ => false,
+        };
+        if is_reversed {
+            return Err(Failure::usage("--since is later than --until; swap them"));
+        }
+        Ok(Self { subtree, since, until, with_values: args.values })
+    }
+
+    /// Returns true if the key existed at the beginning of one of the replays.
+    fn print_changes(
+        &self,
+        ranges: &[&RecordedRange],
+        printer: &mut ChangePrinter,
+    ) -> Result<bool, Failure> {
+        let mut progress = progress::monitor_replay();
+        let mut has_existed = false;
+        for range in ranges {
+            let mut replay = Replay::start(range, just_before(self.since), &mut progress)?;
+            has_existed |= get_key(replay.store(), &self.subtree).is_some();
+            let mut tracker = ChangeTracker::new(&self.subtree, replay.store(), self.with_values);
+            while let Some(entry) = replay.next_entry(self.until)? {
+                if let Some((author, changes)) = tracker.apply(&mut replay, &entry)? {
+                    changes.iter().try_for_each(|change| printer.print(&entry, &author, change))?;
+                }
+            }
+        }
+        Ok(has_existed)
+    }
+}

@@ -1,0 +1,85 @@
+//! Finds a history directory, and says what it covers.
+
+use super::point::{earlier_by, format_time, now};
+use crate::commands::zookeeper::drop_in::load_history_dir;
+use crate::exit::{Failure, REFUSED, unreadable_file_error};
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+use zabkeeper_core::types::EntryMeta;
+use zabkeeper_runtime_mio::recorder::{History, HistoryError, Point, RecordedRange};
+
+/// A running node extends its history at least once a second.
+const MAX_RECORDER_DELAY: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl From<HistoryError> for Failure {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::NotRecorded | HistoryError::OutOfMemory { .. } => {
+                Self::new(REFUSED, error)
+            }
+            HistoryError::Unreadable { .. } | HistoryError::Damaged { .. } => Self::usage(error),
+        }
+    }
+}
+
+pub(super) fn find_dir(from: Option<&Path>, config: Option<&Path>) -> Result<PathBuf, Failure> {
+    match (from, config) {
+        (Some(dir), _) => match dir.metadata() {
+            Ok(metadata) if metadata.is_dir() => Ok(dir.to_owned()),
+            Ok(_) => Err(unreadable_file_error(
+                dir,
+                "a backup has only one state; `history` and --at need a history directory",
+            )),
+            Err(error) => Err(unreadable_file_error(dir, error)),
+        },
+        (None, Some(config)) => load_history_dir(config),
+        (None, None) => Err(Failure::usage(
+            "no port serves history: on a node's machine, name its configuration with --config; or \
+             name a copy of its history directory with --from",
+        )),
+    }
+}
+
+/// If a node is recording, waits briefly until it has reached `until`, so that a command sees the
+/// write before it.
+pub(super) fn open_history(dir: &Path, until: Point) -> Result<History, Failure> {
+    let started_at = Instant::now();
+    loop {
+        let history = History::open(dir)?;
+        let Some(&RecordedRange { end, .. }) = history.ranges().last() else {
+            return Err(history
+                .damage_between(until, until)
+                .map_or_else(|| no_history(dir), Into::into));
+        };
+        let is_recording = end.time > earlier_by(now(), MAX_RECORDER_DELAY);
+        if !until.is_after(end) || !is_recording || started_at.elapsed() > MAX_RECORDER_DELAY {
+            return Ok(history);
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+fn no_history(dir: &Path) -> Failure {
+    let message = format!(
+        "{} has no history. A node records it with \"History\": {{\"Hours\": 24}} in its \
+         configuration, and logs a warning if it cannot. If the node runs with --data-dir DIR, use \
+         --from DIR/history",
+        dir.display()
+    );
+    Failure::new(REFUSED, message)
+}
+
+pub(super) fn not_recorded(wanted: &str, history: &History) -> Failure {
+    Failure::new(REFUSED, format_args!("{wanted} was not recorded; {}", describe_ranges(history)))
+}
+
+pub(super) fn describe_ranges(history: &History) -> String {
+    let describe =
+        |at: EntryMeta| format!("{} ({})", at.revision.get(), format_time(at.time.as_millis()));
+    let ranges = history.ranges().iter();
+    let ranges: Vec<_> =
+        ranges.map(|it| format!("{} to {}", describe(it.start), describe(it.end))).collect();
+    format!("the history has revisions {}", ranges.join(", and after a gap "))
+}

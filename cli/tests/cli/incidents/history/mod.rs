@@ -1,0 +1,8 @@
+//! The recorder, `history` and `--at`.
+
+mod bad_input;
+mod changes;
+mod faults;
+mod past;
+mod retention;
+mod support;
