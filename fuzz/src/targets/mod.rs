@@ -4,6 +4,7 @@ mod access_checks;
 mod authenticated_datagrams;
 mod connection_start;
 mod decoders;
+mod history_files;
 mod jaas_files;
 mod key_files;
 mod state;
@@ -16,6 +17,7 @@ pub use access_checks::access_checks;
 pub use authenticated_datagrams::authenticated_datagrams;
 pub use connection_start::connection_start;
 pub use decoders::{configuration, journal_files, journal_records};
+pub use history_files::history_files;
 pub use jaas_files::jaas_files;
 pub use key_files::key_files;
 pub use state::{snapshots, tree_commands};
@@ -45,6 +47,7 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("authenticated_datagrams", authenticated_datagrams),
     ("access_checks", access_checks),
     ("key_files", key_files),
+    ("history_files", history_files),
 ];
 
 /// Finds the fuzz target with this name.

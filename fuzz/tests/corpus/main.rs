@@ -132,6 +132,7 @@ fn seed_corpus() -> BTreeMap<&'static str, SeedFiles> {
             [snapshot_seeds("tree", tree()), snapshot_seeds("users", tree_with_users())].concat(),
         ),
         ("tree_commands", tree_command_seeds()),
+        ("history_files", history_file_seeds()),
         ("node_events", random_seeds(24)),
         ("zookeeper_packets", numbered_seed_files("stream", zookeeper_seeds::packet_inputs())),
         ("zookeeper_config", numbered_seed_files("file", zookeeper_seeds::config_inputs())),
@@ -494,9 +495,26 @@ fn tree_command_seeds() -> SeedFiles {
     [
         numbered_seed_files("commands", inputs),
         numbered_seed_files("zookeeper", zookeeper),
+        numbered_seed_files("undelete", vec![encode(zookeeper_seeds::undelete_log())]),
         numbered_seed_files("users", users),
     ]
     .concat()
+}
+
+/// Logs of commands, with a new pair or one kind of damage after the second command.
+fn history_file_seeds() -> SeedFiles {
+    let mut block = vec![250, 2];
+    let body = EntryBody::Membership(membership());
+    let entry = Entry::new(Position::ZERO, txid(1, 1), WallTime::from_millis(1), None, body);
+    record::encode(&Record::append(vec![entry]), &mut block);
+    let steps = (240..250).map(|kind| vec![kind, 3, 1]).chain([block]);
+    let logs = zookeeper_seeds::command_logs().into_iter().chain(security_seeds::command_logs());
+    let inputs = steps.zip(logs.cycle()).map(|(step, log)| {
+        let mut parts: Vec<_> = log.iter().map(|it| length_prefixed(&it.encode())).collect();
+        parts.insert(2, length_prefixed(&step));
+        parts.concat()
+    });
+    numbered_seed_files("steps", inputs.collect())
 }
 
 /// Creates random inputs for the targets that derive their choices from the input.
