@@ -402,4 +402,9 @@ pub enum Mutant {
     HistoryIgnoresLaterAcl,
     /// M225: after a restore, a client is told that its session has expired while its nodes exist.
     ExpireWithoutEnd,
+    /// M226: an undelete overwrites a key that has changed since it was compared.
+    UndeleteOverLaterWrite,
+    /// M227: an undelete does not raise the sequence counter of a key that a client has created
+    /// again.
+    ConflictKeepsCounter,
 }

@@ -1,8 +1,8 @@
 //! Valid input for the targets that read ZooKeeper's formats.
 
 use zabkeeper_core::api::{
-    Attachment, Command, Op, Permissions, Secret, SessionCommand, SessionSeq, ZkCommand, ZkIds,
-    ZkRequest,
+    Acl, AclEntry, Attachment, Command, Op, Path, Permissions, Secret, SessionCommand, SessionSeq,
+    UndeleteAction, UndeleteKey, UndeleteLifetime, ZkCommand, ZkId, ZkIds, ZkRequest,
 };
 use zabkeeper_core::types::{ClusterId, Revision, SessionId};
 use zabkeeper_zookeeper::client::{
@@ -162,6 +162,33 @@ pub(crate) fn packet_inputs() -> Vec<Vec<u8>> {
 /// The commands that the service would log for each script. The first one opens the session.
 pub(crate) fn command_logs() -> Vec<Vec<Command>> {
     scripts().iter().map(|script| command_log(script)).collect()
+}
+
+/// Undeletes keys among the nodes of a script, before its session ends.
+pub(crate) fn undelete_log() -> Vec<Command> {
+    let id = ZkId::imported("sasl", "u");
+    let acl = Acl::new(vec![AclEntry { permissions: Permissions::READ, id }]);
+    let key =
+        |path, action| UndeleteKey { path: Path::parse(path).unwrap(), next_sequence: 3, action };
+    let creation = |lifetime| UndeleteAction::Create {
+        data: None,
+        acl: acl.clone(),
+        version: 1,
+        acl_version: 2,
+        lifetime,
+    };
+    let overwrite =
+        UndeleteAction::Overwrite { data: None, acl: acl.clone(), expected: Revision::new(2) };
+    let keys = vec![
+        key("", UndeleteAction::Keep),
+        key("a", overwrite),
+        key("a/u", creation(UndeleteLifetime::TimeToLive(5))),
+        key("b", creation(UndeleteLifetime::ZooKeeperContainer)),
+        key("b/c", creation(UndeleteLifetime::Persistent)),
+    ];
+    let mut log = command_log(&node_requests());
+    log.insert(3, Command::Undelete(keys));
+    log
 }
 
 fn command_log(script: &[Request]) -> Vec<Command> {

@@ -47,6 +47,7 @@ pub(in crate::service) fn is_checked_by_store(conn: &Conn, op: Option<&Op>) -> b
                 | Command::AsCaller(..)
                 | Command::WithCredential(..)
                 | Command::Expiry(_)
+                | Command::Undelete(_)
                 | Command::Sequenced(..)
         ),
         Some(Op::Read { query, .. }) => {

@@ -5,9 +5,11 @@ use super::primitives::{
     DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_path, read_text, read_value,
 };
 use super::txn::TxnRef;
+use super::undelete::{UndeleteRef, put_keys};
 use super::zookeeper::{COMMAND_OPEN, COMMAND_OPEN_WITH_DERIVED_PASSWORD, ZkCommandRef};
 use crate::api::{
-    CallerId, Command, Credential, Path, SessionCommand, SessionSeq, Step, ZkCommand, ZkOp,
+    CallerId, Command, Credential, Path, SessionCommand, SessionSeq, Step, UndeleteKey, ZkCommand,
+    ZkOp,
 };
 use crate::store::tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
 use crate::types::{Payload, Revision};
@@ -30,6 +32,7 @@ const OP_AS_CALLER: u8 = 10;
 const OP_ZOOKEEPER: u8 = 11;
 const OP_EXPIRY: u8 = 12;
 const OP_ACCESS: u8 = 13;
+const OP_UNDELETE: u8 = 14;
 
 impl Command {
     /// Paths that a native command refers to.
@@ -41,6 +44,7 @@ impl Command {
             | Self::Clear { path }
             | Self::DeleteExpired { path, .. } => alloc::vec![path],
             Self::Txn(txn) | Self::Expiry(txn) => txn.steps().map(Step::path).collect(),
+            Self::Undelete(keys) => keys.iter().map(|key| &key.path).collect(),
             Self::Session(_) | Self::ZooKeeper(_) | Self::Access(_) => Vec::new(),
             Self::Sequenced(_, command)
             | Self::AsCaller(_, command)
@@ -62,6 +66,7 @@ impl Command {
             | Self::Access(_)
             | Self::Session(_) => 0,
             Self::Txn(txn) | Self::Expiry(txn) => txn.max_value_bytes(),
+            Self::Undelete(keys) => keys.iter().map(UndeleteKey::data_bytes).max().unwrap_or(0),
             Self::Sequenced(_, command)
             | Self::AsCaller(_, command)
             | Self::WithCredential(_, command) => command.max_value_bytes(),
@@ -112,6 +117,10 @@ impl Command {
             Self::Access(command) => {
                 out.extend([FORMAT_VERSION, OP_ACCESS]);
                 command.encode_into(out);
+            }
+            Self::Undelete(keys) => {
+                out.extend([FORMAT_VERSION, OP_UNDELETE]);
+                put_keys(out, keys);
             }
             Self::Sequenced(seq, command) => {
                 out.extend([FORMAT_VERSION, OP_SEQUENCED]);
@@ -167,6 +176,7 @@ impl Command {
             CommandRef::Session(session) => return Ok(Self::Session(session)),
             CommandRef::ZooKeeper(command) => return Ok(Self::ZooKeeper(command.decode())),
             CommandRef::Expiry(txn) => return Ok(Self::Expiry(txn.decode())),
+            CommandRef::Undelete(keys) => return Ok(Self::Undelete(keys.decode())),
             CommandRef::Access(command) => return Ok(Self::Access(Box::new(command.decode()))),
         };
         let path = Path::parse(path).map_err(DecodeError::Path)?;
@@ -219,6 +229,7 @@ pub(crate) enum CommandRef<'a> {
     ZooKeeper(ZkCommandRef<'a>),
     Expiry(TxnRef<'a>),
     Access(AccessCommandRef<'a>),
+    Undelete(UndeleteRef<'a>),
 }
 
 /// The sender of a command, its credential, and the encoded command without both. A malformed
@@ -271,9 +282,10 @@ fn decode_with_path_decoder(
     let seq = SessionSeq::read(&mut reader)?;
     match decode_unsequenced(reader, read_path)? {
         // These commands are invalid here: session commands have no sequence number, and clients
-        // cannot send those of the leader.
+        // cannot send those of a node.
         CommandRef::ZooKeeper(ZkCommandRef::Handshake(_)) => Err(DecodeError::Kind(OP_ZOOKEEPER)),
         CommandRef::Expiry(_) => Err(DecodeError::Kind(OP_EXPIRY)),
+        CommandRef::Undelete(_) => Err(DecodeError::Kind(OP_UNDELETE)),
         CommandRef::Session(_) => Err(DecodeError::Kind(OP_SESSION)),
         CommandRef::Key(_, KeyOp::DeleteExpired(_)) => Err(DecodeError::Kind(OP_DELETE_EXPIRED)),
         decoded => Ok((Some(seq), decoded)),
@@ -311,7 +323,7 @@ pub(crate) fn is_large_transaction(bytes: &[u8]) -> bool {
     bytes.len() > LARGE_TXN_BYTES
         && matches!(
             strip_session_seq(bytes),
-            Some([FORMAT_VERSION, OP_TXN | OP_ZOOKEEPER | OP_EXPIRY, ..])
+            Some([FORMAT_VERSION, OP_TXN | OP_ZOOKEEPER | OP_EXPIRY | OP_UNDELETE, ..])
         )
 }
 
@@ -353,6 +365,7 @@ fn decode_unsequenced(
         OP_SESSION => CommandRef::Session(SessionCommand::read(reader)?),
         OP_ZOOKEEPER => CommandRef::ZooKeeper(ZkCommandRef::read(reader, read_path)?),
         OP_ACCESS => CommandRef::Access(AccessCommandRef::read(reader)?),
+        OP_UNDELETE => CommandRef::Undelete(UndeleteRef::read(reader, read_path)?),
         _ => return Err(DecodeError::Kind(kind)),
     };
     reader.expect_end()?;
@@ -404,7 +417,7 @@ mod tests {
             (b"".as_slice(), DecodeError::Short),
             (b"\x02\x01\x01a\x00", DecodeError::Format(2)),
             (b"\x01\x00\x01a\x00", DecodeError::Kind(0)),
-            (b"\x01\x0e\x01a", DecodeError::Kind(14)),
+            (b"\x01\x0f\x01a", DecodeError::Kind(15)),
             (b"\x01\x04\x01a", DecodeError::Short),
             (b"\x01\x04\x01a\x07", DecodeError::Number),
             (b"\x01\x05\x01a\xff\xff\xff\xff\x7f", DecodeError::Number),

@@ -7,4 +7,5 @@ pub(super) mod primitives;
 pub(super) mod results;
 pub(super) mod stat;
 pub(super) mod txn;
+pub(super) mod undelete;
 pub(super) mod zookeeper;

@@ -275,14 +275,14 @@ fn read_op<'a>(
     })
 }
 
-fn put_data(out: &mut Vec<u8>, data: Option<&[u8]>) {
+pub(super) fn put_data(out: &mut Vec<u8>, data: Option<&[u8]>) {
     out.push(u8::from(data.is_some()));
     if let Some(data) = data {
         put_bytes(out, data);
     }
 }
 
-fn read_data<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, DecodeError> {
+pub(super) fn read_data<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, DecodeError> {
     if read_flag(reader)? { read_large_value(reader).map(Some) } else { Ok(None) }
 }
 

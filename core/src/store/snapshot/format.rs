@@ -109,7 +109,7 @@ pub(crate) fn acl_key(id: u32) -> Key {
 }
 
 /// The id of an ACL. `None` if the element is not an ACL.
-pub(super) fn parse_acl_key(key: &Key) -> Option<u32> {
+pub(crate) fn parse_acl_key(key: &Key) -> Option<u32> {
     let digits =
         key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8, ElementKind::Acl as u8])?;
     let (id, rest) = read_digits(digits)?;
@@ -197,7 +197,7 @@ pub(crate) fn to_item(key: &Key, node: &Node) -> SnapshotItem {
 }
 
 /// Decodes an element from the network or the disk.
-pub(super) fn from_item(name: &[u8], value: &[u8]) -> Result<(Key, Node), DecodeError> {
+pub(crate) fn from_item(name: &[u8], value: &[u8]) -> Result<(Key, Node), DecodeError> {
     let (kind, rest) = ElementKind::split_name(name)?;
     let to_str = |bytes| core::str::from_utf8(bytes).map_err(|_| DecodeError::Utf8);
     let key: Key = match kind {

@@ -10,11 +10,11 @@
 
 use super::access::commands_with_users;
 use super::path;
-use super::zookeeper::commands_of_level_4;
+use super::zookeeper::{commands_of_level_4, undelete_commands};
 use crate::api::{
     Attachment, Check, Command, CreateMode, DERIVED_PASSWORDS_FEATURE_LEVEL, ExpectedState,
-    ParentPolicy, Secret, SessionCommand, SessionSeq, Step, Txn, ZOOKEEPER_FEATURE_LEVEL,
-    ZkCommand,
+    ParentPolicy, Secret, SessionCommand, SessionSeq, Step, Txn, UNDELETE_FEATURE_LEVEL,
+    ZOOKEEPER_FEATURE_LEVEL, ZkCommand,
 };
 use crate::replica::application::Application;
 use crate::store::Store;
@@ -217,4 +217,9 @@ fn formats_match_golden_file_of_feature_level_5() {
         Command::ZooKeeper(ZkCommand::OpenWithDerivedPassword { timeout_millis: 4_000, cluster });
     assert!(Store::needs_undo_if_unanswered(&open.encode()));
     check_golden_file("golden-level-5.txt", DERIVED_PASSWORDS_FEATURE_LEVEL, &[open]);
+}
+
+#[test]
+fn format_of_undelete_matches_golden_file_of_feature_level_5() {
+    check_golden_file("golden-level-5-undelete.txt", UNDELETE_FEATURE_LEVEL, &undelete_commands());
 }

@@ -78,6 +78,7 @@ impl Store {
             | Command::DeleteExpired { .. }
             | Command::ZooKeeper(_)
             | Command::Access(_)
+            | Command::Undelete(_)
             | Command::Session(_) => 0,
         }
     }

@@ -368,7 +368,7 @@ impl Store {
     /// Returns the id of an ACL, and stores the ACL if it is new. The caller must then give it to a
     /// node.
     #[inline]
-    fn intern_acl(&mut self, meta: EntryMeta, acl: EncodedAcl<'_>) -> u32 {
+    pub(super) fn intern_acl(&mut self, meta: EntryMeta, acl: EncodedAcl<'_>) -> u32 {
         if acl.is_open() { OPEN_ACL_ID } else { self.intern_restricted_acl(meta, acl) }
     }
 

@@ -78,6 +78,8 @@ fn clients_cannot_name_their_caller() {
         assert!(matches!(harness.call(conn, op.clone()), RequestResult::Invalid(_)));
         assert!(matches!(harness.call_locally(op), RequestResult::Invalid(_)));
     }
+    let undelete = Op::Write(Command::Undelete([].into()));
+    assert!(matches!(harness.call(conn, undelete), RequestResult::Invalid(_)));
 }
 
 #[test]

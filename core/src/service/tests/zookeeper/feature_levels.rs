@@ -87,3 +87,13 @@ fn native_writes_keep_their_limits() {
         assert_eq!(harness.service.next_local_reply(), Some((1, refusal)));
     }
 }
+
+#[test]
+fn undelete_is_refused_below_the_level() {
+    let mut harness = harness_at_level(4);
+    let op = Ok(Op::Write(Command::Undelete(vec![])));
+    let request = InboundRequest { id: 1, timeout: Micros::millis(5_000), bytes: 0, op };
+    harness.service.submit_local(at_millis(0), request, node_status);
+    let refusal = RequestResult::Refused(Refusal::Unsupported);
+    assert_eq!(harness.service.next_local_reply(), Some((1, refusal)));
+}

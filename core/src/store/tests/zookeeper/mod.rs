@@ -13,6 +13,8 @@ mod reads;
 mod reference;
 mod stats;
 mod strategies;
+mod undelete;
 mod watches;
 
 pub(super) use formats::commands_of_level_4;
+pub(super) use undelete::undelete_commands;

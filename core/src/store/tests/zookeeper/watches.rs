@@ -20,11 +20,16 @@ use proptest::prelude::*;
 /// The version of each key.
 type Versions = BTreeMap<Path, u64>;
 
-fn subtree(text: &str) -> Watch {
+pub(super) fn subtree(text: &str) -> Watch {
     Watch { path: path(text), reach: WatchScope::Subtree, values: true }
 }
 
-fn resume(tree: &Store, caller: CallerId, watch: &Watch, after: Revision) -> Option<WatchReport> {
+pub(super) fn resume(
+    tree: &Store,
+    caller: CallerId,
+    watch: &Watch,
+    after: Revision,
+) -> Option<WatchReport> {
     let query = Query::Watch { watch: watch.clone(), after: Some(after) };
     match tree.query(&Query::AsCaller(caller, Box::new(query))) {
         Response::Changes(report) => Some(report),
@@ -32,7 +37,7 @@ fn resume(tree: &Store, caller: CallerId, watch: &Watch, after: Revision) -> Opt
     }
 }
 
-fn with_history(writes: impl IntoIterator<Item = ZkOp>) -> ZkFixture {
+pub(super) fn with_history(writes: impl IntoIterator<Item = ZkOp>) -> ZkFixture {
     let mut fixture = ZkFixture::new();
     fixture.ids = super_ids();
     for op in writes {
@@ -43,7 +48,7 @@ fn with_history(writes: impl IntoIterator<Item = ZkOp>) -> ZkFixture {
 }
 
 /// Loads a first checkpoint, which contains the history.
-fn restarted(fixture: &ZkFixture) -> Store {
+pub(super) fn restarted(fixture: &ZkFixture) -> Store {
     let mut source = fixture.base.tree.clone();
     let mut tree = Store::empty();
     source.begin_checkpoint();
