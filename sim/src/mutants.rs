@@ -166,6 +166,8 @@ pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::SnapshotOmitsPermissions, "M221"),
     (Mutant::LogOnlyModeRefuses, "M222"),
     (Mutant::ServeWhileReplaying, "M223"),
+    (Mutant::UndeleteOverLaterWrite, "M226"),
+    (Mutant::ConflictKeepsCounter, "M227"),
 ];
 
 /// Returns the mutant with this name.

@@ -37,6 +37,8 @@ pub(crate) enum RngStream {
     ZooKeeper,
     /// Options of runs with users, and the requests of these users.
     Security,
+    /// Times and keys of undeletes.
+    Undelete,
 }
 
 /// Returns the random generator for one purpose.

@@ -31,6 +31,7 @@ fn no_seed_breaks_an_invariant() {
         "zookeeper: event",
         "zookeeper: session resumed",
         "zookeeper: recovered",
+        "operator: undeletes",
     ] {
         assert!(
             summary.event_counts.contains_key(name),

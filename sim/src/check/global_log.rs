@@ -18,11 +18,11 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::api::{
     ACCESS_FEATURE_LEVEL, AccessDenial, CallerId, Command, DERIVED_PASSWORDS_FEATURE_LEVEL, Effect,
-    KeyValue, Path, Query, Response, ZkCommand, ZkOp,
+    KeyValue, Path, Query, Response, UNDELETE_FEATURE_LEVEL, ZkCommand, ZkOp,
 };
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Digest, Epoch, NodeId, Payload, Revision, Txid};
+use zabkeeper_core::types::{Digest, Epoch, NodeId, Payload, Revision, Txid, Version};
 use zabkeeper_core::zab::{
     Entry, EntryBody, Membership, Position, RecordedToken, RequestOrigin, Status,
 };
@@ -379,11 +379,7 @@ impl GlobalLog {
         let credential = command.credential();
         let (caller, command) = command.split_caller();
         ensure!(
-            self.membership().level() >= DERIVED_PASSWORDS_FEATURE_LEVEL
-                || !matches!(
-                    command,
-                    Command::ZooKeeper(ZkCommand::OpenWithDerivedPassword { .. })
-                ),
+            required_level(command).is_none_or(|level| self.membership().level() >= level),
             "commands respect the feature level",
             "{command:?} is committed at level {}",
             self.membership().level()
@@ -397,8 +393,8 @@ impl GlobalLog {
             self.sessions.apply(command, &applied)?;
             self.zookeeper.apply(command, &applied, self.access.latest().roles_of(caller))?;
         }
-        // A new ACL is not an effect, but changes the key's stat.
-        for path in paths_with_new_acl(command) {
+        // A new ACL or sequence counter is not an effect, but changes the key's stat.
+        for path in paths_with_new_metadata(command) {
             self.record_key(entry.revision, path);
         }
         // If the session or a role refuses a command, it may be sent again. Only the entry that
@@ -440,14 +436,26 @@ impl GlobalLog {
     }
 }
 
-fn paths_with_new_acl(command: &Command) -> Vec<Path> {
+/// The feature level of a command that the store would also apply at a lower one.
+const fn required_level(command: &Command) -> Option<Version> {
+    match command {
+        Command::ZooKeeper(ZkCommand::OpenWithDerivedPassword { .. }) => {
+            Some(DERIVED_PASSWORDS_FEATURE_LEVEL)
+        }
+        Command::Undelete(_) => Some(UNDELETE_FEATURE_LEVEL),
+        _ => None,
+    }
+}
+
+fn paths_with_new_metadata(command: &Command) -> Vec<Path> {
     let path = |op: &ZkOp| match op {
         ZkOp::SetAcl { path, .. } => Some(path.clone()),
         _ => None,
     };
     match command {
-        Command::Sequenced(_, command) => paths_with_new_acl(command),
+        Command::Sequenced(_, command) => paths_with_new_metadata(command),
         Command::ZooKeeper(ZkCommand::Write { ops, .. }) => ops.iter().filter_map(path).collect(),
+        Command::Undelete(keys) => keys.iter().map(|key| key.path.clone()).collect(),
         _ => Vec::new(),
     }
 }

@@ -111,7 +111,7 @@ impl SessionChecker {
             Command::ZooKeeper(command) => {
                 self.check_session_command(to_session_command(command, applied), applied)
             }
-            Command::DeleteExpired { .. } => Ok(()),
+            Command::DeleteExpired { .. } | Command::Undelete(_) => Ok(()),
             command => self.check_atomicity(command, applied),
         }
     }
@@ -353,7 +353,7 @@ pub(crate) fn to_session_command(
     }
 }
 
-fn get_key(tree: &Store, path: &Path) -> Option<KeyValue> {
+pub(super) fn get_key(tree: &Store, path: &Path) -> Option<KeyValue> {
     match tree.query_ignoring_acls(&Query::Get { path: path.clone() }) {
         Response::KeyValue(found) => found,
         _ => None,

@@ -9,7 +9,7 @@ use crate::model::size;
 use crate::plan::fault::{HostileKind, ZkHostileKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
-use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_core::api::{Command, VerifiedIdentity};
 use zabkeeper_core::service::{Limits, Service};
 use zabkeeper_core::types::{ConnId, NodeId, RequestId, Revision};
 use zabkeeper_proto::client::ClientRequest;
@@ -25,6 +25,8 @@ pub struct ClientConnections {
     pub(crate) by_net_conn: BTreeMap<ConnId, ConnId>,
     /// Calls that were made without a client connection, and wait for the next loop iteration.
     pub(crate) local_calls: Vec<usize>,
+    /// Commands of the admin port that wait for the next loop iteration.
+    pub(crate) admin_commands: Vec<Command>,
     /// Number of path segments of the deepest watch that a client has requested from this process.
     pub(crate) max_watch_depth: usize,
     pub(crate) large_deletions: LargeDeletions,
@@ -87,6 +89,7 @@ impl ClientConnections {
             by_id: BTreeMap::new(),
             by_net_conn: BTreeMap::new(),
             local_calls: Vec::new(),
+            admin_commands: Vec::new(),
             max_watch_depth: 0,
             large_deletions: LargeDeletions::default(),
             iteration_scheduled: false,

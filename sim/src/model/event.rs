@@ -99,6 +99,8 @@ pub enum WorldEvent {
     ClientConnectFailed { client: u32, conn: ConnId },
     /// A timer of a ZooKeeper client fires.
     ZooKeeperTick { client: u32, at: u64 },
+    /// An operator undeletes keys.
+    Undelete,
     /// A ZooKeeper client's connection attempt from `address` arrives at a node.
     ZooKeeperConnect { client: u32, address: Ipv4Addr, node: NodeId, is_refused: bool },
     /// A client that tests access control may connect or send requests.

@@ -169,6 +169,10 @@ impl World {
             WorldEvent::ClientConnectFailed { client, conn } => {
                 self.on_client_connect_failed(client, conn)
             }
+            WorldEvent::Undelete => {
+                self.start_undelete();
+                Ok(())
+            }
             WorldEvent::ZooKeeperTick { client, at } => self.on_zookeeper_tick(client, at),
             WorldEvent::ZooKeeperConnect { client, address, node, is_refused } => {
                 self.on_zookeeper_connect(client, address, node, is_refused)

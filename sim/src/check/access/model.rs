@@ -122,7 +122,7 @@ impl AccessModel {
                 }
                 Ok(true)
             }
-            Command::Expiry(_) | Command::DeleteExpired { .. } => Ok(true),
+            Command::Expiry(_) | Command::DeleteExpired { .. } | Command::Undelete(_) => Ok(true),
             _ => keys::check_command(self.latest(), sent, None, applied, tree).map(|()| true),
         }
     }

@@ -4,5 +4,6 @@
 pub(crate) mod connection;
 pub(crate) mod model;
 pub(crate) mod tree;
+mod undelete;
 pub(crate) mod watches;
 mod writes;

@@ -4,16 +4,16 @@
 use super::tree::{LATEST_REVISION, TreeDraft, TreeHistory, TreeUpdate, Znode};
 use super::writes::{WriteExecution, sequential_path};
 use crate::check::access::state::CallerRoles;
-use crate::check::sessions::AppliedEntry;
+use crate::check::sessions::{AppliedEntry, get_key};
 use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use zabkeeper_core::api::{
     AclScheme, Command, Effect, Owner, Path, Permissions, Query, Response, SessionCommand,
-    ZkCommand, ZkEventKind, ZkId, ZkIds, ZkOp, ZkOpFailure, ZkOpResult, ZkResponse,
+    UndeleteKey, ZkCommand, ZkEventKind, ZkId, ZkIds, ZkOp, ZkOpFailure, ZkOpResult, ZkResponse,
 };
-use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_core::types::{Revision, Rng, SessionId};
 
 /// The committed history, as ZooKeeper's clients must see it.
 #[derive(Debug, Default)]
@@ -118,6 +118,17 @@ impl ZkModel {
         sequential_path(parent, prefix, &stat.unwrap_or_default())
     }
 
+    /// See [`TreeHistory::keys_to_undelete`].
+    pub(crate) fn keys_to_undelete(
+        &self,
+        top: &Path,
+        old: Revision,
+        compared: Revision,
+        rng: &mut Rng,
+    ) -> Vec<UndeleteKey> {
+        self.tree.keys_to_undelete(top, old, compared, rng)
+    }
+
     /// Checks a committed command, and applies it to the model.
     pub(crate) fn apply(
         &mut self,
@@ -135,6 +146,7 @@ impl ZkModel {
                 }
                 _ => self.apply_effects(!roles.bypass_acls(), applied),
             },
+            Command::Undelete(keys) => self.apply_undelete(keys, applied),
             Command::Session(SessionCommand::End(attachment)) => {
                 self.apply_session_end(attachment.session, applied)
             }
@@ -180,6 +192,29 @@ impl ZkModel {
             "{revision} executes {ops:?} for {ids:?}, but the connection's next write is {next:?}"
         );
         writes.executed.push(ExecutedWrite { revision, result });
+        Ok(())
+    }
+
+    fn apply_undelete(&mut self, keys: &[UndeleteKey], applied: &AppliedEntry<'_>) -> CheckResult {
+        const INVARIANT: &str = "undelete restores keys and spares later writes";
+        let mut draft = TreeDraft::new(&self.tree, applied.entry);
+        let expected = Response::Undeleted(draft.undelete(keys));
+        ensure!(
+            *applied.response == expected && matches_effects(Some(&draft.update), applied.effects),
+            INVARIANT,
+            "{keys:?} should lead to {expected:?}, and led to {:?} and {:?}",
+            applied.response,
+            applied.effects
+        );
+        // Effects show neither ACLs nor counters.
+        for UndeleteKey { path, .. } in keys {
+            let expected = draft.node(path).map(|node| (node.stat.cversion, node.acl.clone()));
+            let cversion = get_key(applied.tree, path).map(|key| key.stat.children_version as i32);
+            let actual = cversion.zip(applied.tree.acl(path));
+            ensure!(actual == expected, INVARIANT, "{path} has {actual:?} instead of {expected:?}");
+        }
+        let update = draft.update;
+        self.tree.commit(update);
         Ok(())
     }
 

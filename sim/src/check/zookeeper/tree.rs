@@ -19,6 +19,8 @@ pub(super) struct Znode {
     pub(super) data: Option<Payload>,
     pub(super) acl: Acl,
     pub(super) stat: ZkStat,
+    /// Zero if the ACL was never set.
+    pub(super) acl_zxid: i64,
     /// True for a container that a ZooKeeper client has created.
     pub(super) is_container: bool,
 }
@@ -108,7 +110,7 @@ pub(super) struct TreeUpdate {
 /// The tree in the middle of an entry. Its callers check that each change is possible.
 pub(super) struct TreeDraft<'a> {
     history: &'a TreeHistory,
-    zxid: i64,
+    pub(super) zxid: i64,
     time: i64,
     pub(super) update: TreeUpdate,
 }
@@ -147,7 +149,7 @@ impl<'a> TreeDraft<'a> {
             data_length: data_length(data.as_ref()),
             ..ZkStat::default()
         };
-        let node = Znode { data, acl, stat, is_container: false };
+        let node = Znode { data, acl, stat, acl_zxid: 0, is_container: false };
         self.update.nodes.insert(path.clone(), Some(node));
         self.record_change(ZkEventKind::Created, path);
         self.change_parent(path, 1);
@@ -161,6 +163,15 @@ impl<'a> TreeDraft<'a> {
         node.stat = ZkStat { mzxid, mtime, version, data_length, ..node.stat };
         node.data = data;
         self.record_change(ZkEventKind::DataChanged, path);
+    }
+
+    pub(super) fn set_acl(&mut self, path: &Path, acl: Acl) -> ZkStat {
+        let zxid = self.zxid;
+        let node = self.node_mut(path);
+        node.acl = acl;
+        node.acl_zxid = zxid;
+        node.stat.aversion += 1;
+        node.stat
     }
 
     pub(super) fn delete(&mut self, path: &Path) {

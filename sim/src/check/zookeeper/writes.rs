@@ -60,10 +60,7 @@ impl WriteExecution<'_> {
                 self.require(Permission::Write, path)?;
                 let node = permitted(self.draft.node(path), self.ids, Permissions::ADMIN)?;
                 check_version(node.stat.aversion, *version)?;
-                let node = self.draft.node_mut(path);
-                node.acl = acl.clone();
-                node.stat.aversion += 1;
-                Ok(ZkOpResult::Updated(node.stat))
+                Ok(ZkOpResult::Updated(self.draft.set_acl(path, acl.clone())))
             }
             ZkOp::Check { path, version } => {
                 self.require(Permission::Read, path)?;

@@ -222,6 +222,7 @@ impl World {
         let connections = &mut process.connections;
         let has_work = connections.service.has_work(backlog)
             || !connections.local_calls.is_empty()
+            || !connections.admin_commands.is_empty()
             || connections.sweep_due;
         if has_work && process.paused_inputs.is_none() && !connections.iteration_scheduled {
             connections.iteration_scheduled = true;

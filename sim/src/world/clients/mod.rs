@@ -4,6 +4,7 @@ mod calls;
 mod connections;
 mod driver;
 mod serving;
+mod undelete;
 mod users;
 mod watchers;
 mod zookeeper;

@@ -1,7 +1,7 @@
 //! Client I/O of a simulated process. As in production, each iteration of the event loop
 //! reads requests, passes them to the replica and writes replies.
 
-use crate::clients::connections::{ClientConnections, ClientKind};
+use crate::clients::connections::{ClientConnections, ClientKind, INTERNAL_ID_OFFSET};
 use crate::clients::transport::{ConnChange, SimTransport};
 use crate::model::codec;
 use crate::model::event::WorldEvent;
@@ -11,7 +11,7 @@ use crate::plan::bandwidth::transfer_micros;
 use crate::violation::{CheckResult, Violation, ensure};
 use crate::world::World;
 use zabkeeper_core::api::{
-    CallerId, Command, Effect, Query, Response, SessionCommand, Txn, TxnResult,
+    CallerId, Command, Effect, Op, Query, Response, SessionCommand, Txn, TxnResult,
 };
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::application::Application;
@@ -142,7 +142,10 @@ impl World {
 
     /// Passes the calls without a client connection to the service.
     fn submit_local_calls(&mut self, node: NodeId) -> CheckResult {
-        if self.connections_mut(node).is_none_or(|it| it.local_calls.is_empty()) {
+        if self
+            .connections_mut(node)
+            .is_none_or(|it| it.local_calls.is_empty() && it.admin_commands.is_empty())
+        {
             return Ok(());
         }
         self.with_service(node, |service, _, transport| service.refresh_access(transport))?;
@@ -160,6 +163,12 @@ impl World {
                 op: Ok(self.history.op_with_revision(call)),
             };
             self.trace.record_diagram(|diagram| diagram.on_request_arrived(now, call));
+            let Process { connections, replica, .. } = process;
+            connections.service.submit_local(clocks.at, request, || replica.status());
+        }
+        for command in std::mem::take(&mut process.connections.admin_commands) {
+            let (timeout, op) = (Micros::millis(1_000), Ok(Op::Write(command)));
+            let request = InboundRequest { id: INTERNAL_ID_OFFSET, timeout, bytes: 0, op };
             let Process { connections, replica, .. } = process;
             connections.service.submit_local(clocks.at, request, || replica.status());
         }
@@ -222,6 +231,10 @@ impl World {
         while let Some((call, result)) =
             self.connections_mut(node).and_then(|conns| conns.service.next_local_reply())
         {
+            // The admin port's commands are checked when they are committed.
+            if call == INTERNAL_ID_OFFSET {
+                continue;
+            }
             let call = call as usize;
             let client = self.history.calls[call].op.client;
             if let Some(delay) = self.net.client_delay_micros(client, node, false) {

@@ -17,6 +17,7 @@ const FIRST_ZOOKEEPER_CLIENT_ID: u32 = 3_000;
 impl World {
     pub(crate) fn start_zookeeper_clients(&mut self) {
         let Some(options) = self.plan.options.zookeeper.clone() else { return };
+        self.schedule_undeletes(options.idle_from);
         for index in 0..options.clients {
             let id = FIRST_ZOOKEEPER_CLIENT_ID + index;
             let mut rng = stream_rng(self.plan.seed, RngStream::ZooKeeper).split(u64::from(id));
