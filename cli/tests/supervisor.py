@@ -98,7 +98,7 @@ class Node:
     def request(self, method, path, body, timeout):
         request = urllib.request.Request(
             f"{SCHEME}://127.0.0.1:{self.ports[3]}{path}", method=method,
-            data=None if body is None else json.dumps(body).encode(),
+            data=body if body is None or isinstance(body, bytes) else json.dumps(body).encode(),
             headers={"Authorization": f"Bearer {TOKEN}"})
         try:
             with urllib.request.urlopen(request, timeout=timeout, context=TLS_CONTEXT) as answer:
@@ -248,6 +248,11 @@ def run(directory):
     status, again = one.call("DELETE", f"/v1/tasks/{task}")
     assert status == 200 and again["task"]["state"] == "cancelled", again
     print("cancelled a change")
+
+    # The routes for incidents must match their description too. This command names the missing key `x`.
+    status, answer = one.call("POST", "/v1/undelete", b"\x01\x0e\x01\x01x\x00\x03")
+    assert status == 200 and len(answer["skipped"]) == 1, answer
+    one.get("/v1/top?seconds=1")
 
     # Check which nodes the admin port considers safe to stop. Then stop all nodes.
     names = members(one)

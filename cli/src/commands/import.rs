@@ -41,7 +41,7 @@ new value. Keys with a time to live keep it, and containers remain containers.
 
 An import cannot set ZooKeeper's ACLs, so it stops at a line with \"acl\" or \"has_acl\". Nor does it
 restore the counters of sequential keys, whose numbers may therefore be issued again. `zabkeeper
-restore` keeps both.")]
+undelete` and `zabkeeper restore` keep both.")]
 pub(crate) struct ImportArgs {
     /// The file with the keys; - for stdin
     file: PathBuf,
@@ -82,11 +82,9 @@ impl ImportLine {
     fn parse(bytes: &[u8]) -> Result<Option<Self>, String> {
         const FORMAT_HINT: &str = "write one JSON object per line";
         if bytes == FILE_MAGIC {
-            return Err(
-                "this is a backup: use `zabkeeper restore`, or convert it with `zabkeeper \
-                        inspect FILE --values --output json`"
-                    .to_owned(),
-            );
+            return Err("this is a backup: use `zabkeeper restore`, or bring back a subtree with \
+                 `zabkeeper undelete KEY --from FILE`"
+                .to_owned());
         }
         if bytes.trim_ascii_start().starts_with(b"[") {
             return Err(format!("this is a JSON array; {FORMAT_HINT}, as `jq -c '.[]'` does"));
@@ -178,7 +176,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         if has_acl && !args.drop_acls {
             return Err(line_error(format!(
                 "{} has a ZooKeeper ACL, which an import cannot set, so everybody could read and \
-                 change the key; accept that with --drop-acls, or use `zabkeeper restore`",
+                 change the key; accept that with --drop-acls, or use `zabkeeper undelete`",
                 keys::printable_path(step.path())
             )));
         }
@@ -227,7 +225,7 @@ impl Omissions {
         if self.has_sequence_counters {
             output::print_stderr(format_args!(
                 "zabkeeper: sequence counters are not imported, so a new sequential key may get a \
-                 number that was issued before; `zabkeeper restore` keeps them"
+                 number that was issued before; `zabkeeper undelete` keeps them"
             ));
         }
     }

@@ -91,7 +91,8 @@ fn describe_feature_level(level: Version) -> &'static str {
     } else if level < ZOOKEEPER_FEATURE_LEVEL {
         "ZooKeeper clients cannot connect"
     } else if level < LARGE_VALUES_FEATURE_LEVEL {
-        "values have at most 1 MiB, and new sessions cannot move back to ZooKeeper"
+        "keys cannot be undeleted, values have at most 1 MiB, and new sessions cannot move back to \
+         ZooKeeper"
     } else {
         "all features of this release"
     }

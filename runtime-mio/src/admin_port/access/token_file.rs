@@ -54,7 +54,7 @@ impl TokenFile {
 
 /// Compares two tokens. For tokens of equal length, this takes constant time, which prevents timing
 /// attacks.
-fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
+pub(super) fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |diff, (a, b)| diff | (a ^ b)) == 0
 }
 

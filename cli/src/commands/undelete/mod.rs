@@ -1,0 +1,127 @@
+//! `undelete`: brings back a subtree from a node's history or from a backup.
+
+mod report;
+mod writer;
+
+use crate::commands::backup::admin_port::{AdminPortArgs, AdminPorts};
+use crate::commands::backup::download::BackupStream;
+use crate::commands::history::past::PastArgs;
+use crate::commands::history::point::format_time;
+use crate::exit::{Failure, INCOMPATIBLE, REFUSED, ignore_broken_pipe};
+use crate::keys::{parse_path, printable_path};
+use crate::output::{self, OutputFormat};
+use clap::Args;
+use report::{Outcome, Report};
+use writer::BatchWriter;
+use zabkeeper_core::api::{Path, UNDELETE_FEATURE_LEVEL};
+use zabkeeper_core::store::{UndeletePlan, UndeleteStep};
+use zabkeeper_runtime_mio::backup::BackupHeader;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper undelete app --at 1h --config zabkeeper.json          # only a preview
+  zabkeeper undelete app --at 8229 --config zabkeeper.json --yes
+  zabkeeper undelete app --from yesterday.zkb --admin 5004 --token-file token --yes
+
+Missing keys return with their values, ACLs, versions and sequence counters, and so do their missing
+ancestors. Nothing is deleted, and ephemeral keys never return. Keys that were deleted on purpose
+return too, such as finished jobs, so stop the application and read the preview first.
+
+The keys are written in batches. If the command is interrupted, repeat it with the same revision.
+It exits with 1 if it has left out keys that are too large, or that a client has changed meanwhile.
+
+It needs an admin's credentials. Unless the node requires TLS or has access control on, --config is
+enough for a user who can read the data directory.")]
+pub(crate) struct UndeleteArgs {
+    /// The top of the subtree to bring back; / for all keys
+    key: String,
+    #[command(flatten)]
+    past: PastArgs,
+    /// Also give existing keys of the subtree their old value and ACL
+    #[arg(long)]
+    overwrite: bool,
+    /// Make the changes, instead of only listing them
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    ports: AdminPortArgs,
+    /// The output format
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
+}
+
+pub(crate) fn run(args: &UndeleteArgs) -> Result<(), Failure> {
+    let top = parse_path(&args.key)?;
+    let ports = AdminPorts::new(&args.ports)?;
+    let past = args.past.load(args.ports.config.as_deref())?;
+    let mut plan = UndeletePlan::new(&past.store, &top, args.overwrite)
+        .ok_or_else(|| absent_key(&top, &past.header))?;
+    // Only the ensemble that was compared may get the writes.
+    let (address, mut current) = BackupStream::download_with_address(&ports)?;
+    check_feature_level(current.header())?;
+    compare(&mut plan, &mut current)?;
+
+    // An age selects a later state in each run, so the next run must name the revision.
+    let at_revision = args.past.at.map(|_| past.header.revision);
+    if let (true, Some(revision)) = (args.yes, at_revision) {
+        output::print_stderr(format_args!(
+            "zabkeeper: if interrupted, repeat with --at {revision}"
+        ));
+    }
+    let mut report = Report::new(args.output, !args.yes, at_revision);
+    let writer = args.yes.then(|| BatchWriter::new(&ports, &address));
+    execute(&plan, writer, &mut report)?;
+    let is_other_ensemble = past.header.cluster != current.header().cluster;
+    ignore_broken_pipe(report.finish(&past.header, is_other_ensemble).map_err(Failure::from))?;
+    report.check_complete()
+}
+
+fn absent_key(top: &Path, source: &BackupHeader) -> Failure {
+    let text = format!(
+        "{} did not exist at revision {} ({}); `zabkeeper history` shows when it was deleted",
+        printable_path(top),
+        source.revision,
+        format_time(source.time_ms)
+    );
+    Failure::new(REFUSED, text)
+}
+
+fn check_feature_level(current: &BackupHeader) -> Result<(), Failure> {
+    let (level, needed) = (current.feature_level, u32::from(UNDELETE_FEATURE_LEVEL.get()));
+    if level >= needed {
+        return Ok(());
+    }
+    let text = format!(
+        "undelete needs feature level {needed}, and the ensemble has level {level}; raise it with \
+         `zabkeeper upgrade`"
+    );
+    Err(Failure::new(REFUSED, text))
+}
+
+fn compare(plan: &mut UndeletePlan<'_>, current: &mut BackupStream) -> Result<(), Failure> {
+    while let Some(items) = current.next_part()? {
+        items.iter().try_for_each(|item| plan.compare(item)).map_err(|error| {
+            let remedy = "use the release that the node runs";
+            Failure::new(INCOMPATIBLE, format!("cannot read the node's data: {error}; {remedy}"))
+        })?;
+    }
+    Ok(())
+}
+
+/// Without a writer, only reports the steps.
+fn execute(
+    plan: &UndeletePlan<'_>,
+    mut writer: Option<BatchWriter<'_>>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    for step in plan.steps() {
+        match (step, &mut writer) {
+            (UndeleteStep::Write(key), Some(writer)) => writer.push(key, report)?,
+            (UndeleteStep::Write(key), None) => report.add(&key.path, Outcome::of(&key), None),
+            (UndeleteStep::Keep(path), _) => report.add(&path, Outcome::Keep, None),
+            (UndeleteStep::SkipEphemeral(path), _) => report.add(&path, Outcome::Ephemeral, None),
+        }
+    }
+    writer.map_or(Ok(()), |mut writer| writer.flush(report))
+}
