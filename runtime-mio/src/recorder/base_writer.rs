@@ -25,9 +25,7 @@ impl BaseWriter {
         copy: StateCopy,
         status: &Status,
     ) -> Result<Self, RecordError> {
-        let mut header = BackupHeader::for_running_node(&copy, status);
-        // A replay depends on the exact level, which may have risen since the copy began.
-        header.feature_level = copy.feature_level().get().into();
+        let header = BackupHeader::for_running_node(&copy, status);
         let path = dir.path.join(UNFINISHED_BASE);
         let file = private_open_options().write(true).create_new(true).open(path)?;
         let mut base = Self { copy, encoder: BackupWriter::default(), file, bytes: 0 };
