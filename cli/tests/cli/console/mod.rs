@@ -140,6 +140,9 @@ fn tells_degraded_from_down(console: &Console) {
         assert!(first[0] != second[0] && first[1] != second[1], "{first:?} {second:?}");
     }
 
+    // `dev` would end with its last node, and the ensemble of another test could take the ports.
+    send_signal(dev.process.child.id(), "STOP");
     send_signal(dev.pids()[0], "KILL");
     browser.wait_for_text("Status unknown");
+    send_signal(dev.process.child.id(), "CONT");
 }
