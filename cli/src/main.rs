@@ -25,8 +25,8 @@ use clap::CommandFactory;
 use command_line::{Cli, Command};
 use commands::repl::ProgramSyntax;
 use commands::{
-    access, backup, bench, certs, dev, export, generate, history, import, kv, leader, load, lock, member, repl,
-    server, session, status, txn, undelete, upgrade, watch, zookeeper,
+    access, backup, bench, certs, dev, export, generate, history, import, kv, leader, load, lock,
+    member, repl, server, session, status, txn, undelete, upgrade, watch, zookeeper,
 };
 use exit::{Failure, USAGE_ERROR};
 use signals::StopSignals;

@@ -141,7 +141,10 @@ impl Store {
                 page_response(tree.list_session_keys(*session, path, after.as_ref(), *limit))
             }
             Query::Acl { path } => match tree.read_acl(&path.to_key()) {
-                Ok((acl, _)) => Response::Acl(Some(acl.with_masked_digests())),
+                Ok((acl, _)) => Response::Acl(Some(match principal {
+                    Principal::System => acl.with_masked_digests(),
+                    _ => acl.with_masked_digest_users(),
+                })),
                 Err(CommandError::NotFound) => Response::Acl(None),
                 Err(_) => Response::PermissionDenied,
             },

@@ -81,11 +81,11 @@ fn an_acl_is_shown_to_its_readers_and_never_with_hashes() {
 
     let acl_of =
         |http: Http, key| http.get(&format!("/v1/kv/{key}?acl")).expect(200).json()["acl"].take();
-    let masked = json!({"scheme": "digest", "id": "ann:x", "permissions": "cdrwa"});
+    let masked = |id| json!({"scheme": "digest", "id": id, "permissions": "cdrwa"});
     let anyone = |letters| json!({"scheme": "world", "id": "anyone", "permissions": letters});
     assert_eq!(acl_of(node.http(), "open"), json!([anyone("cdrwa")]));
-    assert_eq!(acl_of(node.http(), "shared"), json!([masked, anyone("r")]));
-    assert_eq!(acl_of(node.http().with_token(token), "private"), json!([masked]));
+    assert_eq!(acl_of(node.http(), "shared"), json!([masked("?:x"), anyone("r")]));
+    assert_eq!(acl_of(node.http().with_token(token), "private"), json!([masked("ann:x")]));
     node.http().get("/v1/kv/private?acl").expect_error(403, "permission_denied");
     node.http().get("/v1/kv/missing?acl").expect_error(404, "key_not_found");
 }

@@ -119,7 +119,7 @@ fn the_console_formats_json_and_shows_acls() {
 
     let browser = Browser::open(&key_url(&ensemble[0], "config"));
     let page = browser.wait_for_text(formatted);
-    let entries = "digest:ann:x create, delete, read, write, admin\nworld:anyone read";
+    let entries = "digest:?:x create, delete, read, write, admin\nworld:anyone read";
     assert!(page.contains(entries), "{page}");
     browser.assert_fits_phone();
     browser.save_screenshot("json-and-acl");

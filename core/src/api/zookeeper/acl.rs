@@ -257,11 +257,20 @@ impl Acl {
     /// Returns a copy in which the hash of each `digest` id is replaced by `x`.
     #[must_use]
     pub fn with_masked_digests(&self) -> Self {
+        self.mask_digests(|id| id.split(':').next().unwrap_or_default())
+    }
+
+    /// Also masks the user's name, which is the whole credential if that has no colon.
+    pub(crate) fn with_masked_digest_users(&self) -> Self {
+        self.mask_digests(|_| "?")
+    }
+
+    fn mask_digests(&self, shown_user: fn(&str) -> &str) -> Self {
         let Some(entries) = self.entries() else { return Self::OPEN };
         let mut entries = entries.to_vec();
         for AclEntry { id, .. } in entries.iter_mut().filter(|it| it.id.scheme == AclScheme::Digest)
         {
-            id.id = format!("{}:x", id.id.split(':').next().unwrap_or_default());
+            id.id = format!("{}:x", shown_user(&id.id));
         }
         Self::new(entries)
     }
