@@ -3,11 +3,14 @@
 //! See `docs/internals/benchmarks.md`.
 
 mod cluster;
+mod data;
 mod node;
 mod report;
 mod workload;
 mod zookeeper;
+mod zookeeper_workload;
 
+use data::CLIENT_COUNT;
 use report::{Comparison, Counts, MAX_RISE_PERCENT};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -16,7 +19,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::{self, Command, ExitCode, Stdio};
 use std::{env, fs, thread};
-use workload::CLIENT_COUNT;
 
 const HELP: &str = "\
 Counts the instructions that three in-memory nodes execute per request. Needs valgrind.

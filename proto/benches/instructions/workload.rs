@@ -1,8 +1,10 @@
 //! The requests that are measured, and the checks of their replies.
 
 use crate::cluster::{ClientConn, Cluster, NODE_COUNT};
+use crate::data::{CLIENT_COUNT, PARENT_KEY, VALUE, key_path};
 use crate::node::ClientPort;
 use crate::zookeeper::ZooKeeperClients;
+use crate::zookeeper_workload::ZooKeeperWorkload;
 use zabkeeper_core::api::{
     AccessCommand, AccessMode, AccessName, AccessResponse, Check, Command, ExpectedState, Grant,
     Op, ParentPolicy, Path, Permission, Query, RequestResult, Response, Step, Txn,
@@ -10,11 +12,7 @@ use zabkeeper_core::api::{
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Rng};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
-use zabkeeper_zookeeper::client::{Request, Response as ZkResponse};
 
-pub(crate) const CLIENT_COUNT: usize = 48;
-const PARENT_KEY: &str = "bench";
-const VALUE: &[u8] = &[7; 256];
 const KEYS_PER_SETUP_TXN: usize = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,41 +68,6 @@ impl Workload {
     }
 }
 
-/// A workload on the ZooKeeper port. These run last in their cluster, so that their sessions do not
-/// affect the others.
-#[derive(Clone, Copy)]
-enum ZooKeeperWorkload {
-    SetData,
-    GetData,
-}
-
-impl ZooKeeperWorkload {
-    const ALL: [Self; 2] = [Self::SetData, Self::GetData];
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::SetData => "ZooKeeper write",
-            Self::GetData => "ZooKeeper read",
-        }
-    }
-
-    fn random_request(self, rng: &mut Rng, key_count: u64) -> Request {
-        let path = format!("/{}", key_path(rng.below(key_count)).as_str());
-        match self {
-            Self::SetData => Request::SetData { path, data: Some(VALUE.to_vec()), version: -1 },
-            Self::GetData => Request::GetData { path, watch: false },
-        }
-    }
-
-    fn is_success(self, response: &ZkResponse) -> bool {
-        match (self, response) {
-            (Self::SetData, ZkResponse::Stat(_)) => true,
-            (Self::GetData, ZkResponse::Data(data, _)) => data.as_deref() == Some(VALUE),
-            _ => false,
-        }
-    }
-}
-
 /// The workloads that run again with access `on`, with their names.
 const ACCESS_WORKLOADS: [(Workload, &str); 2] =
     [(Workload::Write, "write, access on"), (Workload::LinearizableRead, "read, access on")];
@@ -144,16 +107,13 @@ pub(crate) fn run_all(
             cluster.disconnect(watcher);
         }
     }
+    // These run last in their cluster, so that their sessions do not affect the others.
     let mut clients = ZooKeeperClients::open_sessions(&mut cluster, CLIENT_COUNT);
     for workload in ZooKeeperWorkload::ALL {
-        let requests: Vec<_> =
-            (0..request_count).map(|_| workload.random_request(&mut rng, key_count)).collect();
-        let packets = clients.encode(&requests);
-        measure(&mut || cluster.execute(&clients.conns, &packets));
-        let responses = clients.take_responses(&mut cluster, requests[0].opcode());
-        let failure = responses.iter().find(|response| !workload.is_success(response));
-        assert_eq!(failure, None, "a {} failed", workload.name());
-        assert_eq!(responses.len(), request_count, "replies to a {}", workload.name());
+        clients.execute(&mut cluster, &workload.setup(key_count), |execute| execute());
+        let rounds = workload.rounds(&mut rng, key_count, request_count);
+        let received = clients.execute(&mut cluster, &rounds, &mut measure);
+        workload.check(&received, request_count);
     }
     // The same random keys as above, so that only access control differs.
     let mut rng = Rng::new(1);
@@ -202,10 +162,6 @@ fn turn_access_on(cluster: &mut Cluster, admin: ClientConn) -> AccessName {
     let is_changed = |reply: &&ClientReply| matches!(&reply.result, RequestResult::Done { response, .. } if *response == changed);
     assert_eq!(replies.iter().filter(is_changed).count(), requests.len(), "{replies:?}");
     name
-}
-
-fn key_path(number: u64) -> Path {
-    Path::parse(&format!("{PARENT_KEY}/k{number:08}")).expect("a valid path")
 }
 
 fn set_step(path: Path) -> Step {

@@ -2,16 +2,26 @@
 
 use crate::cluster::{ClientConn, Cluster};
 use crate::node::ClientPort;
-use zabkeeper_zookeeper::Opcode;
 use zabkeeper_zookeeper::client::{
     ConnectRequest, ConnectResponse, ReplyHeader, Request, Response, split_frame,
 };
+use zabkeeper_zookeeper::{EVENT_XID, Opcode};
 
 const SESSION_TIMEOUT_MILLIS: i32 = 30_000;
 
 pub(crate) struct ZooKeeperClients {
-    pub(crate) conns: Vec<ClientConn>,
-    last_xid: i32,
+    conns: Vec<ClientConn>,
+    /// The opcodes of all requests so far. The first has the xid 1.
+    opcodes: Vec<Opcode>,
+}
+
+/// At most one request for each client. They are sent at the same time.
+pub(crate) type Round = Vec<Request>;
+
+#[derive(Default)]
+pub(crate) struct Received {
+    pub(crate) responses: Vec<Response>,
+    pub(crate) event_count: usize,
 }
 
 impl ZooKeeperClients {
@@ -25,30 +35,49 @@ impl ZooKeeperClients {
             let session = ConnectResponse::decode(split_packet(&bytes).0).expect("a handshake");
             assert_ne!(session.session_id, 0, "the session was refused");
         }
-        Self { conns, last_xid: 0 }
+        Self { conns, opcodes: Vec::new() }
     }
 
-    pub(crate) fn encode(&mut self, requests: &[Request]) -> Vec<Vec<u8>> {
+    /// Calls `measure` with a function that does only the work of the nodes.
+    pub(crate) fn execute(
+        &mut self,
+        cluster: &mut Cluster,
+        rounds: &[Round],
+        measure: impl FnOnce(&mut dyn FnMut()),
+    ) -> Received {
+        let packets: Vec<_> = rounds.iter().map(|round| self.encode(round)).collect();
+        measure(&mut || packets.iter().for_each(|round| cluster.execute(&self.conns, round)));
+        let received = self.receive(cluster);
+        assert_eq!(received.responses.len(), rounds.iter().map(Vec::len).sum::<usize>());
+        received
+    }
+
+    fn encode(&mut self, requests: &[Request]) -> Vec<Vec<u8>> {
         let mut packets = vec![Vec::new(); requests.len()];
         for (request, packet) in requests.iter().zip(&mut packets) {
-            self.last_xid += 1;
-            request.encode(self.last_xid, packet);
+            self.opcodes.push(request.opcode());
+            request.encode(self.opcodes.len() as i32, packet);
         }
         packets
     }
 
-    /// Decodes the replies that all clients have received since the last call.
-    pub(crate) fn take_responses(&self, cluster: &mut Cluster, opcode: Opcode) -> Vec<Response> {
+    fn receive(&self, cluster: &mut Cluster) -> Received {
         let bytes: Vec<u8> = self.conns.iter().flat_map(|conn| cluster.take_bytes(*conn)).collect();
         let mut unread = bytes.as_slice();
-        let mut responses = Vec::new();
+        let mut received = Received::default();
         while !unread.is_empty() {
             let (packet, rest) = split_packet(unread);
             let (header, record) = ReplyHeader::decode(packet).expect("a valid header");
-            responses.push(Response::decode(opcode, header, record).expect("a valid reply"));
+            if header.xid == EVENT_XID {
+                received.event_count += 1;
+            } else {
+                let opcode = self.opcodes[header.xid as usize - 1];
+                let response = Response::decode(opcode, header, record).expect("a valid reply");
+                received.responses.push(response);
+            }
             unread = rest;
         }
-        responses
+        received
     }
 }
 
