@@ -59,6 +59,12 @@ impl Key {
         self.as_bytes().cmp(other.as_bytes())
     }
 
+    /// Unlike `str::len`, needs no `deref`, which validates the UTF-8 of an inline key.
+    pub(crate) fn len(&self) -> usize {
+        self.as_bytes().len()
+    }
+
+    #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         match self {
             Self::Inline { len, bytes } => bytes.get(..usize::from(*len)).unwrap_or_default(),

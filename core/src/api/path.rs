@@ -181,7 +181,7 @@ pub(crate) fn parent_key(key: &str) -> Option<&str> {
 /// Exclusive upper bound of a subtree: the first string that sorts after all keys below `key`. Must
 /// not be called for the root, whose subtree is the whole tree.
 pub(crate) fn end_of_subtree(key: &str) -> String {
-    alloc::format!("{key}\u{1}")
+    [key, "\u{1}"].concat()
 }
 
 /// True if `key` is below `ancestor`, but false if both are equal.

@@ -225,9 +225,7 @@ fn write_path(writer: &mut Writer<'_>, path: &Path) {
 
 fn write_names(writer: &mut Writer<'_>, names: &NameList) {
     writer.reserve(LENGTH_BYTES + names.encoded_bytes() + STAT_BYTES).count(names.len());
-    for name in names.iter() {
-        writer.string(name);
-    }
+    writer.raw(names.encoded());
 }
 
 fn write_acl(writer: &mut Writer<'_>, acl: &Acl) {

@@ -230,6 +230,11 @@ impl Node {
         self.has_open_acl() || Permissions::is_public(self.stat().access.list)
     }
 
+    /// Unlike [`Self::stat`], does not load a compact node into the cache.
+    pub(super) fn has_children(&self) -> bool {
+        matches!(self, Self::Full(full) if full.stat.children > 0)
+    }
+
     pub(super) fn has_open_acl(&self) -> bool {
         match self {
             Self::Compact(_) => true,

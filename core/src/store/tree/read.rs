@@ -6,7 +6,7 @@
 use super::Store;
 use super::node::Node;
 use super::view::ElementView;
-use crate::api::{Key, Path, end_of_subtree, is_below};
+use crate::api::{Key, Path, end_of_subtree, parent_key};
 use crate::store::snapshot::format::{FIRST_CHILD_KEY, is_internal_key};
 use alloc::vec::Vec;
 use core::ops::{Bound, RangeInclusive};
@@ -41,24 +41,29 @@ impl Store {
         start: Bound<&[u8]>,
         recursive: bool,
     ) -> impl Iterator<Item = (&'a Key, &'a Node)> + use<'a> {
-        let iter_from =
-            |start: Bound<&[u8]>| self.nodes.range::<[u8], _>((start, Bound::Unbounded));
+        let end = (!parent.is_empty()).then(|| end_of_subtree(parent));
+        let iter_from = move |start: Bound<&[u8]>| {
+            let end = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.as_bytes()));
+            self.nodes.range::<[u8], _>((start, end))
+        };
         let mut nodes = iter_from(start);
+        let iter_after =
+            move |top: &str| iter_from(Bound::Included(end_of_subtree(top).as_bytes()));
+        let mut is_first = true;
         core::iter::from_fn(move || {
-            loop {
-                let (key, node) = nodes.next().filter(|(key, _)| is_below(key, parent))?;
-                if recursive {
-                    return Some((key, node));
-                }
-                let child = child_on_path_to(parent, key);
-                if child.len() < key.len() || node.stat().children > 0 {
-                    let end = end_of_subtree(child);
-                    nodes = iter_from(Bound::Included(end.as_bytes()));
-                }
-                if child.len() == key.len() {
-                    return Some((key, node));
-                }
+            let (mut key, mut node) = nodes.next()?;
+            if recursive {
+                return Some((key, node));
             }
+            // Only `start` can lie below a child, since all later subtrees are skipped.
+            if core::mem::take(&mut is_first) && parent_key(key) != Some(parent) {
+                nodes = iter_after(child_on_path_to(parent, key));
+                (key, node) = nodes.next()?;
+            }
+            if node.has_children() {
+                nodes = iter_after(key);
+            }
+            Some((key, node))
         })
     }
 

@@ -41,9 +41,14 @@ impl ReplyBudget {
         Ok(())
     }
 
-    fn push_name(&mut self, names: &mut NameList, name: &str) -> Result<(), ReadFailure> {
+    fn push_name(
+        &mut self,
+        names: &mut NameList,
+        name: impl AsRef<[u8]>,
+    ) -> Result<(), ReadFailure> {
+        let name = name.as_ref();
         self.charge(size_of::<i32>() + name.len())?;
-        names.push(name);
+        names.push_utf8(name);
         Ok(())
     }
 }
@@ -160,7 +165,7 @@ impl QueryRunner<'_> {
         }
         let name_start = if path.is_root() { 0 } else { path.as_str().len() + 1 };
         for child in children {
-            budget.push_name(&mut names, child.get(name_start..).unwrap_or_default())?;
+            budget.push_name(&mut names, child.as_bytes().get(name_start..).unwrap_or_default())?;
         }
         if path.is_root() {
             budget.push_name(&mut names, SYSTEM_ROOT_NAME)?;
@@ -197,7 +202,7 @@ impl QueryRunner<'_> {
     ) -> Result<ZkResponse, ReadFailure> {
         let mut paths = NameList::default();
         for key in self.store.ephemeral_keys_with_prefix(self.session, prefix) {
-            budget.push_name(&mut paths, &format!("/{}", key.replace(SEPARATOR, "/")))?;
+            budget.push_name(&mut paths, format!("/{}", key.replace(SEPARATOR, "/")))?;
         }
         Ok(ZkResponse::Paths(paths))
     }
