@@ -171,8 +171,8 @@ fn check_segment(segment: &[u8]) -> Result<(), PathError> {
 
 /// Key of the parent. `None` for the root.
 pub(crate) fn parent_key(key: &str) -> Option<&str> {
-    match key.rsplit_once(SEPARATOR) {
-        Some((parent, _)) => Some(parent),
+    match key.bytes().rposition(|byte| byte == SEPARATOR as u8) {
+        Some(end) => key.get(..end),
         None if key.is_empty() => None,
         None => Some(""),
     }

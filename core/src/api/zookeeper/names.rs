@@ -10,7 +10,8 @@ pub fn is_valid_znode_name(name: &str) -> bool {
         matches!(character, '/' | '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}')
             || character >= '\u{fff0}'
     };
-    !matches!(name, "" | "." | "..") && !name.contains(is_forbidden)
+    let is_plain = name.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'/');
+    !matches!(name, "" | "." | "..") && (is_plain || !name.contains(is_forbidden))
 }
 
 /// A list of names or paths in a single allocation, since a node can have a million children.

@@ -257,11 +257,15 @@ pub(crate) fn split_caller(bytes: &[u8]) -> (CallerId, &[u8]) {
 pub(crate) fn decode_ref(
     bytes: &[u8],
 ) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
-    decode_with_path_decoder(bytes, read_path)
+    let decoded = decode_with_path_decoder(bytes, read_path)?;
+    if let (_, CommandRef::ZooKeeper(ZkCommandRef::Write(write))) = &decoded {
+        write.validate_ops()?;
+    }
+    Ok(decoded)
 }
 
-/// Decodes a command from the log. Does not check the path again, since it was checked before the
-/// command was logged.
+/// Decodes a command from the log. Does not check paths and ZooKeeper's operations again, since
+/// they were checked before the command was logged.
 pub(crate) fn decode_trusted(
     bytes: &[u8],
 ) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
@@ -363,7 +367,7 @@ fn decode_unsequenced(
         OP_TXN => CommandRef::Txn(TxnRef::read(reader, read_path)?),
         OP_EXPIRY => CommandRef::Expiry(TxnRef::read(reader, read_path)?),
         OP_SESSION => CommandRef::Session(SessionCommand::read(reader)?),
-        OP_ZOOKEEPER => CommandRef::ZooKeeper(ZkCommandRef::read(reader, read_path)?),
+        OP_ZOOKEEPER => CommandRef::ZooKeeper(ZkCommandRef::read(reader)?),
         OP_ACCESS => CommandRef::Access(AccessCommandRef::read(reader)?),
         OP_UNDELETE => CommandRef::Undelete(UndeleteRef::read(reader, read_path)?),
         _ => return Err(DecodeError::Kind(kind)),

@@ -4,7 +4,8 @@
 
 use super::acl::{EncodedAcl, EncodedIds, put_acl, put_ids};
 use super::primitives::{
-    DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_flag, read_large_value, read_text,
+    DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_flag, read_large_value,
+    read_path, read_text,
 };
 use crate::api::{Path, Secret, ZkCommand, ZkError, ZkLifetime, ZkOp};
 use crate::store::session::record::{read_secret, read_session_id, read_timeout};
@@ -107,18 +108,16 @@ impl ZkCommand {
 }
 
 impl<'a> ZkCommandRef<'a> {
-    /// Validates the command at the front of `reader`.
-    pub(super) fn read(
-        reader: &mut Reader<'a>,
-        read_path: PathDecoder,
-    ) -> Result<Self, DecodeError> {
+    /// Reads the command at the front of `reader`. The operations of a write are all the remaining
+    /// bytes: see [`ZkWriteRef::validate_ops`].
+    pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let (session, last_zxid_seen, secret) = match reader.byte()? {
             COMMAND_OPEN => (None, Revision::ZERO, Some(read_secret(reader)?)),
             COMMAND_OPEN_WITH_DERIVED_PASSWORD => (None, Revision::ZERO, None),
             COMMAND_RESUME => {
                 (Some(read_session_id(reader)?), reader.revision()?, Some(read_secret(reader)?))
             }
-            COMMAND_WRITE => return ZkWriteRef::read(reader, read_path).map(Self::Write),
+            COMMAND_WRITE => return ZkWriteRef::read(reader).map(Self::Write),
             kind => return Err(DecodeError::Kind(kind)),
         };
         Ok(Self::Handshake(Handshake {
@@ -154,14 +153,19 @@ impl<'a> ZkCommandRef<'a> {
 }
 
 impl<'a> ZkWriteRef<'a> {
-    fn read(reader: &mut Reader<'a>, read_path: PathDecoder) -> Result<Self, DecodeError> {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let ids = EncodedIds::read(reader)?;
         let op_count = reader.varint_u32()?;
-        let op_bytes = reader.0;
-        for _ in 0..op_count {
-            read_op(reader, read_path)?;
+        Ok(Self { ids, op_count, op_bytes: core::mem::take(&mut reader.0) })
+    }
+
+    /// A separate step, because a command from the log has passed it already.
+    pub(super) fn validate_ops(&self) -> Result<(), DecodeError> {
+        let mut reader = Reader(self.op_bytes);
+        for _ in 0..self.op_count {
+            read_op(&mut reader, read_path)?;
         }
-        Ok(Self { ids, op_count, op_bytes })
+        reader.expect_end()
     }
 
     pub(crate) fn ops(&self) -> impl Iterator<Item = ZkOpRef<'a>> + use<'a> {

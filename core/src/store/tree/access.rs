@@ -218,14 +218,15 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
             .take_while(|key| is_below(key, parent))
             .filter_map(|key| Some((key, self.store.node_by_str(key)?)))
             .filter(|(_, node)| node.stat().children > 0)
-            .try_for_each(|(key, node)| self.enforce(key, node, Permissions::READ))
+            .try_for_each(|(key, node)| self.enforce(&key, node, Permissions::READ))
     }
 
-    /// Like [`Self::check`], but records a refusal for the audit log.
+    /// Like [`Self::check`], but records a refusal for the audit log. Only then is `key` converted
+    /// to a text.
     #[inline]
     pub(super) fn enforce(
         &self,
-        key: &str,
+        key: &impl Deref<Target = str>,
         node: &Node,
         wanted: Permissions,
     ) -> Result<(), CommandError> {

@@ -331,7 +331,7 @@ impl AuthorizedTree<'_, &mut Store> {
         if self.store.indexes.acls.is_empty() {
             return Ok(());
         }
-        self.store.node_by_str(key).map_or(Ok(()), |node| self.enforce(key, node, wanted))
+        self.store.node_by_str(key).map_or(Ok(()), |node| self.enforce(&key, node, wanted))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Bounds the size of a node's list of children, without reading the list.
 
-use crate::api::SEPARATOR;
+use crate::api::{Key, SEPARATOR};
 use crate::types::{Digest, Digester};
 use alloc::collections::BTreeMap;
 
@@ -16,13 +16,13 @@ const MAX_SHORT_NAME_BYTES: usize = ESTIMATED_NAME_BYTES - size_of::<i32>();
 pub(crate) struct LongNames(BTreeMap<u64, usize>);
 
 impl LongNames {
-    pub(super) fn add(&mut self, key: &str) {
+    pub(super) fn add(&mut self, key: &Key) {
         if let Some((parent, bytes)) = parent_and_excess_bytes(key) {
             *self.0.entry(parent).or_default() += bytes;
         }
     }
 
-    pub(super) fn remove(&mut self, key: &str) {
+    pub(super) fn remove(&mut self, key: &Key) {
         let Some((parent, bytes)) = parent_and_excess_bytes(key) else { return };
         let Some(total) = self.0.get_mut(&parent) else { return };
         *total = total.saturating_sub(bytes);
@@ -38,7 +38,10 @@ impl LongNames {
     }
 }
 
-fn parent_and_excess_bytes(key: &str) -> Option<(u64, usize)> {
+fn parent_and_excess_bytes(key: &Key) -> Option<(u64, usize)> {
+    if key.len() <= MAX_SHORT_NAME_BYTES {
+        return None;
+    }
     let (parent, name) = key.rsplit_once(SEPARATOR).unwrap_or(("", key));
     (name.len() > MAX_SHORT_NAME_BYTES).then(|| (hash(parent), name.len() - MAX_SHORT_NAME_BYTES))
 }
