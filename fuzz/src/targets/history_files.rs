@@ -14,7 +14,7 @@ use zabkeeper_runtime_mio::recorder::{
 
 const MAX_STEPS: usize = 40;
 
-/// Each part of the input is a step of [`Recorder::step`]. A replay must give exactly the state
+/// Each part of the input is a step of `Recorder::step`. A replay must give exactly the state
 /// that was recorded, or an error. Without damage, it must succeed.
 pub fn history_files(input: &[u8]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
