@@ -219,10 +219,10 @@ impl AccessTable {
     }
 
     /// True if a user has `read` or `write` on a prefix that is this key, or is below it.
-    pub(crate) fn has_grant_within(&self, caller: CallerId, key: &[u8]) -> bool {
+    pub(crate) fn has_grant_within(&self, caller: CallerId, path: &Path) -> bool {
         let CallerId::User(id) = caller else { return false };
         let names = self.users.get(&id).into_iter().flat_map(|user| &user.roles);
-        names.filter_map(|name| self.roles.get(name)).any(|role| role.has_grant_within(key))
+        names.filter_map(|name| self.roles.get(name)).any(|role| role.has_grant_within(path))
     }
 
     pub(crate) const fn memory_bytes(&self) -> usize {

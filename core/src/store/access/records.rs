@@ -1,6 +1,8 @@
 //! A user and a role, as the state contains them.
 
-use crate::api::{AccessName, Grant, Key, Permission, SEPARATOR, TokenDigest, UserId, UserInfo};
+use crate::api::{
+    AccessName, Grant, Key, Path, Permission, SEPARATOR, TokenDigest, UserId, UserInfo,
+};
 use crate::types::Revision;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -91,8 +93,12 @@ impl Role {
     }
 
     /// True if the role has `read` or `write` on a prefix that is this key, or is below it.
-    pub(super) fn has_grant_within(&self, key: &[u8]) -> bool {
-        self.readable.has_top_within(key) || self.writable.has_top_within(key)
+    pub(super) fn has_grant_within(&self, path: &Path) -> bool {
+        // The indexes omit a grant that lies within another one.
+        self.grants
+            .range(Grant { prefix: path.clone(), permission: Permission::Read }..)
+            .take_while(|grant| grant.prefix.starts_with(path))
+            .any(|grant| matches!(grant.permission, Permission::Read | Permission::Write))
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
@@ -119,11 +125,6 @@ impl Subtrees {
         Self(tops)
     }
 
-    fn has_top_within(&self, key: &[u8]) -> bool {
-        let start = self.0.partition_point(|top| top.as_bytes() < key);
-        self.0.get(start).is_some_and(|top| is_in_subtree(top.as_bytes(), key))
-    }
-
     fn contains(&self, key: &[u8]) -> bool {
         let end = self.0.partition_point(|top| top.as_bytes() <= key);
         let candidate = end.checked_sub(1).and_then(|index| self.0.get(index));
@@ -135,4 +136,21 @@ fn is_in_subtree(key: &[u8], top: &[u8]) -> bool {
     mutant!(BytewisePrefixMatch => return key.starts_with(top));
     let ends_segment = |rest: &[u8]| rest.first().is_none_or(|byte| *byte == SEPARATOR as u8);
     top.is_empty() || key.strip_prefix(top).is_some_and(ends_segment)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wider_grant_does_not_hide_a_nested_one() {
+        let path = |text| Path::parse(text).unwrap();
+        for permission in [Permission::Read, Permission::Write] {
+            let grants = [("", permission), ("a/b", permission), ("c/d", Permission::Watch)];
+            let grants = grants.map(|(text, permission)| Grant { prefix: path(text), permission });
+            let role = Role::new(grants.into());
+            let found = ["a", "a/b", "a/b/c", "ab", "c"].map(|it| role.has_grant_within(&path(it)));
+            assert_eq!(found, [true, true, false, false, false]);
+        }
+    }
 }

@@ -116,7 +116,7 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
     /// their missing parents, so the caller may still learn whether such a key exists.
     pub(crate) fn only_leads_to_grant(&self, permission: Permission, key: &Key) -> bool {
         !self.is_granted(permission, key.as_bytes())
-            && self.store.access().has_grant_within(self.roles.caller(), key.as_bytes())
+            && self.store.access().has_grant_within(self.roles.caller(), &Path::from_key(key))
     }
 
     /// Like [`Self::read`], but for ZooKeeper's exists. The node is `None` if the caller may only
