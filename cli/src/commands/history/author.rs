@@ -1,4 +1,4 @@
-//! Who has sent a logged command.
+//! The author of a logged command.
 
 use serde_json::{Value, json};
 use std::fmt;
