@@ -57,8 +57,9 @@ class Shell:
             self.send(f"{source} </dev/null; echo $?")
             return Result(self.read_number(), self.output())
         # Job control gives the command a process group, as a terminal does. The trap
-        # lets the subshell wait for the command, and return its exit code.
-        self.send(f"set -m; (trap : INT; {source} <>{IDLE_INPUT}) & set +m; echo $!")
+        # lets the subshell wait for the command, and exit with its code instead of
+        # running the rest of the line.
+        self.send(f"set -m; (trap exit INT; {source} <>{IDLE_INPUT}) & set +m; echo $!")
         group = self.read_number()
         self.send(f"wait {group}; echo $?")
         while interrupt_after not in self.output():

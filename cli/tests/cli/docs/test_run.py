@@ -68,7 +68,8 @@ class RunnerTest(unittest.TestCase):
         page = (
             block("sh", "a=1\ncat <<END\n$a\nEND")
             + block("console", "$ seq $a 4 |\n> sed s/^/-/\n-1\n...\n...4")
-            + block("sh", "echo up; sleep 1000", "interrupt after up")
+            # One process prints and waits. One that starts later could miss the signal.
+            + block("sh", "cat <(echo up) -; sleep 1000", "interrupt after up")
             + block("sh", "sleep 1000", "replace 1000 with 0")
             + block("sh", "sudo systemctl daemon-reload")
             + block("sh", "kubectl version", "run by .ci/deploy")
