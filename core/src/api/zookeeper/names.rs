@@ -23,6 +23,14 @@ pub struct NameList {
 }
 
 impl NameList {
+    pub(crate) fn reserve(&mut self, encoded_bytes: usize) {
+        self.bytes.reserve_exact(encoded_bytes);
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.bytes.shrink_to_fit();
+    }
+
     /// Appends a name, which must not contain a NUL.
     pub fn push(&mut self, name: &str) {
         self.push_utf8(name.as_bytes());

@@ -163,6 +163,9 @@ impl QueryRunner<'_> {
         if node.stat().children.saturating_mul(MIN_NAME_BYTES) > budget.0 as u64 {
             return Err(ReadFailure::TooLarge);
         }
+        let max_bytes =
+            self.store.indexes.long_names.list_bytes(&key, node.stat().children as usize);
+        names.reserve(max_bytes.min(budget.0));
         let name_start = if path.is_root() { 0 } else { path.as_str().len() + 1 };
         for child in children {
             budget.push_name(&mut names, child.as_bytes().get(name_start..).unwrap_or_default())?;
@@ -170,6 +173,8 @@ impl QueryRunner<'_> {
         if path.is_root() {
             budget.push_name(&mut names, SYSTEM_ROOT_NAME)?;
         }
+        // The connection is charged only for the names.
+        names.shrink_to_fit();
         Ok(ZkResponse::Children(names, zk_stat_of(&key, node)))
     }
 
