@@ -67,17 +67,20 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
         }
     }
 
-    /// Removes a command that has a result, and returns all request ids to answer. The consensus
-    /// node may still be processing a copy of the command.
-    pub(super) fn complete(&mut self, command_id: &Id) -> Vec<RequestId> {
+    fn take_waiters(&mut self, command_id: &Id) -> Vec<RequestId> {
         let waiters = self.waiters.remove(command_id).unwrap_or_default();
         self.release_reads(command_id);
         for request_id in &waiters {
             self.command_ids.remove(request_id);
         }
-        if let Some(submitted) = waiters.first() {
-            self.early_answered_requests.insert(*submitted);
-        }
+        waiters
+    }
+
+    /// Removes a command that has a result, and returns all request ids to answer. The consensus
+    /// node may still be processing a copy of the command.
+    pub(super) fn complete(&mut self, command_id: &Id) -> Vec<RequestId> {
+        let waiters = self.take_waiters(command_id);
+        self.early_answered_requests.extend(waiters.first());
         waiters
     }
 
@@ -88,11 +91,7 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
             return Vec::new();
         }
         match self.command_ids.get(&request_id).cloned() {
-            Some(command_id) => {
-                let waiters = self.complete(&command_id);
-                self.early_answered_requests.remove(&request_id);
-                waiters
-            }
+            Some(command_id) => self.take_waiters(&command_id),
             None => alloc::vec![request_id],
         }
     }

@@ -7,7 +7,7 @@ use super::outputs::{ClientOutput, Outputs};
 use super::{PendingRead, Replica, StepBudget};
 use crate::types::{Now, Payload, RefuseReason, ReplicaResult, RequestId};
 use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Position, Upcall};
-use core::mem;
+use core::{iter, mem};
 
 impl<A: Application> Replica<A> {
     /// True if the next [`Event::Tick`] applies a command that may take long.
@@ -315,8 +315,9 @@ impl<A: Application> Replica<A> {
             out.reply(request_id, result);
             return;
         }
-        for request_id in self.in_flight_commands.on_result(request_id) {
-            out.reply(request_id, result.clone());
+        let waiters = self.in_flight_commands.on_result(request_id);
+        for (result, request_id) in iter::repeat_n(result, waiters.len()).zip(waiters) {
+            out.reply(request_id, result);
         }
         self.queue_released_reads();
     }
