@@ -1,7 +1,9 @@
 //! The commands that send requests to an ensemble.
 
 use crate::etcd::EtcdDriver;
+use crate::http::HttpDriver;
 use crate::load_args::{AnyResult, LoadArgs};
+use crate::recipes::{Lock, RecipeDriver, Registry};
 use clap::{Args, ValueEnum};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -58,6 +60,8 @@ enum Protocol {
     Native,
     /// ZooKeeper's protocol
     Zookeeper,
+    /// Zabkeeper's key API on the admin port
+    Http,
     /// etcd's KV service
     Etcd,
 }
@@ -83,6 +87,10 @@ pub(crate) enum LoadKind {
     Crud,
     /// Set a key that all connections watch, and wait for all events
     Watch,
+    /// Add or remove one of 200 children, and wait until all connections have listed them again
+    Registry,
+    /// Acquire and release a lock that all connections contend for
+    Lock,
     /// Connect, open a session, and close it
     Sessions,
     /// Keep sessions alive. After the measurement, print a first result, and keep the sessions
@@ -115,7 +123,7 @@ pub(crate) enum Action {
 impl LoadKind {
     fn mix(self) -> OpMix {
         match self {
-            Self::Write => OpMix::only(Op::Write),
+            Self::Write | Self::Lock => OpMix::only(Op::Write),
             Self::Read | Self::LocalRead => OpMix::only(Op::Read),
             Self::Mixed => OpMix::only(Op::Read).with(Op::Write, 0.1),
             Self::Create => OpMix::only(Op::Insert),
@@ -125,7 +133,7 @@ impl LoadKind {
                 .with(Op::Write, 0.4)
                 .with(Op::Insert, 0.1)
                 .with(Op::Delete, 0.1),
-            Self::Watch => OpMix::only(Op::WatchedWrite),
+            Self::Watch | Self::Registry => OpMix::only(Op::WatchedWrite),
             Self::Sessions => OpMix::only(Op::CloseSession),
             Self::Idle => OpMix::only(Op::Ping),
         }
@@ -134,13 +142,9 @@ impl LoadKind {
     fn setup(self) -> ConnSetup {
         match self {
             Self::Watch => ConnSetup::Watch,
-            Self::Sessions | Self::Idle => ConnSetup::Session,
+            Self::Sessions | Self::Idle | Self::Registry | Self::Lock => ConnSetup::Session,
             _ => ConnSetup::Plain,
         }
-    }
-
-    fn is_available_for_etcd(self) -> bool {
-        matches!(self, Self::Write | Self::Read | Self::LocalRead | Self::Mixed)
     }
 }
 
@@ -151,9 +155,7 @@ impl TargetArgs {
             Action::Load(kind, _) => (*kind, kind.setup(), REQUEST_TIMEOUT),
             Action::Failover(_) => (LoadKind::Write, ConnSetup::Plain, FAILOVER_REQUEST_TIMEOUT),
         };
-        if setup == ConnSetup::Session && self.outstanding > 1 {
-            return Err("loads with sessions send one request at a time; omit --outstanding".into());
-        }
+        self.check_support(action, kind)?;
         let is_linearizable = matches!(kind, LoadKind::Read | LoadKind::Write);
         let config = DriverConfig {
             keys: KeySpace::Grouped { group_count: self.keys / KEYS_PER_GROUP },
@@ -173,14 +175,40 @@ impl TargetArgs {
         };
         match self.protocol {
             Protocol::Native => self.execute(action, plan, NativeDriver::new(config)),
-            Protocol::Zookeeper => self.execute(action, plan, ZooKeeperDriver::new(config)),
-            Protocol::Etcd if kind.is_available_for_etcd() => {
+            Protocol::Zookeeper => match kind {
+                LoadKind::Registry => {
+                    self.execute(action, plan, RecipeDriver::new(Registry::new()))
+                }
+                LoadKind::Lock => self.execute(action, plan, RecipeDriver::new(Lock::default())),
+                _ => self.execute(action, plan, ZooKeeperDriver::new(config)),
+            },
+            Protocol::Http => {
+                self.execute(action, plan, HttpDriver::new(generate_value(self.value_size)))
+            }
+            Protocol::Etcd => {
                 let driver = EtcdDriver::new(generate_value(self.value_size), !is_linearizable);
                 self.execute(action, plan, driver)
             }
-            Protocol::Etcd => {
-                Err("etcd has only the loads write, read, local-read and mixed".into())
+        }
+    }
+
+    fn check_support(&self, action: &Action, kind: LoadKind) -> Result<(), &'static str> {
+        use LoadKind::{LocalRead, Mixed, Read, Write};
+        let can_pipeline = kind.setup() != ConnSetup::Session && self.protocol != Protocol::Http;
+        if self.outstanding > 1 && !can_pipeline {
+            return Err("this load sends one request at a time; omit --outstanding");
+        }
+        match self.protocol {
+            Protocol::Native if matches!(kind, LoadKind::Registry | LoadKind::Lock) => {
+                Err("the loads registry and lock need --protocol zookeeper")
             }
+            Protocol::Http if !matches!(action, Action::Load(Write | Read, _)) => {
+                Err("HTTP has only the loads write and read; use another --protocol")
+            }
+            Protocol::Etcd if !matches!(kind, Write | Read | LocalRead | Mixed) => {
+                Err("etcd has only the loads write, read, local-read and mixed")
+            }
+            _ => Ok(()),
         }
     }
 
@@ -189,8 +217,8 @@ impl TargetArgs {
             Action::Fill => {
                 let mut engine = Engine::new(plan, driver)?;
                 match self.protocol {
-                    Protocol::Native | Protocol::Zookeeper => engine.create_groups()?,
                     Protocol::Etcd => engine.create_keys()?,
+                    _ => engine.create_groups()?,
                 }
                 engine.close_sessions()?;
                 Ok(json!({ "keys": self.keys }))
@@ -209,6 +237,8 @@ fn measure_load(
     load: &LoadArgs,
 ) -> AnyResult<Value> {
     let mut engine = Engine::new(LoadPlan { connections: 0, ..plan.clone() }, driver.clone())?;
+    // The first client of a registry creates the names that the others list.
+    engine.open_connections(1)?;
     engine.open_connections(plan.connections)?;
     let result = load.measure(&mut engine, None)?;
     engine.close_sessions()?;

@@ -2,9 +2,11 @@
 //! script `peers/compare` runs this program.
 
 mod etcd;
+mod http;
 mod limits;
 mod load_args;
 mod loads;
+mod recipes;
 
 use clap::{Parser, Subcommand};
 use load_args::{AnyResult, LoadArgs};
