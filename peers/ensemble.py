@@ -15,7 +15,7 @@ import urllib.request
 
 NODES = 3
 # Time limits for an ensemble to start, and for its nodes to stop after SIGTERM.
-FORM_SECONDS = 60
+FORM_SECONDS = 180
 END_SECONDS = 5
 PR_SET_PDEATHSIG = 1
 
@@ -32,7 +32,7 @@ def tell(text):
 class Ensemble:
     """Base class of the three systems. Use it in a `with` statement, which stops the nodes."""
 
-    name = package = None
+    name = package = ""
     ports_each = 2
     host = "127.0.0.1"
 

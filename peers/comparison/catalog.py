@@ -4,20 +4,29 @@ from dataclasses import dataclass
 
 NATIVE = "zabkeeper"
 ZOOKEEPER_PORT = "zabkeeper-zk"
+HTTP = "zabkeeper-http"
 ZOOKEEPER = "zookeeper"
+ZOOKEEPER_3_9 = "zookeeper-3.9"
 ETCD = "etcd"
+
+ZABKEEPER_PORTS = (ZOOKEEPER_PORT, NATIVE, HTTP)
+ZOOKEEPERS = (ZOOKEEPER, ZOOKEEPER_3_9)
 
 # Maps each system to its heading in the tables.
 SYSTEMS = {
     ZOOKEEPER_PORT: "ZooKeeper port",
     NATIVE: "native port",
+    HTTP: "HTTP",
     ZOOKEEPER: "ZooKeeper",
+    ZOOKEEPER_3_9: "ZooKeeper 3.9",
     ETCD: "etcd",
 }
 PROTOCOLS = {
     ZOOKEEPER_PORT: "zookeeper",
     NATIVE: "native",
+    HTTP: "http",
     ZOOKEEPER: "zookeeper",
+    ZOOKEEPER_3_9: "zookeeper",
     ETCD: "etcd",
 }
 
@@ -29,8 +38,14 @@ class Load:
     connections: int
     description: str
     outstanding: int = 1
+    # All connections go to one follower.
+    uses_one_node: bool = False
 
     def is_available(self, system: str) -> bool:
+        if self.kind in ("registry", "lock"):
+            return PROTOCOLS[system] == "zookeeper"
+        if system == HTTP:
+            return self.kind in ("write", "read") and self.connections == 64
         if system == ETCD:
             return self.kind in ("write", "read", "local-read", "mixed")
         return self.kind != "read" or system == NATIVE
@@ -44,6 +59,7 @@ PIPELINED_LOAD = "write-16x64"
 LOADS = {
     IDLE_LOAD: Load("idle", 10_000, "10,000 idle sessions"),
     "local-read-64": Load("local-read", 64, "getData"),
+    "one-node-64": Load("local-read", 64, "getData from one node", uses_one_node=True),
     "read-64": Load("read", 64, "linearizable read"),
     "children-64": Load("children", 64, "getChildren, 100 children"),
     "write-1": Load("write", 1, "setData, 1 connection"),
@@ -56,6 +72,10 @@ LOADS = {
     "crud-64": Load("crud", 64, "10 % create, 40 % set, 40 % get, 10 % delete"),
     "create-64": Load("create", 64, "create"),
     "watch-1000": Load("watch", 1_000, "one change to 1,000 watchers"),
+    "registry-1000": Load(
+        "registry", 1_000, "registry: one change, 1,000 clients list it"
+    ),
+    "lock-50": Load("lock", 50, "lock: 50 clients take turns"),
     "sessions-64": Load("sessions", 64, "open and close a session"),
 }
 

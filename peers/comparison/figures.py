@@ -21,6 +21,16 @@ def systems_of(records: list[Record]) -> list[str]:
     return [system for system in SYSTEMS if select(records, system=system)]
 
 
+def format_rate(per_second: float) -> str:
+    return f"{per_second:.1f}" if per_second < 100 else f"{per_second:,.0f}"
+
+
+def event_loop_micros(results: Results, system: str, keys: int, load: str) -> float:
+    """The median CPU time of the busiest event loop per request, or 0 if it is unknown."""
+    runs = select(results.runs, system=system, keys=keys, load=load)
+    return statistics.median(run.get("event_loop_cpu_per_op", 0) for run in runs)
+
+
 def bytes_per_key(results: Results, system: str, keys: int, kind: str) -> float | None:
     """The growth of a node's `resident` memory or live `heap`, per key."""
     for record in select(results.memory, system=system, keys=keys):

@@ -28,7 +28,7 @@ class Generator:
 
     program: str
     protocol: str
-    nodes: str
+    nodes: list[str]
     keys: int
     value_bytes: int
 
@@ -93,7 +93,7 @@ class Generator:
             self.program,
             name,
             f"--protocol={self.protocol}",
-            f"--nodes={self.nodes}",
+            f"--nodes={','.join(self.nodes)}",
             f"--keys={self.keys}",
             f"--value-size={self.value_bytes}",
             *options,

@@ -1,15 +1,27 @@
 """Measures one running ensemble with one number of keys."""
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ensemble import Ensemble, Trouble, tell
 
 from . import servers
-from .catalog import IDLE_LOAD, LOADS, PIPELINED_LOAD, PROTOCOLS, ZOOKEEPER, Load
+from .catalog import (
+    HTTP,
+    IDLE_LOAD,
+    LOADS,
+    NATIVE,
+    PIPELINED_LOAD,
+    PROTOCOLS,
+    ZOOKEEPER_PORT,
+    ZOOKEEPERS,
+    Load,
+)
+from .event_loop import EventLoopMeter
 from .generator import Generator, Timing, percentiles
 from .results import Record, Recorder
 
+FAILOVER_WRITES = LOADS["write-16"]
 MAX_FAILOVERS = 5
 # After this time, a system gets only the minimum, because ZooKeeper restarts slowly.
 FAILOVER_BUDGET_SECONDS = 20
@@ -48,8 +60,8 @@ class EnsembleMeasurement:
 
     def run(self) -> None:
         self.fill()
-        if ZOOKEEPER in self.systems:
-            self.warm_up_java()
+        if self.systems[0] in ZOOKEEPERS:
+            self.warm_up_java(self.systems[0])
         if IDLE_LOAD in self.plan.loads:
             self.measure_idle_sessions()
         for _ in range(self.plan.runs):
@@ -57,12 +69,12 @@ class EnsembleMeasurement:
                 if name != IDLE_LOAD:
                     self.measure_load(name)
         if self.plan.kills_leaders:
-            for system in self.systems:
+            for system in filter(FAILOVER_WRITES.is_available, self.systems):
                 with self.recorder.step(self.label(system, "leader killed")):
                     self.measure_failovers(system)
 
     def fill(self) -> None:
-        system = self.systems[0]
+        system = NATIVE if self.systems == [HTTP] else self.systems[0]
         memory: Record = {"system": self.ensemble.name, "keys": self.keys}
         with self.recorder.step(self.label(system, "memory without keys")):
             memory["empty"] = servers.memory_per_node(self.ensemble)
@@ -84,17 +96,19 @@ class EnsembleMeasurement:
                 raise Trouble(f"writes failed: {output['errors']}")
             write_count += max(output["ops"], SMALL_WRITES.connections)
 
-    def warm_up_java(self) -> None:
+    def warm_up_java(self, system: str) -> None:
         selected = [LOADS[name] for name in self.plan.loads if name != IDLE_LOAD]
-        one_per_kind = {load.kind: load for load in selected}
+        one_per_kind = {
+            load.kind: replace(load, uses_one_node=False) for load in selected
+        }
         for number in range(1, self.plan.java_warmup_rounds + 1):
-            label = self.label(ZOOKEEPER, f"warm-up {number}")
+            label = self.label(system, f"warm-up {number}")
             tell(label)
             with self.recorder.step(label):
                 for load in one_per_kind.values():
-                    if load.is_available(ZOOKEEPER):
-                        self.run_load(ZOOKEEPER, load, WARMUP_PER_KIND)
-                self.run_load(ZOOKEEPER, LOADS[PIPELINED_LOAD], PIPELINED_WARMUP)
+                    if load.is_available(system):
+                        self.run_load(system, load, WARMUP_PER_KIND)
+                self.run_load(system, LOADS[PIPELINED_LOAD], PIPELINED_WARMUP)
 
     def measure_load(self, name: str) -> None:
         for system in filter(LOADS[name].is_available, self.systems):
@@ -103,9 +117,12 @@ class EnsembleMeasurement:
                 self.prepare()
                 cpu_before = servers.cpu_seconds(self.ensemble)
                 compiler_before = servers.compiler_cpu_seconds(self.ensemble)
+                event_loops = EventLoopMeter(self.ensemble.pids())
                 output = self.run_load(system, LOADS[name], self.plan.timing)
                 run = self.summarize(system, name, output)
-                if system == ZOOKEEPER:
+                if system in (ZOOKEEPER_PORT, NATIVE):
+                    run["event_loop_cpu_per_op"] = event_loops.micros_per_op(output)
+                if system in ZOOKEEPERS:
                     cpu = servers.cpu_seconds(self.ensemble) - cpu_before
                     compiler = (
                         servers.compiler_cpu_seconds(self.ensemble) - compiler_before
@@ -161,7 +178,11 @@ class EnsembleMeasurement:
         servers.wait_until_quiet(self.ensemble, self.plan.max_quiet_seconds)
 
     def run_load(self, system: str, load: Load, timing: Timing) -> Record:
-        return self.generator(system).measure(load, timing, self.ensemble.pids())
+        generator = self.generator(system)
+        if load.uses_one_node:
+            follower = 1 if self.ensemble.wait_for_all() == 0 else 0
+            generator = replace(generator, nodes=[generator.nodes[follower]])
+        return generator.measure(load, timing, self.ensemble.pids())
 
     def summarize(self, system: str, name: str, output: Record) -> Record:
         """The figures of a run. Failed requests are also recorded as a failure."""

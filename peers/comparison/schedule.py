@@ -5,15 +5,24 @@ import shutil
 import tempfile
 import time
 from dataclasses import dataclass
+from pathlib import Path
 
-from ensemble import Ensemble, Etcd, Trouble, Zabkeeper, ZooKeeper, tell
+from ensemble import Ensemble, Etcd, Trouble, ZooKeeper, tell
 
-from .catalog import ETCD, LIMITS, LOADS, NATIVE, ZOOKEEPER, ZOOKEEPER_PORT
+from .catalog import (
+    ETCD,
+    LIMITS,
+    LOADS,
+    NATIVE,
+    ZABKEEPER_PORTS,
+    ZOOKEEPER,
+    ZOOKEEPER_3_9,
+)
 from .generator import OVERHEAD_SECONDS, percentiles, run_json
 from .machine import output_of
 from .measurement import EnsembleMeasurement, Plan
 from .results import Recorder
-from .servers import SizedZooKeeper, TwoPortZabkeeper
+from .servers import MultiPortZabkeeper, SizedZooKeeper, SolrZooKeeper
 
 # etcd needs more than a minute to create a million keys.
 MAX_ETCD_KEYS = 100_000
@@ -27,6 +36,8 @@ class Schedule:
     data_dir: str
     # None unless a port of Zabkeeper is measured.
     zabkeeper_program: str | None
+    # Empty unless ZooKeeper 3.9 is measured.
+    solr_jars: list[str]
 
     def select_installed(self, names: list[str]) -> list[list[str]]:
         """Groups the installed systems by their ensemble, and records their versions."""
@@ -37,13 +48,16 @@ class Schedule:
             if not version:
                 raise Trouble(f"cannot run {self.zabkeeper_program}; check --zabkeeper")
             versions[NATIVE] = version.replace(" ", "-")
-            groups.append([name for name in (ZOOKEEPER_PORT, NATIVE) if name in names])
+            groups.append([name for name in ZABKEEPER_PORTS if name in names])
         for name, kind in ((ZOOKEEPER, ZooKeeper), (ETCD, Etcd)):
             if name in names and kind.missing():
                 tell(f"not installed: {name} (Debian: apt-get install {kind.package})")
             elif name in names:
                 versions[name] = kind.version()
                 groups.append([name])
+        if self.solr_jars:
+            versions[ZOOKEEPER_3_9] = Path(self.solr_jars[0]).stem
+            groups.append([ZOOKEEPER_3_9])
         return groups
 
     def measure_limits(self) -> None:
@@ -79,11 +93,11 @@ class Schedule:
     def ensemble(self, systems: list[str], keys: int, root: str) -> Ensemble:
         if ZOOKEEPER in systems:
             return SizedZooKeeper(root, keys, self.plan.value_bytes)
+        if ZOOKEEPER_3_9 in systems:
+            return SolrZooKeeper(root, keys, self.plan.value_bytes, self.solr_jars)
         if ETCD in systems:
             return Etcd(root)
-        if ZOOKEEPER_PORT in systems:
-            return TwoPortZabkeeper(root, self.zabkeeper_program)
-        return Zabkeeper(root, self.zabkeeper_program)
+        return MultiPortZabkeeper(root, self.zabkeeper_program, systems)
 
 
 def raise_file_limit(load_names: list[str]) -> None:

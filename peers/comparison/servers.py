@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ensemble import Ensemble, Trouble, Zabkeeper, ZooKeeper, resident
 
-from .catalog import ZOOKEEPER_PORT
+from .catalog import HTTP, ZOOKEEPER_3_9, ZOOKEEPER_PORT
 from .results import Record
 
 BASE_HEAP_BYTES = 1 << 30
@@ -21,15 +21,27 @@ HEAP_BYTES_PER_KEY = 1_500
 HEAP_BYTES_PER_VALUE_BYTE = 4
 QUIET_WINDOW_SECONDS = 0.1
 QUIET_CPU_SHARE = 0.25
+# Positions among the ports of a node. Other systems serve clients at the first.
+PORT_INDEXES = {ZOOKEEPER_PORT: 3, HTTP: 4}
 
 
-class TwoPortZabkeeper(Zabkeeper):
-    """Zabkeeper with default settings and a ZooKeeper port."""
+class MultiPortZabkeeper(Zabkeeper):
+    """Zabkeeper with default settings, and the ports that are measured."""
 
-    ports_each = 4
+    ports_each = 5
+
+    def __init__(self, root: str, program: str | None, systems: list[str]) -> None:
+        super().__init__(root, program)
+        self.systems = systems
 
     def settings(self, node: int) -> Record:
-        return {"ZooKeeperAddr": f"{self.host}:{self.ports[node][3]}"}
+        settings: Record = {}
+        if ZOOKEEPER_PORT in self.systems:
+            settings["ZooKeeperAddr"] = client_addresses(self, ZOOKEEPER_PORT)[node]
+        if HTTP in self.systems:
+            settings["AdminAddr"] = client_addresses(self, HTTP)[node]
+            settings["AdminKeyApi"] = True
+        return settings
 
 
 class SizedZooKeeper(ZooKeeper):
@@ -43,10 +55,41 @@ class SizedZooKeeper(ZooKeeper):
         self.java_options = [f"-Xmx{heap_mib}m", "-XX:MaxHeapFreeRatio=100"]
 
 
-def client_addresses(ensemble: Ensemble, system: str) -> str:
-    if system == ZOOKEEPER_PORT:
-        return ",".join(f"{ensemble.host}:{ports[3]}" for ports in ensemble.ports)
-    return str(ensemble.nodes())
+class SolrZooKeeper(SizedZooKeeper):
+    """ZooKeeper 3.9, from the result of `solr_jars`."""
+
+    name = ZOOKEEPER_3_9
+
+    def __init__(self, root: str, keys: int, value_bytes: int, jars: list[str]) -> None:
+        super().__init__(root, keys, value_bytes)
+        self.jars = jars
+
+
+def solr_jars(directory: Path) -> list[str]:
+    """The class path of ZooKeeper 3.9, with its own jar first."""
+    jars = []
+    for name in (
+        "zookeeper-3.9.",
+        "zookeeper-jute",
+        "netty",
+        "commons-io",
+        "metrics-core",
+    ):
+        found = sorted(directory.resolve().glob(f"**/server/**/{name}*.jar"))
+        if not found:
+            raise Trouble(f"{directory} has no {name}*.jar; --solr needs Solr 9.10")
+        jars += [str(jar) for jar in found]
+    if ZooKeeper.missing():
+        raise Trouble(
+            "--solr needs libraries of Debian's package: apt-get install zookeeper"
+        )
+    debian = ("slf4j-api", "slf4j-simple", "snappy-java")
+    return jars + [f"/usr/share/java/{name}.jar" for name in debian]
+
+
+def client_addresses(ensemble: Ensemble, system: str) -> list[str]:
+    index = PORT_INDEXES.get(system, 0)
+    return [f"{ensemble.host}:{ports[index]}" for ports in ensemble.ports]
 
 
 def memory_per_node(ensemble: Ensemble) -> Record:
@@ -82,20 +125,26 @@ def wait_until_quiet(ensemble: Ensemble, max_seconds: float) -> None:
 
 
 def cpu_seconds(ensemble: Ensemble) -> float:
-    stats = (Path(f"/proc/{pid}/stat").read_text() for pid in ensemble.pids())
-    return sum(map(parse_cpu_seconds, stats))
+    return sum(map(cpu_seconds_of_process, ensemble.pids()))
 
 
 def compiler_cpu_seconds(ensemble: Ensemble) -> float:
     """The CPU time of Java's just-in-time compilers."""
+    return sum(cpu_seconds_of_threads(pid, " CompilerThre") for pid in ensemble.pids())
+
+
+def cpu_seconds_of_process(pid: int) -> float:
+    return parse_cpu_seconds(Path(f"/proc/{pid}/stat").read_text())
+
+
+def cpu_seconds_of_threads(pid: int, part_of_name: str) -> float:
     seconds = 0.0
-    for pid in ensemble.pids():
-        for thread in Path(f"/proc/{pid}/task").iterdir():
-            # A thread may end at any time.
-            with suppress(FileNotFoundError, ProcessLookupError):
-                stat = (thread / "stat").read_text()
-                if " CompilerThre" in stat:
-                    seconds += parse_cpu_seconds(stat)
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        # A thread may end at any time.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            stat = (thread / "stat").read_text()
+            if part_of_name in stat:
+                seconds += parse_cpu_seconds(stat)
     return seconds
 
 

@@ -8,12 +8,13 @@ import report
 from report import millis, table
 
 from . import figures, targets
-from .catalog import LOADS, NATIVE, SYSTEMS, ZOOKEEPER
+from .catalog import LOADS, NATIVE, SYSTEMS, ZABKEEPER_PORTS, ZOOKEEPERS
 from .results import Record, Results, select
 
 LINE_WIDTH = 120
-# Both ports belong to the same nodes.
+# All ports belong to the same nodes.
 ENSEMBLES = {**SYSTEMS, NATIVE: "Zabkeeper"}
+EVENT_LOOP_LOADS = ("one-node-64", "children-64", "write-64", "write-16x64")
 
 
 def render(results: Results) -> str:
@@ -54,6 +55,10 @@ def size_tables(results: Results, keys: int) -> Iterator[tuple[str, str | None]]
     caption += f"{compiler_note(results, keys)}:"
     yield caption, load_table(results, keys, cpu_cell)
     yield "Latency in ms, p50 and p99:", load_table(results, keys, latency_cell)
+    yield (
+        "The busiest node's event loop. The ceiling is extrapolated to a whole core:",
+        event_loop_table(results, keys),
+    )
     yield "Memory of one node:", memory_table(results, keys)
     yield "10,000 idle sessions, three nodes together:", idle_table(results, keys)
     yield (
@@ -66,7 +71,9 @@ def size_tables(results: Results, keys: int) -> Iterator[tuple[str, str | None]]
 
 def compiler_note(results: Results, keys: int) -> str:
     """Shows whether the warm-up was long enough."""
-    runs = select(results.runs, system=ZOOKEEPER, keys=keys)
+    runs = [
+        run for run in select(results.runs, keys=keys) if run["system"] in ZOOKEEPERS
+    ]
     shares = [100 * run["compiler_cpu_share"] for run in runs]
     if not shares:
         return ""
@@ -79,7 +86,7 @@ def compiler_note(results: Results, keys: int) -> str:
 
 def throughput_cell(median: Record) -> str:
     errors = f" ({median['errors']:,} errors)" if median["errors"] else ""
-    return f"{median['per_second']:,.0f}{errors}"
+    return figures.format_rate(median["per_second"]) + errors
 
 
 def cpu_cell(median: Record) -> str:
@@ -102,12 +109,32 @@ def load_table(
     return table(head, rows, 1) if rows else None
 
 
+def event_loop_table(results: Results, keys: int) -> str | None:
+    medians = figures.load_rows(results, keys)
+    rows = [
+        [
+            LOADS[name].description,
+            SYSTEMS[system],
+            number(median["per_second"]),
+            f"{micros:.1f}",
+            number(100 * micros * median["per_second"] / 1e6),
+            number(1e6 / micros),
+        ]
+        for name in EVENT_LOOP_LOADS
+        for system, median in medians.get(name, {}).items()
+        if (micros := figures.event_loop_micros(results, system, keys, name))
+    ]
+    head = ["load", "port", "requests/s", "µs per request", "% of one core"]
+    return table([*head, "ceiling, requests/s"], rows, 2) if rows else None
+
+
 def memory_table(results: Results, keys: int) -> str | None:
     rows = []
     for record in select(results.memory, keys=keys):
         system = record["system"]
         runs = select(results.runs, keys=keys)
-        totals = [run["rss"] for run in runs if run["system"].startswith(system)]
+        ports = ZABKEEPER_PORTS if system == NATIVE else (system,)
+        totals = [run["rss"] for run in runs if run["system"] in ports]
         rows.append(
             [
                 ENSEMBLES[system],
