@@ -91,7 +91,9 @@ fn list(connect: &ConnectOptions) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
-fn all_sessions(client: &mut Client) -> Result<BTreeMap<SessionId, SessionInfo>, Failure> {
+pub(crate) fn all_sessions(
+    client: &mut Client,
+) -> Result<BTreeMap<SessionId, SessionInfo>, Failure> {
     let mut sessions = BTreeMap::new();
     loop {
         let (page, has_more) = client.sessions(sessions.keys().next_back().copied())?;

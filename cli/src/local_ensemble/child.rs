@@ -2,6 +2,9 @@
 
 use super::layout::NodeSpec;
 use crate::tls_options::TLS_ENV_VAR;
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, set_parent_process_death_signal, waitid,
+};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
@@ -41,7 +44,9 @@ impl NodeProcess {
         on_event: impl Fn(ProcessEvent) + Send + 'static,
     ) -> io::Result<Self> {
         let log = File::options().create(true).append(true).mode(0o600).open(&spec.log_file)?;
-        let mut child = Command::new(std::env::current_exe()?)
+        let mut command = Command::new(std::env::current_exe()?);
+        resume_when_parent_ends(&mut command);
+        let mut child = command
             .args(["server", "--watch-stdin", "--config"])
             .arg(&spec.config_file)
             .arg("--data-dir")
@@ -82,6 +87,21 @@ impl NodeProcess {
         self.stdin = None;
     }
 
+    /// Sends SIGSTOP, and waits until all threads of the process have stopped.
+    pub(crate) fn pause(&self) {
+        let Some(pid) = self.child.as_ref().map(Pid::from_child) else { return };
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        // An error means that the process has already ended.
+        let _ = kill_process(pid, Signal::STOP).and_then(|()| waitid(WaitId::Pid(pid), options));
+    }
+
+    pub(crate) fn resume(&self) {
+        if let Some(child) = &self.child {
+            // An error means that the process has already ended.
+            let _ = kill_process(Pid::from_child(child), Signal::CONT);
+        }
+    }
+
     pub(crate) fn kill(&mut self) {
         if let Some(child) = &mut self.child {
             // An error means that the process has already ended.
@@ -111,6 +131,15 @@ impl Drop for NodeProcess {
         self.kill();
         let _ = self.wait();
     }
+}
+
+/// A paused node cannot notice the end of its stdin. The kernel resumes orphans by itself only if
+/// their new parent is in another session, which is often not the case in a container.
+#[allow(unsafe_code, reason = "there is no safe way to make a system call before `exec`")]
+fn resume_when_parent_ends(command: &mut Command) {
+    let request_signal = || Ok(set_parent_process_death_signal(Some(Signal::CONT))?);
+    // SAFETY: The closure makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(request_signal) };
 }
 
 /// Describes how a process has ended: its exit code and the meaning of the code, or its signal.

@@ -49,7 +49,7 @@ pub(crate) struct EnsembleLayout {
     /// `None` if the nodes use plain text.
     pub(crate) tls_dirs: Option<TlsDirs>,
     admin_tls: Option<Tls>,
-    base_port: u16,
+    pub(crate) base_port: u16,
     /// A temporary directory, which is removed when this value is dropped.
     pub(crate) temp_dir: Option<TempDir>,
     /// Listens on the base port, so that no second `dev` can use the same ports.

@@ -13,6 +13,13 @@ pub(crate) struct Setting {
     value: u64,
 }
 
+impl Setting {
+    /// A number in such a setting is a port.
+    pub(crate) fn is_address(&self) -> bool {
+        self.name.to_ascii_lowercase().ends_with("addr")
+    }
+}
+
 /// Parses a setting. Its name and the range of its value are checked later, with the configuration.
 pub(crate) fn parse_setting(text: &str) -> Result<Setting, String> {
     let parts = text.split_once('=').and_then(|(key, value)| {

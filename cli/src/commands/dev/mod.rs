@@ -1,5 +1,6 @@
 //! `zabkeeper dev`: an ensemble of real node processes on this machine.
 
+mod chaos;
 mod output;
 
 use crate::exit::{Failure, OTHER_FAILURE};
@@ -9,14 +10,17 @@ use crate::local_ensemble::probe::{ProbeResult, spawn_write_probe};
 use crate::local_ensemble::setting::{Setting, parse_setting};
 use crate::output::OutputFormat;
 use crate::signals::StopSignals;
-use clap::Args;
+use chaos::{Chaos, ChaosEvent};
+use clap::{Args, ValueEnum};
 use output::DevOutput;
 use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
 use zabkeeper_runtime_mio::exit_code::forbids_restart;
 use zabkeeper_runtime_mio::storage::lock_holder_pid;
 
@@ -38,12 +42,18 @@ Examples:
   zabkeeper dev --nodes 5
   zabkeeper dev --data-dir ./ensemble      # keep data and ports; start again where it stopped
   zabkeeper dev --tls                      # with certificates, to try users and roles
+  zabkeeper dev --chaos --seed 7           # test a ZooKeeper application against random faults
+  zabkeeper dev --chaos=manual             # only the faults that a test requests
 
 ZooKeeper's clients can connect to every node, and to the first one at port 2181 if that is free.
 With --tls, they need a certificate, and port 2181 is not used.
 
 Each node is a separate process with its own files. To try a failure, kill one with kill -9 PID:
-the others continue, and `dev` prints the command that restarts it.")]
+the others continue, and `dev` prints the command that restarts it.
+
+With --chaos, a POST to the control URL requests a fault, GET lists the faults, DELETE ends them:
+  curl 127.0.0.1:4216/faults -d '{\"fault\":\"lose-reply\",\"op\":\"create\",\"under\":\"/locks\"}'
+The faults are lose-request, lose-reply, delay, disconnect, expire, kill-leader, pause and random.")]
 pub(crate) struct DevArgs {
     /// Number of nodes, 1 to 7 [default: the number stored in the data directory, or 3]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
@@ -62,12 +72,43 @@ pub(crate) struct DevArgs {
     /// Require TLS, with a new CA and a certificate for admin. The data directory remembers this
     #[arg(long)]
     pub(crate) tls: bool,
+    /// Inject faults that ZooKeeper's guarantees allow, such as lost replies and expired sessions.
+    /// Without a MODE, they are random
+    #[arg(long, value_name = "MODE", num_args = 0..=1, default_missing_value = "random")]
+    #[arg(conflicts_with_all = ["data_dir", "tls"])]
+    pub(crate) chaos: Option<ChaosMode>,
+    /// The seed of the random faults [default: a new one, which is printed]
+    #[arg(long, value_name = "N", requires = "chaos", conflicts_with_all = ["data_dir", "tls"])]
+    pub(crate) seed: Option<u64>,
     /// Stop when stdin ends or receives a line
     #[arg(long)]
     pub(crate) watch_stdin: bool,
     /// How to print events
     #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
     pub(crate) output: OutputFormat,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ChaosMode {
+    /// Random faults, and those that a test requests
+    Random,
+    /// Only the faults that a test requests over HTTP
+    Manual,
+}
+
+impl DevArgs {
+    fn check_chaos(&self) -> Result<(), Failure> {
+        if self.chaos.is_some() && self.nodes.is_some_and(|nodes| nodes != 3) {
+            return Err(Failure::usage("--chaos needs three nodes; leave out --nodes"));
+        }
+        if self.chaos.is_some() && self.set.iter().any(Setting::is_address) {
+            return Err(Failure::usage("--chaos chooses all addresses; leave them out of --set"));
+        }
+        if self.chaos == Some(ChaosMode::Manual) && self.seed.is_some() {
+            return Err(Failure::usage("--chaos=manual has no random faults; leave out --seed"));
+        }
+        Ok(())
+    }
 }
 
 /// An event for the main loop of `dev`.
@@ -78,10 +119,12 @@ enum SupervisorEvent {
     /// An event of the node with this index.
     Process(usize, ProcessEvent),
     Probe(ProbeResult),
+    Chaos(ChaosEvent),
 }
 
 /// Runs the ensemble until a request to stop.
 pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
+    args.check_chaos()?;
     let (sender, events) = mpsc::channel();
     let stop_sender = sender.clone();
     signals
@@ -101,6 +144,10 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
         wants_default_zookeeper_port: true,
         records_history: true,
     })?;
+    let chaos = args.chaos.map(|mode| Chaos::bind(&layout, mode == ChaosMode::Random, args.seed));
+    let chaos = chaos.transpose().map_err(|error| {
+        Failure::new(OTHER_FAILURE, format_args!("cannot open the ports for --chaos: {error}"))
+    })?;
 
     let mut supervisor = Supervisor {
         output: DevOutput::new(args.output).map_err(|error| {
@@ -111,6 +158,8 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
         sender,
         has_write_probe_succeeded: false,
         has_ensemble_formed: layout.has_formed,
+        chaos,
+        pending_restarts: BTreeMap::new(),
     };
     let result = supervisor.start(&layout).and_then(|()| supervisor.supervise(&layout));
     supervisor.stop();
@@ -136,18 +185,17 @@ struct Supervisor {
     /// True once the ensemble has formed. After that, a majority of the nodes is enough to serve
     /// clients.
     has_ensemble_formed: bool,
+    /// Taken when the ensemble is ready, so that no fault precedes that report.
+    chaos: Option<Chaos>,
+    /// The indexes of the nodes that a fault has killed, and who waits for their restart.
+    pending_restarts: BTreeMap<usize, oneshot::Sender<()>>,
 }
 
 impl Supervisor {
     fn start(&mut self, layout: &EnsembleLayout) -> Result<(), Failure> {
-        for (index, spec) in layout.specs.iter().enumerate() {
-            let sender = self.sender.clone();
-            let node = NodeProcess::start(spec.clone(), move |event| {
-                let _ = sender.send(SupervisorEvent::Process(index, event));
-            })
-            .map_err(|error| {
-                Failure::new(OTHER_FAILURE, format_args!("cannot start {}: {error}", spec.name))
-            })?;
+        let specs = self.chaos.as_ref().map_or(&layout.specs, |chaos| &chaos.specs);
+        for (index, spec) in specs.iter().enumerate() {
+            let node = self.start_node(index, spec)?;
             self.nodes.push(node);
         }
         self.output.report_started(layout, &self.nodes);
@@ -155,6 +203,16 @@ impl Supervisor {
         let endpoints = layout.specs.iter().map(|spec| spec.endpoint.clone()).collect();
         spawn_write_probe(endpoints, layout.tls(), move |result| {
             sender.send(SupervisorEvent::Probe(result)).is_ok()
+        })
+    }
+
+    fn start_node(&self, index: usize, spec: &NodeSpec) -> Result<NodeProcess, Failure> {
+        let sender = self.sender.clone();
+        NodeProcess::start(spec.clone(), move |event| {
+            let _ = sender.send(SupervisorEvent::Process(index, event));
+        })
+        .map_err(|error| {
+            Failure::new(OTHER_FAILURE, format_args!("cannot start {}: {error}", spec.name))
         })
     }
 
@@ -180,7 +238,10 @@ impl Supervisor {
                 }
                 SupervisorEvent::Process(_, ProcessEvent::Ready) => {}
                 SupervisorEvent::Process(index, ProcessEvent::Exited) => {
-                    if let ControlFlow::Break(failure) = self.on_node_exit(index) {
+                    if let Some(done) = self.pending_restarts.remove(&index) {
+                        self.restart_node(index)?;
+                        let _ = done.send(());
+                    } else if let ControlFlow::Break(failure) = self.on_node_exit(index) {
                         return Err(failure);
                     }
                 }
@@ -204,10 +265,55 @@ impl Supervisor {
                         &self.nodes,
                         &leader_addr,
                         started_at.elapsed(),
+                        self.chaos.as_ref(),
                     );
+                    self.start_chaos()?;
+                }
+                SupervisorEvent::Chaos(event) => self.on_chaos_event(event),
+            }
+        }
+    }
+
+    fn start_chaos(&mut self) -> Result<(), Failure> {
+        let Some(chaos) = self.chaos.take() else { return Ok(()) };
+        let sender = self.sender.clone();
+        let on_event = move |event| {
+            let _ = sender.send(SupervisorEvent::Chaos(event));
+        };
+        chaos.start(on_event).map_err(|error| {
+            Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
+        })
+    }
+
+    /// Errors of replies are ignored: they mean that nobody waits any more.
+    fn on_chaos_event(&mut self, event: ChaosEvent) {
+        match event {
+            ChaosEvent::Fired(fault) => self.output.report_fault(&fault),
+            ChaosEvent::ListRunning(reply) => {
+                let running = self.nodes.iter().filter(|node| node.is_running());
+                let _ = reply.send(running.map(|node| node.spec.clone()).collect());
+            }
+            ChaosEvent::Pause(done) => {
+                self.nodes.iter().for_each(NodeProcess::pause);
+                let _ = done.send(());
+            }
+            ChaosEvent::Resume => self.nodes.iter().for_each(NodeProcess::resume),
+            ChaosEvent::Restart(name, done) => {
+                let is_target = |node: &NodeProcess| node.spec.name == name && node.is_running();
+                if let Some(index) = self.nodes.iter().position(is_target) {
+                    self.nodes[index].kill();
+                    self.pending_restarts.insert(index, done);
                 }
             }
         }
+    }
+
+    fn restart_node(&mut self, index: usize) -> Result<(), Failure> {
+        // The old process must have released its ports and its directory.
+        self.nodes[index].wait();
+        self.nodes[index] = self.start_node(index, &self.nodes[index].spec)?;
+        self.output.report_restarted(&self.nodes[index]);
+        Ok(())
     }
 
     /// Reports a node that ended unexpectedly. If the ensemble has not formed yet, `dev` ends, too,
@@ -243,6 +349,7 @@ impl Supervisor {
     fn stop(&mut self) {
         for node in &mut self.nodes {
             node.request_stop();
+            node.resume();
         }
         let started_at = Instant::now();
         let deadline = started_at + STOP_TIMEOUT;

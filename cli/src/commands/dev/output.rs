@@ -1,5 +1,6 @@
 //! Output of `zabkeeper dev`: text for people, or one JSON object per line.
 
+use super::chaos::{Chaos, FiredFault};
 use crate::certs_dir::CertsDir;
 use crate::local_ensemble::child::NodeProcess;
 use crate::local_ensemble::layout::{EnsembleLayout, NodeSpec};
@@ -63,13 +64,14 @@ impl DevOutput {
             pluralize(nodes.len(), "node"),
             layout.dir.display()
         ));
-        for node in nodes {
+        // With `--chaos`, only the layout has the ZooKeeper addresses that clients should use.
+        for (node, spec) in nodes.iter().zip(&layout.specs) {
             self.print_text(&format!(
                 "  {}  pid {:<8} clients {:<16} ZooKeeper {:<16} log {}",
                 node.spec.name,
                 node.pid,
                 node.spec.endpoint,
-                node.spec.zookeeper_addr,
+                spec.zookeeper_addr,
                 node.spec.log_file.display()
             ));
         }
@@ -83,18 +85,20 @@ impl DevOutput {
         nodes: &[NodeProcess],
         leader: &str,
         elapsed: Duration,
+        chaos: Option<&Chaos>,
     ) {
         let leader_name = nodes.iter().find(|node| node.spec.endpoint == leader);
         let leader_name = leader_name.map(|node| node.spec.name.as_str());
         let node_objects: Vec<_> = nodes
             .iter()
-            .map(|node| {
+            .zip(&layout.specs)
+            .map(|(node, spec)| {
                 json!({
                     "node": node.spec.name,
                     "pid": node.pid,
                     "endpoint": node.spec.endpoint,
-                    "zookeeper": (!node.spec.has_tls).then_some(&node.spec.zookeeper_addr),
-                    "zookeeper_tls": node.spec.has_tls.then_some(&node.spec.zookeeper_addr),
+                    "zookeeper": (!spec.has_tls).then_some(&spec.zookeeper_addr),
+                    "zookeeper_tls": spec.has_tls.then_some(&spec.zookeeper_addr),
                     "admin": admin_url(layout, &node.spec),
                     "config": path_text(&node.spec.config_file),
                     "log": path_text(&node.spec.log_file),
@@ -113,6 +117,9 @@ impl DevOutput {
         if let Some(dirs) = &layout.tls_dirs {
             event["tls"] = path_text(&dirs.admin).into();
         }
+        if let Some(chaos) = chaos {
+            event["chaos"] = json!({"control": chaos.control_url, "seed": chaos.seed});
+        }
         self.print_json(&event);
         self.print_text(&format!(
             "A write works after {:.1} s{}.",
@@ -120,6 +127,11 @@ impl DevOutput {
             leader_name.map(|name| format!("; {name} leads")).unwrap_or_default()
         ));
         self.print_next_steps(layout);
+        if let Some(Chaos { control_url, seed, .. }) = chaos {
+            let mode = seed.map_or(" on request".to_owned(), |seed| format!(", seed {seed}"));
+            self.print_text(&format!("\nInjecting faults{mode}. Control: {control_url}"));
+        }
+        self.print_text("\nCtrl-C stops all nodes.");
     }
 
     fn print_next_steps(&self, layout: &EnsembleLayout) {
@@ -161,7 +173,6 @@ impl DevOutput {
         } else if let Some(spec) = layout.specs.first() {
             self.print_text(&format!("\nSee all nodes in a browser: {}", admin_url(layout, spec)));
         }
-        self.print_text("\nCtrl-C stops all nodes.");
     }
 
     fn print_curl_steps(&self, layout: &EnsembleLayout) {
@@ -243,6 +254,19 @@ impl DevOutput {
             spec.zookeeper_option(),
             spec.zookeeper_addr
         ));
+    }
+
+    pub(super) fn report_fault(&self, fault: &FiredFault) {
+        let mut event = fault.to_json();
+        event["event"] = "fault".into();
+        self.print_json(&event);
+        self.print_text(&fault.to_string());
+    }
+
+    pub(super) fn report_restarted(&self, node: &NodeProcess) {
+        let (name, pid) = (&node.spec.name, node.pid);
+        self.print_json(&json!({"event": "restarted", "node": name, "pid": pid}));
+        self.print_text(&format!("{name} runs again, with pid {pid}."));
     }
 
     /// Reports a node that stopped because it was asked to.
