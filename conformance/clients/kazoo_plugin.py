@@ -22,6 +22,11 @@ OUT_OF_SCOPE = {
     "test_connection_timeout": "connects to port 9",
     "test_invalid_hostname": "connects to the host nosuchhost",
 }
+TESTS_OF_SECURED_SERVERS = (
+    "TestSSLClient",
+    "TestLegacySASLDigestAuthentication",
+    "TestSASLDigestAuthentication",
+)
 TESTS_THAT_STOP_SERVERS = (
     "test_update_host_list",
     "test_request_queuing_session_recovered",
@@ -86,6 +91,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     reasons = dict(OUT_OF_SCOPE)
     if "SERVER_CTL" not in os.environ:
         reasons.update(dict.fromkeys(TESTS_THAT_STOP_SERVERS, "stops a server"))
+    if "AUTHORITY_DIR" not in os.environ:
+        reasons.update(dict.fromkeys(TESTS_OF_SECURED_SERVERS, "needs TLS or SASL"))
     for item in items:
         for part in reasons.keys() & item.nodeid.split("::"):
             item.add_marker(pytest.mark.skip(reason=f"out of scope: {reasons[part]}"))

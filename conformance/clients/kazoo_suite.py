@@ -1,4 +1,4 @@
-"""Runs kazoo's own tests: `kazoo_suite ENDPOINTS [--quick] [--reference]`.
+"""Runs kazoo's own tests: `kazoo_suite ENDPOINTS [--quick] [--shards] [--reference]`.
 
 On ZooKeeper 3.8.0, all tests pass that `kazoo_plugin` does not skip. That is the
 baseline.
@@ -86,15 +86,17 @@ def read_outcomes(is_reference: bool) -> dict[str, str]:
 
 
 def main(endpoints: str, *options: str) -> int:
-    tls_endpoints = os.environ["TLS_ENDPOINTS"]
-    if "--quick" in options:
+    tls_endpoints = os.environ.get("TLS_ENDPOINTS", endpoints)
+    if "--shards" in options:
         # Some tests expect one client to see another's write without a sync. Only
         # clients of the same node can rely on that, so each shard uses one node.
         shards = list(zip(endpoints.split(","), tls_endpoints.split(","), strict=True))
+    else:
+        shards = [(endpoints, tls_endpoints)]
+    if "--quick" in options:
         modules = [f"kazoo.tests.test_{name}" for name in QUICK_MODULES]
         expected_count = QUICK_TEST_COUNT
     else:
-        shards = [(endpoints, tls_endpoints)]
         modules = ["kazoo.tests"]
         expected_count = TEST_COUNT
     processes = [

@@ -119,6 +119,11 @@ def drop_in(name: str, script: str, version: str, *arguments: str) -> Suite:
     return Suite(name, (*network.UNSHARE, *command, *arguments), cached, debian)
 
 
+def chaos(name: str) -> Suite:
+    command = (*network.UNSHARE, sys.executable, "-m", "chaos", "{zabkeeper}", name)
+    return Suite(f"chaos/{name}", command, (packages.KAZOO,), network.DEBIAN_PACKAGES)
+
+
 def with_packages_of(other: Suite, suite: Suite) -> Suite:
     return replace(
         suite,
@@ -254,7 +259,15 @@ DROP_IN_SUITES = [
     drop_in("drop-in/solr", "solr", "3.9.4"),
     with_packages_of(moving("patroni"), drop_in("drop-in/patroni", "patroni", "3.8.0")),
 ]
-ALL_SUITES = PROTOCOL_SUITES + APPLICATION_SUITES + DROP_IN_SUITES
+CHAOS_SUITES = [
+    *map(chaos, ("kazoo", "faults", "guards", "proxy")),
+    replace(
+        chaos("curator"),
+        cached_packages=(packages.KAZOO, packages.SOLR),
+        debian_packages=(*network.DEBIAN_PACKAGES, *CURATOR),
+    ),
+]
+ALL_SUITES = PROTOCOL_SUITES + CHAOS_SUITES + APPLICATION_SUITES + DROP_IN_SUITES
 
 QUICK_SUITES = [
     replace(suite, timeout_seconds=600)
@@ -262,7 +275,7 @@ QUICK_SUITES = [
         replace(
             KAZOO,
             name="quick/kazoo",
-            command=(*KAZOO.command, "--quick"),
+            command=(*KAZOO.command, "--quick", "--shards"),
             stops_nodes=False,
         ),
         replace(WORDS, name="quick/words"),
@@ -274,6 +287,7 @@ QUICK_SUITES = [
         migration("quick/migration", "crash", "--runs=1", "--writes=2000"),
         replace(MANUAL, name="quick/manual"),
         drop_in("quick/round-trip", "round_trip", "3.8.0"),
+        replace(chaos("kazoo"), name="quick/chaos"),
     )
 ]
 
