@@ -4,6 +4,7 @@ It needs a network namespace of its own, because `dev` takes the default ports.
 """
 
 import os
+import signal
 import sys
 from pathlib import Path
 
@@ -16,6 +17,8 @@ TEST_TIMEOUT_SECONDS = 540
 
 def main(program: str, name: str) -> int:
     network.configure("ip", "link", "set", "lo", "up")
+    # A shell's background jobs ignore SIGINT, and `dev` would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     Path("zabkeeper").symlink_to(program)
     os.environ.update(
         PATH=f"{Path.cwd()}:{os.environ['PATH']}",
