@@ -255,8 +255,18 @@ fn far_behind_follower_gets_a_snapshot() {
     ensemble.wait_until_converged();
 }
 
+/// `/proc/PID/stat` would be wrong by up to 20 ms, because it counts in clock ticks.
+#[allow(unsafe_code)]
 fn cpu_time(ensemble: &TestEnsemble, node: usize) -> Duration {
-    zabkeeper_load::process_cpu_time(ensemble[node].process().child.id()).expect("it runs")
+    let pid = ensemble[node].process().child.id().try_into().unwrap();
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: Both functions only write to the variable that they are given.
+    unsafe {
+        assert_eq!(libc::clock_getcpuclockid(pid, &mut clock), 0);
+        assert_eq!(libc::clock_gettime(clock, &mut time), 0);
+    }
+    Duration::new(time.tv_sec.try_into().unwrap(), time.tv_nsec.try_into().unwrap())
 }
 
 #[test]
