@@ -14,8 +14,8 @@ Examples:
   zabkeeper member replace n3 10.0.0.4:5003
   zabkeeper member remove n2 --dry-run     # what would change, and what could still fail
 
-A change takes effect once all new voters have the data, and can be reached. Do not switch off removed
-nodes before the command is done: they exit by themselves, with code 8.")]
+A change takes effect once all new voters have the data, and can be reached. Do not switch off
+removed nodes before the command is done: they exit by themselves, with code 8.")]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
     pub(crate) command: MemberCommand,
