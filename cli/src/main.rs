@@ -3,13 +3,16 @@
 // `println!` and `eprintln!` panic if the stream is closed. Use the functions of `output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod admin_http;
 mod certs_dir;
 mod command_line;
 mod commands;
+mod config;
 mod connect_string;
 mod duration;
 mod env;
 mod exit;
+mod files;
 mod gometa_flags;
 mod habits;
 mod keys;

@@ -1,6 +1,6 @@
 //! Options that all client commands share: endpoints, TLS, timeout and output format.
 
-use crate::commands::zookeeper::drop_in::{load_client_config, load_tls_dir};
+use crate::config::drop_in::{load_client_config, load_tls_dir};
 use crate::exit::Failure;
 use crate::output::{self, OutputFormat};
 use crate::tls_options::{TlsArgs, TlsSettings};

@@ -1,20 +1,16 @@
 //! `backup`: saves the state of a running ensemble. The submodules contain the commands that read
 //! saved state: `restore`, `inspect` and `recover`.
 
-pub(crate) mod admin_port;
-pub(crate) mod atomic_file;
-pub(crate) mod download;
 pub(crate) mod files;
-mod https;
 pub(crate) mod inspect;
 pub(crate) mod recover;
 pub(crate) mod restore;
 
 use super::history::past::PastArgs;
+use crate::admin_http::admin_port::{AdminPortArgs, AdminPorts};
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTPUT_FAILED};
+use crate::files::atomic_file::AtomicFile;
 use crate::output::{self, PROGRESS_INTERVAL, pluralize};
-use admin_port::{AdminPortArgs, AdminPorts};
-use atomic_file::AtomicFile;
 use clap::Args;
 use files::{is_stream, resolve_symlinks};
 use std::cell::Cell;

@@ -2,7 +2,7 @@
 
 use super::inspect;
 use super::restore::report_ensemble_created;
-use crate::commands::zookeeper::drop_in::load_server_options;
+use crate::config::drop_in::load_server_options;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
 use crate::output::{self, OutputFormat};
 use clap::Args;

@@ -1,7 +1,7 @@
 //! `restore`: creates a new ensemble from a backup.
 
 use super::files::{is_stream, open_backup};
-use crate::commands::zookeeper::drop_in::load_server_options;
+use crate::config::drop_in::load_server_options;
 use crate::exit::{Failure, OTHER_FAILURE, unreadable_file_error};
 use crate::output::{self, pluralize};
 use clap::Args;

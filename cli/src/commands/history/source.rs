@@ -1,7 +1,7 @@
 //! Finds a history directory, and says what it covers.
 
 use super::point::{earlier_by, format_time, now};
-use crate::commands::zookeeper::drop_in::load_history_dir;
+use crate::config::drop_in::load_history_dir;
 use crate::exit::{Failure, REFUSED, unreadable_file_error};
 use std::path::{Path, PathBuf};
 use std::thread::sleep;

@@ -2,8 +2,8 @@
 
 use super::numbers::{format_bytes, format_count};
 use super::subtrees::{LargestSubtrees, Usage};
-use crate::commands::backup::admin_port::{AdminPortArgs, AdminPorts};
-use crate::commands::backup::download::BackupStream;
+use crate::admin_http::admin_port::{AdminPortArgs, AdminPorts};
+use crate::admin_http::download::BackupStream;
 use crate::exit::Failure;
 use crate::keys::{not_found, parse_list_path};
 use crate::output::{self, OutputFormat, pluralize};

@@ -2,7 +2,7 @@
 
 use super::numbers::{format_bytes, format_count, format_rounded};
 use super::ranking::{Grouping, Row, rank};
-use crate::commands::backup::admin_port::{AdminPortArgs, AdminPorts};
+use crate::admin_http::admin_port::{AdminPortArgs, AdminPorts};
 use crate::exit::{Failure, NOT_EXECUTED, REFUSED};
 use crate::output::{self, OutputFormat, pluralize};
 use clap::{Args, value_parser};

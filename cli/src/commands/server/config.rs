@@ -2,7 +2,7 @@
 
 use super::address::find_own_address;
 use super::args::ServerArgs;
-use crate::commands::zookeeper::drop_in::{ReplacedServer, load_server_options};
+use crate::config::drop_in::{ReplacedServer, load_server_options};
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

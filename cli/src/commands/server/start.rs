@@ -3,7 +3,7 @@
 use super::retry::{BIND_TIMEOUT, StartupRetry};
 use super::systemd::notify;
 use crate::commands::zookeeper::convert::local::LocalFiles;
-use crate::commands::zookeeper::drop_in::ReplacedServer;
+use crate::config::drop_in::ReplacedServer;
 use crate::exit::{Failure, OTHER_FAILURE};
 use log::{info, warn};
 use std::io::ErrorKind;

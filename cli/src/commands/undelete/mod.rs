@@ -3,8 +3,8 @@
 mod report;
 mod writer;
 
-use crate::commands::backup::admin_port::{AdminPortArgs, AdminPorts};
-use crate::commands::backup::download::BackupStream;
+use crate::admin_http::admin_port::{AdminPortArgs, AdminPorts};
+use crate::admin_http::download::BackupStream;
 use crate::commands::history::past::PastArgs;
 use crate::commands::history::point::format_time;
 use crate::exit::{Failure, INCOMPATIBLE, REFUSED, ignore_broken_pipe};

@@ -1,7 +1,7 @@
 //! Sends keys to the admin port in batches.
 
 use super::report::{Outcome, Report};
-use crate::commands::backup::admin_port::{AdminPorts, RequestError};
+use crate::admin_http::admin_port::{AdminPorts, RequestError};
 use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OUTCOME_UNKNOWN, REFUSED};
 use serde::Deserialize;
 use std::mem;

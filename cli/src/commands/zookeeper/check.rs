@@ -1,9 +1,9 @@
 //! `zookeeper check`: finds everything that would prevent a takeover, and changes nothing.
 
 use super::convert::local::LocalFiles;
-use super::drop_in::{ReplacedServer, Translation};
-use super::server_config::is_zoo_cfg;
 use crate::commands::server::check::check_options;
+use crate::config::drop_in::{ReplacedServer, Translation};
+use crate::config::server_config::is_zoo_cfg;
 use crate::duration;
 use crate::exit::{Failure, OTHER_FAILURE, ignore_broken_pipe};
 use crate::output::{self, OutputFormat, escape_controls, pluralize};

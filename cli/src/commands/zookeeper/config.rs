@@ -1,8 +1,8 @@
 //! `zookeeper config`: reads the files of a ZooKeeper server, and prints their equivalent.
 
-use super::members::{Members, OwnHost};
-use super::node_config::{NodeConfig, Purpose};
-use super::server_config::ZkServerConfig;
+use crate::config::members::{Members, OwnHost};
+use crate::config::node_config::{NodeConfig, Purpose};
+use crate::config::server_config::ZkServerConfig;
 use crate::exit::Failure;
 use crate::output;
 use clap::Args;

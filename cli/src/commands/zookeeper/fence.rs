@@ -3,7 +3,7 @@
 //! It has the name of the newest possible log, but no valid header. `log_dir` is ZooKeeper's
 //! `dataLogDir`, or its `dataDir`. A node fences both, because either may get lost.
 
-use super::durable::{self, path_error};
+use crate::files::durable::{self, path_error};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use zabkeeper_zookeeper::files::FENCE_NAME;

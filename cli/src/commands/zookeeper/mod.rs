@@ -4,15 +4,9 @@ mod check;
 mod compare;
 mod config;
 pub(crate) mod convert;
-mod credentials;
-pub(crate) mod drop_in;
-mod durable;
 mod fence;
-mod members;
-mod node_config;
 mod remote;
 mod revert;
-mod server_config;
 
 use crate::exit::Failure;
 use check::CheckArgs;

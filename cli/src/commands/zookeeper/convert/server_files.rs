@@ -1,7 +1,7 @@
 //! Finds the snapshots and logs of one ZooKeeper server, and notices if they change.
 
 use crate::commands::zookeeper::fence;
-use crate::commands::zookeeper::server_config::{read_file, read_properties};
+use crate::config::server_config::{read_file, read_properties};
 use crate::exit::{Failure, unreadable_file_error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

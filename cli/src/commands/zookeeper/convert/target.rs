@@ -2,9 +2,9 @@
 
 use super::progress::Progress;
 use super::summary::Summary;
-use crate::commands::backup::atomic_file::{AtomicFile, parent_dir};
 use crate::commands::backup::files::{is_stream, resolve_symlinks};
 use crate::exit::{Failure, OTHER_FAILURE};
+use crate::files::atomic_file::{AtomicFile, parent_dir};
 use std::fmt;
 use std::fs;
 use std::io::{BufReader, Seek};

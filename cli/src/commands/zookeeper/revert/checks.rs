@@ -4,7 +4,7 @@ use super::args::RevertArgs;
 use super::export::Inventory;
 use super::{version_dir, voters};
 use crate::commands::zookeeper::fence::{self, VERSION_DIR};
-use crate::commands::zookeeper::server_config::ZkLayout;
+use crate::config::server_config::ZkLayout;
 use crate::exit::Failure;
 use crate::output::{self, excerpt, pluralize, printable};
 use rustix::fs::{Access, access};

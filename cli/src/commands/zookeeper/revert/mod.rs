@@ -14,8 +14,8 @@ mod voters;
 
 use super::convert::progress::Progress;
 use super::fence::{self, VERSION_DIR};
-use super::server_config::{ZkLayout, ZkServerConfig};
 use crate::commands::backup::inspect::stopped_node_failure;
+use crate::config::server_config::{ZkLayout, ZkServerConfig};
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::output::{self, pluralize};
 pub(super) use args::RevertArgs;

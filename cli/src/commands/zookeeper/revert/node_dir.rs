@@ -4,8 +4,8 @@
 //! subdirectory. Its creation is the commit point of the whole command: no node starts while it
 //! has its temporary name, which therefore proves that ZooKeeper's files are complete and current.
 
-use crate::commands::zookeeper::durable::{self, path_error};
 use crate::commands::zookeeper::fence;
+use crate::files::durable::{self, path_error};
 use jiff::Timestamp;
 use std::ffi::OsStr;
 use std::fs::{File, TryLockError};

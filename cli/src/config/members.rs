@@ -52,14 +52,14 @@ impl Member {
 
 /// Where the host comes from at which the others reach a server.
 #[derive(Clone, Copy)]
-pub(super) enum OwnHost<'a> {
+pub(crate) enum OwnHost<'a> {
     InLine,
     Given(&'a Host),
     /// If its line has a wildcard, the node asks the others when it starts.
     FromOthers,
 }
 
-pub(super) struct Members {
+pub(crate) struct Members {
     pub(super) own: Member,
     /// The other voters. Observers join later, as learners.
     pub(super) peers: Vec<Member>,
@@ -69,7 +69,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &ZooConfig,
         own_id: u32,
         own_host: OwnHost<'_>,

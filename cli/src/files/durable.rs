@@ -3,7 +3,7 @@
 //! New files and directories get the owner of their parent, so that the server can use what root
 //! has created. Errors name the path.
 
-use crate::commands::backup::atomic_file::parent_dir;
+use super::atomic_file::parent_dir;
 use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -13,18 +13,18 @@ use std::path::Path;
 /// ZooKeeper ignores this name. It is fixed, so that the next write removes what a crash has left.
 const TEMPORARY_NAME: &str = "zabkeeper.tmp";
 
-pub(super) fn path_error(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+pub(crate) fn path_error(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("cannot {verb} {}: {error}", path.display()))
 }
 
 /// The names in a directory, which need not exist.
-pub(super) fn list(dir: &Path) -> io::Result<Vec<OsString>> {
+pub(crate) fn list(dir: &Path) -> io::Result<Vec<OsString>> {
     let names = fs::read_dir(dir).and_then(|all| all.map(|it| Ok(it?.file_name())).collect());
     tolerate(ErrorKind::NotFound, names).map_err(path_error("list", dir))
 }
 
 /// Also creates missing parents.
-pub(super) fn ensure_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn ensure_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
@@ -41,12 +41,12 @@ pub(super) fn ensure_dir(dir: &Path) -> io::Result<()> {
     sync_dir(parent)
 }
 
-pub(super) fn write_text(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn write_text(path: &Path, text: &str) -> io::Result<()> {
     write_file(path, |mut file| file.write_all(text.as_bytes()))
 }
 
 /// The file gets its name only when it is complete, and the permissions of its directory.
-pub(super) fn write_file(
+pub(crate) fn write_file(
     path: &Path,
     write: impl FnOnce(&File) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -70,19 +70,19 @@ pub(super) fn write_file(
     sync_dir(dir)
 }
 
-pub(super) fn remove_file(path: &Path) -> io::Result<()> {
+pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
     tolerate(ErrorKind::NotFound, fs::remove_file(path)).map_err(path_error("remove", path))?;
     sync_dir(parent_dir(path))
 }
 
 /// Both paths must have the same parent.
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to).map_err(path_error("rename", from))?;
     sync_dir(parent_dir(to))
 }
 
 /// Moves entries of the directory `from` into the directory `to`, which is created if necessary.
-pub(super) fn move_entries(names: &[OsString], from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn move_entries(names: &[OsString], from: &Path, to: &Path) -> io::Result<()> {
     ensure_dir(to)?;
     for name in names {
         let path = from.join(name);
@@ -92,7 +92,7 @@ pub(super) fn move_entries(names: &[OsString], from: &Path, to: &Path) -> io::Re
     sync_dir(from)
 }
 
-pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(path_error("flush", dir))
 }
 

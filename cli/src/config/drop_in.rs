@@ -15,20 +15,20 @@ use zabkeeper_zookeeper::zoo_cfg::Diagnostic;
 /// The ZooKeeper server that a node replaces.
 pub(crate) struct ReplacedServer {
     pub(crate) servers: ServerList,
-    pub(super) layout: ZkLayout,
+    pub(crate) layout: ZkLayout,
 }
 
 /// The result of translating a `zoo.cfg` as far as possible.
 #[derive(Default)]
-pub(super) struct Translation {
-    pub(super) node: Option<(ServerOptions, ReplacedServer)>,
+pub(crate) struct Translation {
+    pub(crate) node: Option<(ServerOptions, ReplacedServer)>,
     /// The node must not start unless this is empty.
-    pub(super) errors: Vec<String>,
-    pub(super) remarks: Vec<Diagnostic>,
+    pub(crate) errors: Vec<String>,
+    pub(crate) remarks: Vec<Diagnostic>,
 }
 
 impl Translation {
-    pub(super) fn of(path: &Path, overrides: &ConfigOverrides) -> Self {
+    pub(crate) fn of(path: &Path, overrides: &ConfigOverrides) -> Self {
         let mut translation = Self::default();
         match translation.translate(path, overrides) {
             Ok(node) => translation.node = Some(node),

@@ -25,32 +25,32 @@ const OTHER_FLAG_VARIABLES: [&str; 5] =
 /// The node's directory lies in `dataDir`, so that it uses the same disk but none of the files.
 pub(super) const NODE_DIR: &str = "zabkeeper";
 
-pub(super) struct ZkServerConfig {
-    pub(super) file: Location,
-    pub(super) config: ZooConfig,
+pub(crate) struct ZkServerConfig {
+    pub(crate) file: Location,
+    pub(crate) config: ZooConfig,
     pub(super) flags: JavaFlags,
     /// Flags that ZooKeeper probably gets, but that [`Self::flags`] lacks.
-    pub(super) unseen_flags: Vec<Diagnostic>,
+    pub(crate) unseen_flags: Vec<Diagnostic>,
     /// The file of `zabkeeper.settings`.
     pub(super) settings: Option<PathBuf>,
 }
 
 /// Where a server keeps its files, and what it needs to load them.
-pub(super) struct ZkLayout {
-    pub(super) data_dir: PathBuf,
+pub(crate) struct ZkLayout {
+    pub(crate) data_dir: PathBuf,
     /// `dataLogDir`, or else `dataDir`.
-    pub(super) log_dir: PathBuf,
-    pub(super) node_dir: PathBuf,
-    pub(super) server_id: u32,
+    pub(crate) log_dir: PathBuf,
+    pub(crate) node_dir: PathBuf,
+    pub(crate) server_id: u32,
     /// Empty for a standalone server.
-    pub(super) servers: Vec<Server>,
-    pub(super) max_buffer_bytes: Option<u64>,
-    pub(super) has_extended_types: bool,
+    pub(crate) servers: Vec<Server>,
+    pub(crate) max_buffer_bytes: Option<u64>,
+    pub(crate) has_extended_types: bool,
 }
 
 impl ZkServerConfig {
     /// Fails only if a value is invalid. The caller judges the unsupported keys.
-    pub(super) fn read(path: &Path) -> Result<Self, Diagnostic> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Diagnostic> {
         let mut main = read_properties(path)?;
         let mut remarks = Vec::new();
         let key = main.get(DYNAMIC_FILE_KEY).filter(|property| !property.value.is_empty());
@@ -67,11 +67,11 @@ impl ZkServerConfig {
         Ok(Self { file: location_of(path), config, flags, unseen_flags, settings })
     }
 
-    pub(super) fn read_layout(path: &Path) -> Result<ZkLayout, Failure> {
+    pub(crate) fn read_layout(path: &Path) -> Result<ZkLayout, Failure> {
         Self::read(path).and_then(|server| server.layout()).map_err(Failure::usage)
     }
 
-    pub(super) fn own_id(&self) -> Result<u32, Diagnostic> {
+    pub(crate) fn own_id(&self) -> Result<u32, Diagnostic> {
         match self.config.servers.as_slice() {
             [] => Ok(1),
             [only] => Ok(only.id),
@@ -151,7 +151,7 @@ pub(super) fn file_error(path: &Path, error: impl fmt::Display) -> Diagnostic {
     location_of(path).diagnostic(error.to_string())
 }
 
-pub(super) fn read_properties(path: &Path) -> Result<Properties, Diagnostic> {
+pub(crate) fn read_properties(path: &Path) -> Result<Properties, Diagnostic> {
     let bytes = read_file(path).map_err(|error| file_error(path, error))?;
     Properties::parse(&path.display().to_string(), &bytes)
 }
@@ -191,7 +191,7 @@ fn read_myid(data_dir: &Property) -> Result<u32, Diagnostic> {
     parse_myid(&path.display().to_string(), &bytes)
 }
 
-pub(super) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
         return Err(io::Error::other(format!("it has more than {MAX_FILE_BYTES} bytes")));

@@ -20,7 +20,7 @@ const DEFAULT_CLIENT_PORT: u16 = 2181;
 const MAX_CLIENTS: u64 = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// The output of `zookeeper config`, which the user reads and completes.
     Print { must_join: bool },
     /// A node that runs from `zoo.cfg`.
@@ -29,7 +29,7 @@ pub(super) enum Purpose {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct NodeConfig {
+pub(crate) struct NodeConfig {
     host: NodeFields,
     #[serde(flatten)]
     others: OtherNodes,
@@ -108,7 +108,7 @@ struct LimitFields {
 }
 
 impl NodeConfig {
-    pub(super) fn new(
+    pub(crate) fn new(
         server: &ZkServerConfig,
         members: &Members,
         purpose: Purpose,

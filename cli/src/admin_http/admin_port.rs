@@ -1,7 +1,7 @@
 //! The options and the HTTP client of the commands that use the admin port.
 
 use super::https::TlsConnector;
-use crate::commands::zookeeper::drop_in::{load_admin_config, load_data_dir};
+use crate::config::drop_in::{load_admin_config, load_data_dir};
 use crate::exit::{Failure, NOT_EXECUTED};
 use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
 use crate::output::excerpt;

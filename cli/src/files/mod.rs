@@ -1,0 +1,4 @@
+//! Writes files so that a crash or a power cut leaves nothing half done.
+
+pub(crate) mod atomic_file;
+pub(crate) mod durable;
