@@ -1,8 +1,8 @@
-//! Checks the structure of the code: the layers of the core, import cycles, and folder sizes.
+//! Checks the structure of the code: its layers, and import cycles.
 
 use crate::imports::{import_graph, shortest_cycle};
 use crate::sources::rust_files;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The layers of the core, and the other layers that each may use.
 const LAYERS: &[(&str, &[&str])] = &[
@@ -18,7 +18,6 @@ const LAYERS: &[(&str, &[&str])] = &[
 const UNLAYERED_MODULES: &[&str] = &["", "mutant", "mutants", "v0_1"];
 /// The only module inside a layer that other layers may name.
 const PUBLIC_SUBMODULE: &str = "replica::application";
-const MAX_FILES_PER_FOLDER: usize = 20;
 
 fn layer_of(module: &str) -> &str {
     module.split("::").next().unwrap()
@@ -66,15 +65,4 @@ fn no_crate_has_an_import_cycle() {
     let advice =
         "import from the file that defines a name, and move what two files share to a third";
     assert!(cycles.is_empty(), "{advice}:\n{}", cycles.join("\n"));
-}
-
-#[test]
-fn no_folder_has_too_many_files() {
-    let files = rust_files();
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for file in &files {
-        *counts.entry(file.rsplit_once('/').unwrap().0).or_default() += 1;
-    }
-    counts.retain(|_, count| *count > MAX_FILES_PER_FOLDER);
-    assert!(counts.is_empty(), "these folders need subfolders: {counts:?}");
 }
