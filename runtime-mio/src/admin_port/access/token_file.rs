@@ -6,6 +6,7 @@ use crate::config::AdminConfig;
 use hyper::StatusCode;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use subtle::ConstantTimeEq;
 
 /// Any client can cause an error about the token file, so these errors must not flood the log.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,7 +36,7 @@ impl TokenFile {
             config.read_token().map_err(|error| HttpError::new(StatusCode::FORBIDDEN, error))
         };
         match self.token.run(read_token).await {
-            Ok(token) => Some(constant_time_eq(token.as_bytes(), presented)),
+            Ok(token) => Some(token.as_bytes().ct_eq(presented).into()),
             Err(problem) => {
                 self.log_error(&problem.message);
                 None
@@ -52,19 +53,19 @@ impl TokenFile {
     }
 }
 
-/// Compares two tokens. For tokens of equal length, this takes constant time, which prevents timing
-/// attacks.
-pub(super) fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |diff, (a, b)| diff | (a ^ b)) == 0
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn only_the_whole_token_is_accepted() {
-        assert!(constant_time_eq(b"secret", b"secret"));
-        assert!(!constant_time_eq(b"secret", b"secre") && !constant_time_eq(b"secret", b"secreT"));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "secret").unwrap();
+        let config = AdminConfig { token_file: Some(file.path().into()), ..AdminConfig::new("") };
+        let token_file = TokenFile::new(&config).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let accepts = |token: &[u8]| runtime.block_on(token_file.contains(token)).unwrap();
+        assert!(accepts(b"secret"));
+        assert!(!accepts(b"secre") && !accepts(b"secreT"));
     }
 }

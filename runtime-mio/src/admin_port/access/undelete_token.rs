@@ -1,13 +1,13 @@
 //! The token with which the owner of a data directory can undelete keys, download a backup and
 //! measure the load. Setting `AdminTokenFile` instead would need a restart during an incident.
 
-use super::token_file::constant_time_eq;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::OnceLock;
+use subtle::ConstantTimeEq;
 
 /// The name of the token's file in the data directory.
 pub const UNDELETE_TOKEN_FILE: &str = "undelete-token";
@@ -33,7 +33,7 @@ impl UndeleteToken {
     }
 
     pub(super) fn matches(&self, presented: &[u8]) -> bool {
-        self.0.get().is_some_and(|token| constant_time_eq(token.as_bytes(), presented))
+        self.0.get().is_some_and(|token| token.as_bytes().ct_eq(presented).into())
     }
 }
 
