@@ -2,6 +2,34 @@
 //! program. A node stores its log in a journal, and its tree in sorted tables. The database sled
 //! holds only the manifest, which lists these tables.
 //!
+//! # Modules
+//!
+//! | running a node | |
+//! | --- | --- |
+//! | [`server`] | the node: its event loop, its client ports, joining, and the takeover from ZooKeeper |
+//! | [`config`] | its configuration, and the file that contains it |
+//! | [`storage`] | its data directory: the journal and the checkpoints |
+//! | [`tls`] | its certificate, whom it trusts, and its handshakes |
+//! | [`metrics`] | its counters and measured durations |
+//! | [`build_info`] | the release and the commit of this build |
+//! | `recorder` | implements the setting `History`, and replays its files. Not a stable API |
+//! | `vote_keys` | authenticates election datagrams. Public only for fuzzing |
+//!
+//! | its HTTP port | |
+//! | --- | --- |
+//! | [`admin_port`] | metrics, health checks, the console, keys, and an API for cluster managers |
+//! | `formats` | the formats that this port shares with the command line. Not a stable API |
+//!
+//! | tools for operators | |
+//! | --- | --- |
+//! | [`client`] | the crate `zabkeeper-client`, which reads and writes keys |
+//! | [`admin_client`] | changes the members and moves the leader. It uses the native port, not HTTP |
+//! | [`cluster_status`] | collects the status of all nodes |
+//! | [`backup`] | reads, writes and restores backups |
+//! | [`certs`] | a certificate authority for one ensemble |
+//! | [`text`] | decodes text files, as editors save them |
+//! | [`exit_code`] | the exit codes of the program `zabkeeper` |
+//!
 //! # Linking
 //!
 //! This crate defines the C function `sync_file_range`, because sled's flush would otherwise not

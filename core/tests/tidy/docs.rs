@@ -100,6 +100,19 @@ fn references_in_contributing_guide_exist() {
     assert!(checked > 5, "only {checked} references were found");
 }
 
+#[test]
+fn front_page_of_the_runtime_lists_every_public_module() {
+    let text = read("runtime-mio/src/lib.rs");
+    let declarations = text.lines().filter_map(|line| line.strip_prefix("pub mod "));
+    let modules: Vec<_> = declarations.map(|rest| rest.trim_end_matches(';')).collect();
+    assert!(modules.len() > 10, "only these modules were found: {modules:?}");
+    for module in modules {
+        // A hidden module has no page to link to.
+        let cells = [format!("//! | [`{module}`] |"), format!("//! | `{module}` |")];
+        assert!(cells.iter().any(|cell| text.contains(cell)), "no table lists {module}");
+    }
+}
+
 /// The anchors of a document's headings: in lower case, with hyphens for spaces, and without
 /// punctuation.
 fn heading_anchors(text: &str) -> impl Iterator<Item = String> + '_ {

@@ -1,7 +1,7 @@
 //! Checks the structure of the code: its layers, and import cycles.
 
-use crate::imports::{import_graph, shortest_cycle};
-use crate::sources::rust_files;
+use crate::imports::{import_graph, shortest_cycle, used_paths};
+use crate::sources::{find_files, read, rust_files, strip_comments_and_strings};
 use std::collections::BTreeSet;
 
 /// The layers of the core, and the other layers that each may use.
@@ -43,6 +43,40 @@ fn each_layer_of_the_core_uses_only_lower_layers() {
         }
     }
     assert!(checked > 60, "only {checked} dependencies between layers were found");
+}
+
+#[test]
+fn storage_uses_no_other_module_of_the_runtime() {
+    let mut checked = 0;
+    for (from, targets) in import_graph("runtime-mio/src") {
+        for to in targets.iter().filter(|_| layer_of(&from) == "storage") {
+            assert!(["storage", "v0_1"].contains(&layer_of(to)), "{from} uses crate::{to}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 20, "only {checked} dependencies of storage were found");
+}
+
+#[test]
+fn only_the_admin_port_of_the_runtime_uses_hyper() {
+    let mut files = find_files("runtime-mio/src", "rs");
+    files.retain(|file| {
+        let paths = used_paths(&strip_comments_and_strings(&read(file)));
+        let mut crates = paths.iter().map(|path| layer_of(path.trim_start_matches("::")));
+        crates.any(|name| ["hyper", "hyper_util", "http_body_util"].contains(&name))
+    });
+    assert!(files.len() > 10, "only these files were found: {files:?}");
+    files.retain(|file| !file.starts_with("runtime-mio/src/admin_port/"));
+    assert!(files.is_empty(), "these files use hyper: {files:?}");
+}
+
+#[test]
+fn only_the_command_line_uses_the_commands() {
+    let mut graph = import_graph("cli/src");
+    graph.retain(|from, targets| {
+        layer_of(from) != "commands" && targets.iter().any(|to| layer_of(to) == "commands")
+    });
+    assert_eq!(graph.keys().collect::<Vec<_>>(), ["", "command_line"]);
 }
 
 #[test]
