@@ -1,5 +1,5 @@
 //! The structs that prost generates from the `.proto` files, and a function that encodes them.
-//! `tests/generated.rs` checks that the structs match the `.proto` files.
+//! `schema/tests/generated.rs` checks that the structs match the `.proto` files.
 
 #![allow(
     unreachable_pub,

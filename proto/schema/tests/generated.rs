@@ -1,5 +1,5 @@
-//! Checks that the generated structs in `src/wire` match the `.proto` files. `UPDATE=1 cargo test
-//! -p zabkeeper-proto --test generated` generates the structs again.
+//! Checks that the generated structs in `proto/src/wire` match the `.proto` files. In
+//! `proto/schema`, `UPDATE=1 cargo test --test generated` generates the structs again.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ const PROTO_FILES: [&str; 6] = ["common", "election", "peer", "access", "client"
 
 #[test]
 fn generated_code_is_up_to_date() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let files = PROTO_FILES.map(|name| format!("zabkeeper/v1/{name}.proto"));
     let descriptors = protox::compile(files, [root.join("proto")]).expect("valid .proto files");
     let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("wire");

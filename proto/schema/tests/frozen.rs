@@ -1,6 +1,6 @@
 //! Checks that the `.proto` files still contain every field and enum value of earlier releases.
 //! `frozen.txt` lists them. Never change its lines. Before a release, append the new fields and
-//! values with `UPDATE=1 cargo test -p zabkeeper-proto --test frozen`.
+//! values with `UPDATE=1 cargo test --test frozen` in `proto/schema`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,7 +14,7 @@ const NON_EXTENSIBLE_PREFIXES: [&str; 3] = ["MemberKind.", "Obstacle.", "Status(
 /// All fields and enum values of the `.proto` files, one per line, with everything that a decoder
 /// must know about them.
 fn declared_fields() -> BTreeSet<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto");
     let files = PROTO_FILES.map(|name| format!("zabkeeper/v1/{name}.proto"));
     let mut lines = BTreeSet::new();
     for file in protox::compile(files, [root]).expect("valid .proto files").file {
