@@ -15,7 +15,7 @@ jobs:
       matrix:
         stage: [lint, test, sim, package, full]
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt --no-self-update

@@ -6,8 +6,8 @@
 //! are little-endian and have 64 bits. The entry of a directory has a name that ends with `/`, and
 //! no parts.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::fs::{self, DirBuilder, File};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::Path;
 
 /// Minimum length in bytes of a run of zeros that is omitted. Shorter runs are stored.
@@ -76,7 +76,8 @@ pub(crate) fn unpack(mut archive: &[u8], dir: &Path) {
         let (size, parts) = (take_number(&mut archive), take_number(&mut archive));
         let path = dir.join(name);
         if name.ends_with('/') {
-            fs::create_dir_all(path).expect("a directory can be made");
+            // A node refuses a history that everybody may write, as the umask 0 would allow.
+            DirBuilder::new().mode(0o755).recursive(true).create(path).expect("a directory");
             continue;
         }
         let file = File::create(path).expect("a file can be made");

@@ -4,7 +4,7 @@
 use crate::archive;
 use crate::cli_support::BUILT;
 use crate::layouts::Layout;
-use crate::releases::released;
+use crate::releases::{built_releases, released};
 use crate::report::{assert_same, report};
 use crate::secured;
 use crate::support::TestEnsemble;
@@ -23,7 +23,7 @@ struct Recording {
     has_backup: bool,
 }
 
-const RECORDINGS: [Recording; 4] = [
+const RECORDINGS: [Recording; 5] = [
     Recording {
         dir: "0.1.0",
         release: "0.1.0",
@@ -50,14 +50,14 @@ const RECORDINGS: [Recording; 4] = [
         dir: "0.3.0",
         release: "0.3.0",
         feature_level: 4,
-        layouts: &[
-            Layout::One,
-            Layout::Three,
-            Layout::Changed,
-            Layout::Grown,
-            Layout::Restored,
-            Layout::Secured,
-        ],
+        layouts: &Layout::ALL,
+        has_backup: true,
+    },
+    Recording {
+        dir: "0.4.0",
+        release: "0.4.0",
+        feature_level: 5,
+        layouts: &Layout::ALL,
         has_backup: true,
     },
 ];
@@ -234,9 +234,9 @@ fn backups_that_releases_have_converted_from_zookeeper_can_be_restored() {
 }
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the previous release"]
 fn releases_open_their_data_after_this_build_has_written_to_it() {
-    for recording in &RECORDINGS {
+    for recording in RECORDINGS.iter().filter(|it| built_releases().contains(&it.release)) {
         let program = released(recording.release);
         for layout in recording.layouts {
             let (mut ensemble, written) = recording.open(*layout);

@@ -38,10 +38,22 @@ pub(crate) mod v0_3_0 {
     mod tour;
 }
 
+#[rustfmt::skip]
+#[path = "0.4.0/examples"]
+mod v0_4_0 {
+    mod access;
+    mod claim_a_job;
+    mod counter;
+    mod embedded;
+    mod many_sessions;
+    mod many_watches;
+    mod tour;
+}
+
 #[test]
 fn every_recorded_example_is_a_module_here() {
     let source = include_str!("examples.rs");
-    for release in crate::scripts::RELEASES {
+    for release in crate::releases::RELEASES {
         let (_, block) = source.split_once(&format!("\"{release}/examples\"")).expect("a module");
         let (block, _) = block.split_once('}').expect("its end");
         let dir = crate::data::fixtures().join(release).join("examples");

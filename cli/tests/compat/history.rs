@@ -6,7 +6,7 @@ use crate::support::TestEnsemble;
 use serde_json::json;
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the older releases"]
 fn release_0_3_0_opens_a_data_directory_with_history() {
     let old = released("0.3.0");
     let mut ensemble = TestEnsemble::builder().nodes(1).program(&old).start();

@@ -3,7 +3,6 @@
 use crate::cli_support::BUILT;
 use crate::data::fixtures;
 use crate::releases::released;
-use crate::scripts::RELEASES;
 use crate::support::{Port, TestEnsemble, TestNode};
 use crate::tls_client::TlsClient;
 use crate::zookeeper_client::{ZkClient, set_request};
@@ -47,7 +46,7 @@ fn large_values_and_derived_passwords_work_with_tls_and_roles() {
 }
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the older releases"]
 fn ensemble_with_a_node_of_0_3_0_refuses_large_writes_until_its_level_is_raised() {
     let old = released("0.3.0");
     let mut ensemble = TestEnsemble::builder().port(Port::ZooKeeper).build();
@@ -88,14 +87,14 @@ fn ensemble_with_a_node_of_0_3_0_refuses_large_writes_until_its_level_is_raised(
 }
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the older releases"]
 fn released_clients_get_a_large_value_or_an_error_that_names_their_limit() {
     let mut node = TestNode::new().with_port(Port::ZooKeeper).with(settings_of_level_5()).start();
     let mut client = ZkClient::connect(node.addr(Port::ZooKeeper));
     let value = "x".repeat(8_000_000);
     client.create("/large", value.as_bytes(), CreateFlags::Persistent);
     client.create("/largest", &vec![7; MAX_LARGE_VALUE_BYTES], CreateFlags::Persistent);
-    for release in RELEASES {
+    for release in ["0.1.0", "0.2.0", "0.3.0"] {
         node.program = released(release);
         assert!(node.succeed(&["get", "large"]).trim_end() == value, "{release}");
         assert!(node.succeed(&["list", "/"]).contains("largest"), "{release}");

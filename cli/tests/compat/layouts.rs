@@ -22,6 +22,9 @@ pub(crate) enum Layout {
 }
 
 impl Layout {
+    pub(crate) const ALL: [Self; 6] =
+        [Self::One, Self::Three, Self::Changed, Self::Grown, Self::Restored, Self::Secured];
+
     /// The beginning of the names of the recorded files.
     pub(crate) fn name(self) -> &'static str {
         match self {

@@ -9,6 +9,7 @@ mod examples;
 mod history;
 mod large_values;
 mod layouts;
+mod level_5;
 mod programs;
 mod record;
 mod releases;
@@ -17,6 +18,7 @@ mod scripts;
 mod secured;
 #[path = "../support/mod.rs"]
 mod support;
+mod takeovers;
 mod tls_client;
 mod upgrades;
 #[path = "../../../runtime-mio/tests/server/zookeeper_client.rs"]
@@ -65,6 +67,19 @@ mod v0_2_0 {
 )]
 #[path = "0.3.0"]
 mod v0_3_0 {
+    #[rustfmt::skip]
+    pub(super) mod client;
+}
+
+#[allow(
+    warnings,
+    clippy::all,
+    clippy::use_self,
+    clippy::manual_let_else,
+    reason = "these files are never changed, whatever lints want by now"
+)]
+#[path = "0.4.0"]
+mod v0_4_0 {
     #[rustfmt::skip]
     pub(super) mod client;
 }

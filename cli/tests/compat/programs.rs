@@ -1,8 +1,8 @@
 //! Checks that programs written for the Rust API of earlier releases still compile and run.
 
 use crate::data::fixtures;
-use crate::support::TestEnsemble;
-use crate::{examples, v0_1_0, v0_2_0, v0_3_0};
+use crate::support::{TestEnsemble, TestNode};
+use crate::{examples, v0_1_0, v0_2_0, v0_3_0, v0_4_0};
 
 #[test]
 fn a_client_written_for_0_1_0_works() {
@@ -38,4 +38,11 @@ fn a_client_written_for_0_3_0_works() {
     v0_3_0::client::run(&ensemble.endpoints(), &admin).expect("every step works");
     examples::v0_3_0::access::run(&ensemble.endpoints(), &admin).expect("the example works");
     ensemble.stop_all();
+}
+
+#[test]
+fn a_client_written_for_0_4_0_works() {
+    let node = TestNode::new();
+    node.restore(fixtures().join("0.4.0/converted.zkb"));
+    v0_4_0::client::run(&node.start().endpoint).expect("every step works");
 }

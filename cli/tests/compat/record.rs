@@ -1,12 +1,11 @@
 //! Creates the recorded data directories of a release, using the release's own program. The script
-//! `tests/compat/record` runs this test.
+//! `tests/compat/record` runs these tests.
 
-use crate::archive;
 use crate::layouts::Layout;
 use crate::releases::DAY_MILLIS;
 use crate::report::report;
-use crate::secured;
 use crate::support::{Port, TestEnsemble};
+use crate::{archive, level_5, secured, takeovers};
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,13 +20,32 @@ use zabkeeper_runtime_mio::client::{Calls, Client, ClientError};
 /// the data.
 const CENTURY: u64 = 100 * 365 * 24 * 3_600_000;
 
+/// The program of the release, and the directory for its files.
+fn arguments() -> (PathBuf, PathBuf) {
+    let program = std::env::var_os("ZABKEEPER_RELEASE").expect("a program");
+    let to = std::env::var_os("ZABKEEPER_RECORD").expect("a directory");
+    fs::create_dir_all(&to).expect("the directory can be made");
+    (program.into(), to.into())
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_level_5() {
+    let (program, to) = arguments();
+    level_5::record(&program, &to);
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_takeovers() {
+    let (program, to) = arguments();
+    takeovers::record(&program, &to);
+}
+
 #[test]
 #[ignore = "writes files: run tests/compat/record"]
 fn record() {
-    let program: PathBuf = std::env::var_os("ZABKEEPER_RELEASE").expect("a program").into();
-    let to: PathBuf = std::env::var_os("ZABKEEPER_RECORD").expect("a directory").into();
-    fs::create_dir_all(&to).expect("the directory can be made");
-
+    let (program, to) = arguments();
     let mut one = Layout::One.ensemble(&program, &to);
     one.limit("CheckpointBytes", 4096);
     one.start_all();

@@ -9,13 +9,26 @@ use std::path::{Path, PathBuf};
 /// A session timeout that no test outlasts.
 pub(crate) const DAY_MILLIS: u64 = 24 * 3_600_000;
 
-/// The program of a release. `.ci/release` builds these programs.
-pub(crate) fn released(version: &str) -> PathBuf {
+pub(crate) const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+pub(crate) const PREVIOUS_RELEASE: &str = RELEASES[RELEASES.len() - 1];
+
+fn program_path(version: &str) -> PathBuf {
     let dir = std::env::var_os("ZABKEEPER_RELEASES");
     let dir = dir.expect("ZABKEEPER_RELEASES is not set: run this test with .ci/release");
-    let program = PathBuf::from(dir).join(format!("zabkeeper-{version}"));
+    PathBuf::from(dir).join(format!("zabkeeper-{version}"))
+}
+
+/// The program of a release. `.ci/release` builds these programs.
+pub(crate) fn released(version: &str) -> PathBuf {
+    let program = program_path(version);
     assert!(program.is_file(), "{} does not exist", program.display());
     program
+}
+
+/// The previous release, and the older ones if `.ci/release --all` has built them.
+pub(crate) fn built_releases() -> Vec<&'static str> {
+    let is_built = |version: &&str| *version == PREVIOUS_RELEASE || program_path(version).exists();
+    RELEASES.into_iter().filter(is_built).collect()
 }
 
 pub(crate) fn parse_json_lines(text: &str) -> Vec<Value> {

@@ -3,15 +3,13 @@
 use crate::archive;
 use crate::cli_support::{BUILT, run_with_input, to_run_output, wait_until};
 use crate::data::fixtures;
-use crate::releases::released;
+use crate::releases::{RELEASES, built_releases, released};
 use crate::support::{TestEnsemble, spare_host};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
-
-pub(crate) const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
 
 /// This script expects feature level 3, but a new ensemble forms at the newest level. So it gets an
 /// ensemble that release 0.2.0 has formed.
@@ -98,9 +96,9 @@ fn scripts_written_for_releases_work() {
 
 /// Proves that the scripts describe their release, and not a later build.
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the previous release"]
 fn scripts_work_with_the_program_of_their_release() {
-    for release in RELEASES {
+    for release in built_releases() {
         run_all(release, &released(release));
     }
 }

@@ -2,8 +2,9 @@
 
 use crate::cli_support::{BUILT, TestProcess};
 use crate::data::fixtures;
-use crate::releases::released;
+use crate::releases::{PREVIOUS_RELEASE, built_releases, released};
 use crate::support::{Port, TestEnsemble, TestNode};
+use crate::takeovers::{self, Step};
 use crate::tls_client::TlsClient;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -78,7 +79,7 @@ fn upgrade(release: &Path, order: [usize; 3]) -> (TestEnsemble, Writer) {
 const ORDERS: [[usize; 3]; 3] = [[0, 1, 2], [2, 1, 0], [1, 2, 0]];
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the older releases"]
 fn an_ensemble_of_0_1_0_changes_its_release_node_by_node() {
     let release = released("0.1.0");
     for order in ORDERS {
@@ -98,7 +99,7 @@ fn an_ensemble_of_0_1_0_changes_its_release_node_by_node() {
 }
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the older releases"]
 fn an_ensemble_of_0_2_0_changes_its_release_node_by_node() {
     for order in ORDERS {
         let (mut ensemble, _) = upgrade(&released("0.2.0"), order);
@@ -107,9 +108,31 @@ fn an_ensemble_of_0_2_0_changes_its_release_node_by_node() {
 }
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the older releases"]
 fn sessions_of_zookeeper_clients_survive_an_upgrade_from_0_3_0_with_tls() {
-    let (old, new) = (&released("0.3.0"), Path::new(BUILT));
+    upgrade_with_tls(&released("0.3.0"), Path::new(BUILT));
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn sessions_of_zookeeper_clients_survive_an_upgrade_from_the_previous_release_with_tls() {
+    upgrade_with_tls(&released(PREVIOUS_RELEASE), Path::new(BUILT));
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn ensemble_that_runs_from_zoo_cfg_changes_its_release_node_by_node() {
+    let (old, new) = (&released(PREVIOUS_RELEASE), Path::new(BUILT));
+    let mut ensemble = takeovers::open(PREVIOUS_RELEASE, Step::Complete, old);
+    let mut writer = Writer::new(&ensemble);
+    for (program, order) in [new, old, new].into_iter().zip(ORDERS) {
+        roll(&mut ensemble, &order, program, &mut writer);
+        takeovers::check(&ensemble);
+    }
+    ensemble.stop_all();
+}
+
+fn upgrade_with_tls(old: &Path, new: &Path) {
     for order in ORDERS {
         let mut ensemble = TestEnsemble::builder().program(old).build();
         ensemble.require_tls(&fixtures().join("0.3.0"));
@@ -150,9 +173,10 @@ fn move_leader(ensemble: &TestEnsemble, node: usize) {
 }
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the previous release"]
 fn members_change_and_old_clients_continue_while_the_releases_are_mixed() {
-    for release in ["0.2.0", "0.3.0"] {
+    // Release 0.1.0 cannot change members.
+    for release in built_releases().into_iter().filter(|release| *release != "0.1.0") {
         change_members_of_mixed_releases(&released(release), Path::new(BUILT));
     }
 }
@@ -212,7 +236,7 @@ fn change_members_of_mixed_releases(old: &Path, new: &Path) {
 }
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the older releases"]
 fn nodes_that_allow_tls_work_beside_nodes_of_0_2_0() {
     let (old, new) = (&released("0.2.0"), Path::new(BUILT));
     let mut ensemble = TestEnsemble::builder().program(old).build();

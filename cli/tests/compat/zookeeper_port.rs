@@ -7,7 +7,7 @@ use crate::zookeeper_client::{ZkClient, send_word};
 use zabkeeper_zookeeper::client::CreateFlags;
 
 #[test]
-#[ignore = "needs the released programs"]
+#[ignore = "needs the older releases"]
 fn port_serves_an_ensemble_of_0_2_0_only_after_its_level_is_raised() {
     let mut ensemble = TestEnsemble::builder().program(released("0.2.0")).build();
     ensemble.start_all();

@@ -1,0 +1,239 @@
+//! Writes and checks the directories of three servers that a release has taken over from
+//! ZooKeeper, or has begun to. Recorded data depends on the addresses and values here, so they must
+//! not change.
+
+use crate::archive;
+use crate::cli_support::{BUILT, wait_until};
+use crate::data::fixtures;
+use crate::releases::{DAY_MILLIS, built_releases, released};
+use crate::support::{Port, TestEnsemble, TestNode};
+use crate::zookeeper_client::ZkClient;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use std::fs;
+use std::path::{Path, PathBuf};
+use zabkeeper_zookeeper::client::{ConnectRequest, CreateFlags, Request, Response};
+use zabkeeper_zookeeper::data_tree::session_password;
+
+const RELEASES: [&str; 1] = ["0.4.0"];
+
+const FENCE: &str = "version-2/log.7fffffffffffffff";
+const PROMISE: &str = "zabkeeper/takeover-promise";
+const VOTERS: &str = "zabkeeper/takeover-voters";
+const SUPER_LOGIN: &str = "super:test";
+const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+
+/// The last step that the recorded nodes have taken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    /// All have promised, and have their fence. No ensemble exists.
+    Promised,
+    /// `server.3` has created the ensemble, but has not added the others.
+    Created,
+    /// All are voters, and a client has created `/after`.
+    Complete,
+}
+
+impl Step {
+    fn file(self, node: usize) -> String {
+        format!("takeover-{self:?}-{}.data", node + 1).to_lowercase()
+    }
+
+    fn is_reached(self, ensemble: &TestEnsemble) -> bool {
+        let has = |node: usize, file| ensemble[node].data_dir().join(file).exists();
+        let voters = fs::read_to_string(ensemble[2].data_dir().join(VOTERS));
+        let has_created = voters.is_ok_and(|voters| voters != "{}");
+        let have_promised = [0, 1].into_iter().all(|node| has(node, PROMISE) && has(node, FENCE));
+        match self {
+            Self::Promised => have_promised && has(2, PROMISE) && !has_created,
+            Self::Created => have_promised && !has(2, PROMISE) && has_created,
+            Self::Complete => (0..3).all(|node| !has(node, PROMISE) && !has(node, VOTERS)),
+        }
+    }
+}
+
+/// Three servers without data, each with a `zoo.cfg`.
+fn new_ensemble(program: &Path, step: Step) -> TestEnsemble {
+    let mut ensemble =
+        TestEnsemble::builder().program(program).recorded_nodes(5 + step as u8, 3).build();
+    let line = |node: usize| {
+        let election_port = ensemble[node].addresses.port(Port::Election);
+        format!("server.{}={}:{election_port}\n", node + 1, ensemble[node].addr(Port::Message))
+    };
+    let lines: String = (0..3).map(line).collect();
+    for (index, node) in (0..).zip(ensemble.nodes_mut()) {
+        let client_addr = node.addr(Port::ZooKeeper);
+        let (host, client_port) = client_addr.split_once(':').expect("a host and a port");
+        // Loopback addresses count as one host, whose servers get different native ports.
+        node.endpoint = format!("{host}:{}", node.addresses.port(Port::Request) + 10 * index);
+        let text = format!(
+            "dataDir={}\nclientPortAddress={host}\nclientPort={client_port}\n\
+             admin.enableServer=false\nextendedTypesEnabled=true\nmaxSessionTimeout={DAY_MILLIS}\n\
+             DigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n\
+             zabkeeper.settings=settings.json\nzabkeeper.requestPort={}\n{lines}",
+            node.data_dir().display(),
+            node.addresses.port(Port::Request),
+        );
+        node.write("zoo.cfg", &text);
+        let settings = json!({
+            "AdminAddr": node.admin_addr,
+            "Limits": {"FreeBytes": 0},
+            "Timeouts": {"SyncMs": 10_000, "InitMs": 10_000, "DiskMs": 30_000},
+        });
+        node.write("settings.json", &settings.to_string());
+        node.config_file = node.path("zoo.cfg").display().to_string();
+    }
+    ensemble
+}
+
+/// The files of ZooKeeper from which the takeovers began.
+fn sample_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../zookeeper/tests/data/ensemble-snappy")
+}
+
+fn sample_content(name: &str) -> Vec<Value> {
+    let bytes = fs::read(sample_dir().join("expected.json")).expect("the content of the sample");
+    let content: Value = serde_json::from_slice(&bytes).expect("JSON");
+    content[name].as_array().expect("a list").clone()
+}
+
+/// Starts the nodes, and waits until the takeover is complete. Resumes ZooKeeper's sessions with a
+/// timeout that no test outlasts.
+fn complete(ensemble: &mut TestEnsemble) {
+    ensemble.start_all();
+    for session in sample_content("sessions") {
+        let session_id = session["id"].as_i64().expect("an id");
+        let password = session_password(session_id).to_vec();
+        let request =
+            ConnectRequest { session_id, password, ..ConnectRequest::new(DAY_MILLIS as i32) };
+        wait_until("a node serves", || {
+            let client = ZkClient::handshake(ensemble[2].addr(Port::ZooKeeper), &request);
+            client.inspect(|it| assert_eq!(it.session.session_id, session_id)).is_some()
+        });
+    }
+    wait_until("the takeover is complete", || {
+        let has_all_voters = |node: usize| ensemble[node].status().membership.voters().count() == 3;
+        Step::Complete.is_reached(ensemble) && (0..3).all(has_all_voters)
+    });
+    ensemble.settled();
+}
+
+/// Kills the nodes at the step. Returns `None` if they were already past it.
+fn run_until(program: &Path, step: Step) -> Option<TestEnsemble> {
+    let mut ensemble = new_ensemble(program, step);
+    let files = archive::pack(&sample_dir().join("version-2"));
+    for (id, node) in (1..).zip(ensemble.nodes_mut()) {
+        archive::unpack(&files, &node.data_dir().join("version-2"));
+        fs::write(node.data_dir().join("myid"), format!("{id}\n")).expect("it is written");
+    }
+    if step == Step::Complete {
+        complete(&mut ensemble);
+        connect(&ensemble[0]).create("/after", b"the takeover", CreateFlags::Persistent);
+        ensemble.settled();
+        ensemble.stop_all();
+    } else {
+        ensemble.nodes_mut().iter_mut().for_each(TestNode::spawn);
+        wait_until("the nodes reach the step", || {
+            step.is_reached(&ensemble) || ensemble[0].log().contains(" following ")
+        });
+        ensemble.nodes_mut().iter_mut().rev().for_each(TestNode::kill);
+    }
+    step.is_reached(&ensemble).then_some(ensemble)
+}
+
+/// Saves the `dataDir` of each server at each step.
+pub(crate) fn record(program: &Path, to: &Path) {
+    for step in [Step::Promised, Step::Created, Step::Complete] {
+        let ensemble = (0..20).find_map(|_| run_until(program, step)).expect("a kill in time");
+        for node in 0..3 {
+            let packed = archive::pack(&ensemble[node].data_dir());
+            fs::write(to.join(step.file(node)), packed).expect("it is written");
+        }
+    }
+}
+
+/// Starts `program` with the directories of a release, and lets it complete the takeover.
+pub(crate) fn open(release: &str, step: Step, program: &Path) -> TestEnsemble {
+    let mut ensemble = new_ensemble(program, step);
+    for node in 0..3 {
+        let packed = fs::read(fixtures().join(release).join(step.file(node)));
+        archive::unpack(&packed.expect("an archive"), &ensemble[node].data_dir());
+    }
+    assert!(step.is_reached(&ensemble), "the archives are not those of {step:?}");
+    complete(&mut ensemble);
+    ensemble
+}
+
+fn connect(node: &TestNode) -> ZkClient {
+    let mut client = ZkClient::connect(node.addr(Port::ZooKeeper));
+    client.call(&Request::Auth { scheme: "digest".into(), credentials: SUPER_LOGIN.into() });
+    client
+}
+
+/// Checks that each node has its fence, and all znodes of ZooKeeper.
+pub(crate) fn check(ensemble: &TestEnsemble) {
+    for node in 0..3 {
+        assert!(ensemble[node].data_dir().join(FENCE).exists());
+        let mut client = connect(&ensemble[node]);
+        for znode in sample_content("nodes") {
+            let path = znode["path"].as_str().expect("a path");
+            if path == "/" || path.starts_with("/zookeeper") {
+                continue;
+            }
+            let read = client.call(&Request::GetData { path: path.into(), watch: false });
+            let Response::Data(data, stat) = read else { panic!("{path}: {read:?}") };
+            assert_eq!(json!(data.map(|data| STANDARD.encode(data))), znode["data"], "{path}");
+            let expected = ["mzxid", "version", "ephemeralOwner"].map(|name| &znode["stat"][name]);
+            let actual = json!([stat.mzxid, stat.version, stat.ephemeral_owner]);
+            assert_eq!(actual, json!(expected), "{path}");
+        }
+    }
+}
+
+/// Checks that this build completes the takeover, keeps a write, and can give the data back.
+fn continue_and_revert(step: Step) {
+    for release in RELEASES {
+        let mut ensemble = open(release, step, Path::new(BUILT));
+        check(&ensemble);
+        if step == Step::Complete {
+            assert_eq!(connect(&ensemble[1]).get_and_watch("/after"), b"the takeover");
+        }
+        ensemble.succeed(&["set", "new", "value"]);
+        ensemble.kill_all();
+        complete(&mut ensemble);
+        assert_eq!(ensemble.succeed(&["get", "new"]), "value\n");
+        ensemble.stop_all();
+        for node in ensemble.nodes_mut() {
+            node.succeed(&["zookeeper", "revert", &node.config_file]);
+            assert!(!node.data_dir().join(FENCE).exists());
+        }
+    }
+}
+
+#[test]
+fn takeover_that_a_release_has_left_after_its_promises_completes() {
+    continue_and_revert(Step::Promised);
+}
+
+#[test]
+fn takeover_that_a_release_has_left_with_one_voter_completes() {
+    continue_and_revert(Step::Created);
+}
+
+#[test]
+fn ensemble_that_a_release_has_taken_over_continues() {
+    continue_and_revert(Step::Complete);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn releases_continue_their_takeovers_after_this_build_has_completed_them() {
+    for release in built_releases().into_iter().filter(|it| RELEASES.contains(it)) {
+        let mut ensemble = open(release, Step::Promised, Path::new(BUILT));
+        ensemble.stop_all();
+        ensemble.change_program(released(release));
+        complete(&mut ensemble);
+        check(&ensemble);
+    }
+}
