@@ -1,4 +1,4 @@
-# For a tag such as v0.4.0, builds the static binary, the Debian package and the images, and attaches them to a draft
+# For a tag such as v0.5.0, builds the static binary, the Debian package and the images, and attaches them to a draft
 # release. A manual run only keeps them as an artifact.
 name: release
 on:
