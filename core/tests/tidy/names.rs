@@ -36,12 +36,13 @@ fn only_compatibility_layers_use_aliases() {
     let folders = ["client", "core", "proto", "runtime-mio", "sim"];
     let aliases: Vec<String> = folders.into_iter().flat_map(alias_paths).collect();
     assert!(aliases.iter().any(|alias| alias == "store::Op"), "{aliases:?}");
+    let aliases: Vec<String> = aliases.iter().map(|alias| format!("::{alias}::")).collect();
     let mut found = Vec::new();
     for (file, code) in current_code() {
         for path in used_paths(&code) {
             let full_path = path.replace("zabkeeper_runtime_mio::client::", "zabkeeper_client::");
             let full_path = format!("::{full_path}::");
-            if aliases.iter().any(|alias| full_path.contains(&format!("::{alias}::"))) {
+            if aliases.iter().any(|alias| full_path.contains(alias)) {
                 found.push(format!("{file}: {path}"));
             }
         }

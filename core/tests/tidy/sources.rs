@@ -61,6 +61,10 @@ pub(crate) fn strip_comments_and_strings(source: &str) -> String {
 
 /// The length of the comment or literal at the start of `text`, or 0 if there is none.
 fn non_code_len(text: &str) -> usize {
+    // Without optimisation, the comparisons below take seconds for the whole repository.
+    if !matches!(text.as_bytes(), [b'/' | b'\'' | b'"', ..] | [b'r', b'#' | b'"', ..]) {
+        return 0;
+    }
     if text.starts_with("//") {
         return text.find('\n').unwrap_or(text.len());
     }
