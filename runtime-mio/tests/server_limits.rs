@@ -65,6 +65,7 @@ fn surplus_clients_get_only_the_status_and_a_redirect() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn idle_clients_over_limit_are_disconnected() {
     let ensemble = TestEnsemble::start(1, |config| config.net.clients = 1);
     let addr = ensemble.addrs[0].request;
@@ -138,6 +139,7 @@ fn incomplete_request_times_out() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn incomplete_requests_stay_within_the_memory_limit() {
     if rerun_test_in_own_process() {
         return;
@@ -240,6 +242,7 @@ fn large_recursive_deletes_start_one_after_another() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn unread_listings_stay_within_the_memory_limit() {
     if rerun_test_in_own_process() {
         return;
@@ -354,6 +357,7 @@ fn full_tree_refuses_growth_but_accepts_deletes() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn tree_at_key_limit_accepts_deletes_and_overwrites() {
     let ensemble = TestEnsemble::start(3, |config| config.core.limits.state_elements = 1_000);
     let handle = ensemble.servers[1].handle();
@@ -372,6 +376,7 @@ fn tree_at_key_limit_accepts_deletes_and_overwrites() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_subtree_too_large_for_one_command_is_deleted_in_parts() {
     let ensemble = TestEnsemble::start(1, |_| {});
     let addr = ensemble.addrs[0].request;

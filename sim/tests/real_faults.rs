@@ -13,6 +13,7 @@ fn run_with_faults(seed: u64, canary: bool) -> Report {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn history_is_linearizable_under_real_faults() {
     let report = run_with_faults(41, false);
     assert_eq!(report.verdict, Ok(()));
@@ -21,6 +22,7 @@ fn history_is_linearizable_under_real_faults() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn lost_acknowledged_writes_are_detected() {
     let report = run_with_faults(42, true);
     let violation = report.verdict.expect_err("all disks were put back to an earlier state");

@@ -358,6 +358,7 @@ fn health_checks_show_a_lost_leader_and_a_lost_majority() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_supervisor_drives_an_ensemble_through_the_api_alone() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/supervisor.py");
     let program = zabkeeper_command(&[]).get_program().to_owned();

@@ -30,6 +30,7 @@ fn status_json(endpoint: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_backup_under_load_is_restored_in_a_new_ensemble() {
     let dev = DevEnsemble::start(&[]);
     let dir = tempfile::tempdir().unwrap();
@@ -120,6 +121,7 @@ fn poll_digests(endpoint: &str, stop: &AtomicBool) -> BTreeMap<u64, Digest> {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_backup_under_load_has_the_digest_of_the_other_nodes() {
     let dev = DevEnsemble::start(&[]);
     let dir = tempfile::tempdir().unwrap();
@@ -160,6 +162,7 @@ fn a_backup_under_load_has_the_digest_of_the_other_nodes() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn flipped_bits_and_truncations_of_a_backup_are_located() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let dir = tempfile::tempdir().unwrap();

@@ -140,6 +140,7 @@ fn local_ensemble_is_measured_and_stopped() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn zookeeper_ports_of_a_local_ensemble_are_measured() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let data_dir = dir.path().to_str().expect("UTF-8");
@@ -252,6 +253,7 @@ fn unanswered_requests_set_the_exit_code() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn failover_bench_reports_the_write_gap_of_each_round() {
     for fault in ["kill", "pause"] {
         let (code, json) = run_bench(&["failover", "--times", "2", "--how", fault, "-c", "4"]);

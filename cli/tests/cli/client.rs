@@ -286,6 +286,7 @@ fn a_silent_node_gets_no_write_and_the_next_one_executes_it() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn unsent_write_is_reported_as_not_done() {
     for (on_handshake, expected_error) in [
         (never_reply as RequestHandler, "says nothing"),

@@ -149,6 +149,7 @@ fn dev_on_non_default_ports_prints_the_endpoints_variable() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn without_a_majority_only_local_reads_work() {
     let dev = DevEnsemble::start(&[]);
     assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);

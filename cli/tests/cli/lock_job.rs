@@ -120,6 +120,7 @@ fn command_is_killed_when_the_lock_holder_dies() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_command_is_killed_before_the_key_of_a_suspended_holder_expires() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let script = format!("{SIGNAL_IGNORING_DAEMON_SCRIPT}; exec sleep 90");

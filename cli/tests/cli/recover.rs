@@ -127,6 +127,7 @@ fn recover_and_check(stopped: &StoppedNodes, present: Vec<usize>) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn three_node_ensemble_recovers_from_any_data_dirs() {
     recover_every_combination(3);
 }

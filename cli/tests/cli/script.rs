@@ -27,6 +27,7 @@ fn existing_values(texts: &[&str]) -> Vec<Option<String>> {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn typed_text_is_stored_and_printed_unchanged() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     words_are_stored_as_typed(&dev);

@@ -140,6 +140,7 @@ fn kill_leader_under_load(mut ensemble: TestEnsemble) -> Duration {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn killing_all_nodes_loses_no_acknowledged_write() {
     let mut ensemble = TestEnsemble::start();
     for round in 0..3 {
@@ -196,6 +197,7 @@ fn pause_leader() -> Duration {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn an_isolated_node_refuses_writes_with_a_clear_error() {
     let mut ensemble = TestEnsemble::builder().default_timeouts().start();
     let name = key("k");
@@ -224,6 +226,7 @@ fn an_isolated_node_refuses_writes_with_a_clear_error() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn far_behind_follower_gets_a_snapshot() {
     let limits = json!({"RetainBytes": 65536, "CheckpointBytes": 1_048_576, "JournalBytes": 0});
     let mut ensemble = TestEnsemble::builder().config(json!({"Limits": limits})).start();

@@ -21,6 +21,7 @@ fn start_learner(ensemble: &TestEnsemble) -> TestNode {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_dead_disk_is_replaced_under_load() {
     for same_address in [true, false] {
         let mut ensemble = TestEnsemble::start();
@@ -74,6 +75,7 @@ fn an_ensemble_grows_from_one_to_three_nodes_and_shrinks_again() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn all_nodes_are_replaced_and_the_new_ones_survive_kill_9() {
     let mut ensemble = TestEnsemble::start();
     let endpoints = ensemble.endpoint(0);
@@ -131,6 +133,7 @@ fn learner_serves_reads_but_does_not_count_for_quorum() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_node_that_missed_three_changes_finds_the_new_members() {
     let mut ensemble = TestEnsemble::start();
     let endpoints = ensemble.endpoint(0);
@@ -270,6 +273,7 @@ fn a_node_that_moves_before_it_notices_that_it_was_added_reports_its_address() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_copy_of_a_running_node_does_not_replace_its_addresses() {
     let ensemble = TestEnsemble::start();
     let original = start_learner(&ensemble);

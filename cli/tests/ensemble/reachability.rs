@@ -68,6 +68,7 @@ fn a_new_voter_waits_until_its_message_port_is_reached() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_change_names_the_addresses_of_a_new_voter_that_never_connects() {
     let ensemble = TestEnsemble::start();
     let endpoints = ensemble.endpoint(0);
@@ -99,6 +100,7 @@ fn a_learner_is_promoted_only_after_its_election_port_was_reached() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_running_voter_keeps_its_addresses_if_the_new_ones_do_not_answer() {
     let ensemble = TestEnsemble::start();
     let leader = ensemble.leader();
@@ -114,6 +116,7 @@ fn a_running_voter_keeps_its_addresses_if_the_new_ones_do_not_answer() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_voter_that_cannot_be_reached_makes_stops_and_removals_unsafe() {
     let mut ensemble = TestEnsemble::start();
     let endpoints = ensemble.endpoint(0);

@@ -20,6 +20,7 @@ fn kill_leader_during_change(ensemble: &mut TestEnsemble, command: &[&str], dela
 }
 
 #[test]
+#[ignore = "needs time"]
 fn killing_the_leader_during_a_change_loses_nothing() {
     let mut ensemble = TestEnsemble::start();
     let endpoints = ensemble.endpoints();

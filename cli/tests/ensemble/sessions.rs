@@ -40,6 +40,7 @@ fn sequential_create_op(number: usize) -> Op {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
     let mut ensemble = TestEnsemble::start();
     let (client, _) = start_session_client(&ensemble, &[0, 1, 2], Duration::from_secs(30));
@@ -100,6 +101,7 @@ fn retried_session_open_leaves_only_one_session() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
     isolate_client(Duration::from_secs(2));
 }

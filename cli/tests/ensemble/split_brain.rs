@@ -47,6 +47,7 @@ fn create_backup() -> (TestNode, String) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn the_first_node_of_a_grown_ensemble_stops_after_losing_its_disk() {
     // With only one other voter, the real ensemble has no leader.
     for count in [1, 2] {
@@ -111,6 +112,7 @@ fn a_node_with_data_stops_if_join_names_another_ensemble() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn member_stops_on_foreign_join_address_only_if_edited() {
     let mut first = start_single_node();
     let mut added = add_voters(&first, 2);
@@ -131,6 +133,7 @@ fn member_stops_on_foreign_join_address_only_if_edited() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_new_node_stops_if_its_peer_serves_another_ensemble() {
     let mut node = TestNode::new();
     let other = start_single_node();

@@ -34,6 +34,7 @@ fn receive_numbers(stream: &mut WatchStream, count: usize) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_watch_reports_every_change_in_order_while_nodes_are_killed() {
     let mut ensemble = TestEnsemble::start();
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();

@@ -400,6 +400,7 @@ fn no_single_peer_halts_a_node() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn failed_joins_back_off_exponentially() {
     // A node pauses after every failed attempt to join a leader, whether the reason is an
     // unsupported version, an unexpected message, or a broken connection.

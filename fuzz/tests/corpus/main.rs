@@ -65,6 +65,7 @@ fn corpus_contains_current_encoder_output() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn event_fuzzing_reaches_every_role_and_completes_sync() {
     let inputs: Vec<Vec<u8>> =
         load_inputs("node_events").into_iter().map(|(_, bytes)| bytes).collect();

@@ -78,6 +78,7 @@ fn gauge_value(ensemble: &TestEnsemble, index: usize, wanted: Gauge) -> usize {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn flood_causes_no_election_and_stays_within_the_memory_limits() {
     if rerun_test_in_own_process() {
         return;

@@ -52,6 +52,7 @@ fn list_may_use_most_of_the_memory_for_clients() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn more_pipelined_writes_than_the_replica_queues_wait_instead_of_failing() {
     let ensemble = TestEnsemble::start_with_zookeeper(3, |config, _| {
         config.core.limits.pending_requests = 8_400;

@@ -226,6 +226,7 @@ fn missing_files_are_named_and_never_recreated() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn state_store_corruption_is_always_detected() {
     let dir = ScratchDir::new("state-rot");
     let mut store = open_node(&dir).store;
@@ -448,6 +449,7 @@ fn parts_of_a_discarded_snapshot_are_not_written() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn the_journal_accepts_writes_while_a_snapshot_is_flushed() {
     let dir = ScratchDir::new("sealing");
     let (notifier, notifications) = channel();

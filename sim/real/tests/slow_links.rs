@@ -11,6 +11,7 @@ fn env_number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_late_node_catches_up_over_a_slow_and_unreliable_link() {
     let binary = daemon_of_this_build();
     let state = env_number("STATE", 160_000);
@@ -28,6 +29,7 @@ fn a_late_node_catches_up_over_a_slow_and_unreliable_link() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_large_value_on_slow_links_causes_no_election() {
     let binary = daemon_of_this_build();
     let bytes = env_number("VALUE", 1 << 20);

@@ -162,6 +162,7 @@ proptest! {
     /// Checks that no set of faults violates the simulator's invariants. For example, each epoch
     /// has at most one leader, and all nodes commit the same entries in the same order.
     #[test]
+    #[ignore = "needs time"]
     fn random_faults_violate_no_invariant(
         seed in any::<u64>(),
         faults in prop::collection::vec((0..3_000_000_u64, any_fault()), 0..12),

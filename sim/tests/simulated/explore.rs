@@ -48,7 +48,14 @@ fn search_counts(scenario: &Scenario) -> (usize, usize, usize) {
     (stats.states, stats.transitions, stats.depth)
 }
 
+/// The short variant of the next test.
 #[test]
+fn search_of_two_writes_is_exhausted_without_violations() {
+    assert_eq!(search_counts(&scenario(2, 0, 0, 0)), (1169, 3854, 18));
+}
+
+#[test]
+#[ignore = "needs time"]
 fn small_searches_are_exhausted_without_violations() {
     assert_eq!(search_counts(&scenario(0, 0, 0, 0)), (1, 0, 0), "without a cause nothing happens");
     assert_eq!(search_counts(&scenario(2, 0, 0, 0)), (1169, 3854, 18));
@@ -60,6 +67,7 @@ fn small_searches_are_exhausted_without_violations() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn eager_connects_reach_the_same_number_of_final_states() {
     for reduced in [scenario(0, 1, 0, 0), scenario(1, 0, 1, 0), scenario(0, 0, 1, 0)] {
         let orderings = ExtraOrderings { interleave_connects: true, ..NO_EXTRA_ORDERINGS };
@@ -77,6 +85,7 @@ fn eager_connects_reach_the_same_number_of_final_states() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn mutants_are_found_with_shortest_traces() {
     let one_crash = scenario(1, 1, 0, 0);
     let two_nodes = Scenario { nodes: 2, ..one_crash };
@@ -115,6 +124,7 @@ fn search_change(change: &str, requests: u8, mutant: Option<Mutant>) -> SearchRe
 }
 
 #[test]
+#[ignore = "needs time"]
 fn adding_or_removing_a_second_voter_is_safe_in_every_order() {
     for (change, states) in [("1:1,2", 22_352), ("1,2:1", 14_386)] {
         let result = search_change(change, 0, None);

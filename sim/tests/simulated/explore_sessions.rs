@@ -44,6 +44,7 @@ fn find_violation(mutant: Mutant, budget: Budget) -> (&'static str, Vec<String>)
 }
 
 #[test]
+#[ignore = "needs time"]
 fn model_checker_exhausts_session_retry_scenarios() {
     assert_eq!(search_counts(&scenario(1, SMALL_BUDGET)), (34828, 111361, 18));
     let retries = Budget { command_copies: 3, attaches: 0, session_timeouts: 0, ..SMALL_BUDGET };

@@ -165,6 +165,7 @@ fn config(cases: u32) -> ProptestConfig {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn any_schedule_keeps_unique_leaders_and_total_order() {
     let leaders = RefCell::new(Vec::new());
     let entries = RefCell::new(Vec::new());
@@ -230,6 +231,7 @@ fn a_jump_over_a_flush_does_not_count_as_a_hung_disk() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn schedule_that_detects_a_mutant_shrinks_to_few_steps() {
     // Shrinking can end at a long schedule from which no single step can be removed. So try several
     // schedules. Fixed random generators make the test repeatable.

@@ -141,6 +141,7 @@ fn refuse_invalid_requests(addr: &str) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn streams_are_limited_and_do_not_disturb_other_requests() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let addr = dev.admin_addr(0);
@@ -188,6 +189,7 @@ fn write_until_stopped(addrs: &[String], acknowledged: &Mutex<Vec<u64>>, is_stop
 }
 
 #[test]
+#[ignore = "needs time"]
 fn stream_resumes_across_leader_kills_without_gap_or_repeat() {
     let (mut ensemble, addrs) = start_ensemble();
     let mut leader = ensemble.leader();

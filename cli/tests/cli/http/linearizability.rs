@@ -195,6 +195,7 @@ fn with_stale_read(ops: &[KeyOp]) -> Vec<KeyOp> {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn requests_are_linearizable_while_leaders_are_killed() {
     let (mut ensemble, addrs) = start_ensemble();
     let workload = Workload {

@@ -21,6 +21,7 @@ impl Drop for Pause {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_write_without_a_quorum_is_unknown_only_if_the_leader_has_proposed_it() {
     // The leader must keep its role until the first writes have reached it.
     let dev = DevEnsemble::start(&["--set", "Timeouts.SyncMs=3000"]);

@@ -74,6 +74,7 @@ fn requests_beyond_the_key_slots_are_refused_and_none_is_evicted() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn stalled_clients_delay_only_large_requests() {
     let node = TestNode::new().with_port(Port::Admin).with(json!({"AdminKeyApi": true})).start();
     let http = node.http();

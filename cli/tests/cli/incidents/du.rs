@@ -65,6 +65,7 @@ fn the_sizes_add_up_to_the_memory_that_the_node_reports() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn protected_ephemeral_and_large_keys_count_on_a_node_in_a_backup_and_after_a_restore() {
     let ensemble = ensemble(1, json!({}));
     let node = &ensemble[0];

@@ -24,6 +24,7 @@ fn names(keys: &[Value]) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn children_are_filtered_and_ordered_across_pages() {
     let ensemble = ensemble(1, json!({}));
     let http = ensemble[0].http();

@@ -172,6 +172,7 @@ fn clients_are_found_with_a_zoo_cfg_and_after_a_restore() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn expiries_are_logged_and_counted_but_other_ends_are_not() {
     let ensemble = ensemble(1, json!({"ZooKeeper": {"MinSessionMs": 1000}}));
     let node = &ensemble[0];

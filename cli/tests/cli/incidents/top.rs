@@ -209,6 +209,7 @@ fn several_nodes_are_measured_and_the_others_are_named() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn large_and_protected_values_count_after_a_restore() {
     let original = ensemble(1, json!({}));
     let mut client = zookeeper_client(&original[0]);

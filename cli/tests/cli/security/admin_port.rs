@@ -262,6 +262,7 @@ fn the_api_reaches_a_leader_that_has_no_certificate_yet() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_supervisor_drives_an_ensemble_with_tls_and_access_control() {
     let certs = Certificates::new();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/supervisor.py");

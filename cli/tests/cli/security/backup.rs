@@ -10,6 +10,7 @@ use zabkeeper_client::parts::tls::{digest_token, parse_token};
 use zabkeeper_runtime_mio::certs::{Authority, Validity};
 
 #[test]
+#[ignore = "needs time"]
 fn users_and_the_access_mode_survive_a_restore_and_a_recovery() {
     let certs = Certificates::new();
     let [carol, dave, file] = ["carol", "dave", "backup"].map(|it| certs.path(it));

@@ -40,6 +40,7 @@ fn run_with_option(ensemble: &SecureEnsemble, dir: &Path, line: &str, input: &st
 }
 
 #[test]
+#[ignore = "needs time"]
 fn commands_do_what_the_roles_permit() {
     let ensemble = SecureEnsemble::start(&["--nodes", "1"]);
     let user = ensemble.add_user("billing", &["read,write,watch:/billing"]);

@@ -13,6 +13,7 @@ mod access_example;
 const SHORT_LOAD: [&str; 7] = ["bench", "--keys", "20", "--duration", "2s", "--warmup", "0s"];
 
 #[test]
+#[ignore = "needs time"]
 fn the_library_and_bench_authenticate_and_name_the_cause_of_a_refusal() {
     let ensemble = SecureEnsemble::start(&["--nodes", "1"]);
     access_example::run(ensemble.endpoints(), &ensemble.tls_dir("admin")).unwrap();

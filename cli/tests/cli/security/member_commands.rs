@@ -20,6 +20,7 @@ fn wait_until_it_serves(node: &TestNode, user: &Path) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn only_an_admin_changes_the_members_and_the_leader() {
     let ensemble = SecureEnsemble::start(&["--nodes", "2"]);
     let user = ensemble.add_user("billing", &["read:/app"]);

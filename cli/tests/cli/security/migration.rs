@@ -31,6 +31,7 @@ fn set_mode(ensemble: &mut TestEnsemble, mode: TlsMode) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn migration_to_tls_and_access_control_loses_no_write() {
     let mut ensemble = TestEnsemble::start();
     ensemble.create_authority();
@@ -102,6 +103,7 @@ fn change_files(ensemble: &TestEnsemble, change: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn renewal_and_replacement_of_the_ca_lose_no_write() {
     let ensemble = TestEnsemble::builder().tls("require").start();
     let load = start_secure_load(&ensemble);

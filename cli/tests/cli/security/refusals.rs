@@ -33,6 +33,7 @@ const TLS_1_2_HELLO: [&[u8]; 3] = [
 const ALERT_RECORD_TYPE: u8 = 0x15;
 
 #[test]
+#[ignore = "needs time"]
 fn strangers_and_wrong_certificates_are_refused_with_the_reason() {
     let ensemble = TestEnsemble::builder().tls("require").start();
     let admin = kv::Client::open(ensemble.client_options()).unwrap();

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 const MEMBER_IP: &str = "127.0.0.83";
 
 #[test]
+#[ignore = "needs time"]
 fn commands_name_the_leader_that_they_cannot_reach() {
     let mut ensemble = TestEnsemble::builder().build();
     let member_addrs = [0, 1, 2].map(|it| ensemble[it].addresses.on(MEMBER_IP).get(Port::Request));

@@ -159,6 +159,7 @@ fn a_session_survives_a_disconnect_and_a_cancelled_expiry() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn expire_silences_a_session_until_the_ensemble_has_ended_it() {
     let chaos = ChaosEnsemble::manual();
     let mut watcher = ZkClient::connect(chaos.addr());

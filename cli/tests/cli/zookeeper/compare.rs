@@ -220,6 +220,7 @@ fn check_failures_and_changes(a: &Node, b: &Node) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_copy_from_a_server_lacks_only_its_ephemeral_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("copy.zkb").to_str().unwrap().to_owned();

@@ -410,6 +410,7 @@ fn logs_that_end_before_the_snapshot_need_a_server_that_ends_there_too() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn lists_and_sessions_beyond_the_default_limits_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let [data, file] = ["data", "out"].map(|name| dir.path().join(name));

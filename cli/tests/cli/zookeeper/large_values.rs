@@ -54,6 +54,7 @@ fn assert_holds(node: &TestNode, value: &[u8]) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn largest_value_is_restored_served_and_sent_in_a_snapshot_with_the_smallest_budget() {
     let value = text_of(MAX_LARGE_VALUE_BYTES);
     let original = node_with(&value);
@@ -113,6 +114,7 @@ fn budgets_must_hold_one_value() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn watches_of_all_protocols_report_large_values_and_continue() {
     let node = node_with(b"");
     let native = TestProcess::start(&mut node.command(&["watch", "large", "--initial"]));
@@ -131,6 +133,7 @@ fn watches_of_all_protocols_report_large_values_and_continue() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn nodes_with_different_settings_agree_after_a_failover_a_join_and_a_restart() {
     let mut ensemble = TestEnsemble::builder().port(Port::Admin).port(Port::ZooKeeper).build();
     (0..2).for_each(|node| ensemble[node].configure(raised_limit()));

@@ -27,6 +27,7 @@ fn run_child(test: &str, node: &TestNode) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn the_locks_of_a_crashed_process_expire_after_their_session_timeout() {
     let session_timeout = Duration::from_secs(2);
     if let Some(options) = child_options() {

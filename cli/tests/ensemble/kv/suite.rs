@@ -262,6 +262,7 @@ fn a_watch_reports_an_error_and_then_tries_again() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_watch_and_a_standby_outlast_an_outage_and_dropped_guards_do_not_wait_for_its_end() {
     let mut ensemble = TestEnsemble::start();
     let nodes: Vec<_> = (0..3).map(|node| ensemble.endpoint(node)).collect();

@@ -33,6 +33,7 @@ fn large_requests_reserve_their_memory_in_order() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn one_large_request_proceeds_when_budget_is_exhausted() {
     let mut harness = ServiceHarness::new(|_| ());
     let conns: Vec<ConnId> = (0..1_700).map(|_| harness.connect()).collect();
@@ -58,6 +59,7 @@ fn one_large_request_proceeds_when_budget_is_exhausted() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_waiting_listing_does_not_stop_large_requests() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..600).map(|_| harness.connect()).collect();

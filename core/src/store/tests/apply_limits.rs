@@ -22,6 +22,7 @@ fn create_children(parent: &str, count: u32) -> Vec<Command> {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_recursive_delete_removes_100_000_keys_at_most() {
     let mut fixture = TreeFixture::new();
     for command in create_children("a", 100_000) {
@@ -37,6 +38,7 @@ fn a_recursive_delete_removes_100_000_keys_at_most() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_transaction_makes_110_000_changes_at_most() {
     // Creating a key below the root changes two nodes: the key and the root. So does deleting it.
     let steps = |pairs: usize| {

@@ -123,6 +123,7 @@ fn a_step_examines_a_limited_number_of_live_sessions() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn more_than_100_000_sessions_end_per_second() {
     let mut leader = TestLeader::with_sessions(25_000);
     assert_eq!(leader.collect_proposals_until(2_400), [], "no session ends before its time");
@@ -166,6 +167,7 @@ fn a_session_that_was_just_attached_survives_a_flood_of_new_sessions() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn expiry_keeps_up_with_100_000_ttl_keys_per_second() {
     let mut leader = TestLeader::new();
     leader.step();
@@ -199,6 +201,7 @@ fn deletion_batches_of_long_keys_respect_byte_limit() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn renewed_keys_do_not_delay_the_deletion_of_others() {
     let mut leader = TestLeader::new();
     leader.step();

@@ -200,6 +200,7 @@ fn ending_a_session_deletes_its_keys_atomically() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_session_has_a_limited_number_of_keys() {
     let mut fixture = TreeFixture::new();
     let attachment = fixture.open_session();

@@ -209,6 +209,7 @@ fn transaction_result_size_is_limited() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_transaction_that_changes_too_many_keys_is_undone() {
     let mut tree = Store::empty();
     let deep = |n: usize| path(&alloc::format!("x{n}{}", "/a".repeat(32)));

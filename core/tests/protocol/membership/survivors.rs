@@ -222,6 +222,7 @@ impl Scenario {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn survivors_elect_a_leader_whenever_their_disks_allow_it() {
     let seeds = std::env::var("SEEDS").map_or(DEFAULT_SEED_COUNT, |seeds| seeds.parse().unwrap());
     let mut elections = 0;

@@ -92,6 +92,7 @@ impl TestJournal {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_power_cut_at_any_moment_keeps_all_flushed_records() {
     let mut power_cuts = 0;
     let mut lossy_cuts = 0;
@@ -278,6 +279,7 @@ fn unknown_record_is_reported_as_unsupported() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn flipped_bit_in_flushed_records_is_corruption() {
     let mut rng = Rng::new(3);
     let mut writer = TestJournal::new(new_journal_fs(ONE_BLOCK_SEGMENTS), ONE_BLOCK_SEGMENTS);

@@ -138,7 +138,8 @@ pub(crate) enum Command {
     /// Run the seeds listed in a file, and check that each run still has the trace hash recorded
     /// there
     ///
-    /// `UPDATE=1 cargo test -p zabkeeper-sim --test seeds` rewrites the file.
+    /// `UPDATE=1 cargo test -p zabkeeper-sim --test seeds -- --ignored trace_hashes` rewrites the
+    /// file.
     Hashes {
         /// The file with the hashes
         file: PathBuf,

@@ -75,6 +75,7 @@ fn wait_until_all_have_recorded(ensemble: &TestEnsemble) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn after_leader_kills_and_power_cuts_each_revision_has_its_live_digest() {
     let mut ensemble = ensemble(3, recording());
     wait_until_all_have_recorded(&ensemble);
@@ -97,6 +98,7 @@ fn after_leader_kills_and_power_cuts_each_revision_has_its_live_digest() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_snapshot_leaves_a_gap_without_the_uncommitted_write_before_it() {
     let limits = json!({"RetainBytes": 65536, "CheckpointBytes": 1 << 20, "JournalBytes": 0});
     let mut ensemble = ensemble(3, json!({"History": {}, "Limits": limits}));

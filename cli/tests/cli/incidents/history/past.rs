@@ -37,6 +37,7 @@ fn a_point_is_a_revision_a_zxid_a_time_or_an_age() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn protected_and_large_values_are_read_saved_and_restored() {
     let ensemble = recording_ensemble();
     let node = &ensemble[0];

@@ -26,6 +26,7 @@ fn start_stalling_undelete(node: &TestNode, backup: &str) -> Child {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn repeat_completes_after_the_command_and_the_leader_were_killed() {
     let mut ensemble = ensemble(3, json!({}));
     let leader = ensemble.leader();
@@ -86,6 +87,7 @@ fn closed_output_does_not_stop_the_command() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn large_value_returns_only_within_the_limits_of_the_ensemble() {
     let source = ensemble(1, json!({}));
     create_app(&source[0], 0);

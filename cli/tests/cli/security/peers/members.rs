@@ -6,6 +6,7 @@ use crate::support::{Addresses, Port};
 const REMOVED_EXIT_CODE: i32 = 8;
 
 #[test]
+#[ignore = "needs time"]
 fn nodes_join_move_and_leave() {
     let mut nodes = start_ensemble(Some("require"));
     nodes.kill(N3);

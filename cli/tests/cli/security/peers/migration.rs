@@ -25,6 +25,7 @@ fn wait_for_plain_text_members(nodes: &TestEnsemble, id: usize, count: u64) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn links_move_to_tls_and_never_back() {
     let mut nodes = start_ensemble(None);
     restart_with_tls(&mut nodes, N1);

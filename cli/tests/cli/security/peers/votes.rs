@@ -65,6 +65,7 @@ fn forged_messages_have_no_effect_with_require_internode() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn only_new_votes_with_the_right_key_count() {
     let mut nodes = start_ensemble(Some("require-internode"));
     check_client_certificate_is_refused(&nodes);

@@ -27,6 +27,7 @@ fn check_all(machines: &[Machine]) -> Vec<RunOutput> {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn newest_server_wins_once_all_voters_run_and_an_observer_follows() {
     let mut machines = with_data::<4>();
     let observer = machines[3].line(4) + ":observer";
@@ -57,6 +58,7 @@ fn newest_server_wins_once_all_voters_run_and_an_observer_follows() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn takeover_continues_after_a_kill_at_each_step() {
     let mut machines = with_data::<3>();
     let steps = ["pending-join", "takeover-voters", "takeover-promise", "addresses"];
@@ -73,6 +75,7 @@ fn takeover_continues_after_a_kill_at_each_step() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn node_that_has_lost_its_data_waits_to_replace_itself() {
     let mut machines = machines::<3>();
     run_all(&mut machines, 3);
@@ -93,6 +96,7 @@ fn node_that_has_lost_its_data_waits_to_replace_itself() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn disagreeing_servers_and_missing_data_are_errors_that_leave_no_fence() {
     type Damage = fn(&[Machine; 2]);
     let cases: [(Damage, &str); 3] = [

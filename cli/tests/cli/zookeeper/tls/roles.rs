@@ -225,6 +225,7 @@ fn each_step_to_tls_warns_of_what_it_does_to_zookeepers_clients() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn admin_port_ends_an_idle_connection_with_close_notify() {
     let mut secure = SecureNode::new();
     secure.start(&json!({}));

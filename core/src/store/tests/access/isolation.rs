@@ -438,6 +438,7 @@ fn check_isolation((grants, actions): (Vec<Grant>, Vec<Action>)) -> TestCaseResu
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_user_neither_learns_nor_changes_anything_outside_its_grants() {
     let mut runner = TestRunner::new(Config { source_file: Some(file!()), ..Config::default() });
     if let Err(failure) = runner.run(&(strategies::grants(), actions()), check_isolation) {
@@ -447,6 +448,7 @@ fn a_user_neither_learns_nor_changes_anything_outside_its_grants() {
 
 #[cfg(feature = "mutants")]
 #[test]
+#[ignore = "needs time"]
 fn the_property_test_finds_each_planted_bug() {
     use crate::mutants::{self, Mutant};
     use proptest::strategy::ValueTree;

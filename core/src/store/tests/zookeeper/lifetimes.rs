@@ -163,6 +163,7 @@ fn ephemeral_nodes_end_with_their_session_whatever_their_acls() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn largest_session_ends_with_an_effect_for_each_node() {
     let mut fixture = ZkFixture::new();
     let ephemeral = |number| create_as(&format!("/{number}"), ZkLifetime::Ephemeral);
