@@ -32,9 +32,14 @@ pub(super) fn wait_until_recorded(node: &TestNode) -> String {
 }
 
 pub(super) fn wait_until_recorded_in(node: &TestNode, dir: &Path) -> String {
-    let revision = node.status().revision;
+    let mut revision = node.status().revision;
     wait_until("the history has the node's revision", || {
-        History::open(dir).unwrap().ranges().last().is_some_and(|it| it.end.revision >= revision)
+        let history = History::open(dir).unwrap();
+        history.ranges().last().is_some_and(|range| {
+            // A node that has just started may apply another entry before its recording begins.
+            revision = revision.max(range.start.revision);
+            range.end.revision >= revision
+        })
     });
     revision.get().to_string()
 }
