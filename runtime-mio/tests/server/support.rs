@@ -276,8 +276,8 @@ pub(crate) fn rerun_test_in_own_process() -> bool {
     let thread = std::thread::current();
     let test_name = thread.name().unwrap();
     let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-    let output =
-        command.args(["--exact", test_name]).env(OWN_PROCESS_ENV_VAR, "1").output().unwrap();
+    command.args(["--include-ignored", "--exact", test_name]);
+    let output = command.env(OWN_PROCESS_ENV_VAR, "1").output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
     true

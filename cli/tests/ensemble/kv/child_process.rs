@@ -20,7 +20,7 @@ fn child_options() -> Option<Options> {
 
 fn run_child(test: &str, node: &TestNode) {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", &format!("kv::child_process::{test}")]);
+    command.args(["--include-ignored", "--exact", &format!("kv::child_process::{test}")]);
     let output = run_with_input(command.env(ENDPOINT_VARIABLE, &node.endpoint), b"");
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(CHILD_EXIT_CODE), "{stdout}");
