@@ -117,7 +117,7 @@ impl<A: Application> Ensemble<A> {
         self.last_id
     }
 
-    fn now(&self) -> Now {
+    pub(super) fn now(&self) -> Now {
         Now { at: self.time, wall: WallTime::from_millis(1 + self.time.as_micros() / 1000) }
     }
 

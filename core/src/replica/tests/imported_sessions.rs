@@ -84,3 +84,17 @@ fn imported_session_lasts_one_timeout_under_each_leader() {
     ensemble.run_for(Micros::millis(TIMEOUT_MILLIS * 5 / 4));
     assert_owners(&mut ensemble, &[]);
 }
+
+#[test]
+fn leader_can_restart_the_timeouts_of_sessions_that_nobody_has_resumed() {
+    let mut ensemble = imported_ensemble();
+    let leader = ensemble.run_until_in_sync();
+    assert!(matches!(resume(&mut ensemble, RESUMED), Response::Session(Ok(_))));
+    ensemble.run_for(Micros::millis(TIMEOUT_MILLIS / 2));
+    let now = ensemble.now();
+    ensemble.replicas.get_mut(&leader).unwrap().keep_imported_sessions_alive(now);
+    ensemble.run_for(Micros::millis(TIMEOUT_MILLIS * 3 / 4));
+    assert_owners(&mut ensemble, &[ABANDONED]);
+    ensemble.run_for(Micros::millis(TIMEOUT_MILLIS / 2));
+    assert_owners(&mut ensemble, &[]);
+}

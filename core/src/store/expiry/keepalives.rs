@@ -33,6 +33,8 @@ pub struct ExpiryState {
     /// Time before which the leader ends no session, since other replicas may still report
     /// keepalives.
     pub(super) no_expiry_before: Instant,
+    /// Time of the last keepalive that counts for all imported sessions.
+    pub(super) imported_keepalive_at: Instant,
     /// Revision of the last attachment that the leader has processed.
     pub(super) last_attachment: Revision,
     pub(crate) tracked_sessions: BTreeMap<SessionId, TrackedSession>,

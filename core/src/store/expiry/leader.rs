@@ -11,8 +11,8 @@ use crate::api::{
     Attachment, CallerId, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat,
     Step, Txn, ZOOKEEPER_FEATURE_LEVEL,
 };
-use crate::replica::Request;
 use crate::replica::application::Application;
+use crate::replica::{Replica, Request};
 use crate::store::codec::command::{peek_session_seq, split_caller};
 use crate::store::codec::primitives::{Reader, put_varint};
 use crate::store::session::record::SessionKind;
@@ -72,6 +72,16 @@ const DELETE_BATCHES_PER_CONFLICT: usize = 8;
 /// leader proposes the deletion again, in a transaction for this key alone. The first transaction
 /// also deletes other keys, and has no effect if any of them has changed.
 const SWEEPS_BEFORE_SINGLE_DELETE: u32 = 10;
+
+impl Replica<Store> {
+    /// Restarts the timeouts of the sessions that were imported from ZooKeeper, and that no client
+    /// has resumed yet. Has no effect unless this node leads.
+    pub fn keep_imported_sessions_alive(&mut self, now: Now) {
+        if let Some((_, expiry)) = self.app_and_leader_state() {
+            expiry.imported_keepalive_at = now.at;
+        }
+    }
+}
 
 impl Store {
     /// Records a keepalive if the request proves that the client of a session is alive.
@@ -314,8 +324,11 @@ impl Store {
                 expiry.tracked_sessions.remove(&id);
                 continue;
             };
-            let last_keepalive =
+            let mut last_keepalive =
                 expiry.tracked_sessions.get(&id).map_or(now, |tracked| tracked.last_keepalive);
+            if matches!(session.kind, SessionKind::Imported(_)) {
+                last_keepalive = last_keepalive.max(expiry.imported_keepalive_at);
+            }
             // A keepalive may reach the leader late. The maximum delay is the time for which a
             // disconnected follower still serves clients, plus one heartbeat.
             let timeout = Micros::millis(session.timeout_millis);
