@@ -27,8 +27,8 @@ use crate::types::{
     RequestId, Revision, SessionId, Txid,
 };
 use crate::zab::{
-    Actions, CommandFilter, Config, Event, HealthIssue, Message, Node, Position, ProbeResult,
-    RecoveredState, RestoreError, Status, Submission, Upcall,
+    Actions, CommandFilter, Config, Event, HealthIssue, Member, Message, Node, Position,
+    ProbeResult, RecoveredState, RestoreError, Status, Submission, Upcall,
 };
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -252,6 +252,13 @@ impl<A: Application> Replica<A> {
     /// committed membership, and contains all new voters and a quorum of the future voters.
     pub fn report_reachable(&mut self, version: Txid, nodes: impl IntoIterator<Item = NodeId>) {
         self.node.report_reachable(version, nodes);
+    }
+
+    /// Reports members that run at other addresses than the log says, so that they can elect the
+    /// leader that records these. The node uses both addresses, and still verifies the directory
+    /// of each peer. Each report replaces the previous one, and a snapshot ends it.
+    pub fn report_located(&mut self, members: BTreeMap<NodeId, Member>) {
+        self.node.report_located(members);
     }
 
     /// Pauses or continues the reading of checkpoints.

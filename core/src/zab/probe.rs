@@ -20,7 +20,7 @@ const MIN_RESTORED_REVISION: Revision = Revision::new(1_000_000_000);
 /// Asks a node for its ensemble, and whether that ensemble has a member at the sender's address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Probe {
-    /// The sender's election address.
+    /// The sender's election address, or its [name](Member::server_name).
     pub election_addr: String,
     /// The id of the sender's data directory.
     pub incarnation: Incarnation,
@@ -88,9 +88,13 @@ impl Probe {
     /// The reply of the node with this status.
     pub fn reply(&self, status: &Status) -> ProbeReply {
         let members = || status.membership.members().values();
+        let is_sender = |member: &Member| {
+            member.election_addr() == self.election_addr
+                || member.server_name() == Some(&self.election_addr)
+        };
         let sender = if members().any(|member| member.incarnation == Some(self.incarnation)) {
             SenderRecord::SameDisk
-        } else if members().any(|member| member.election_addr() == self.election_addr) {
+        } else if members().any(is_sender) {
             SenderRecord::OtherDisk
         } else {
             SenderRecord::Unknown

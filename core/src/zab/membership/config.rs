@@ -116,10 +116,13 @@ impl Membership {
         self.members.get(&node).is_some_and(|member| member.kind == MemberKind::Voter)
     }
 
-    /// Lists nodes with their election addresses: `n1 (10.0.0.1:5001), n3 (10.0.0.3:5001)`.
+    /// Lists nodes with their election addresses: `n1 (10.0.0.1:5001), n4 (server.3, zk3:3888)`.
     pub fn format_nodes(&self, nodes: &[NodeId]) -> String {
         let name = |node: &NodeId| match self.members.get(node) {
-            Some(member) => format!("{node} ({})", member.election_addr()),
+            Some(member) => match member.server_name() {
+                Some(name) => format!("{node} ({name}, {})", member.election_addr()),
+                None => format!("{node} ({})", member.election_addr()),
+            },
             None => format!("{node}"),
         };
         nodes.iter().map(name).collect::<Vec<_>>().join(", ")

@@ -53,6 +53,9 @@ impl Addresses {
     pub const MESSAGE: &str = "message";
     /// The purpose of the address that clients connect to, over TCP.
     pub const REQUEST: &str = "request";
+    /// The purpose of a member's name in ZooKeeper's configuration, such as `server.2`. Like an
+    /// address, it is unique, and passes to a node that replaces the member.
+    pub const SERVER: &str = "server";
 
     /// The address for this purpose; empty if there is none.
     pub fn get(&self, purpose: &str) -> &str {
@@ -132,6 +135,16 @@ impl Member {
     /// The address that clients connect to; empty if it is unknown.
     pub fn client_addr(&self) -> &str {
         self.addresses.get(Addresses::REQUEST)
+    }
+
+    /// The member's name in ZooKeeper's configuration, such as `server.2`, if it has one.
+    pub fn server_name(&self) -> Option<&str> {
+        Some(self.addresses.get(Addresses::SERVER)).filter(|name| !name.is_empty())
+    }
+
+    /// The number in [`Self::server_name`], which is the server's `myid`.
+    pub fn server_id(&self) -> Option<u32> {
+        self.server_name()?.strip_prefix("server.")?.parse().ok()
     }
 
     pub(super) fn add_to_digest(&self, digester: Digester) -> Digester {

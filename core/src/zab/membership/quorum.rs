@@ -13,6 +13,7 @@
 use crate::types::{BootToken, Incarnation, NodeId, Txid};
 use crate::zab::membership::boot_tokens::RecordedToken;
 use crate::zab::membership::config::Membership;
+use crate::zab::membership::member::Member;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -32,6 +33,8 @@ pub struct Ensemble {
     /// Members with different logs report different memberships, and a report may be forged. So a
     /// new report does not replace the older ones.
     advertised_memberships: Vec<Arc<Membership>>,
+    /// Members that the runtime has found at addresses that the log does not have.
+    pub(super) located_members: BTreeMap<NodeId, Member>,
     /// For members with several possible addresses, the index of the latest attempt to connect.
     /// It selects the address (see [`Ensemble::member`]).
     pub(super) dial_attempts: BTreeMap<NodeId, usize>,
@@ -57,6 +60,7 @@ impl Ensemble {
             committed,
             pending: None,
             advertised_memberships: advertised,
+            located_members: BTreeMap::new(),
             dial_attempts: BTreeMap::new(),
             boot_tokens,
         }
@@ -282,7 +286,7 @@ impl Ensemble {
 mod tests {
     use super::*;
     use crate::types::{ClusterId, Epoch};
-    use crate::zab::membership::member::{Member, MemberKind};
+    use crate::zab::membership::member::MemberKind;
     use alloc::format;
     use proptest::prelude::*;
 

@@ -3,11 +3,12 @@
 //! The committed, the pending and the reported memberships can disagree about the addresses of a
 //! member, and any of them can be right. A newer one may come from an entry that is never
 //! committed, or from a forged report. So votes go to all addresses, and connection attempts use
-//! them in turn.
+//! them in turn. The same holds for the addresses at which the runtime has located a member.
 
 use super::member::Member;
 use super::quorum::Ensemble;
 use crate::types::NodeId;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
@@ -26,6 +27,17 @@ impl Ensemble {
         let variants = self.member_records_by_address(node, Member::election_addr);
         mutant!(VoteToNewestAddressOnly => return variants.first().map(|it| it.election_addr()).into_iter().collect());
         variants.into_iter().map(Member::election_addr).collect()
+    }
+
+    /// The addresses at which a member may accept connections. Usually there is only one.
+    pub fn message_addresses(&self, node: NodeId) -> Vec<&str> {
+        let variants = self.member_records_by_address(node, Member::message_addr);
+        variants.into_iter().map(Member::message_addr).collect()
+    }
+
+    /// See [`Replica::report_located`](crate::replica::Replica::report_located).
+    pub(crate) fn set_located(&mut self, members: BTreeMap<NodeId, Member>) {
+        self.located_members = members;
     }
 
     /// Makes [`Self::member`] return the next description of each member.
@@ -54,7 +66,8 @@ impl Ensemble {
         self.member_records_by_address(node, Member::message_addr).len() > 1
     }
 
-    /// One description of `node` for each distinct `address`, starting with the newest membership.
+    /// One description of `node` for each distinct `address`, starting with the located one, and
+    /// then with the newest membership.
     fn member_records_by_address(
         &self,
         node: NodeId,
@@ -63,8 +76,13 @@ impl Ensemble {
         mutant!(ResolveNewestMembershipOnly => return self.latest().members().get(&node).into_iter().collect());
         let mut memberships: Vec<_> = self.known_memberships().collect();
         memberships.sort_by_key(|membership| Reverse(membership.version()));
+        let known = memberships.iter().filter_map(|known| known.members().get(&node));
+        // A report can neither add a member, nor keep one that was removed since.
+        let located = self.located_members.get(&node);
+        let located =
+            located.filter(|it| known.clone().any(|old| old.incarnation == it.incarnation));
         let mut variants: Vec<&Member> = Vec::new();
-        for member in memberships.iter().filter_map(|known| known.members().get(&node)) {
+        for member in located.into_iter().chain(known) {
             if variants.iter().all(|newer| address(newer) != address(member)) {
                 variants.push(member);
             }
@@ -76,7 +94,7 @@ impl Ensemble {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{ClusterId, Epoch, Txid};
+    use crate::types::{ClusterId, Epoch, Incarnation, Txid};
     use crate::zab::membership::config::Membership;
     use alloc::string::String;
     use alloc::sync::Arc;
@@ -112,6 +130,19 @@ mod tests {
         assert_eq!(ensemble.member(NODE).unwrap().message_addr(), "forged");
         ensemble.forget_advertised();
         assert_eq!(dial(&mut ensemble), "pending");
+    }
+
+    #[test]
+    fn a_located_member_is_tried_first_unless_it_is_a_stranger() {
+        let mut ensemble = Ensemble::new(membership(1, "old", "old"));
+        let (located, stranger) = (Member::initial("new", "new"), NodeId::new(9));
+        ensemble.set_located([(NODE, located.clone()), (stranger, located.clone())].into());
+        assert_eq!(ensemble.election_addresses(NODE), ["new", "old"]);
+        assert_eq!([dial(&mut ensemble), dial(&mut ensemble)], ["new", "old"]);
+        assert_eq!(ensemble.member(stranger), None);
+        let other_disk = Member { incarnation: Some(Incarnation::new(7)), ..located };
+        ensemble.set_located([(NODE, other_disk)].into());
+        assert_eq!(ensemble.message_addresses(NODE), ["old"]);
     }
 
     #[test]

@@ -10,9 +10,11 @@ use crate::zab::history::log::Log;
 use crate::zab::membership::change::{AdminRequest, ChangeError};
 use crate::zab::membership::change_status::{MemberChanges, ReachableMembers};
 use crate::zab::membership::config::Membership;
+use crate::zab::membership::member::Member;
 use crate::zab::membership::quorum::Ensemble;
 use crate::zab::state::DurableEpochs;
 use crate::zab::status::{HealthIssue, RoleStatus, Status};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -172,6 +174,10 @@ impl Node {
     pub fn report_reachable(&mut self, version: Txid, nodes: impl IntoIterator<Item = NodeId>) {
         self.state.reachable_members =
             Some(ReachableMembers { version, nodes: nodes.into_iter().collect() });
+    }
+
+    pub(crate) fn report_located(&mut self, members: BTreeMap<NodeId, Member>) {
+        self.state.ensemble.set_located(members);
     }
 
     /// The connection to this node's leader. `None` unless this node is an up-to-date follower.

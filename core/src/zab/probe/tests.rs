@@ -7,6 +7,7 @@ use crate::zab::history::entry::Position;
 use crate::zab::history::log::Log;
 use crate::zab::history::record::{Identity, LogBase, RecoveredState};
 use crate::zab::membership::change_status::MemberChanges;
+use crate::zab::membership::member::Addresses;
 use alloc::format;
 use alloc::sync::Arc;
 
@@ -103,4 +104,19 @@ fn a_member_stops_only_if_most_voters_serve_another_ensemble() {
     assert!(member.ensemble_conflict(&[voter(2), voter(3)]).is_some());
     let blank = node_state(membership(3).to_initial(), 0);
     assert!(blank.ensemble_conflict(&[voter(2)]).is_some());
+}
+
+#[test]
+fn sender_is_recognised_by_its_address_or_its_name() {
+    let mut member = Member::initial("zk2:1", "zk2:2");
+    member.addresses.set(Addresses::SERVER, "server.2");
+    let members = Arc::new(Membership::initial([(NodeId::new(4), member)].into()));
+    assert_eq!(members.format_nodes(&[NodeId::new(4)]), "n4 (server.2, zk2:1)");
+    let status = Status::initial(NodeId::new(4), Incarnation::new(1), members);
+    let record_of = |sender: &str| {
+        let probe = Probe { election_addr: sender.into(), incarnation: Incarnation::new(2) };
+        probe.reply(&status).sender
+    };
+    assert_eq!(["zk2:1", "server.2"].map(record_of), [SenderRecord::OtherDisk; 2]);
+    assert_eq!(["zk3:1", "server.3", ""].map(record_of), [SenderRecord::Unknown; 3]);
 }

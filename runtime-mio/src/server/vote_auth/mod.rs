@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::{io, mem, thread};
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::types::{Instant, Micros, NodeId};
-use zabkeeper_core::zab::{Ensemble, Member};
+use zabkeeper_core::zab::Ensemble;
 
 /// Maximum number of datagrams that wait for a key.
 const MAX_QUEUED_DATAGRAMS: usize = 256;
@@ -135,7 +135,7 @@ impl VoteAuthenticator {
         let Some(attempt) = self.table().begin_exchange(peer, self.clock.monotonic()) else {
             return;
         };
-        let addresses = message_addresses(ensemble, peer);
+        let addresses = ensemble.message_addresses(peer);
         let address = attempt.checked_rem(addresses.len()).and_then(|index| addresses.get(index));
         if !address.is_some_and(|address| self.spawn_exchange(peer, address, true)) {
             self.table().finish_exchange(peer, false, self.clock.monotonic());
@@ -265,17 +265,4 @@ impl ExchangeTask {
         drop(authenticator);
         exchange.confirm()
     }
-}
-
-/// The distinct message addresses of a member. The known memberships may disagree, and any of them
-/// may be right.
-fn message_addresses(ensemble: &Ensemble, node: NodeId) -> Vec<&str> {
-    let memberships = ensemble.advertised().iter().chain([ensemble.latest(), ensemble.committed()]);
-    let mut addresses = Vec::new();
-    for address in memberships.filter_map(|it| it.members().get(&node)).map(Member::message_addr) {
-        if !addresses.contains(&address) {
-            addresses.push(address);
-        }
-    }
-    addresses
 }
