@@ -3,7 +3,8 @@
 use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OUTCOME_UNKNOWN, REFUSED};
 use crate::options::ConnectOptions;
 use std::time::Duration;
-use zabkeeper_core::zab::ChangeError;
+use zabkeeper_core::types::NodeId;
+use zabkeeper_core::zab::{ChangeError, Membership};
 use zabkeeper_runtime_mio::admin_client::{AdminClient, AdminError};
 
 /// Interval at which the progress of a change is read from the ensemble.
@@ -51,11 +52,34 @@ impl From<AdminError> for Failure {
     }
 }
 
-/// Parses the name of a node (`n2`) or its number (`2`).
-pub(crate) fn parse_node_id(text: &str) -> Result<u32, String> {
-    let number = text.strip_prefix(['n', 'N']).unwrap_or(text);
-    match number.parse() {
-        Ok(id @ 1..) => Ok(id),
-        _ => Err("a node is named n1, n2, ...: see `zabkeeper member list`".to_owned()),
+/// A member, as the user has named it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NodeName {
+    Id(NodeId),
+    /// The number of its line in `zoo.cfg`.
+    Server(u32),
+}
+
+impl NodeName {
+    /// Parses the name of a node (`n2`), its number (`2`), or the name of its server (`server.2`).
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let server = text.strip_prefix("server.").and_then(|id| id.parse().ok()).map(Self::Server);
+        let id = text.strip_prefix(['n', 'N']).unwrap_or(text).parse().ok().filter(|id| *id > 0);
+        server.or(id.map(|id| Self::Id(NodeId::new(id)))).ok_or_else(|| {
+            "a node is named n1, n2, ..., or server.N as in zoo.cfg: see `zabkeeper member list`"
+                .to_owned()
+        })
+    }
+
+    pub(crate) fn resolve(self, members: &Membership) -> Result<NodeId, Failure> {
+        let id = match self {
+            Self::Id(node) => return Ok(node),
+            Self::Server(id) => id,
+        };
+        let found = members.members().iter().find(|(_, member)| member.server_id() == Some(id));
+        found.map(|(node, _)| *node).ok_or_else(|| {
+            let text = format_args!("no member is named server.{id}: see `zabkeeper member list`");
+            Failure::new(REFUSED, text)
+        })
     }
 }

@@ -1,6 +1,6 @@
 //! `leader`: transfers the leadership.
 
-use super::admin::{POLL_INTERVAL, admin_client, allow_already_done, parse_node_id};
+use super::admin::{NodeName, POLL_INTERVAL, admin_client, allow_already_done};
 use crate::exit::{Failure, NOT_EXECUTED, OUTCOME_UNKNOWN};
 use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
@@ -9,8 +9,7 @@ use serde_json::json;
 use std::io::{self, Write};
 use std::thread;
 use std::time::Instant;
-use zabkeeper_core::types::NodeId;
-use zabkeeper_core::zab::{AdminRequest, ChangeError};
+use zabkeeper_core::zab::{AdminRequest, ChangeError, Status};
 
 #[derive(Args, Debug)]
 pub(crate) struct LeaderArgs {
@@ -23,9 +22,9 @@ pub(crate) enum LeaderCommand {
     /// Transfer the leadership without an election
     #[command(after_help = "Example:\n  zabkeeper leader move n2")]
     Move {
-        /// The new leader, such as n2 [default: any voter that is up to date]
-        #[arg(value_name = "NODE", value_parser = parse_node_id)]
-        to: Option<u32>,
+        /// The new leader, such as n2 or server.2 [default: any voter that is up to date]
+        #[arg(value_name = "NODE", value_parser = NodeName::parse)]
+        to: Option<NodeName>,
         #[command(flatten)]
         connect: ConnectOptions,
     },
@@ -34,8 +33,8 @@ pub(crate) enum LeaderCommand {
 pub(crate) fn run(args: &LeaderArgs) -> Result<(), Failure> {
     let LeaderCommand::Move { to, connect } = &args.command;
     let mut admin = admin_client(connect)?;
-    let old_leader = admin.leader()?.node;
-    let to = to.map(NodeId::new);
+    let Status { node: old_leader, membership, .. } = admin.leader()?;
+    let to = to.map(|name| name.resolve(&membership)).transpose()?;
     if to != Some(old_leader) {
         let request = AdminRequest::MoveLeader(to);
         let result = match to {

@@ -8,9 +8,9 @@ use clap::Args;
 use jiff::Timestamp;
 use std::io::{self, Write};
 use zabkeeper_core::api::AccessMode;
-use zabkeeper_core::types::Micros;
+use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::Status;
-use zabkeeper_runtime_mio::cluster_status::{self, ClusterStatus, NO_ADDRESS_ERROR};
+use zabkeeper_runtime_mio::cluster_status::{self, ClusterStatus, NO_ADDRESS_ERROR, NodeReport};
 use zabkeeper_runtime_mio::tls::TlsStatus;
 
 /// `status` reports an event loop that was blocked for at least this time.
@@ -29,7 +29,8 @@ Columns: epoch  the epoch whose history the node holds     last       the end of
          round  the election round                         committed  known to be committed
          lag    entries that the node still lacks          applied    visible to local reads
          same   yes if its data equals that of the others at the same entry
-         tls    its Tls.Mode, if any node uses TLS         expires    its certificate or CA")]
+         tls    its Tls.Mode, if any node uses TLS         expires    its certificate or CA
+         server its name in zoo.cfg, if it has one")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) connect: ConnectOptions,
@@ -85,30 +86,33 @@ fn print_table(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> 
     if shows_tls {
         header.extend(["tls", "expires"].map(str::to_owned));
     }
+    let shows_names = cluster.statuses().any(|status| cluster.server_name(status.node).is_some());
+    header.extend(shows_names.then(|| "server".to_owned()));
     let mut rows = vec![header];
-    let unreachable_row = |node: &str, addr: &str, reason: &str| {
+    let unreachable_row = |node: Option<NodeId>, addr: &str, reason: &str| {
         let mut row = vec!["-".to_owned(); TABLE_HEADER.len() - 2];
-        row.splice(..2, [node.to_owned(), addr.to_owned()]);
-        row.push(format!("no: {reason}"));
+        row.splice(..2, [node.map_or("-".to_owned(), |node| node.to_string()), addr.to_owned()]);
+        let name = node.and_then(|node| cluster.server_name(node));
+        row.push(format!("no: {reason}") + &name.map_or(String::new(), |it| format!(" ({it})")));
         row
     };
     for report in cluster.reports() {
         rows.push(match &report.said {
-            Err(reason) => {
-                let node = cluster.node_at(&report.addr).map_or("-".to_owned(), |n| n.to_string());
-                unreachable_row(&node, &report.addr, reason)
-            }
+            Err(reason) => unreachable_row(cluster.node_at(&report.addr), &report.addr, reason),
             Ok(status) => {
                 let mut row = status_row(cluster, &report.addr, status);
                 if shows_tls {
                     row.extend(tls_cells(cluster.tls(status)));
                 }
+                row.extend(
+                    shows_names.then(|| cluster.server_name(status.node).unwrap_or("-").to_owned()),
+                );
                 row
             }
         });
     }
     for node in cluster.missing_members() {
-        rows.push(unreachable_row(&node.to_string(), "-", NO_ADDRESS_ERROR));
+        rows.push(unreachable_row(Some(*node), "-", NO_ADDRESS_ERROR));
     }
     output::print_table(out, &rows)
 }
@@ -165,6 +169,11 @@ fn print_warnings(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<(
     }
     if let Some(problem) = cluster.lost_data_warning() {
         writeln!(out, "{problem}")?;
+    }
+    for NodeReport { addr, .. } in cluster.reports() {
+        if let Some(reason) = cluster.waiting_reason(addr) {
+            writeln!(out, "{addr}: {}", output::escape_controls(reason))?;
+        }
     }
     for status in cluster.statuses() {
         if let Some(problem) = cluster.outdated_release_warning(status) {

@@ -7,15 +7,17 @@ use super::server_config::{ZkLayout, ZkServerConfig, is_zoo_cfg};
 use crate::exit::Failure;
 use std::path::{Path, PathBuf};
 use zabkeeper_runtime_mio::config::{
-    self, AdminConfig, ClientConfig, ConfigOverrides, DEFAULT_HISTORY_DIR, ServerOptions,
+    self, AdminConfig, ClientConfig, ConfigOverrides, DEFAULT_HISTORY_DIR, ServerConfig,
+    ServerOptions,
 };
-use zabkeeper_runtime_mio::server::takeover::ServerList;
+use zabkeeper_runtime_mio::server::takeover::{ServerList, founder_config};
 use zabkeeper_zookeeper::zoo_cfg::Diagnostic;
 
 /// The ZooKeeper server that a node replaces.
 pub(crate) struct ReplacedServer {
     pub(crate) servers: ServerList,
     pub(crate) layout: ZkLayout,
+    pub(crate) zoo_cfg: PathBuf,
 }
 
 /// The result of translating a `zoo.cfg` as far as possible.
@@ -55,7 +57,8 @@ impl Translation {
         if options.tls().is_none_or(|tls| !tls.mode().requires_node_tls()) {
             self.errors.extend(config.quorum_security.iter().map(ToString::to_string));
         }
-        Ok((options, ReplacedServer { servers: members.list, layout: server.layout()? }))
+        let (layout, zoo_cfg) = (server.layout()?, std::path::absolute(path)?);
+        Ok((options, ReplacedServer { servers: members.list, layout, zoo_cfg }))
     }
 }
 
@@ -85,6 +88,17 @@ pub(crate) fn load_server_options(
     let node = node.filter(|_| errors.is_empty());
     let (options, server) = node.ok_or_else(|| Failure::usage_of_several(&errors))?;
     Ok((options, Some(server)))
+}
+
+/// The configuration with which `restore` and `recover` create an ensemble.
+pub(crate) fn load_founder_config(
+    path: &Path,
+    overrides: &ConfigOverrides,
+) -> Result<ServerConfig, Failure> {
+    Ok(match load_server_options(path, overrides)? {
+        (options, Some(replaced)) => founder_config(options.node(), &replaced.servers),
+        (options, None) => options.node().clone(),
+    })
 }
 
 /// Commands run without the flags and secrets of the node, so they read only its addresses.

@@ -55,7 +55,7 @@ pub(super) fn check_readiness(node_state: &NodeState) -> HealthCheck {
             let status = &observation.status;
             let issues = status.obstacles.iter().map(|it| describe_issue(it, &status.membership));
             let mut reasons: Vec<_> = issues.collect();
-            let passed = status.role.is_serving();
+            let passed = status.role.is_serving() && observation.is_ready;
             if !passed && reasons.is_empty() {
                 reasons.push("the node does not serve clients yet".to_owned());
             }

@@ -10,10 +10,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::ImportedTree;
 use zabkeeper_core::types::{
-    BootToken, ClusterId, ConnId, Digest, Epoch, Incarnation, Revision, Txid, Version, WallTime,
+    BootToken, ClusterId, ConnId, Digest, Epoch, Incarnation, NodeId, Revision, Txid, Version,
+    WallTime,
 };
 use zabkeeper_core::zab::{
-    Addresses, EpochPromise, LogBase, Membership, Position, Record, SnapshotItem,
+    Addresses, EpochPromise, LogBase, Member, MemberChanges, Membership, Position, Record,
+    SnapshotItem,
 };
 
 /// If the saved revision is higher than the clock (in microseconds since 1970), the new ensemble
@@ -75,12 +77,13 @@ pub(super) fn create_data_dir(
     initial: &InitialState,
     next_part: impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure>,
 ) -> Result<(ClusterId, Revision), RestoreFailure> {
-    let created = write_unfinished_dir(config, initial, next_part)?;
+    let created = write_unfinished_dir(config, initial, BTreeMap::new(), next_part)?;
     storage::finish_restore(&config.data_dir).map_err(RestoreFailure::Open)?;
     Ok(created)
 }
 
-/// Writes ZooKeeper's tree into a data directory, which only the takeover finishes.
+/// Writes ZooKeeper's tree into a data directory, which only the takeover finishes. The other
+/// configured members whose directories are known belong to the ensemble from the start.
 pub fn stage_imported_tree(
     mut tree: ImportedTree,
     config: &ServerConfig,
@@ -102,12 +105,15 @@ pub fn stage_imported_tree(
             items
         }))
     };
-    write_unfinished_dir(config, &initial, next_part).map(drop)
+    let mut others = config.membership.members().clone();
+    others.retain(|_, member| member.incarnation.is_some());
+    write_unfinished_dir(config, &initial, others, next_part).map(drop)
 }
 
 fn write_unfinished_dir(
     config: &ServerConfig,
     initial: &InitialState,
+    mut members: BTreeMap<NodeId, Member>,
     mut next_part: impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure>,
 ) -> Result<(ClusterId, Revision), RestoreFailure> {
     check_dir_unused(config)?;
@@ -149,9 +155,12 @@ fn write_unfinished_dir(
         member.ok_or_else(|| write_error("the node is not among its members".to_owned()))?;
     member.incarnation = Some(bootstrap.incarnation);
     member.addresses.set(Addresses::REQUEST, config.request_addr.as_str());
-    let members = BTreeMap::from([(config.node, member)]);
-    let membership =
-        Arc::new(Membership::new(at.txid, cluster, members).with_level(initial.feature_level));
+    members.insert(config.node, member);
+    // The others are joining nodes, whose configuration lists no members, as after any change.
+    let last_id = members.keys().next_back().filter(|_| members.len() > 1).copied();
+    let changes = MemberChanges { last_id: last_id.unwrap_or_default(), ..Default::default() };
+    let membership = Membership::new(at.txid, cluster, members).with_changes(changes);
+    let membership = Arc::new(membership.with_level(initial.feature_level));
     let base = LogBase { at, membership };
     for record in [
         Record::Promise(EpochPromise { epoch, leader: config.node }),

@@ -92,7 +92,9 @@ fn member_addresses(membership: &Membership) -> BTreeMap<String, BTreeMap<String
     let members = membership.members().iter();
     members
         .map(|(node, member)| {
-            (node.to_string(), member.addresses.iter().map(to_owned_pair).collect())
+            // Purposes such as `line.2` record `zoo.cfg`, and say nothing about this member.
+            let addresses = member.addresses.iter().filter(|(purpose, _)| !purpose.contains('.'));
+            (node.to_string(), addresses.map(to_owned_pair).collect())
         })
         .collect()
 }

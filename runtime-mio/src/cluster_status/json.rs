@@ -14,8 +14,8 @@ impl ClusterStatus {
     pub fn to_json(&self) -> Value {
         let reached = self.reports.iter().map(|report| self.node_json(report));
         let missing = self.missing_members.iter().map(|node| {
-            let node = node.to_string();
-            json!({"node": node, "address": null, "reached": false, "error": NO_ADDRESS_ERROR})
+            let (server, node) = (self.server_name(*node), node.to_string());
+            json!({"node": node, "server": server, "address": null, "reached": false, "error": NO_ADDRESS_ERROR})
         });
         let nodes: Vec<_> = reached.chain(missing).collect();
         let split_brain = self.split_brain_warning();
@@ -42,17 +42,20 @@ impl ClusterStatus {
         let status = match &report.said {
             Ok(status) => status,
             Err(reason) => {
-                let node = self.node_at(&report.addr).map(|node| node.to_string());
+                let node = self.node_at(&report.addr);
                 return json!({
-                    "node": node,
+                    "node": node.map(|node| node.to_string()),
+                    "server": node.and_then(|node| self.server_name(node)),
                     "address": report.addr,
                     "reached": false,
                     "error": reason,
+                    "waits_for": self.waiting_reason(&report.addr),
                 });
             }
         };
         json!({
             "node": status.node.to_string(),
+            "server": self.server_name(status.node),
             "address": report.addr,
             "reached": true,
             "release": self.release(status),
@@ -138,6 +141,7 @@ pub fn members_json(membership: &Membership) -> Value {
         let target = membership.changes().targets.get(node);
         json!({
             "node": node.to_string(),
+            "server": member.server_name(),
             "role": match member.kind {
                 MemberKind::Voter => "voter",
                 MemberKind::Learner => "learner",

@@ -18,6 +18,7 @@ mod quorum;
 mod release;
 mod reports;
 mod security;
+mod server_lines;
 mod session_clients;
 mod split_brain;
 mod summary;

@@ -5,6 +5,7 @@ use super::reports::{
     NodeReport, absent_members, advertised_addresses, is_leader, newest_status,
     unreached_leader_address,
 };
+use super::server_lines::ask_waiting_node;
 use super::summary::ClusterStatus;
 use crate::server::Observation;
 use std::collections::BTreeMap;
@@ -76,13 +77,14 @@ impl ClusterStatus {
             reports,
             details: BTreeMap::new(),
             has_denial: false,
+            waiting: BTreeMap::new(),
         };
         discovery.query_transitively(options.endpoints.clone());
         discovery.retry_until_leader_replies();
         discovery.query_absent_members();
         discovery.verify_leaders();
-        let NodeDiscovery { reports, details, has_denial, .. } = discovery;
-        Ok(Self { details, has_denial, ..Self::from_reports(reports) })
+        let NodeDiscovery { reports, details, has_denial, waiting, .. } = discovery;
+        Ok(Self { details, has_denial, waiting, ..Self::from_reports(reports) })
     }
 }
 
@@ -94,6 +96,7 @@ struct NodeDiscovery<'a> {
     reports: Vec<NodeReport>,
     details: BTreeMap<Incarnation, StatusDetails>,
     has_denial: bool,
+    waiting: BTreeMap<String, String>,
 }
 
 impl NodeDiscovery<'_> {
@@ -117,6 +120,11 @@ impl NodeDiscovery<'_> {
                 }
                 Ok(Err(error)) => {
                     self.has_denial |= matches!(&error, StatusError::Client(it) if it.is_denial());
+                    if matches!(error, StatusError::NotJoined)
+                        && let Some(reason) = ask_waiting_node(connector, &addr, timeout)
+                    {
+                        self.waiting.insert(addr.clone(), reason);
+                    }
                     Err(summarize_error(&error))
                 }
                 Err(_) => Err("asking it failed; this is a bug".to_owned()),

@@ -1,5 +1,6 @@
 //! What the nodes say about TLS and access control.
 
+use super::server_lines;
 use super::summary::ClusterStatus;
 use crate::tls::TlsStatus;
 use serde_json::{Value, json};
@@ -39,6 +40,7 @@ impl ClusterStatus {
             format!("{problem}. The node may not start again: run `zabkeeper server --check` there")
         });
         let mut warnings: Vec<_> = reloads.chain(details.expiry_warnings.clone()).collect();
+        warnings.extend(server_lines::warnings(details));
         if details.access_mode == AccessMode::LogOnly {
             warnings.extend(describe_zookeeper_lockout(details.zookeeper_clients_without_user));
         }

@@ -15,6 +15,8 @@ pub struct ClusterStatus {
     pub(super) details: BTreeMap<Incarnation, StatusDetails>,
     /// True if a node runs, but disagrees with this client about TLS or credentials.
     pub(super) has_denial: bool,
+    /// What nodes without data wait for, by their addresses.
+    pub(super) waiting: BTreeMap<String, String>,
 }
 
 impl ClusterStatus {
@@ -36,7 +38,13 @@ impl ClusterStatus {
             (node.is_none(), node, report.addr.clone())
         });
         let missing = absent_members(&reports).into_iter().map(|(node, _)| node).collect();
-        Self { reports, missing_members: missing, details: BTreeMap::new(), has_denial: false }
+        let (details, waiting) = Default::default();
+        Self { reports, missing_members: missing, details, has_denial: false, waiting }
+    }
+
+    /// What the node at this address waits for, if it runs from `zoo.cfg` and has no data.
+    pub fn waiting_reason(&self, addr: &str) -> Option<&str> {
+        self.waiting.get(addr).map(String::as_str)
     }
 
     /// The status of each node that replied.

@@ -169,7 +169,10 @@ fn describe_change_step(step: &ChangeStep) -> String {
 pub(crate) fn format_members(membership: &Membership) -> String {
     let members = membership.members().iter();
     let texts: Vec<String> = members
-        .map(|(id, member)| format!("{id} {} {}", member.election_addr(), member.message_addr()))
+        .map(|(id, member)| {
+            let name = member.server_name().map_or(String::new(), |name| format!(" ({name})"));
+            format!("{id}{name} {} {}", member.election_addr(), member.message_addr())
+        })
         .collect();
     format!("[{}]", texts.join(", "))
 }

@@ -3,6 +3,7 @@
 use super::diagnostics::Diagnostics;
 use super::monitoring::telemetry::Telemetry;
 use super::ports::Port;
+use super::published::Readiness;
 use super::shared::ServerShared;
 use crate::net::NameCache;
 use crate::storage::LatestFreeSpace;
@@ -15,7 +16,7 @@ use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::NodeBacklog;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, NodeId, Now};
-use zabkeeper_core::zab::{Event, Member, Membership, Note, Status};
+use zabkeeper_core::zab::{Event, Member, Membership, Note, RoleStatus, Status};
 
 /// The data that every [`PortHandler`](super::port_handler::PortHandler) can use besides its own
 /// connections.
@@ -41,14 +42,25 @@ pub(super) struct Context {
     /// The members that this node reaches in plain text, although it has TLS.
     pub(super) plain_text_members: BTreeSet<NodeId>,
     pub(super) allows_anonymous: bool,
-    /// What the status tells the nodes that run from the same `zoo.cfg`.
-    pub(super) takeover_report: String,
 }
 
 impl Context {
     pub(super) fn publish_access_mode(&self) {
         let is_up_to_date = self.replica.node().is_serving() && !self.replica.is_applying();
         self.shared.access_mode.store(self.replica.app().access().mode(), is_up_to_date);
+    }
+
+    /// False while a node that runs from `zoo.cfg` must stop a rollout.
+    pub(super) fn is_ready(&self) -> bool {
+        let node = self.replica.node();
+        match self.shared.published.readiness() {
+            Readiness::Ready | Readiness::Loading => true,
+            Readiness::NotReady | Readiness::Undecided => false,
+            Readiness::OnceServing => node.is_serving(),
+            Readiness::OnceVoter => {
+                node.is_serving() && node.ensemble().committed().is_voter(self.shared.node)
+            }
+        }
     }
 
     pub(super) fn registry(&self) -> &Registry {
@@ -111,6 +123,24 @@ impl Context {
     /// The current status of the node, without the secret numbers with which members prove that
     /// their disks are not old copies.
     pub(super) fn status(&self) -> Status {
-        self.telemetry.enrich_and_redact_status(self.now, self.replica.status())
+        let mut status = self.telemetry.enrich_and_redact_status(self.now, self.replica.status());
+        use_recorded_client_addrs(&mut status);
+        status
+    }
+}
+
+/// A server with `0.0.0.0` in its own line reports the host that it had at its start. The log
+/// follows a change of its name.
+fn use_recorded_client_addrs(status: &mut Status) {
+    let leader = match status.role {
+        RoleStatus::Following { leader, .. } => leader,
+        _ => status.node,
+    };
+    let followers = status.followers.iter_mut().map(|it| (it.node, &mut it.client_addr));
+    for (node, addr) in followers.chain([(leader, &mut status.leader_addr)]) {
+        let member = status.membership.members().get(&node);
+        if let Some(member) = member.filter(|it| it.server_name().is_some() && !addr.is_empty()) {
+            member.client_addr().clone_into(addr);
+        }
     }
 }

@@ -546,6 +546,10 @@ impl EventLoop {
                     self.process_outputs();
                     self.drain_events();
                 }
+                LoopRequest::Located(members) => self.cx.replica.report_located(members),
+                LoopRequest::KeepImportedSessionsAlive => {
+                    self.cx.replica.keep_imported_sessions_alive(self.cx.now);
+                }
                 LoopRequest::Stop => self.begin_shutdown(),
                 LoopRequest::Execute { op, timeout, reply_sender } => {
                     if let Some(reply_sender) = reply_sender.into_sender() {

@@ -6,10 +6,12 @@ use super::client::sockets::InProcessClient;
 use super::exit_reason::ExitReason;
 use super::monitoring::disk_space::disk_space;
 use super::monitoring::observation::Observation;
+use super::published::Published;
 use super::shared::{HistoryGauges, ServerShared};
 use crate::metrics::Metrics;
 use crate::tls::{NodeTls, TlsMode};
 use mio::Waker;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
@@ -20,7 +22,7 @@ use zabkeeper_core::api::{
     AccessError, AccessMode, Authentication, Op, Refusal, RequestResult, Response, VerifiedIdentity,
 };
 use zabkeeper_core::types::{Micros, NodeId};
-use zabkeeper_core::zab::{ProbeResult, Status};
+use zabkeeper_core::zab::{Member, ProbeResult, Status};
 use zabkeeper_zookeeper::words::Figures;
 
 /// Pause before retrying a request that was refused because there was no leader.
@@ -52,6 +54,8 @@ pub(super) enum LoopRequest {
     HistoryWarning(String),
     SampleLoad(SampleRequest),
     ProbeResults(Vec<ProbeResult>),
+    Located(BTreeMap<NodeId, Member>),
+    KeepImportedSessionsAlive,
     Stop,
 }
 
@@ -91,6 +95,10 @@ impl Handle {
 
     pub(crate) fn data_dir(&self) -> &std::path::Path {
         &self.shared.data_dir
+    }
+
+    pub(super) fn published(&self) -> &Published {
+        &self.shared.published
     }
 
     /// The address at which this process can always reach the node's client port.

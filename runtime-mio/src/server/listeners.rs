@@ -2,6 +2,7 @@
 
 use super::context::Context;
 use super::ports::{LISTENER_CONN_ID, Port};
+use super::published::Readiness;
 use crate::host_filter::HostFilter;
 use crate::metrics::Counter;
 use crate::net::canonical_addr;
@@ -28,7 +29,7 @@ enum AcceptState {
     Idle,
     /// Connections may be waiting.
     Ready,
-    /// A connection could not be accepted. The node tries again at the next regular check of the
+    /// A connection could not be accepted yet. The node tries again at the next regular check of the
     /// connections.
     Paused,
     /// Connections may be waiting, but the handshake thread cannot take more now.
@@ -74,6 +75,10 @@ impl Listeners {
         let Some(listener) = self.listeners.iter_mut().find(is_ready) else {
             return AcceptResult::Nothing;
         };
+        if port.is_zookeeper() && cx.shared.published.readiness() == Readiness::Loading {
+            listener.state = AcceptState::Paused;
+            return AcceptResult::Nothing;
+        }
         if !has_handshake_capacity(cx, port) {
             listener.state = AcceptState::Throttled;
             return AcceptResult::Nothing;

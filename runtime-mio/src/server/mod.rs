@@ -32,6 +32,7 @@ mod peer;
 mod port_handler;
 mod ports;
 mod protocol_error;
+pub(crate) mod published;
 mod resources;
 pub(crate) mod shared;
 mod shutdown;

@@ -3,6 +3,7 @@
 use super::exit_reason::ExitReason;
 use super::monitoring::access_mode::SharedAccessMode;
 use super::monitoring::disk_space::DiskSpaceMonitor;
+use super::published::Published;
 use crate::config::ServerConfig;
 use crate::metrics::Metrics;
 use crate::tls::NodeTls;
@@ -36,6 +37,7 @@ pub(super) struct ServerShared {
     pub(super) zookeeper_addr: Option<SocketAddr>,
     pub(super) zookeeper_tls_addr: Option<SocketAddr>,
     pub(super) tls: Option<NodeTls>,
+    pub(super) published: Published,
     pub(super) access_mode: SharedAccessMode,
     /// `None` if the node keeps no history.
     pub(super) history: Mutex<Option<HistoryGauges>>,
@@ -49,6 +51,7 @@ impl ServerShared {
         zookeeper_addr: Option<SocketAddr>,
         zookeeper_tls_addr: Option<SocketAddr>,
         tls: Option<NodeTls>,
+        published: Published,
     ) -> Self {
         Self {
             node: config.node,
@@ -65,6 +68,7 @@ impl ServerShared {
             zookeeper_addr,
             zookeeper_tls_addr,
             tls,
+            published,
             access_mode: SharedAccessMode::default(),
             history: Mutex::new(None),
             exit_reason: Mutex::new(None),

@@ -2,6 +2,7 @@
 
 use super::listeners::Listeners;
 use super::ports::{LISTENER_CONN_ID, PORT_SPECS, Port, PortSpec};
+use super::published::Published;
 use super::start_error::StartError;
 use crate::config::{ServerConfig, ServerOptions, ZooKeeperConfig};
 use crate::host_filter::HostFilter;
@@ -33,8 +34,7 @@ pub struct Sockets {
     pub(super) tls: Option<NodeTls>,
     pub(super) host_filter: Option<HostFilter>,
     pub(super) allows_anonymous: bool,
-    /// What the status tells the nodes that run from the same `zoo.cfg`.
-    pub(super) takeover_report: String,
+    pub(crate) published: Published,
 }
 
 impl Sockets {
@@ -131,7 +131,7 @@ impl Sockets {
             tls: None,
             host_filter: None,
             allows_anonymous: true,
-            takeover_report: String::new(),
+            published: Published::default(),
         })
     }
 

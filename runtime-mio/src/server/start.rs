@@ -76,8 +76,7 @@ pub(super) fn prepare(
     let mut clients = build_client_handler(&config, &sockets, codec_config, clock.monotonic())
         .map_err(StartError::socket_setup_failed)?;
     let shared = build_shared(&config, &sockets).map_err(StartError::socket_setup_failed)?;
-    let (allows_anonymous, takeover_report) =
-        (sockets.allows_anonymous, sockets.takeover_report.clone());
+    let allows_anonymous = sockets.allows_anonymous;
     let PolledSockets { poll, waker, election, probe_socket, listeners } =
         register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
     let notify = wake_callback(&waker);
@@ -117,7 +116,6 @@ pub(super) fn prepare(
         handshakes,
         plain_text_members: BTreeSet::new(),
         allows_anonymous,
-        takeover_report,
     };
     let disk = DiskQueue::new(storage);
     let event_loop = EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox);
@@ -312,8 +310,15 @@ fn register_sockets(sockets: Sockets) -> io::Result<PolledSockets> {
 fn build_shared(config: &ServerConfig, sockets: &Sockets) -> io::Result<Arc<ServerShared>> {
     let local_request_addr = sockets.local_request_addr()?;
     let (plain_addr, tls_addr) = (sockets.zookeeper_addr()?, sockets.zookeeper_tls_addr()?);
-    let tls = sockets.tls.clone();
-    Ok(Arc::new(ServerShared::new(config, local_request_addr, plain_addr, tls_addr, tls)))
+    let (tls, published) = (sockets.tls.clone(), sockets.published.clone());
+    Ok(Arc::new(ServerShared::new(
+        config,
+        local_request_addr,
+        plain_addr,
+        tls_addr,
+        tls,
+        published,
+    )))
 }
 
 /// `codec_config` is present if `sockets` has a ZooKeeper port.

@@ -49,6 +49,14 @@ pub fn render_not_serving(word: [u8; 4], whitelist: &Whitelist) -> String {
     }
 }
 
+/// Like [`render_not_serving`], for a node that must stop a rollout. It does not answer `imok`.
+pub fn render_not_ready(word: [u8; 4], whitelist: &Whitelist) -> String {
+    match find_allowed(word, whitelist) {
+        Ok(Word::Ruok) => NOT_SERVING.to_owned(),
+        _ => render_not_serving(word, whitelist),
+    }
+}
+
 fn find_allowed(word: [u8; 4], whitelist: &Whitelist) -> Result<Word, String> {
     let name = word.escape_ascii();
     match Word::parse(&word) {

@@ -152,10 +152,15 @@ pub(super) fn write_settings(
 /// The lines have no client address, because a node does not know the others' ZooKeeper ports.
 fn write_membership(membership: &Membership, out: &mut String) -> fmt::Result {
     writeln!(out, "membership: ")?;
-    for (node, member) in membership.members() {
+    // A member that is being replaced has passed its addresses on.
+    let members = membership.members().iter().filter(|(_, it)| !it.election_addr().is_empty());
+    let mut members: Vec<_> =
+        members.map(|(node, it)| (it.server_id().unwrap_or(node.get()), node, it)).collect();
+    members.sort_by_key(|(id, ..)| *id);
+    for (id, node, member) in members {
         let election_port = member.election_addr().rsplit(':').next().unwrap_or_default();
         let role = if membership.is_voter(*node) { "participant" } else { "observer" };
-        writeln!(out, "server.{}={}:{election_port}:{role}", node.get(), member.message_addr())?;
+        writeln!(out, "server.{id}={}:{election_port}:{role}", member.message_addr())?;
     }
     // ZooKeeper's version for an ensemble without reconfig.
     writeln!(out, "version=0")

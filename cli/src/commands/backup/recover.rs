@@ -2,7 +2,8 @@
 
 use super::inspect;
 use super::restore::report_ensemble_created;
-use crate::config::drop_in::load_server_options;
+use crate::config::drop_in::load_founder_config;
+use crate::config::server_config::is_zoo_cfg;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
 use crate::output::{self, OutputFormat};
 use clap::Args;
@@ -12,6 +13,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use zabkeeper_runtime_mio::backup::{EnsembleRecovery, RecoveryError, RestoreFailure, StoppedNode};
 use zabkeeper_runtime_mio::config::ConfigOverrides;
+use zabkeeper_runtime_mio::server::takeover::set_aside;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -27,7 +29,7 @@ and add the configuration of the node that will have the data:
   zabkeeper recover --data-dir /var/lib/zabkeeper.old /tmp/from-n2 --config zabkeeper.json
 
 Then start this node, and let the others join it, with empty data directories. Nodes of the old
-ensemble are refused.
+ensemble are refused. With a zoo.cfg, the command moves the old directory's files away by itself.
 
 If all nodes have moved to new addresses at once, nothing is lost, but they cannot find each other.
 Create a new ensemble from all their directories in the same way:
@@ -54,19 +56,36 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
-    let mut recovery = EnsembleRecovery::from_dirs(&args.data_dir).map_err(recovery_failure)?;
-    if args.new_addresses {
-        recovery = recovery.allow_majority();
-    }
+    let open = |dirs: &[PathBuf]| {
+        let recovery = EnsembleRecovery::from_dirs(dirs).map_err(recovery_failure)?;
+        Ok::<_, Failure>(if args.new_addresses { recovery.allow_majority() } else { recovery })
+    };
+    let mut recovery = open(&args.data_dir)?;
     ignore_broken_pipe(match args.output {
         OutputFormat::Text => print_comparison(&recovery, args),
         OutputFormat::Json => print_comparison_json(&recovery),
     })?;
     let Some(file) = &args.config else { return Ok(()) };
-    let config = load_server_options(file, &ConfigOverrides::default())?.0.node().clone();
-    recovery.check_preconditions(&config).map_err(recovery_failure)?;
+    let config = load_founder_config(file, &ConfigOverrides::default())?;
+    // With zoo.cfg, the node's log prints one command, which also moves the old data away.
+    let is_own = |dir: &PathBuf| dir.canonicalize().ok() == config.data_dir.canonicalize().ok();
+    let own_index = args.data_dir.iter().position(is_own).filter(|_| is_zoo_cfg(file));
+    match recovery.check_preconditions(&config) {
+        Err(RecoveryError::Create(RestoreFailure::Used(_))) if own_index.is_some() => {}
+        result => result.map_err(recovery_failure)?,
+    }
     if !args.yes {
         confirm_recovery()?;
+    }
+    if let Some(index) = own_index {
+        drop(recovery);
+        let mut dirs = args.data_dir.clone();
+        dirs[index] = set_aside(&config.data_dir).map_err(|it| Failure::new(OTHER_FAILURE, it))?;
+        output::print_stderr(format_args!(
+            "zabkeeper: moved the old data to {}",
+            dirs[index].display()
+        ));
+        recovery = open(&dirs)?;
     }
     let created = recovery.create_data_dir(&config).map_err(recovery_failure)?;
     report_ensemble_created(&created, &config.data_dir, file, None);

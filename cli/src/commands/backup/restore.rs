@@ -1,7 +1,7 @@
 //! `restore`: creates a new ensemble from a backup.
 
 use super::files::{is_stream, open_backup};
-use crate::config::drop_in::load_server_options;
+use crate::config::drop_in::load_founder_config;
 use crate::exit::{Failure, OTHER_FAILURE, unreadable_file_error};
 use crate::output::{self, pluralize};
 use clap::Args;
@@ -31,7 +31,7 @@ pub(crate) struct RestoreArgs {
 pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let mut overrides = ConfigOverrides::default();
     overrides.data_dir.clone_from(&args.data_dir);
-    let config = load_server_options(&args.config, &overrides)?.0.node().clone();
+    let config = load_founder_config(&args.config, &overrides)?;
     if is_stream(&args.file) {
         return Err(Failure::usage(format_args!(
             "{} is not a regular file, but a backup is read twice: save it to a file first",

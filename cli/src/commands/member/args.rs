@@ -1,6 +1,6 @@
 //! Command line of `zabkeeper member`.
 
-use crate::commands::admin::parse_node_id;
+use crate::commands::admin::NodeName;
 use crate::options::ConnectOptions;
 use crate::output::OutputFormat;
 use clap::{Args, Subcommand};
@@ -15,7 +15,9 @@ Examples:
   zabkeeper member remove n2 --dry-run     # what would change, and what could still fail
 
 A change takes effect once all new voters have the data, and can be reached. Do not switch off
-removed nodes before the command is done: they exit by themselves, with code 8.")]
+removed nodes before the command is done: they exit by themselves, with code 8.
+
+Nodes that run from zoo.cfg need none of these changes: they follow the lines server.N.")]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
     pub(crate) command: MemberCommand,
@@ -41,17 +43,17 @@ pub(crate) enum MemberCommand {
     },
     /// Remove nodes from the ensemble
     Remove {
-        /// The nodes, such as n2
-        #[arg(required = true, value_name = "NODE", value_parser = parse_node_id)]
-        nodes: Vec<u32>,
+        /// The nodes, such as n2 or server.2
+        #[arg(required = true, value_name = "NODE", value_parser = NodeName::parse)]
+        nodes: Vec<NodeName>,
         #[command(flatten)]
         change: ChangeArgs,
     },
     /// Replace a running or failed node with a new one
     Replace {
-        /// The node to replace, such as n3
-        #[arg(value_name = "NODE", value_parser = parse_node_id)]
-        node: u32,
+        /// The node to replace, such as n3 or server.3
+        #[arg(value_name = "NODE", value_parser = NodeName::parse)]
+        node: NodeName,
         /// Client address of the new node
         #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
         by: String,
@@ -61,18 +63,18 @@ pub(crate) enum MemberCommand {
     /// Make a learner a voter
     #[command(after_help = "Example:\n  zabkeeper member promote n4")]
     Promote {
-        /// The node, such as n4
-        #[arg(value_name = "NODE", value_parser = parse_node_id)]
-        node: u32,
+        /// The node, such as n4 or server.4
+        #[arg(value_name = "NODE", value_parser = NodeName::parse)]
+        node: NodeName,
         #[command(flatten)]
         change: ChangeArgs,
     },
     /// Make a voter a learner
     #[command(after_help = "Example:\n  zabkeeper member demote n4")]
     Demote {
-        /// The node, such as n4
-        #[arg(value_name = "NODE", value_parser = parse_node_id)]
-        node: u32,
+        /// The node, such as n4 or server.4
+        #[arg(value_name = "NODE", value_parser = NodeName::parse)]
+        node: NodeName,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -81,9 +83,9 @@ pub(crate) enum MemberCommand {
 Example:
   zabkeeper member set-address n2 --election 10.0.0.9:5001 --message 10.0.0.9:5002")]
     SetAddress {
-        /// The node, such as n2
-        #[arg(value_name = "NODE", value_parser = parse_node_id)]
-        node: u32,
+        /// The node, such as n2 or server.2
+        #[arg(value_name = "NODE", value_parser = NodeName::parse)]
+        node: NodeName,
         /// Its new address for votes (UDP)
         #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
         election: Option<String>,

@@ -1,7 +1,7 @@
 //! Requests a membership change, waits for it, or cancels it.
 
 use super::args::ChangeArgs;
-use super::show;
+use super::{preflight, show};
 use crate::commands::admin::{POLL_INTERVAL, admin_client};
 use crate::exit::{Failure, NOT_EXECUTED, OUTCOME_UNKNOWN, REFUSED};
 use crate::options::ConnectOptions;
@@ -11,9 +11,14 @@ use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ChangeId, NodeId};
-use zabkeeper_core::zab::{AdminRequest, ChangeOutcome, ChangeRequest, ChangeStage, Membership};
+use zabkeeper_core::zab::{
+    AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, Membership, Status,
+};
 use zabkeeper_runtime_mio::admin_client::{AdminClient, AdminError, ChangeIntent, explain_refusal};
 use zabkeeper_runtime_mio::cluster_status;
+use zabkeeper_runtime_mio::server::takeover::{
+    is_planned_change, is_planned_role_change, is_planner_active,
+};
 
 /// Interval at which the progress is reported to the user.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -40,19 +45,73 @@ fn change_state(members: &Membership, id: ChangeId) -> ChangeState {
     }
 }
 
-/// Requests a change, and waits until it is complete.
-pub(super) fn apply_change(change: &ChangeArgs, intents: &[ChangeIntent]) -> Result<(), Failure> {
+/// Requests a change, and waits until it is complete. `to_intents` gets the present members.
+pub(super) fn apply_change(
+    change: &ChangeArgs,
+    to_intents: impl FnOnce(&Membership) -> Result<Vec<ChangeIntent>, Failure>,
+) -> Result<(), Failure> {
     let connect = &change.connect;
     let mut admin = admin_client(connect)?;
-    let leader = admin.leader()?;
-    let membership = &leader.membership;
+    let mut leader = admin.leader()?;
+    let intents = to_intents(&leader.membership)?;
+    if !change.dry_run {
+        preflight::confirm_replacement(&leader, &intents)?;
+    }
     let id = ChangeId::new(change.change_id.unwrap_or_else(|| rand::random::<u64>() >> 16));
+    // Nodes that run from zoo.cfg may make this change by themselves, or be busy with another.
+    let started_at = Instant::now();
+    loop {
+        let refusal = match request_change(&mut admin, change, id, &leader, &intents) {
+            Err(failure) if failure.code == REFUSED && !change.dry_run => failure,
+            result => return result,
+        };
+        let version = leader.membership.version();
+        let Ok(current) = admin.leader() else { return Err(refusal) };
+        let members = &current.membership;
+        let has_planned = members.version() != version
+            && members.changes().recent.last().is_some_and(|last| is_planned_change(last.id));
+        let is_same = |change: &&ChangeRecord| {
+            may_fulfil(change, &intents) && admin.check_retry(members, change.id, &intents).is_ok()
+        };
+        if let Some(same) = members.changes().recent.iter().rfind(is_same) {
+            output::print_stderr(format_args!(
+                "zabkeeper: the nodes have made this change by themselves"
+            ));
+            let id = show::incomplete_change(members).filter(|id| is_planned_change(*id));
+            return wait_for_change(&mut admin, connect, id.unwrap_or(same.id), None);
+        }
+        if !has_planned && !is_planner_active(members) || started_at.elapsed() >= connect.timeout {
+            return Err(refusal);
+        }
+        thread::sleep(POLL_INTERVAL);
+        leader = admin.leader()?;
+    }
+}
+
+/// True if the nodes have begun `change` by themselves, and it is of the same kind as `intents`.
+fn may_fulfil(change: &ChangeRecord, intents: &[ChangeIntent]) -> bool {
+    let is_same_kind = |intent: &ChangeIntent| match intent {
+        ChangeIntent::SetRole(..) => is_planned_role_change(change.id),
+        ChangeIntent::Add(..) | ChangeIntent::Replace(..) => is_planned_change(change.id),
+        _ => false,
+    };
+    change.outcome != ChangeOutcome::Cancelled && intents.iter().all(is_same_kind)
+}
+
+fn request_change(
+    admin: &mut AdminClient,
+    change: &ChangeArgs,
+    id: ChangeId,
+    leader: &Status,
+    intents: &[ChangeIntent],
+) -> Result<(), Failure> {
+    let (connect, membership) = (&change.connect, &leader.membership);
     if !matches!(change_state(membership, id), ChangeState::NotFound) {
         // Do not plan the steps again, because the change may already have taken effect.
         admin.check_retry(membership, id, intents)?;
-        return wait_for_change(&mut admin, connect, id, None);
+        return wait_for_change(admin, connect, id, None);
     }
-    let steps = admin.plan_change(membership, intents)?;
+    let steps = preflight::plan_change(admin, connect, membership, intents)?;
     let request = ChangeRequest { id, base: membership.version(), steps: steps.clone() };
     let refusal =
         |reason: String| Failure::new(REFUSED, explain_refusal(reason, membership, &steps));
@@ -67,7 +126,7 @@ pub(super) fn apply_change(change: &ChangeArgs, intents: &[ChangeIntent]) -> Res
             None => next.finish_change(membership.version()),
         };
         let mut out = io::stdout().lock();
-        return Ok(show::print_change_preview(&leader, &next, change.output(), &mut out)?);
+        return Ok(show::print_change_preview(leader, &next, change.output(), &mut out)?);
     }
     let request = AdminRequest::Change(request);
     admin.execute(&request).map_err(|error| match error {
@@ -78,9 +137,9 @@ pub(super) fn apply_change(change: &ChangeArgs, intents: &[ChangeIntent]) -> Res
     if connect.output == OutputFormat::Text {
         output::print_stderr(format_args!("zabkeeper: change {} has begun", id.get()));
     }
-    let result = wait_for_change(&mut admin, connect, id, Some(&request));
+    let result = wait_for_change(admin, connect, id, Some(&request));
     if result.is_ok()
-        && let Some(advice) = show::follow_up_advice(&leader, &steps)
+        && let Some(advice) = show::follow_up_advice(leader, &steps)
     {
         output::print_stderr(format_args!("zabkeeper: {advice}"));
     }

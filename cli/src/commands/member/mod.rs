@@ -2,14 +2,14 @@
 
 pub(crate) mod args;
 mod change;
+mod preflight;
 pub(crate) mod show;
 
-use super::admin::admin_client;
+use super::admin::{NodeName, admin_client};
 use crate::exit::Failure;
-use args::{MemberArgs, MemberCommand};
+use args::{ChangeArgs, MemberArgs, MemberCommand};
 use change::{apply_change, cancel_change, show_change_status};
 use std::io;
-use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Addresses, MemberKind, TargetRole};
 use zabkeeper_runtime_mio::admin_client::ChangeIntent;
 
@@ -22,21 +22,14 @@ pub(crate) fn run(args: &MemberArgs) -> Result<(), Failure> {
         MemberCommand::Add { nodes, learner, change } => {
             let kind = if *learner { MemberKind::Learner } else { MemberKind::Voter };
             let add = |address: &String| ChangeIntent::Add(address.clone(), kind);
-            apply_change(change, &nodes.iter().map(add).collect::<Vec<_>>())
+            apply_change(change, |_| Ok(nodes.iter().map(add).collect()))
         }
-        MemberCommand::Remove { nodes, change } => {
-            let remove = |node: &u32| set_role(*node, TargetRole::Removed);
-            apply_change(change, &nodes.iter().map(remove).collect::<Vec<_>>())
-        }
-        MemberCommand::Replace { node, by, change } => {
-            apply_change(change, &[ChangeIntent::Replace(NodeId::new(*node), by.clone())])
-        }
-        MemberCommand::Promote { node, change } => {
-            apply_change(change, &[set_role(*node, TargetRole::Voter)])
-        }
-        MemberCommand::Demote { node, change } => {
-            apply_change(change, &[set_role(*node, TargetRole::Learner)])
-        }
+        MemberCommand::Remove { nodes, change } => set_roles(change, nodes, TargetRole::Removed),
+        MemberCommand::Replace { node, by, change } => apply_change(change, |members| {
+            Ok(vec![ChangeIntent::Replace(node.resolve(members)?, by.clone())])
+        }),
+        MemberCommand::Promote { node, change } => set_roles(change, &[*node], TargetRole::Voter),
+        MemberCommand::Demote { node, change } => set_roles(change, &[*node], TargetRole::Learner),
         MemberCommand::SetAddress { node, election, message, request, change } => {
             let options = [
                 (Addresses::ELECTION, election),
@@ -53,13 +46,17 @@ pub(crate) fn run(args: &MemberArgs) -> Result<(), Failure> {
                 let text = "name at least one of --election, --message and --request";
                 return Err(Failure::usage(text));
             }
-            apply_change(change, &[ChangeIntent::SetAddresses(NodeId::new(*node), addresses)])
+            apply_change(change, |members| {
+                Ok(vec![ChangeIntent::SetAddresses(node.resolve(members)?, addresses)])
+            })
         }
         MemberCommand::ChangeStatus { id, connect } => show_change_status(connect, *id),
         MemberCommand::CancelChange { id, connect } => cancel_change(connect, *id),
     }
 }
 
-fn set_role(node: u32, role: TargetRole) -> ChangeIntent {
-    ChangeIntent::SetRole(NodeId::new(node), role)
+fn set_roles(change: &ChangeArgs, nodes: &[NodeName], role: TargetRole) -> Result<(), Failure> {
+    apply_change(change, |members| {
+        nodes.iter().map(|name| Ok(ChangeIntent::SetRole(name.resolve(members)?, role))).collect()
+    })
 }

@@ -43,7 +43,9 @@ pub(super) fn print_members(
         return output::print_json(out, fields);
     }
     let header = ["node", "role", "state", "election", "messages", "requests"];
-    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    let has_names = membership.members().values().any(|member| member.server_name().is_some());
+    let header = header.into_iter().chain(has_names.then_some("server"));
+    let mut rows: Vec<Vec<String>> = vec![header.map(str::to_owned).collect()];
     for (node, member) in membership.members() {
         let role = match membership.changes().targets.get(node) {
             Some(role) => format!("{}, will be {}", kind_name(member), target_role_name(*role)),
@@ -58,7 +60,8 @@ pub(super) fn print_members(
             None => "absent".to_owned(),
         };
         let addresses = [member.election_addr(), member.message_addr(), member.client_addr()];
-        let addresses = addresses.map(|address| match address {
+        let name = has_names.then(|| member.server_name().unwrap_or_default());
+        let addresses = addresses.into_iter().chain(name).map(|address| match address {
             "" => "-".to_owned(),
             address => address.to_owned(),
         });
@@ -86,7 +89,9 @@ pub(crate) fn print_running_change(members: &Membership, out: &mut impl Write) -
 /// What the operator should do after a change. `before` is the leader's status before the change.
 pub(super) fn follow_up_advice(before: &Status, steps: &[ChangeStep]) -> Option<String> {
     let first = before.node;
-    let is_alone = before.membership.members().len() == 1;
+    // A node with a name runs from zoo.cfg, which has no Peer.
+    let mut members = before.membership.members().values();
+    let is_alone = members.len() == 1 && members.all(|member| member.server_name().is_none());
     let keeps_roles = !steps.iter().any(|step| matches!(step, ChangeStep::SetRole { .. }));
     let mut added = Vec::new();
     for step in steps {
@@ -140,12 +145,12 @@ pub(super) fn print_change_preview(
             let address_changes = [current, next].iter().any(|members| {
                 members.members().get(node).is_some_and(|other| other.addresses != member.addresses)
             });
-            let addresses: Vec<_> = member.addresses.iter().map(|(_, address)| address).collect();
-            if address_changes {
-                format!("{node} {} at {}", kind_name(member), addresses.join(" "))
-            } else {
-                format!("{node} {}", kind_name(member))
+            let addresses = [member.election_addr(), member.message_addr(), member.client_addr()];
+            let mut text = format!("{node} {}", kind_name(member));
+            if address_changes && !member.election_addr().is_empty() {
+                text += &format!(" at {}", addresses.join(" ").trim_end());
             }
+            text + &member.server_name().map_or(String::new(), |name| format!(" ({name})"))
         });
         let descriptions: Vec<String> = descriptions.collect();
         let majority = members.quorum_size();

@@ -18,12 +18,13 @@ use config::{admin_config, load_config};
 use log::{info, warn};
 use logging::init_logging;
 use retry::{BIND_TIMEOUT, StartupRetry};
-use start::{start_in_place_of, start_server, start_zookeeper_http};
-use std::io;
+use start::{StartedNode, start_in_place_of, start_server, start_zookeeper_http};
 use std::net::ToSocketAddrs;
-use std::process::{self, ExitCode};
+use std::os::unix::process::CommandExt;
+use std::process::{self, Command, ExitCode};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use std::{env, io, mem};
 use systemd::{notify, start_watchdog};
 use zabkeeper_runtime_mio::admin_port::AdminPort;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, TlsConfig};
@@ -117,11 +118,11 @@ fn run_node(
         info!("admin port: {scheme}://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
-    let (server, config, zookeeper_http) = match replaced {
+    let StartedNode { server, config, zookeeper_http, reconciler } = match replaced {
         Some(replaced) => start_in_place_of(replaced, options)?,
         None => {
-            let (config, http) = (config.clone(), start_zookeeper_http(&options, false)?);
-            (start_server(options)?, config, http)
+            let (config, zookeeper_http) = (config.clone(), start_zookeeper_http(&options, None)?);
+            StartedNode { server: start_server(options)?, config, zookeeper_http, reconciler: None }
         }
     };
     addresses.insert_str(0, &format_addresses(&config));
@@ -145,6 +146,16 @@ fn run_node(
     notify("READY=1\nSTATUS=running");
 
     let reason = server.wait();
+    if let Some(reconciler) = reconciler
+        && reconciler.prepare_rejoin(&reason)?
+    {
+        // From now on, a request to stop ends the process at once.
+        let mut phase = phase.lock().unwrap_or_else(PoisonError::into_inner);
+        let was_stopped =
+            matches!(mem::replace(&mut *phase, ProcessPhase::Starting), ProcessPhase::Stopping);
+        drop(phase);
+        return if was_stopped { Ok(0) } else { Err(restart(streams)) };
+    }
     match reason.exit_code() {
         0 => {
             info!("{reason}");
@@ -152,6 +163,20 @@ fn run_node(
         }
         code => Err(Failure::new(code, reason)),
     }
+}
+
+/// Replaces this process by a new one, which ends all threads that still use the old data. Returns
+/// only after an error.
+fn restart(streams: &OutputStreams) -> Failure {
+    info!(
+        "the lines server.N want this server, so it starts again, and joins without its old data"
+    );
+    streams.flush();
+    let mut args = env::args_os();
+    let name = args.next().unwrap_or_default();
+    let program = env::current_exe().ok().filter(|path| path.exists());
+    let error = Command::new(program.unwrap_or(name.clone().into())).arg0(name).args(args).exec();
+    Failure::new(OTHER_FAILURE, format_args!("cannot start again: {error}; start the node"))
 }
 
 /// Opens the admin port, if one is configured.
@@ -183,6 +208,7 @@ fn start_admin_port(
 enum ProcessPhase {
     Starting,
     Running(Handle),
+    Stopping,
 }
 
 /// Returns when the node's event loop has answered. Starting and stopping may take minutes, so it
@@ -190,7 +216,7 @@ enum ProcessPhase {
 fn await_event_loop(phase: &Mutex<ProcessPhase>) {
     let handle = match &*phase.lock().unwrap_or_else(PoisonError::into_inner) {
         ProcessPhase::Running(handle) => handle.clone(),
-        ProcessPhase::Starting => return,
+        ProcessPhase::Starting | ProcessPhase::Stopping => return,
     };
     // An error means that the event loop has ended.
     let _ = handle.status();
@@ -199,13 +225,15 @@ fn await_event_loop(phase: &Mutex<ProcessPhase>) {
 /// Stops the process. A running node stops cleanly. During the start, the process exits
 /// immediately. This is safe, because the stored data survives a crash at any time.
 fn on_stop_request(phase: &Mutex<ProcessPhase>, streams: &OutputStreams, reason: &str) {
-    let phase = phase.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut phase = phase.lock().unwrap_or_else(PoisonError::into_inner);
     match &*phase {
         ProcessPhase::Running(handle) => {
             handle.stop();
             notify("STOPPING=1");
             info!("stopping: {reason}");
+            *phase = ProcessPhase::Stopping;
         }
+        ProcessPhase::Stopping => info!("stopping: {reason}"),
         ProcessPhase::Starting => {
             info!("stopping before the start was complete: {reason}");
             streams.flush();

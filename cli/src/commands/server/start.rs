@@ -9,7 +9,8 @@ use log::{info, warn};
 use std::io::ErrorKind;
 use zabkeeper_runtime_mio::admin_port::ZooKeeperHttp;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
-use zabkeeper_runtime_mio::server::{JoiningNode, Server, Sockets, StartError, takeover};
+use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread, ServerPaths};
+use zabkeeper_runtime_mio::server::{JoiningNode, Server, Sockets, StartError};
 
 impl From<StartError> for Failure {
     fn from(error: StartError) -> Self {
@@ -39,41 +40,54 @@ pub(super) fn start_server(mut options: ServerOptions) -> Result<Server, StartEr
     Server::start_bound(options, sockets)
 }
 
-/// Also returns the configuration, whose host may come from the other servers.
+pub(super) struct StartedNode {
+    pub(super) server: Server,
+    /// With `zoo.cfg`, the host may come from the other servers.
+    pub(super) config: ServerConfig,
+    pub(super) zookeeper_http: Option<ZooKeeperHttp>,
+    pub(super) reconciler: Option<ReconcilerThread>,
+}
+
 pub(super) fn start_in_place_of(
     mut replaced: ReplacedServer,
     mut options: ServerOptions,
-) -> Result<(Server, ServerConfig, Option<ZooKeeperHttp>), Failure> {
+) -> Result<StartedNode, Failure> {
     let sockets = bind(&options).map_err(|failure| match &failure {
         StartError::Bind { error, .. } if error.kind() == ErrorKind::AddrInUse => {
             Failure::new(OTHER_FAILURE, format_args!("{failure}. If ZooKeeper runs, stop it first"))
         }
         _ => failure.into(),
     })?;
-    let http = start_zookeeper_http(&options, true)?;
+    let zookeeper_http = start_zookeeper_http(&options, Some(&sockets))?;
     let mut files = LocalFiles::of(&replaced);
+    let node_dir = options.node().data_dir.clone();
+    let paths = ServerPaths { zoo_cfg: replaced.zoo_cfg, node_dir, fences: files.fences() };
     let on_wait = || notify("READY=1\nSTATUS=taking over from ZooKeeper");
-    let sockets =
-        takeover::prepare(&mut options, sockets, &mut replaced.servers, &mut files, on_wait)?;
+    let servers = &mut replaced.servers;
+    let sockets = takeover::prepare(&mut options, sockets, servers, &mut files, &paths, on_wait)?;
     let config = options.node().clone();
     let server = Server::start_bound(options, sockets)?;
-    takeover::spawn_member_setup(server.handle(), config.data_dir.clone(), replaced.servers)?;
-    Ok((server, config, http))
+    let reconciler = Some(ReconcilerThread::spawn(server.handle(), replaced.servers, paths)?);
+    Ok(StartedNode { server, config, zookeeper_http, reconciler })
 }
 
-/// With `zoo.cfg`, the AdminServer is optional: ZooKeeper's ensembles run without it too if another
-/// program has its port.
+/// `sockets` are those of a node that runs from `zoo.cfg`. Its AdminServer is optional:
+/// ZooKeeper's ensembles run without it too if another program has its port.
 pub(super) fn start_zookeeper_http(
     options: &ServerOptions,
-    is_from_zoo_cfg: bool,
+    sockets: Option<&Sockets>,
 ) -> Result<Option<ZooKeeperHttp>, Failure> {
     let Some(mut config) = options.zookeeper().cloned() else { return Ok(None) };
-    let ports = ZooKeeperHttp::start(&config).or_else(|error| {
-        if !is_from_zoo_cfg || config.admin_server_addr.take().is_none() {
-            return Err(error);
-        }
-        ZooKeeperHttp::start(&config).inspect(|_| warn!("{error}; the node runs without this port"))
-    });
+    let ports = match sockets {
+        None => ZooKeeperHttp::start(&config),
+        Some(sockets) => ZooKeeperHttp::start_in_place_of(&config, sockets).or_else(|error| {
+            if config.admin_server_addr.take().is_none() {
+                return Err(error);
+            }
+            ZooKeeperHttp::start_in_place_of(&config, sockets)
+                .inspect(|_| warn!("{error}; the node runs without this port"))
+        }),
+    };
     ports.map(Some).map_err(|error| Failure::new(OTHER_FAILURE, error))
 }
 

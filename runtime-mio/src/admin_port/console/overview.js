@@ -59,7 +59,7 @@ function showTotals({ leader, nodes }) {
 }
 
 function nodeProblems(node) {
-  if (!node.reached) return [`${node.node ?? node.address} does not answer: ${node.error}`];
+  if (!node.reached) return [`${node.node ?? node.address} does not answer: ${node.waits_for ?? node.error}`];
   const texts = [...node.obstacles.map(obstacle => obstacle.text), ...node.warnings, ...node.tls?.warnings ?? []];
   if (node.same === false) texts.push("its data differs from that of another node");
   return texts.map(text => `${node.node}: ${text}`);
@@ -123,7 +123,8 @@ function showNodes({ nodes, quorum, access }) {
   const hasTls = nodes.some(node => node.tls);
   const columns = ["Node", "Role", "Release", "Replication", "Data", "Free disk", ...hasTls ? ["TLS"] : []];
   const row = node => {
-    const identity = [[html("strong", {}, node.node ?? "unknown"), hint(node.address)], roleCell(node, quorum)];
+    const place = [node.server, node.address].filter(Boolean).join(", ");
+    const identity = [[html("strong", {}, node.node ?? "unknown"), hint(place)], roleCell(node, quorum)];
     if (!node.reached) return identity;
     const release = node.release ?? NO_VALUE;
     return [...identity, release, replicationCell(node), ...storageCells(node.storage), tlsCell(node.tls)];

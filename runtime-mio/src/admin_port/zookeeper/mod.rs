@@ -9,7 +9,8 @@ use super::listener::{self, ListenerThread};
 use super::socket::HttpSocket;
 use crate::config::ZooKeeperConfig;
 use crate::net::resolve_blocking;
-use crate::server::{Handle, listen_like_zookeeper};
+use crate::server::published::{Published, Readiness};
+use crate::server::{Handle, Sockets, listen_like_zookeeper};
 use figures::FigureCache;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -37,11 +38,23 @@ impl ZooKeeperHttp {
     /// Opens the ports that are configured. Until [`Self::attach`] is called, they answer `ruok`,
     /// and report that the node does not serve.
     pub fn start(config: &ZooKeeperConfig) -> io::Result<Self> {
+        Self::start_with(config, Published::default())
+    }
+
+    /// Like [`Self::start`], for a node that runs from `zoo.cfg` with these sockets. `ruok` then
+    /// follows the four-letter word.
+    #[doc(hidden)]
+    pub fn start_in_place_of(config: &ZooKeeperConfig, sockets: &Sockets) -> io::Result<Self> {
+        sockets.published.set_readiness(Readiness::Undecided);
+        Self::start_with(config, sockets.published.clone())
+    }
+
+    fn start_with(config: &ZooKeeperConfig, published: Published) -> io::Result<Self> {
         let figures = Arc::<FigureCache>::default();
         if config.admin_server_addr.is_none() && config.metrics_addr.is_none() {
             return Ok(Self { figures, _thread: None });
         }
-        let commands = Routes::Commands { prefix: config.admin_server_path.clone() };
+        let commands = Routes::Commands { prefix: config.admin_server_path.clone(), published };
         let ports = [
             (bind("AdminServerAddr", config.admin_server_addr.as_deref())?, commands),
             (bind("MetricsAddr", config.metrics_addr.as_deref())?, Routes::Metrics),

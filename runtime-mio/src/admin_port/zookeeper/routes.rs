@@ -3,14 +3,18 @@
 use super::figures::FigureCache;
 use crate::admin_port::response::{self, HttpResponse};
 use crate::metrics::{Counter, Metrics, Timer};
+use crate::server::published::{Published, Readiness};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use serde_json::{Number, Value};
+use std::time::Duration;
 use zabkeeper_zookeeper::words::{Figures, NOT_SERVING};
+
+const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone)]
 pub(super) enum Routes {
-    Commands { prefix: String },
+    Commands { prefix: String, published: Published },
     Metrics,
 }
 
@@ -26,8 +30,14 @@ impl Routes {
                 response::metrics(render_metrics(&figures, &cache.metrics()))
             }
             Self::Metrics => response::plain_text(StatusCode::NOT_FOUND, "use /metrics\n".into()),
-            Self::Commands { prefix } => {
+            Self::Commands { prefix, published } => {
                 if let Some(name) = path.strip_prefix(prefix).and_then(|it| it.strip_prefix('/')) {
+                    if name == "ruok" && !is_ready(published).await {
+                        // Probes often look only at the status code.
+                        let json = render_command(name, Err(NOT_SERVING.trim_end()));
+                        let status = StatusCode::SERVICE_UNAVAILABLE;
+                        return response::with_full_body(status, "application/json", json);
+                    }
                     // As in ZooKeeper 3.8, only the field `error` reports a failure.
                     let json = run_command(name, cache).await;
                     return response::with_full_body(StatusCode::OK, "application/json", json);
@@ -37,6 +47,13 @@ impl Routes {
             }
         }
     }
+}
+
+async fn is_ready(published: &Published) -> bool {
+    while published.readiness() == Readiness::Undecided {
+        tokio::time::sleep(READINESS_POLL_INTERVAL).await;
+    }
+    matches!(published.readiness(), Readiness::Ready | Readiness::Loading)
 }
 
 async fn run_command(name: &str, cache: &FigureCache) -> String {

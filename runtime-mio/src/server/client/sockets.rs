@@ -250,7 +250,7 @@ impl ClientSockets {
         let mut details = StatusDetails::default();
         build_info::VERSION.clone_into(&mut details.release);
         details.access_mode = cx.replica.app().access().mode();
-        details.takeover_report.clone_from(&cx.takeover_report);
+        details.takeover_report.clone_from(&cx.shared.published.lock().report);
         details.storage = Some(storage_status(cx));
         if let Some(tls) = &cx.tls {
             let expiry = tls.expiry();

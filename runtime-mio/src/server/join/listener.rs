@@ -8,6 +8,7 @@ use crate::host_filter::HostFilter;
 use crate::metrics::Counter;
 use crate::net::PortClass;
 use crate::net::canonical_addr;
+use crate::server::published::Published;
 use crate::server::sockets::Sockets;
 use crate::server::start_error::StartError;
 use crate::tls::{
@@ -20,8 +21,8 @@ use rustls::StreamOwned;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
@@ -47,36 +48,13 @@ const BUSY_PAUSE: Duration = Duration::from_millis(2);
 pub(in crate::server) const PING: &[u8] = b"zabkeeper ping";
 pub(in crate::server) const PONG: &[u8] = b"zabkeeper pong";
 
-/// The answer to a request for the node's identity.
-pub(in crate::server) struct SharedStatus {
-    status: Status,
-    details: Mutex<StatusDetails>,
-}
-
-impl SharedStatus {
-    pub(super) fn new(status: Status) -> Self {
-        Self { status, details: Mutex::default() }
-    }
-
-    /// Without the id of a data directory, no operator can add the node.
-    pub(in crate::server) fn without_identity(config: &ServerConfig) -> Self {
-        Self::new(Status::initial(config.node, Incarnation::new(0), Arc::clone(&config.membership)))
-    }
-
-    pub(in crate::server) fn set_takeover_report(&self, report: String) {
-        self.details().takeover_report = report;
-    }
-
-    fn details(&self) -> MutexGuard<'_, StatusDetails> {
-        self.details.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 pub(in crate::server) struct JoinListener {
     listener: TcpListener,
     election: UdpSocket,
     words: Option<WordListener>,
-    status: Arc<SharedStatus>,
+    /// The answer to a request for the node's identity.
+    status: Status,
+    published: Published,
     host_filter: Option<HostFilter>,
     tls: Option<NodeTls>,
     handshakes: Option<Handshakes>,
@@ -86,15 +64,20 @@ pub(in crate::server) struct JoinListener {
 }
 
 impl JoinListener {
-    pub(in crate::server) fn new(
-        sockets: &Sockets,
-        status: SharedStatus,
-    ) -> Result<Self, StartError> {
-        status.set_takeover_report(sockets.takeover_report.clone());
+    pub(super) fn new(sockets: &Sockets, status: Status) -> Result<Self, StartError> {
         Self::clone_sockets(sockets, status).map_err(StartError::socket_setup_failed)
     }
 
-    fn clone_sockets(sockets: &Sockets, status: SharedStatus) -> io::Result<Self> {
+    /// Without the id of a data directory, no operator can add the node.
+    pub(in crate::server) fn without_identity(
+        sockets: &Sockets,
+        config: &ServerConfig,
+    ) -> Result<Self, StartError> {
+        let members = Arc::clone(&config.membership);
+        Self::new(sockets, Status::initial(config.node, Incarnation::new(0), members))
+    }
+
+    fn clone_sockets(sockets: &Sockets, status: Status) -> io::Result<Self> {
         let listener = sockets.request_listener().ok_or(ErrorKind::NotFound)?.try_clone()?;
         listener.set_nonblocking(true)?;
         let election = sockets.clone_election_socket()?;
@@ -106,7 +89,8 @@ impl JoinListener {
             listener,
             election,
             words: words.transpose()?,
-            status: Arc::new(status),
+            status,
+            published: sockets.published.clone(),
             host_filter: sockets.host_filter.clone(),
             tls: sockets.tls.clone(),
             handshakes: handshakes.transpose()?,
@@ -117,12 +101,11 @@ impl JoinListener {
     }
 
     /// Answers requests for the node's identity, and refuses all others, until `work` returns.
-    pub(in crate::server) fn serve_during<T>(self, work: impl FnOnce(&SharedStatus) -> T) -> T {
-        let status = Arc::clone(&self.status);
+    pub(in crate::server) fn serve_during<T>(self, work: impl FnOnce() -> T) -> T {
         thread::scope(|scope| {
             let (_working, done) = channel();
             scope.spawn(move || self.serve(&done));
-            work(&status)
+            work()
         })
     }
 
@@ -142,14 +125,14 @@ impl JoinListener {
         while done.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             self.answer_pings();
             if let Some(words) = &mut self.words {
-                words.serve();
+                words.serve(self.published.readiness());
             }
             let accepted = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.accept()).count();
             let taken = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.take_outcome()).count();
             let is_tls_required =
                 self.tls.as_ref().is_some_and(|it| it.mode().requires_client_tls());
             for mut connection in std::mem::take(&mut self.connections) {
-                if connection.serve(&self.status, is_tls_required).is_ok() {
+                if connection.serve(&self.status, &self.published, is_tls_required).is_ok() {
                     self.connections.push_back(connection);
                 } else if is_client_hello(&connection.input) == Some(true) {
                     let reason = if self.tls.is_some() {
@@ -174,7 +157,7 @@ impl JoinListener {
         let Ok((stream, from)) = self.listener.accept() else { return false };
         let (from, to) = (canonical_addr(from), stream.local_addr().ok().map(|addr| addr.ip()));
         if let Some(filter) = &self.host_filter
-            && let Err(text) = filter.check(from.ip(), to, &self.status.status.membership)
+            && let Err(text) = filter.check(from.ip(), to, &self.status.membership)
         {
             self.warn(Counter::ClientUnknownHost, &text);
         } else if stream.set_nonblocking(true).is_ok() {
@@ -236,7 +219,12 @@ struct Connection {
 impl Connection {
     /// Reads once, and answers the complete requests. After an error, the connection must be
     /// closed. That includes a client that does not read its replies.
-    fn serve(&mut self, shared: &SharedStatus, is_tls_required: bool) -> io::Result<()> {
+    fn serve(
+        &mut self,
+        status: &Status,
+        published: &Published,
+        is_tls_required: bool,
+    ) -> io::Result<()> {
         let mut chunk = [0; MAX_REQUEST_BYTES];
         match self.stream.read(&mut chunk) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
@@ -250,12 +238,14 @@ impl Connection {
         {
             let result = match self.refusal {
                 Some(refusal) if is_tls_required => RequestResult::Refused(refusal),
-                _ => execute(&request, &shared.status),
+                _ => execute(&request, status),
             };
             let id = client::request_id(&request).unwrap_or_default();
             match result {
                 RequestResult::Done { response: Response::Status(status), .. } => {
-                    encode_status(id, &status, &shared.details(), &mut output);
+                    let mut details = StatusDetails::default();
+                    details.takeover_report.clone_from(&published.lock().report);
+                    encode_status(id, &status, &details, &mut output);
                 }
                 result => client::encode_reply(&ClientReply { id, result }, &mut output),
             }

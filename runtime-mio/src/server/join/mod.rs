@@ -17,7 +17,7 @@ use crate::net::Connector;
 use crate::storage;
 use crate::tls::{TlsConfig, node_connector};
 use identity::DirectoryIds;
-use listener::{JoinListener, SharedStatus};
+use listener::JoinListener;
 use polling::{JoinPoller, REQUEST_TIMEOUT};
 use std::collections::BTreeMap;
 use std::io;
@@ -91,7 +91,7 @@ impl JoiningNode {
     }
 
     pub(super) fn listener(&self) -> Result<JoinListener, StartError> {
-        JoinListener::new(&self.sockets, SharedStatus::new(self.identity_status()))
+        JoinListener::new(&self.sockets, self.identity_status())
     }
 
     /// For work that locks the data directory itself.
@@ -127,7 +127,15 @@ impl JoiningNode {
     ///
     /// [`Server::start_with_sockets`]: super::Server::start_with_sockets
     pub fn wait(self) -> Result<(ServerConfig, Sockets), StartError> {
-        let admission = self.listener()?.serve_during(|_| self.wait_for_admission())?;
+        self.wait_with(Self::wait_for_admission)
+    }
+
+    /// Like [`Self::wait`], with another way to learn that the node is a member.
+    pub(super) fn wait_with(
+        self,
+        wait: impl FnOnce(&Self) -> Result<Admission, StartError>,
+    ) -> Result<(ServerConfig, Sockets), StartError> {
+        let admission = self.listener()?.serve_during(|| wait(&self))?;
         if admission.incarnation != self.ids.current {
             identity::store_id(&self.config.data_dir, admission.incarnation)
                 .map_err(directory_error)?;
@@ -182,14 +190,14 @@ impl JoiningNode {
 
     /// The addresses in `Join`, without this node's own. But if `Join` contains no other address,
     /// all nodes share this one, and a request may reach another node.
-    fn other_endpoints(&self) -> Vec<String> {
+    pub(super) fn other_endpoints(&self) -> Vec<String> {
         let own = &self.config.request_addr;
         let others: Vec<String> = self.endpoints.iter().filter(|it| *it != own).cloned().collect();
         if others.is_empty() { vec![own.clone()] } else { others }
     }
 
     /// Finds this node among the members.
-    fn find_admission(&self, members: &Arc<Membership>) -> Option<Admission> {
+    pub(super) fn find_admission(&self, members: &Arc<Membership>) -> Option<Admission> {
         members.members().iter().find_map(|(node, member)| {
             let incarnation = member.incarnation?;
             let is_own = incarnation == self.ids.current
@@ -214,7 +222,7 @@ impl JoiningNode {
     }
 
     /// Asks the leader to add this node as a learner.
-    fn add_learner(&self, id: ChangeId) -> Result<(), AdminError> {
+    pub(super) fn add_learner(&self, id: ChangeId) -> Result<(), AdminError> {
         let mut admin = AdminClient::new(self.endpoints.clone(), REQUEST_TIMEOUT)
             .with_connector(self.connector());
         let leader = admin.leader()?;
@@ -250,7 +258,7 @@ impl JoiningNode {
 
     /// A status whose only member is this node, with its addresses and the id of its data
     /// directory.
-    fn identity_status(&self) -> Status {
+    pub(super) fn identity_status(&self) -> Status {
         let (node, incarnation) = (self.config.node, self.ids.current);
         let own = Member {
             kind: MemberKind::Voter,
@@ -267,7 +275,7 @@ impl JoiningNode {
 }
 
 /// A membership that contains the waiting node.
-struct Admission {
+pub(super) struct Admission {
     node: NodeId,
     incarnation: Incarnation,
     members: Arc<Membership>,

@@ -1,10 +1,11 @@
 //! The ZooKeeper port of a node that does not run yet. Probes get an answer, and clients are
 //! disconnected, so that they try another node at once.
 
+use crate::server::published::Readiness;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use zabkeeper_zookeeper::words::{Whitelist, render_not_serving};
+use zabkeeper_zookeeper::words::{Whitelist, render_not_ready, render_not_serving};
 
 /// If more clients connect without sending anything, the oldest connection is closed.
 const MAX_CONNECTIONS: usize = 128;
@@ -32,9 +33,10 @@ impl WordListener {
         Ok(port)
     }
 
-    pub(super) fn serve(&mut self) {
+    pub(super) fn serve(&mut self, readiness: Readiness) {
         let is_pending = |stream: &TcpStream| {
-            answer(stream, &self.whitelist).is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
+            answer(stream, &self.whitelist, readiness)
+                .is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
         };
         self.connections.retain(is_pending);
         for listener in &self.listeners {
@@ -48,14 +50,18 @@ impl WordListener {
     }
 }
 
-fn answer(mut stream: &TcpStream, whitelist: &Whitelist) -> io::Result<()> {
+fn answer(mut stream: &TcpStream, whitelist: &Whitelist, readiness: Readiness) -> io::Result<()> {
     let mut word = [0; 4];
-    if (1..word.len()).contains(&stream.peek(&mut word)?) {
+    if (1..word.len()).contains(&stream.peek(&mut word)?)
+        || readiness == Readiness::Undecided && word == *b"ruok"
+    {
         return Err(ErrorKind::WouldBlock.into());
     }
     // Unread input, such as a line break, would reset the connection before the reply is read.
     if stream.read(&mut [0; 256])? > 0 && word.iter().all(u8::is_ascii_lowercase) {
-        stream.write_all(render_not_serving(word, whitelist).as_bytes())?;
+        let render =
+            if readiness == Readiness::Ready { render_not_serving } else { render_not_ready };
+        stream.write_all(render(word, whitelist).as_bytes())?;
     }
     Ok(())
 }

@@ -48,9 +48,18 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
                 return Some(status.revision.get().saturating_sub(history?.revision?));
             }
             Gauge::HistorySize => return Some(history?.bytes),
+            Gauge::ServerLinesPending => cx.shared.published.lock().pending_line_count?,
+            Gauge::ServerLinesWarnings => cx.shared.published.lock().warning_count?,
         };
         Some(count as u64)
     };
     let gauges = Gauge::ALL.iter().filter_map(|it| Some((*it, gauge_value(*it)?))).collect();
-    Observation { gauges, log: cx.telemetry.recent_lines(), disk: None, status, details }
+    Observation {
+        gauges,
+        log: cx.telemetry.recent_lines(),
+        disk: None,
+        is_ready: cx.is_ready(),
+        status,
+        details,
+    }
 }

@@ -1,10 +1,10 @@
 //! Tries the ports that a takeover needs, while ZooKeeper still runs.
 
 use super::decision::{compare_servers, find_newest};
-use super::poller::Poller;
+use super::poller::{MIN_POLL_INTERVAL, Poller};
 use super::report::{Peers, Report, ServerList, Stage, StoredData};
 use crate::config::ServerOptions;
-use crate::server::join::listener::{JoinListener, SharedStatus};
+use crate::server::join::listener::JoinListener;
 use crate::server::sockets::Sockets;
 use crate::server::start_error::StartError;
 use crate::tls::node_connector;
@@ -20,25 +20,26 @@ pub fn check_servers(
     timeout: Duration,
 ) -> Result<Vec<String>, StartError> {
     let sockets = Sockets::bind_beside_zookeeper(options)?;
-    let mut poller = Poller::start(servers, &node_connector(sockets.tls.as_ref()))?;
+    let mut poller = Poller::for_lines(node_connector(sockets.tls.as_ref()), servers);
     let started_at = Instant::now();
     // The best result for each server, because its check may end before this one.
     let mut peers = Peers::new();
-    let listener = JoinListener::new(&sockets, SharedStatus::without_identity(options.node()))?;
-    listener.serve_during(|status| {
+    let listener = JoinListener::without_identity(&sockets, options.node())?;
+    listener.serve_during(|| {
         while started_at.elapsed() < timeout {
             let has_reached_all = servers
                 .others()
                 .all(|(id, _)| peers.get(&id).is_some_and(|it| it.failures.is_empty()));
             let stage = Stage::Checking { data, has_reached_all };
-            status.set_takeover_report(Report::encode(servers, stage));
-            let mut stages = poller.peers.values().filter_map(|it| Some(it.report.as_ref()?.stage));
+            Report::new(servers, stage).publish(&sockets.published);
+            let latest = poller.peers(servers);
+            let mut stages = latest.values().filter_map(|it| Some(it.report.as_ref()?.stage));
             let is_needed = |stage| matches!(stage, Stage::Checking { has_reached_all: false, .. });
             if has_reached_all && !stages.any(is_needed) {
                 return;
             }
-            poller.update();
-            for (id, peer) in &poller.peers {
+            poller.update([], |_| MIN_POLL_INTERVAL, MIN_POLL_INTERVAL);
+            for (id, peer) in &poller.peers(servers) {
                 if peers.get(id).is_none_or(|best| peer.failures.len() <= best.failures.len()) {
                     peers.insert(*id, peer.clone());
                 }

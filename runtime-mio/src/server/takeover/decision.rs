@@ -1,15 +1,22 @@
 //! The decisions of a takeover. They depend only on the reports of the voters, which may be
 //! outdated, and involve no I/O.
 
-use super::report::{Ballot, Offer, Peer, Peers, Position, ServerList, Stage, StoredData};
+use super::report::{
+    Ballot, DataSize, Offer, Peer, Peers, Position, ServerList, Stage, StoredData,
+};
+use super::room;
 use std::collections::BTreeMap;
+
+/// The id of each server's directory.
+pub(super) type Directories = BTreeMap<u32, u64>;
 
 /// A voter that has no data directory yet, and whose ZooKeeper has stopped.
 #[derive(Clone, Debug)]
 pub(super) struct Takeover {
     servers: ServerList,
     offer: Offer,
-    has_converted: bool,
+    /// The directories of the other voters that the converted data names, and its size.
+    converted: Option<(Directories, DataSize)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,12 +24,13 @@ pub(super) enum Action {
     /// Contains whom the node waits for.
     Wait(String),
     Fail(String),
-    /// Write ZooKeeper's data into the data directory, but leave that unfinished.
-    Convert,
+    /// Write ZooKeeper's data into the data directory, with these other voters, but leave that
+    /// unfinished.
+    Convert(Directories),
     /// Store the ballot, and then create the fence.
     Promise(Ballot),
-    /// Finish the data directory, start, and add these directories of the other voters.
-    Commit(BTreeMap<u32, u64>),
+    /// Finish the data directory, and start. The node needs a majority of its voters to serve.
+    Commit(Directories),
     /// An ensemble exists, so wait to be added to it.
     Join,
 }
@@ -41,16 +49,20 @@ impl Takeover {
         stored_promise: Option<Ballot>,
     ) -> Self {
         let promise = stored_promise.filter(|_| has_fence);
-        let offer = Offer { incarnation, data, is_ready: false, promise };
-        Self { servers, offer, has_converted: false }
+        let offer = Offer { incarnation, data, is_ready: false, promise, room: None };
+        Self { servers, offer, converted: None }
     }
 
     pub(super) const fn offer(&self) -> Offer {
         self.offer
     }
 
-    pub(super) const fn on_converted(&mut self) {
-        self.has_converted = true;
+    pub(super) const fn set_room(&mut self, room: DataSize) {
+        self.offer.room = Some(room);
+    }
+
+    pub(super) fn on_converted(&mut self, voters: Directories, size: DataSize) {
+        self.converted = Some((voters, size));
     }
 
     pub(super) const fn on_promised(&mut self, ballot: Ballot) {
@@ -124,16 +136,33 @@ impl Takeover {
             return Action::Wait(format!("server.{newest} (it has the newest data, and begins)"));
         }
         if let Some((id, _)) = others().find(|(_, offer)| !offer.is_ready) {
-            Action::Wait(format!("server.{id} (it does not reach all voters yet; see its log)"))
-        } else if !self.has_converted {
-            Action::Convert
-        } else if !has_promised(&self.offer) {
-            Action::Promise(ballot)
+            return Action::Wait(format!(
+                "server.{id} (it does not reach all voters yet; see its log)"
+            ));
+        }
+        // A voter that has returned with another directory could not take part.
+        let voters = others().map(|(id, offer)| (*id, offer.incarnation)).collect();
+        let Some((_, size)) = self.converted.as_ref().filter(|(named, _)| *named == voters) else {
+            return Action::Convert(voters);
+        };
+        if !has_promised(&self.offer) {
+            self.check_room(*size, offers).map_or_else(Action::Fail, |()| Action::Promise(ballot))
         } else if let Some((id, _)) = others().find(|(_, offer)| !has_promised(offer)) {
             Action::Wait(format!("server.{id} (it has not created the fence yet)"))
         } else {
-            Action::Commit(others().map(|(id, offer)| (*id, offer.incarnation)).collect())
+            Action::Commit(voters)
         }
+    }
+
+    /// The other voters promise only after this node, so it checks their room too.
+    fn check_room(&self, size: DataSize, offers: &BTreeMap<u32, Offer>) -> Result<(), String> {
+        offers.iter().try_for_each(|(id, offer)| {
+            // This node's disk has the data already.
+            let disk_bytes = if *id == self.servers.own_id { 0 } else { size.disk_bytes };
+            offer
+                .room
+                .map_or(Ok(()), |room| room::check(*id, room, DataSize { disk_bytes, ..size }))
+        })
     }
 }
 

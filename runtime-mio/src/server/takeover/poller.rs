@@ -1,126 +1,253 @@
-//! Asks the other servers for their reports, and tests their ports. Each has its own thread, so
-//! that a dead one delays no other.
+//! Asks the other servers for their reports, and tests their ports. Each request has its own
+//! thread, so that a dead server delays no other.
 
 use super::report::{Peer, Peers, Report, ServerLine, ServerList, Stage};
-use crate::net::{Connector, resolve_with_timeout};
+use super::survey::{Answer, Survey};
+use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
 use crate::server::join::listener::{PING, PONG};
-use crate::server::start_error::StartError;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
-use std::time::Duration;
-use zabkeeper_core::api::{Op, OperatorRequest, RequestResult};
+use std::time::{Duration, Instant};
+use zabkeeper_client::parts::is_misconfiguration;
+use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
+use zabkeeper_core::zab::{Probe, ProbeReply};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
-use zabkeeper_proto::decode_status_details;
 use zabkeeper_proto::frame::{Frame, Kind};
+use zabkeeper_proto::{decode_status_details, probe};
 
 /// Clients wait during a takeover, which needs several rounds.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const UDP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Limits the threads that the lines of other servers can cause.
+const MAX_ADDRESSES: usize = 256;
 
-/// The threads end after this value has been dropped.
-pub(super) struct Poller {
-    updates: Receiver<(u32, Peer)>,
-    pub(super) peers: Peers,
-}
-
-impl Poller {
-    pub(super) fn start(servers: &ServerList, connector: &Connector) -> Result<Self, StartError> {
-        let (sender, updates) = channel();
-        for (id, line) in servers.others() {
-            let (sender, line, connector) = (sender.clone(), line.clone(), connector.clone());
-            let mut target =
-                PollTarget { id, line, connector, has_udp: false, has_quorum_port: false };
-            let poll = move || {
-                while sender.send((id, target.poll())).is_ok() {
-                    thread::sleep(POLL_INTERVAL);
-                }
-            };
-            let builder = thread::Builder::new().name("takeover".to_owned());
-            builder.spawn(poll).map_err(StartError::spawn_failed)?;
-        }
-        Ok(Self { updates, peers: Peers::new() })
-    }
-
-    /// Waits briefly for news.
-    pub(super) fn update(&mut self) {
-        self.peers.extend(self.updates.recv_timeout(POLL_INTERVAL));
-        self.peers.extend(self.updates.try_iter());
-    }
-}
-
-struct PollTarget {
-    id: u32,
-    line: ServerLine,
-    connector: Connector,
+/// The result of asking at one address.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PollResult {
+    pub(super) answer: Option<Answer>,
+    /// The ports that do not answer, each with the reason.
+    pub(super) failures: Vec<String>,
+    /// True if a node runs there, but disagrees with this one about TLS.
+    pub(super) is_refused: bool,
+    /// From the quorum port of a node that does not accept this machine at its native port.
+    pub(super) probe_replies: Vec<ProbeReply>,
     has_udp: bool,
     has_quorum_port: bool,
 }
 
-impl PollTarget {
-    fn poll(&mut self) -> Peer {
-        let ServerLine { request_port, election_port, quorum_port, .. } = self.line;
-        let [request, election, quorum] =
-            [request_port, election_port, quorum_port].map(|port| self.line.addr(port));
-        let mut peer = Peer::default();
-        match self.request_report(&request) {
-            Ok(report) => peer.report = Some(report),
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset
-                ) =>
-            {
-                peer.failures.push(format!(
-                    "TCP {request}: it closes the connection; its log may name an address for RequestHosts"
-                ));
+struct PollState {
+    result: Option<PollResult>,
+    /// `None` while a request is running.
+    finished_at: Option<Instant>,
+}
+
+pub(super) struct Poller {
+    connector: Connector,
+    sender: Sender<(String, PollResult)>,
+    results: Receiver<(String, PollResult)>,
+    states: BTreeMap<String, PollState>,
+    /// The lines whose further ports are tested, by their native addresses.
+    tested_lines: BTreeMap<String, ServerLine>,
+    /// What to ask at the quorum port of a tested line if the native port is closed to this node.
+    pub(super) probes: Vec<Probe>,
+}
+
+impl Poller {
+    pub(super) fn new(connector: Connector) -> Self {
+        let (sender, results) = channel();
+        let (states, tested_lines, probes) = Default::default();
+        Self { connector, sender, results, states, tested_lines, probes }
+    }
+
+    /// For a node that does not run yet, and asks the servers in its lines.
+    pub(super) fn for_lines(connector: Connector, servers: &ServerList) -> Self {
+        let lines = servers.others().map(|(_, line)| (line.request_addr(), line.clone()));
+        Self { tested_lines: lines.collect(), ..Self::new(connector) }
+    }
+
+    /// Asks at the tested lines and at `addresses`, unless the last result is younger than its
+    /// `max_age`. Forgets all other addresses. Then waits up to `timeout` for news.
+    pub(super) fn update(
+        &mut self,
+        addresses: impl IntoIterator<Item = String>,
+        max_age: impl Fn(&PollResult) -> Duration,
+        timeout: Duration,
+    ) {
+        let addresses = self.tested_lines.keys().cloned().chain(addresses);
+        let addresses: BTreeSet<_> = addresses.take(MAX_ADDRESSES).collect();
+        self.states.retain(|addr, _| addresses.contains(addr));
+        for addr in addresses {
+            let is_due = |state: &PollState| {
+                let last = state.finished_at.zip(state.result.as_ref());
+                last.is_some_and(|(at, result)| at.elapsed() >= max_age(result))
+            };
+            if self.states.get(&addr).is_none_or(is_due) {
+                self.begin_request(addr);
             }
-            Err(error) => peer.failures.push(format!("TCP {request}: {error}")),
         }
-        let stage = peer.report.as_ref().map(|report| report.stage);
+        let first = self.results.recv_timeout(timeout);
+        for (addr, result) in first.into_iter().chain(self.results.try_iter()) {
+            if let Some(state) = self.states.get_mut(&addr) {
+                *state = PollState { result: Some(result), finished_at: Some(Instant::now()) };
+            }
+        }
+    }
+
+    fn begin_request(&mut self, addr: String) {
+        let last = self.states.remove(&addr).and_then(|state| state.result);
+        let (has_udp, has_quorum_port) =
+            last.as_ref().map_or((false, false), |it| (it.has_udp, it.has_quorum_port));
+        let mut result = PollResult { has_udp, has_quorum_port, ..PollResult::default() };
+        let (line, probes) = (self.tested_lines.get(&addr).cloned(), self.probes.clone());
+        let (connector, sender, target) =
+            (self.connector.clone(), self.sender.clone(), addr.clone());
+        let request = move || {
+            let is_closed = result.request_report(&connector, &target);
+            if let Some(line) = line {
+                result.test_ports(&line);
+                if is_closed {
+                    result.send_probes(&connector, &line, &probes);
+                }
+            }
+            // The poller may have been dropped.
+            let _ = sender.send((target, result));
+        };
+        // If the thread cannot start, the next update tries again.
+        if thread::Builder::new().name("poller".to_owned()).spawn(request).is_ok() {
+            self.states.insert(addr, PollState { result: last, finished_at: None });
+        }
+    }
+
+    pub(super) fn results(&self) -> impl Iterator<Item = &PollResult> {
+        self.states.values().filter_map(|state| state.result.as_ref())
+    }
+
+    pub(super) fn has_asked(&self, addr: &str) -> bool {
+        self.states.get(addr).is_some_and(|state| state.result.is_some())
+    }
+
+    pub(super) fn survey(&self) -> Survey {
+        let answers = self.states.iter().filter_map(|(addr, state)| {
+            Some((addr.clone(), state.result.as_ref()?.answer.clone()?))
+        });
+        Survey {
+            answers: answers.collect(),
+            is_complete: self.results().count() == self.states.len(),
+        }
+    }
+
+    /// The other servers that have been asked.
+    pub(super) fn peers(&self, servers: &ServerList) -> Peers {
+        let peer = |(id, line): (u32, &ServerLine)| {
+            let result = self.states.get(&line.request_addr())?.result.as_ref()?;
+            let mut report = result.answer.as_ref().map(|answer| answer.report.clone());
+            if let Some(report) = report.as_mut().filter(|it| it.servers.lines.is_empty()) {
+                report.servers.own_id = id;
+            }
+            Some((id, Peer { report, failures: result.failures.clone() }))
+        };
+        servers.others().filter_map(peer).collect()
+    }
+}
+
+impl PollResult {
+    /// Returns true if the port has closed the connection, as it does for an unknown host.
+    fn request_report(&mut self, connector: &Connector, addr: &str) -> bool {
+        let error = match request_answer(connector, addr) {
+            Ok(answer) => {
+                self.answer = Some(answer);
+                return false;
+            }
+            Err(error) => error,
+        };
+        self.is_refused =
+            is_misconfiguration(&error) || error.kind() == ErrorKind::PermissionDenied;
+        let is_closed =
+            [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe]
+                .contains(&error.kind());
+        self.failures.push(if is_closed {
+            format!(
+                "TCP {addr}: it closes the connection; its log may name an address for RequestHosts"
+            )
+        } else {
+            format!("TCP {addr}: {error}")
+        });
+        is_closed
+    }
+
+    fn test_ports(&mut self, line: &ServerLine) {
+        let [election, quorum] = [line.election_port, line.quorum_port].map(|port| line.addr(port));
+        let stage = self.answer.as_ref().map(|answer| answer.report.stage);
         if !self.has_udp && stage != Some(Stage::Member) {
             match ping(&election) {
                 Ok(()) => self.has_udp = true,
-                Err(error) => peer.failures.push(format!("UDP {election}: {error}")),
+                Err(error) => self.failures.push(format!("UDP {election}: {error}")),
             }
         }
         if !self.has_quorum_port && matches!(stage, Some(Stage::Offering(_))) {
             match Connector::default().connect(&quorum, TCP_TIMEOUT) {
                 Ok(_) => self.has_quorum_port = true,
-                Err(error) => peer.failures.push(format!("TCP {quorum}: {error}")),
+                Err(error) => self.failures.push(format!("TCP {quorum}: {error}")),
             }
         }
-        peer
     }
 
-    fn request_report(&self, addr: &str) -> io::Result<Report> {
-        let request = |op| {
-            let mut bytes = Vec::new();
-            let timeout_ms = TCP_TIMEOUT.as_millis() as u32;
-            encode_request(&ClientRequest { id: 1, timeout_ms, op }, &mut bytes);
-            let decode = |frame: &Frame<'_>| {
-                let details = decode_status_details(frame).unwrap_or_default().1;
-                let report = serde_json::from_str::<Report>(&details.takeover_report);
-                Some((decode_reply(frame).ok()?.result, report.ok()))
-            };
-            let mut conn = self.connector.connect(addr, TCP_TIMEOUT)?;
-            conn.exchange(&bytes, Kind::Reply, TCP_TIMEOUT, decode)
-        };
-        let stage = match request(Op::Operator(Box::new(OperatorRequest::Identify)))? {
-            (_, Some(report)) => return Ok(report),
-            (RequestResult::Done { .. }, _) => {
-                return Err(io::Error::other("its node does not run from zoo.cfg"));
+    fn send_probes(&mut self, connector: &Connector, line: &ServerLine, probes: &[Probe]) {
+        let addr = line.addr(line.quorum_port);
+        for probe in probes {
+            let mut request = Vec::new();
+            probe::encode(probe, &mut request);
+            match exchange_with_peer(connector, &addr, &request, PROBE_TIMEOUT, probe::decode_reply)
+            {
+                Ok(reply) => self.probe_replies.push(reply),
+                Err(error) => {
+                    self.is_refused |= is_misconfiguration(&error);
+                    return;
+                }
             }
-            _ => match request(Op::Status)? {
-                (_, Some(report)) => return Ok(report),
-                (RequestResult::Done { .. }, _) => Stage::Member,
-                _ => return Err(io::Error::other("it refuses this node; compare Tls on both")),
-            },
-        };
-        Ok(Report { servers: ServerList { own_id: self.id, lines: [].into() }, stage })
+        }
     }
+}
+
+fn request_answer(connector: &Connector, addr: &str) -> io::Result<Answer> {
+    let request = |op| {
+        let mut bytes = Vec::new();
+        let timeout_ms = TCP_TIMEOUT.as_millis() as u32;
+        encode_request(&ClientRequest { id: 1, timeout_ms, op }, &mut bytes);
+        let decode = |frame: &Frame<'_>| {
+            let RequestResult::Done { response: Response::Status(status), .. } =
+                decode_reply(frame).ok()?.result
+            else {
+                return Some(None);
+            };
+            let details = decode_status_details(frame).unwrap_or_default().1;
+            Some(Some((*status, serde_json::from_str::<Report>(&details.takeover_report).ok())))
+        };
+        connector.connect(addr, TCP_TIMEOUT)?.exchange(&bytes, Kind::Reply, TCP_TIMEOUT, decode)
+    };
+    // A member answers only the first request, and a node that waits only the second. The third is
+    // for a node that has become a member in between.
+    let identify = Op::Operator(Box::new(OperatorRequest::Identify));
+    for op in [Op::Status, identify, Op::Status] {
+        let is_member = op == Op::Status;
+        match request(op)? {
+            Some((status, Some(report))) => return Ok(Answer { status, report }),
+            Some((status, None)) if is_member => {
+                let servers = ServerList { own_id: 0, lines: [].into() };
+                let report =
+                    Report { follows_lines: false, ..Report::new(&servers, Stage::Member) };
+                return Ok(Answer { status, report });
+            }
+            Some(_) => return Err(io::Error::other("its node does not run from zoo.cfg")),
+            None => {}
+        }
+    }
+    Err(io::Error::new(ErrorKind::PermissionDenied, "it refuses this node; compare Tls on both"))
 }
 
 fn ping(name: &str) -> io::Result<()> {

@@ -1,9 +1,20 @@
 //! What the nodes that run from one `zoo.cfg` tell each other. It travels as JSON in their status.
 
+use crate::server::published::Published;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use zabkeeper_core::zab::Addresses;
+use zabkeeper_core::types::NodeId;
+use zabkeeper_core::zab::{Addresses, Member, MemberKind};
+
+/// Keeps the status small if many lines differ.
+const MAX_WARNINGS: usize = 16;
+
+pub(super) type Lines = BTreeMap<u32, ServerLine>;
+
+pub(super) fn server_name(id: u32) -> String {
+    format!("server.{id}")
+}
 
 /// A line `server.N`, with the native port of its node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -20,6 +31,24 @@ pub struct ServerLine {
 impl ServerLine {
     pub(super) fn addr(&self, port: u16) -> String {
         format!("{}:{port}", self.host.as_deref().unwrap_or("0.0.0.0"))
+    }
+
+    pub(super) fn request_addr(&self) -> String {
+        self.addr(self.request_port)
+    }
+
+    pub(super) const fn kind(&self) -> MemberKind {
+        if self.is_observer { MemberKind::Learner } else { MemberKind::Voter }
+    }
+
+    /// True if the member has the addresses of this line.
+    pub(super) fn is_at(&self, member: &Member) -> bool {
+        self.addresses().iter().all(|(purpose, address)| member.addresses.get(purpose) == address)
+    }
+
+    pub(super) fn has_ports_of(&self, addresses: &Addresses) -> bool {
+        let port = |address: &str| address.rsplit(':').next().map(str::to_owned);
+        self.addresses().iter().all(|(purpose, own)| port(addresses.get(purpose)) == port(own))
     }
 
     pub(super) fn addresses(&self) -> Addresses {
@@ -54,6 +83,22 @@ pub struct ServerList {
 }
 
 impl ServerList {
+    pub(super) fn own_line(&self) -> Option<&ServerLine> {
+        self.lines.get(&self.own_id)
+    }
+
+    /// The line with the member's name, or else with its address.
+    pub(super) fn line_of(&self, member: &Member) -> Option<&ServerLine> {
+        let has_address = |line: &&ServerLine| line.addr(line.quorum_port) == member.message_addr();
+        let named = member.server_id().and_then(|id| self.lines.get(&id));
+        named.or_else(|| self.lines.values().find(has_address))
+    }
+
+    /// The id that a server gets in a new ensemble. Unlike ZooKeeper's, these begin at 1.
+    pub(super) fn node_id(&self, id: u32) -> NodeId {
+        NodeId::new(id.saturating_add(self.lines.contains_key(&0).into()))
+    }
+
     pub(super) fn voter(&self, id: u32) -> Option<&ServerLine> {
         self.lines.get(&id).filter(|line| !line.is_observer)
     }
@@ -87,6 +132,15 @@ pub enum StoredData {
     Complete(Position),
 }
 
+/// The size of a tree, or of the room for one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the names describe the fields")]
+pub struct DataSize {
+    pub disk_bytes: u64,
+    pub memory_bytes: u64,
+    pub keys: u64,
+}
+
 /// A node's claim to create the ensemble from its files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Ballot {
@@ -110,6 +164,8 @@ pub(super) struct Offer {
     pub(super) is_ready: bool,
     /// The ballot for which the node has created the fence.
     pub(super) promise: Option<Ballot>,
+    /// `None` in release 0.4.0.
+    pub(super) room: Option<DataSize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -129,12 +185,33 @@ pub(super) enum Stage {
 pub(super) struct Report {
     pub(super) servers: ServerList,
     pub(super) stage: Stage,
+    /// True if the node changes the members when it leads. Release 0.4.0 lacks this field, and the
+    /// following ones.
+    #[serde(default)]
+    pub(super) follows_lines: bool,
+    /// True if the node has no data, but its server has files of ZooKeeper, and no fence.
+    #[serde(default)]
+    pub(super) has_zookeeper_data: bool,
+    /// For `zabkeeper status`.
+    #[serde(default)]
+    pub(super) warnings: Vec<String>,
 }
 
 impl Report {
-    pub(super) fn encode(servers: &ServerList, stage: Stage) -> String {
+    pub(super) fn new(servers: &ServerList, stage: Stage) -> Self {
+        let (servers, warnings) = (servers.clone(), Vec::new());
+        Self { servers, stage, follows_lines: true, has_zookeeper_data: false, warnings }
+    }
+
+    pub(super) fn publish(&self, published: &Published) {
+        let mut report = self.clone();
+        report.warnings.truncate(MAX_WARNINGS);
         // Numbers and texts can always be serialised.
-        serde_json::to_string(&Self { servers: servers.clone(), stage }).unwrap_or_default()
+        let json = serde_json::to_string(&report).unwrap_or_default();
+        let mut state = published.lock();
+        state.report = json;
+        state.server_id = Some(self.servers.own_id);
+        state.warning_count = Some(self.warnings.len());
     }
 }
 

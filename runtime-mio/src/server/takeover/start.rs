@@ -1,43 +1,27 @@
 //! Carries out the decisions of a takeover, up to the point at which the node can start.
 
-use super::decision::{Action, Takeover};
-use super::poller::Poller;
-use super::report::{Report, ServerList, Stage, StoredData};
+use super::advice::ServerPaths;
+use super::decision::{Action, Directories, Takeover};
+use super::record::config_with_members;
+use super::report::{Report, ServerList, Stage};
 use super::stored::{self, HOST_FILE, PROMISE_FILE, VOTERS_FILE};
+use super::waiting::{Watcher, ZooKeeperFiles};
+use super::{old_directory, room};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::server::join::JoiningNode;
-use crate::server::join::listener::{JoinListener, SharedStatus};
+use crate::server::join::listener::JoinListener;
+use crate::server::published::Readiness;
 use crate::server::sockets::Sockets;
 use crate::server::start_error::StartError;
 use crate::storage::{self, OpenError};
-use crate::tls::node_connector;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use zabkeeper_core::zab::{Member, Membership};
 
-const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Lets the other nodes find an obstacle too, instead of only missing this node.
 const FAILURE_LINGER: Duration = Duration::from_secs(1);
-
-/// The files of the ZooKeeper server that a node replaces.
-pub trait ZooKeeperFiles {
-    /// True if ZooKeeper cannot start with them.
-    fn has_fence(&self) -> Result<bool, StartError>;
-    /// Finds out how far the server has come.
-    fn scan(&mut self) -> Result<StoredData, StartError>;
-    /// Writes the scanned data into an unfinished data directory.
-    fn convert(&mut self, config: &ServerConfig) -> Result<(), StartError>;
-    /// Fails if the files have changed since they were scanned.
-    fn check_unchanged(&self) -> Result<(), StartError>;
-    /// Fails if they have writes, which may be newer than those of the node in `data_dir`.
-    fn check_no_history(&self, data_dir: &Path) -> Result<(), StartError>;
-    /// Durably prevents the start of ZooKeeper.
-    fn ensure_fence(&self) -> Result<(), StartError>;
-}
 
 /// Returns when the node has data or has been added, and ZooKeeper is fenced. The bound `sockets`
 /// show that ZooKeeper has stopped. `on_wait` is called before the node waits for others.
@@ -46,10 +30,12 @@ pub fn prepare(
     mut sockets: Sockets,
     servers: &mut ServerList,
     files: &mut dyn ZooKeeperFiles,
+    paths: &ServerPaths,
     on_wait: impl Fn(),
 ) -> Result<Sockets, StartError> {
     let dir = options.node().data_dir.clone();
     storage::create_private_dir(&dir).map_err(OpenError::io("create", &dir))?;
+    old_directory::finish_if_begun(&dir)?;
     discard_conversion(&dir)?;
     let has_data = storage::clear_dir_if_never_joined(&dir)?;
     if !has_data {
@@ -58,17 +44,40 @@ pub fn prepare(
     } else if !files.has_fence()? {
         files.check_no_history(&dir)?;
     }
-    resolve_wildcard(options.node_mut(), &sockets, servers)?;
-    if !has_data {
-        let endpoints = options.join_endpoints().to_vec();
-        sockets.takeover_report = Report::encode(servers, Stage::Starting);
-        let node = JoiningNode::with_sockets(options.node().clone(), sockets, endpoints)?;
-        (*options.node_mut(), sockets) = take_over_or_join(node, servers, files)?;
+    // A node without data asks again, because a wrong line may have been corrected.
+    if has_data && let Some(host) = stored::read(&dir, HOST_FILE)? {
+        fill_in_host(options.node_mut(), servers, host);
+    }
+    let has_host = servers.own_line().is_some_and(|line| line.host.is_some());
+    if !has_data || !has_host {
+        let promise = stored::read(&dir, PROMISE_FILE)?;
+        let is_outdated = !has_data && !Takeover::may_offer(files.has_fence()?, promise);
+        let mut watcher = Watcher::new(servers, files, &sockets, is_outdated)?;
+        if !has_host {
+            let listener = JoinListener::without_identity(&sockets, options.node())?;
+            let host = listener.serve_during(|| ask_for_own_host(&mut watcher))?;
+            stored::write(&dir, HOST_FILE, &host)?;
+            fill_in_host(options.node_mut(), servers, host);
+            watcher.servers.clone_from(servers);
+        }
+        if !has_data {
+            let endpoints = options.join_endpoints().to_vec();
+            let node = JoiningNode::with_sockets(options.node().clone(), sockets, endpoints)?;
+            (*options.node_mut(), sockets) = take_over_or_join(node, &mut watcher, paths)?;
+        }
+    }
+    if has_data {
+        let is_alone = servers.others().next().is_none();
+        sockets.published.set_readiness(if is_alone {
+            Readiness::Ready
+        } else {
+            Readiness::Loading
+        });
     }
     // The promise ends first, so that the old files are never offered once the node has run.
     stored::remove(&dir, PROMISE_FILE)?;
     files.ensure_fence()?;
-    sockets.takeover_report = Report::encode(servers, Stage::Member);
+    Report::new(servers, Stage::Member).publish(&sockets.published);
     Ok(sockets)
 }
 
@@ -84,91 +93,102 @@ fn has_unfinished_conversion(dir: &Path) -> bool {
 
 fn take_over_or_join(
     mut node: JoiningNode,
-    servers: &ServerList,
-    files: &mut dyn ZooKeeperFiles,
+    watcher: &mut Watcher<'_>,
+    paths: &ServerPaths,
 ) -> Result<(ServerConfig, Sockets), StartError> {
     let dir = node.config.data_dir.clone();
-    let has_fence = files.has_fence()?;
-    let promise = stored::read(&dir, PROMISE_FILE)?;
-    if servers.voter(servers.own_id).is_none() {
+    watcher.set_directory(Some(node.incarnation()));
+    if watcher.servers.voter(watcher.servers.own_id).is_none() {
         log::info!("this server is an observer, so it joins the ensemble as a learner");
-        node = node.as_learner();
-    } else if Takeover::may_offer(has_fence, promise) {
-        let committed = node.listener()?.serve_during(|status| {
-            let incarnation = node.incarnation().get();
-            let takeover =
-                Takeover::new(servers.clone(), incarnation, files.scan()?, has_fence, promise);
-            negotiate(takeover, &mut node, servers, files, status)
-        });
+    } else if !watcher.is_outdated {
+        let committed = node.listener()?.serve_during(|| negotiate(&mut node, watcher));
         node.unlocked(|_| Ok(discard_conversion(&dir)?))?;
         if committed? {
             return Ok((node.config, node.sockets));
         }
-        log::info!(
-            "waiting to be added to the ensemble. During a takeover, that is automatic. Otherwise, \
-             run `zabkeeper member add {0}`, or `zabkeeper member replace OLD {0}` if this node \
-             has lost its data. If that ensemble is left over, revert its nodes, and restart this one",
-            node.request_addr()
-        );
     } else {
         let text = format!(
-            "{} has no data, and the fence shows that ZooKeeper's files are outdated. Bring the \
-             directory back, finish `zabkeeper zookeeper revert`, or restore a backup",
+            "{} has no data, and the fence shows that ZooKeeper's files are outdated",
             dir.display()
         );
-        if servers.other_voters().next().is_none() {
-            return Err(StartError::Takeover(text));
+        if watcher.servers.other_voters().next().is_none() {
+            return Err(StartError::Takeover(format!(
+                "{text}. Bring the directory back, finish `zabkeeper zookeeper revert`, or restore \
+                 a backup"
+            )));
         }
-        let addr = node.request_addr();
-        log::warn!("{text}. If the other nodes run, use `zabkeeper member replace OLD {addr}`");
+        log::info!("{text}, so the node joins the ensemble of the other servers");
     }
-    node.sockets.takeover_report = Report::encode(servers, Stage::Joining);
-    node.wait()
+    node.wait_with(|node| watcher.wait_for_admission(node, paths))
 }
 
 /// Returns true if this node has created the ensemble, and false if another one has.
-fn negotiate(
-    mut takeover: Takeover,
-    node: &mut JoiningNode,
-    servers: &ServerList,
-    files: &mut dyn ZooKeeperFiles,
-    status: &SharedStatus,
-) -> Result<bool, StartError> {
-    let dir = &node.config.data_dir.clone();
-    let mut poller = Poller::start(servers, &node_connector(node.sockets.tls.as_ref()))?;
-    let mut wait_log = WaitLog::new();
-    loop {
-        let action = takeover.step(&poller.peers);
-        status.set_takeover_report(Report::encode(servers, Stage::Offering(takeover.offer())));
+fn negotiate(node: &mut JoiningNode, watcher: &mut Watcher<'_>) -> Result<bool, StartError> {
+    let (dir, servers) = (&node.config.data_dir.clone(), &watcher.servers.clone());
+    let (has_fence, promise) = (watcher.files.has_fence()?, stored::read(dir, PROMISE_FILE)?);
+    let data = watcher.files.scan()?;
+    // A promise lasts, so the position on which it rests must last too.
+    watcher.files.flush()?;
+    let mut takeover =
+        Takeover::new(servers.clone(), node.incarnation().get(), data, has_fence, promise);
+    // An empty server may belong to a running ensemble, of which only an observer answers.
+    while watcher.is_empty && !watcher.is_outdated {
+        watcher.update(&[])?;
+        if watcher.poller.survey().is_complete {
+            break;
+        }
+    }
+    while !watcher.is_outdated {
+        takeover.set_room(room::measure(&node.config));
+        let action = takeover.step(&watcher.poller.peers(servers));
+        watcher.publish(Stage::Offering(takeover.offer()));
         match action {
-            Action::Wait(whom) => wait_log.update(whom),
+            Action::Wait(whom) => {
+                watcher.log_wait(format!("the takeover needs all voters: waiting for {whom}"));
+            }
             Action::Fail(text) => {
                 thread::sleep(FAILURE_LINGER);
                 return Err(StartError::Takeover(text));
             }
-            Action::Convert => {
-                stored::write(dir, VOTERS_FILE, &BTreeMap::<u32, u64>::new())?;
-                node.unlocked(|config| files.convert(config))?;
-                takeover.on_converted();
+            Action::Convert(voters) => {
+                let directories = voters.clone().into_iter().chain(waiting_observers(watcher));
+                let config = config_with_members(&node.config, servers, &directories.collect());
+                node.unlocked(|_| {
+                    discard_conversion(dir)?;
+                    stored::write(dir, VOTERS_FILE, &Directories::new())?;
+                    takeover.on_converted(voters, watcher.files.convert(&config)?);
+                    Ok(())
+                })?;
             }
             Action::Promise(ballot) => {
-                files.check_unchanged()?;
+                watcher.files.check_unchanged()?;
                 stored::write(dir, PROMISE_FILE, &ballot)?;
-                files.ensure_fence()?;
+                watcher.files.ensure_fence()?;
                 log::info!("created the fence: ZooKeeper no longer starts on this machine");
                 takeover.on_promised(ballot);
                 continue;
             }
             Action::Commit(voters) => {
-                files.check_unchanged()?;
+                watcher.files.check_unchanged()?;
                 stored::write(dir, VOTERS_FILE, &voters)?;
                 storage::finish_restore(dir)?;
                 return Ok(true);
             }
-            Action::Join => return Ok(false),
+            Action::Join => break,
         }
-        poller.update();
+        watcher.update(&[])?;
     }
+    Ok(false)
+}
+
+/// Observers that are members from the start get their numbers as ids. Later ones get the next id.
+fn waiting_observers(watcher: &Watcher<'_>) -> Directories {
+    let survey = watcher.poller.survey();
+    let observers = watcher.servers.others().filter(|(_, line)| line.is_observer);
+    let waiting = observers.filter_map(|(id, line)| {
+        Some((id, survey.empty_server(Some(id), &line.addresses())?.status.incarnation.get()))
+    });
+    waiting.collect()
 }
 
 fn discard_conversion(dir: &Path) -> Result<(), OpenError> {
@@ -179,75 +199,38 @@ fn discard_conversion(dir: &Path) -> Result<(), OpenError> {
 }
 
 /// Replaces `0.0.0.0` in the node's own line with the host that another server has for it.
-fn resolve_wildcard(
-    config: &mut ServerConfig,
-    sockets: &Sockets,
-    servers: &mut ServerList,
-) -> Result<(), StartError> {
-    let own = servers.lines.get(&servers.own_id).filter(|line| line.host.is_none());
-    let Some(mut own) = own.cloned() else { return Ok(()) };
-    // A node without data asks again, because a wrong line may have been corrected.
-    if storage::has_node_data(&config.data_dir) {
-        own.host = stored::read(&config.data_dir, HOST_FILE)?;
-    }
-    if own.host.is_none() {
-        let listener = JoinListener::new(sockets, SharedStatus::without_identity(config))?;
-        own.host = Some(listener.serve_during(|status| {
-            status.set_takeover_report(Report::encode(servers, Stage::Starting));
-            ask_for_own_host(sockets, servers)
-        })?);
-        stored::write(&config.data_dir, HOST_FILE, &own.host)?;
-    }
+fn fill_in_host(config: &mut ServerConfig, servers: &mut ServerList, host: String) {
+    let own = servers.lines.get_mut(&servers.own_id);
+    let Some(own) = own.filter(|line| line.host.is_none()) else { return };
+    own.host = Some(host);
     let member = Member::initial(own.addr(own.election_port), own.addr(own.quorum_port));
     config.membership = Arc::new(Membership::initial([(config.node, member)].into()));
-    config.request_addr = own.addr(own.request_port);
+    config.request_addr = own.request_addr();
     config.core.client_addr.clone_from(&config.request_addr);
-    servers.lines.insert(servers.own_id, own);
-    Ok(())
 }
 
-fn ask_for_own_host(sockets: &Sockets, servers: &ServerList) -> Result<String, StartError> {
-    let mut poller = Poller::start(servers, &node_connector(sockets.tls.as_ref()))?;
-    let mut wait_log = WaitLog::new();
+fn ask_for_own_host(watcher: &mut Watcher<'_>) -> Result<String, StartError> {
+    let own_id = watcher.servers.own_id;
     loop {
-        poller.update();
+        watcher.update(&[])?;
         let mut missing = Vec::new();
-        for (id, peer) in &poller.peers {
+        for (id, peer) in watcher.poller.peers(&watcher.servers) {
             let Some(report) = &peer.report else {
                 missing.push(format!("server.{id} ({})", peer.failures.join(", ")));
                 continue;
             };
-            let host = report.servers.lines.get(&servers.own_id).and_then(|it| it.host.clone());
+            let host = report.servers.lines.get(&own_id).and_then(|it| it.host.clone());
             let is_valid =
                 |host: &String| ServerConfig::normalize_node_address(&format!("{host}:1")).is_ok();
             if let Some(host) = host.filter(is_valid) {
                 return Ok(host);
             }
             missing.push(format!(
-                "server.{id} (it has no host for server.{}; check myid, or replace 0.0.0.0 with \
-                 this machine's name)",
-                servers.own_id
+                "server.{id} (it has no host for server.{own_id}; check myid, or replace 0.0.0.0 \
+                 with this machine's name)"
             ));
         }
-        wait_log.update(missing.join(" and "));
-    }
-}
-
-struct WaitLog {
-    whom: String,
-    logged_at: Instant,
-}
-
-impl WaitLog {
-    fn new() -> Self {
-        Self { whom: String::new(), logged_at: Instant::now() }
-    }
-
-    fn update(&mut self, whom: String) {
-        let interval = if whom == self.whom { MAX_LOG_INTERVAL } else { MIN_LOG_INTERVAL };
-        if self.logged_at.elapsed() >= interval {
-            log::info!("the takeover needs all voters: waiting for {whom}");
-            *self = Self { whom, logged_at: Instant::now() };
-        }
+        let missing = missing.join(" and ");
+        watcher.log_wait(format!("this server's own line has no host: waiting for {missing}"));
     }
 }

@@ -10,7 +10,7 @@ use std::{fs, io};
 pub(super) const HOST_FILE: &str = "takeover-host";
 /// The ballot for which the node has created the fence. It exists until the node has data.
 pub(super) const PROMISE_FILE: &str = "takeover-promise";
-/// The directories that the node must add. It exists from the conversion until they are voters.
+/// The directories of the other voters. It exists from the conversion until they have the data.
 pub(super) const VOTERS_FILE: &str = "takeover-voters";
 
 pub(super) fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>, OpenError> {

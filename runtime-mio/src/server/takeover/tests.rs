@@ -3,7 +3,7 @@
 
 use super::decision::{Action, Takeover, compare_servers, find_newest};
 use super::report::{
-    Ballot, Peer, Peers, Position, Report, ServerLine, ServerList, Stage, StoredData,
+    Ballot, DataSize, Peer, Peers, Position, Report, ServerLine, ServerList, Stage, StoredData,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -105,7 +105,7 @@ impl World {
             offer.promise = node.takeover.offer().promise;
         }
         let servers = servers(target as u32, self.disks.len() as u32);
-        let report = stage.map(|stage| Report { servers, stage });
+        let report = stage.map(|stage| Report::new(&servers, stage));
         node.peers.insert(target as u32, Peer { report, failures: Vec::new() });
     }
 
@@ -117,9 +117,9 @@ impl World {
                 Action::Wait(_) => return Ok(()),
                 Action::Fail(_) => *process = Process::Stopped,
                 Action::Join => *process = Process::Joining,
-                Action::Convert => {
+                Action::Convert(voters) => {
                     node.converted.clone_from(&disk.log);
-                    node.takeover.on_converted();
+                    node.takeover.on_converted(voters, DataSize::default());
                 }
                 Action::Promise(ballot) => {
                     disk.promise = Some(ballot);

@@ -76,6 +76,7 @@ pub(crate) fn check_identity(
         && let Some(other) = member_at_own_address(bootstrap, members)
         && other != stored
         && !has_changed_address(stored, configured, members)
+        && !is_replaced_server(stored, other, members)
     {
         return wrong_node(other);
     }
@@ -115,6 +116,14 @@ fn has_half_matching_peer_address(
         known.iter().any(|peer| peer.0 == *election || peer.1 == *message)
     };
     listed.difference(known).any(is_half_known)
+}
+
+/// True if `other` has taken the place of `stored` as a server of `zoo.cfg`. The ensemble then
+/// decides whether the old directory is still needed.
+fn is_replaced_server(stored: NodeId, other: NodeId, members: &Membership) -> bool {
+    let members = members.members();
+    members.get(&stored).is_none_or(|member| member.election_addr().is_empty())
+        && members.get(&other).is_some_and(|member| member.server_name().is_some())
 }
 
 /// The id of the member that has the configured node's address. `None` if there is no such member.

@@ -8,6 +8,7 @@ use super::summary::Summary;
 use crate::commands::zookeeper::fence;
 use crate::config::drop_in::ReplacedServer;
 use crate::exit::Failure;
+use crate::files::durable;
 use crate::output::escape_controls;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use zabkeeper_core::store::ImportedTree;
 use zabkeeper_runtime_mio::backup::stage_imported_tree;
 use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_runtime_mio::server::StartError;
-use zabkeeper_runtime_mio::server::takeover::{Position, StoredData, ZooKeeperFiles};
+use zabkeeper_runtime_mio::server::takeover::{DataSize, Position, StoredData, ZooKeeperFiles};
 use zabkeeper_zookeeper::data_tree::{DataNode, DataTree, PersistedStat, RawAclEntry};
 use zabkeeper_zookeeper::files::{self, FileError, Problem, has_log_prefix, is_log};
 
@@ -64,6 +65,12 @@ impl LocalFiles {
         ServerFiles::in_configured_dirs(&self.data_dir, &self.log_dir).map_err(refused)
     }
 
+    pub(crate) fn fences(&self) -> Vec<PathBuf> {
+        let mut fences = self.dirs().map(fence::path).to_vec();
+        fences.dedup();
+        fences
+    }
+
     /// Both get the fence, because the node does not need the volume of the logs.
     fn dirs(&self) -> [&Path; 2] {
         [&self.log_dir, &self.data_dir]
@@ -75,6 +82,12 @@ impl ZooKeeperFiles for LocalFiles {
         let found =
             self.dirs().into_iter().try_fold(false, |any, dir| Ok(any || fence::exists(dir)?));
         found.map_err(|error| StartError::System { what: "check the fence", error })
+    }
+
+    fn is_empty(&self) -> Result<bool, StartError> {
+        // Files that cannot be listed are no proof that there are none. A scan reports the error.
+        let is_data = |name: &String| has_log_prefix(name) || files::has_snapshot_prefix(name);
+        Ok(self.list().is_ok_and(|server| !server.names().iter().any(is_data)))
     }
 
     fn scan(&mut self) -> Result<StoredData, StartError> {
@@ -93,7 +106,18 @@ impl ZooKeeperFiles for LocalFiles {
         Ok(data)
     }
 
-    fn convert(&mut self, config: &ServerConfig) -> Result<(), StartError> {
+    fn flush(&self) -> Result<(), StartError> {
+        let flush_dir = |parent: &Path| {
+            let dir = parent.join(fence::VERSION_DIR);
+            let files = durable::list(&dir)?.into_iter().map(|name| dir.join(name));
+            let paths = files.filter(|path| path.is_file()).chain([dir.clone(), parent.to_owned()]);
+            paths.filter(|path| path.exists()).try_for_each(|path| durable::sync_dir(&path))
+        };
+        let flushed = self.dirs().into_iter().try_for_each(flush_dir);
+        flushed.map_err(|error| StartError::System { what: "flush ZooKeeper's files", error })
+    }
+
+    fn convert(&mut self, config: &ServerConfig) -> Result<DataSize, StartError> {
         let dir = self.data_dir.display();
         if matches!(self.scanned, Some((_, StoredData::Complete(_)))) {
             log::info!("this server has the newest data: converting the files in {dir}");
@@ -107,10 +131,13 @@ impl ZooKeeperFiles for LocalFiles {
             log::warn!("{}", escape_controls(&warning));
         }
         log::info!("writing {description}");
+        let (memory_bytes, keys) =
+            (tree.store.memory_bytes() as u64, tree.store.element_count() as u64);
         stage_imported_tree(tree, config).map_err(|error| StartError::System {
             what: "write the converted data",
             error: io::Error::other(error.to_string()),
-        })
+        })?;
+        Ok(DataSize { disk_bytes: memory_bytes, memory_bytes, keys })
     }
 
     fn check_unchanged(&self) -> Result<(), StartError> {

@@ -110,7 +110,9 @@ impl Revert<'_> {
         }
         if !node_dir::has_retired_files(dir).map_err(io_failure)? {
             return Err(Failure::usage(format_args!(
-                "{cause}. If no node has taken over, simply start ZooKeeper. {hint}"
+                "{cause}. If no server has a fence, no node has taken over, and ZooKeeper can \
+                 start. Otherwise, revert the others, and start this server only when they serve: \
+                 without its data, it could elect one that lacks writes. {hint}"
             )));
         }
         self.note("done", "this server is reverted already; nothing was changed");

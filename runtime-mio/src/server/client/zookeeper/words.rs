@@ -28,6 +28,9 @@ pub(crate) fn answer(
     watches: ZkWatchCounts,
 ) -> String {
     let Some(port) = &sockets.zookeeper_port else { return String::new() };
+    if !cx.is_ready() && word != *b"envi" {
+        return words::render_not_ready(word, &port.whitelist);
+    }
     words::render(word, &port.whitelist, &NodeFacts { cx, port, sockets, watches })
 }
 
@@ -88,7 +91,9 @@ impl WordSource for NodeFacts<'_> {
     }
 
     fn settings(&self) -> Settings {
-        self.port.settings.clone()
+        let settings = self.port.settings.clone();
+        let server_id = self.cx.shared.published.lock().server_id.unwrap_or(settings.server_id);
+        Settings { server_id, ..settings }
     }
 
     fn membership(&self) -> &Membership {

@@ -1,0 +1,59 @@
+//! Takes the data of a former member out of use, without deleting it.
+//!
+//! The node's directory may be a mount point, which cannot be renamed, so its files move into a
+//! subdirectory. While that has its temporary name, the next start continues the move.
+
+use crate::storage::{self, DirLock, OpenError};
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+use std::{fs, io};
+
+const TEMPORARY_DIR: &str = "replacing";
+const FINAL_PREFIX: &str = "replaced-";
+const UNMOVED_PREFIXES: [&str; 5] =
+    ["LOCK", "lost+found", "reverted-", TEMPORARY_DIR, FINAL_PREFIX];
+
+/// Moves the files of the stopped node in `dir`, and returns their new place.
+pub fn set_aside(dir: &Path) -> Result<PathBuf, OpenError> {
+    begin(dir)?;
+    move_files(dir)
+}
+
+/// Makes the next start set the files aside.
+pub(super) fn begin(dir: &Path) -> Result<(), OpenError> {
+    let _lock = DirLock::acquire_exclusive(dir)?;
+    let temporary = dir.join(TEMPORARY_DIR);
+    storage::create_private_dir(&temporary).map_err(OpenError::io("create", &temporary))
+}
+
+pub(super) fn finish_if_begun(dir: &Path) -> Result<(), OpenError> {
+    if dir.join(TEMPORARY_DIR).exists() {
+        let target = move_files(dir)?;
+        log::warn!(
+            "moved the data of a former member to {}; delete it once this server has joined again",
+            target.display()
+        );
+    }
+    Ok(())
+}
+
+fn move_files(dir: &Path) -> Result<PathBuf, OpenError> {
+    let _lock = DirLock::acquire_exclusive(dir)?;
+    let temporary = dir.join(TEMPORARY_DIR);
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let target = dir.join(format!("{FINAL_PREFIX}{}", now.as_millis()));
+    let move_all = || -> io::Result<()> {
+        for entry in fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()? {
+            let name = entry.file_name();
+            if !UNMOVED_PREFIXES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+                fs::rename(entry.path(), temporary.join(name))?;
+            }
+        }
+        storage::sync_dir(&temporary)?;
+        storage::sync_dir(dir)?;
+        fs::rename(&temporary, &target)?;
+        storage::sync_dir(dir)
+    };
+    move_all().map_err(OpenError::io("move the files in", dir))?;
+    Ok(target)
+}

@@ -1,0 +1,344 @@
+//! Decides how the members follow the lines `server.N`. Each step is an ordinary change through
+//! the log, so an outdated answer can cause a needless step, but never a lost write.
+
+use super::record::{Names, Record};
+use super::report::{ServerLine, server_name};
+use super::survey::{Answer, Survey};
+use super::target::{assign_names, find_target};
+use zabkeeper_core::types::{ChangeId, NodeId};
+use zabkeeper_core::zab::{
+    Addresses, AdminRequest, ChangeRecord, ChangeRequest, ChangeStage, ChangeStep, Member,
+    MemberKind, Membership, Status, TargetRole,
+};
+
+/// The upper half of the ids of planned changes. The random ids of commands are lower.
+const CHANGE_ID_PREFIX: u64 = 0x1_2181;
+/// Takes its place in changes that promote, demote or remove members, and add none.
+const ROLE_CHANGE_ID_PREFIX: u64 = 0x1_2182;
+/// The change with which release 0.4.0 adds the voters after a takeover.
+const TAKEOVER_CHANGE_ID: ChangeId = ChangeId::new(0x2181_2888_3888);
+
+/// True if the nodes have begun this change by themselves.
+pub fn is_planned_change(id: ChangeId) -> bool {
+    id.get() >> 32 == CHANGE_ID_PREFIX || is_planned_role_change(id) || id == TAKEOVER_CHANGE_ID
+}
+
+/// True if the nodes have begun this change in order to promote, demote or remove members.
+pub fn is_planned_role_change(id: ChangeId) -> bool {
+    id.get() >> 32 == ROLE_CHANGE_ID_PREFIX
+}
+
+/// True if the nodes are changing a leader's `members` by themselves, or have a learner to promote.
+pub fn is_planner_active(members: &Membership) -> bool {
+    let pending = Record::read(members).unwrap_or_default().pending;
+    let is_promoted = |member: &Member| {
+        member.kind == MemberKind::Learner
+            && member.server_id().is_some_and(|id| pending.contains(&id))
+    };
+    members.changes().status.as_ref().is_some_and(|it| is_planned_change(it.id))
+        || members.members().values().any(is_promoted)
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Change {
+    pub(super) request: AdminRequest,
+    /// What the change does, for the log.
+    pub(super) text: String,
+}
+
+/// The members, the lines, and the servers' answers, as a leader sees them.
+pub(super) struct Planner<'a> {
+    pub(super) leader: &'a Status,
+    pub(super) members: &'a Membership,
+    pub(super) survey: &'a Survey,
+    /// What the log should record now. Without lines until a majority has agreed on some.
+    pub(super) record: Record,
+    pub(super) names: Names,
+}
+
+impl<'a> Planner<'a> {
+    /// `lacks_voters` is true if release 0.4.0 has taken over, but has not added the other voters.
+    pub(super) fn new(leader: &'a Status, survey: &'a Survey, lacks_voters: bool) -> Self {
+        let members = &*leader.membership;
+        let recorded = Record::read(members);
+        let target = find_target(members, recorded.as_ref().map(|it| &it.lines), survey);
+        let is_first = recorded.is_none();
+        let mut record = recorded.unwrap_or_default();
+        if let Some(lines) = target {
+            record.set_lines(lines);
+        }
+        let names = assign_names(members, &record.lines, survey);
+        let mut planner = Self { leader, members, survey, record, names };
+        let is_pending = |id: &u32| match (planner.record.lines.get(id), planner.member_of(*id)) {
+            // The first lines are no change. But release 0.4.0 would add a missing observer too.
+            (Some(line), member) if is_first && !lacks_voters => {
+                line.is_observer && member.is_none()
+            }
+            (Some(line), Some((_, member))) => member.kind != line.kind() || !line.is_at(member),
+            (line, member) => line.is_some() || member.is_some(),
+        };
+        planner.record.pending =
+            planner.record.pending.iter().copied().filter(is_pending).collect();
+        planner
+    }
+
+    /// The possible next changes, the most urgent first. Only one can begin. The others keep the
+    /// ensemble going if the leader refuses it.
+    pub(super) fn changes(&self) -> Vec<Change> {
+        let changes = self.members.changes();
+        if changes.status.as_ref().is_some_and(|it| it.stage != ChangeStage::CatchingUp) {
+            return Vec::new();
+        }
+        if let Some(change) = self.update_record() {
+            return vec![change];
+        }
+        let next = match changes.running() {
+            Some(running) => vec![self.cancel(running), self.move_members()],
+            None => vec![
+                self.move_members(),
+                self.replace_member(MemberKind::Voter),
+                self.remove_learners(),
+                self.replace_member(MemberKind::Learner),
+                self.add_learners(),
+                self.change_voters(),
+            ],
+        };
+        next.into_iter().flatten().collect()
+    }
+
+    pub(super) fn member_of(&self, id: u32) -> Option<(NodeId, &'a Member)> {
+        let (node, _) = self.names.iter().find(|(_, name)| **name == id)?;
+        Some((*node, self.members.members().get(node)?))
+    }
+
+    pub(super) fn line_of(&self, node: NodeId) -> Option<&ServerLine> {
+        self.record.lines.get(self.names.get(&node)?)
+    }
+
+    pub(super) fn is_pending(&self, node: NodeId) -> bool {
+        self.names.get(&node).is_some_and(|id| self.record.pending.contains(id))
+    }
+
+    /// Such as `n4 (server.2)`.
+    pub(super) fn label(&self, node: NodeId) -> String {
+        match self.names.get(&node) {
+            Some(id) => format!("{node} ({})", server_name(*id)),
+            None => node.to_string(),
+        }
+    }
+
+    /// True if the node has the data, and follows the leader.
+    pub(super) fn is_ready(&self, node: NodeId) -> bool {
+        let mut followers = self.leader.followers.iter();
+        node == self.leader.node || followers.any(|it| it.node == node && it.ready)
+    }
+
+    /// True if the member's directory is in use anywhere.
+    pub(super) fn runs(&self, node: NodeId, member: &Member) -> bool {
+        !self.leader.absent_members().contains(&node) || self.survey.of_member(member).is_some()
+    }
+
+    /// True if a majority of the listed voters waits with files of ZooKeeper that have no fence.
+    /// They may have run as an ensemble, and have writes that the members lack.
+    pub(super) fn may_have_other_writes(&self, server: &Answer) -> bool {
+        let voters = || self.record.lines.values().filter(|line| !line.is_observer);
+        let answers = voters().filter_map(|line| self.survey.at_line(line));
+        server.report.has_zookeeper_data
+            && answers.filter(|it| it.report.has_zookeeper_data).count() > voters().count() / 2
+    }
+
+    fn change(&self, text: String, steps: Vec<ChangeStep>) -> Option<Change> {
+        // The digest covers the recent changes, so the id differs from theirs.
+        let digest = self.members.list_digest().get() & u64::from(u32::MAX);
+        let prefix = match steps.last()? {
+            ChangeStep::SetRole { .. } => ROLE_CHANGE_ID_PREFIX,
+            ChangeStep::Add { .. } | ChangeStep::SetAddresses { .. } => CHANGE_ID_PREFIX,
+        };
+        let (id, base) = (ChangeId::new(prefix << 32 | digest), self.members.version());
+        Some(Change { request: AdminRequest::Change(ChangeRequest { id, base, steps }), text })
+    }
+
+    fn labels(&self, nodes: &[NodeId]) -> String {
+        nodes.iter().map(|node| self.label(*node)).collect::<Vec<_>>().join(" and ")
+    }
+
+    /// Changed lines are recorded before any member follows them. Otherwise, nothing would show
+    /// that a half-done change must be undone if the old lines return.
+    fn update_record(&self) -> Option<Change> {
+        let is_replacing = self.members.members().values().any(is_released);
+        if self.record.lines.is_empty() || is_replacing {
+            return None;
+        }
+        let text = match Record::read(self.members) {
+            Some(old) if old.lines != self.record.lines => "recording the majority's new lines",
+            _ => "recording which members match the lines",
+        };
+        let steps = self.record.write(self.members, &self.names, &[], &[]);
+        self.change(format!("{text} server.N"), steps)
+    }
+
+    /// A change that waits blocks all others, so it gives way if it may never end.
+    fn cancel(&self, running: &ChangeRecord) -> Option<Change> {
+        let awaited = self.members.changes().status.iter().flat_map(|it| &it.waiting_for);
+        let is_gone = |node: &NodeId| {
+            self.members.members().get(node).is_some_and(|it| !self.runs(*node, it))
+        };
+        let reason = if self.survey.is_complete && awaited.clone().any(is_gone) {
+            "it waits for a server that is gone"
+        } else if running.added.is_none() && self.replace_member(MemberKind::Voter).is_some() {
+            "a voter must be replaced first"
+        } else {
+            return None;
+        };
+        let text = format!("cancelling change {}, because {reason}", running.id.get());
+        is_planned_change(running.id)
+            .then_some(Change { request: AdminRequest::Cancel(running.id), text })
+    }
+
+    /// A working address that `member set-address` has set stays until the line changes.
+    fn move_members(&self) -> Option<Change> {
+        let (mut nodes, mut steps) = (Vec::new(), Vec::new());
+        for (node, member) in self.members.members() {
+            let Some(line) = self.line_of(*node).filter(|line| !line.is_at(member)) else {
+                continue;
+            };
+            let mut addresses = member.addresses.clone();
+            line.addresses().iter().for_each(|(purpose, address)| addresses.set(purpose, address));
+            let answer = self.survey.at_line(line).filter(|answer| answer.is_from(member));
+            let own_line = answer.and_then(|answer| answer.report.servers.own_line());
+            let is_lost =
+                self.survey.is_complete && !self.survey.finds(member, member.client_addr());
+            if own_line.is_some_and(|own| own.has_ports_of(&addresses))
+                && !is_released(member)
+                && (self.is_pending(*node) || is_lost)
+            {
+                nodes.push(*node);
+                steps.push(ChangeStep::SetAddresses { node: *node, addresses });
+            }
+        }
+        self.change(format!("setting the addresses of {}", self.labels(&nodes)), steps)
+    }
+
+    /// The empty server that waits in the place of a member, and the addresses of that place.
+    pub(super) fn find_successor(&self, node: NodeId) -> Option<(&'a Answer, Addresses)> {
+        let member = self.members.members().get(&node)?;
+        let stored = (!self.is_pending(node)).then(|| member.addresses.clone());
+        let mut places = stored.into_iter().chain(self.line_of(node).map(ServerLine::addresses));
+        places.find_map(|addresses| {
+            let server = self.survey.empty_server(self.names.get(&node).copied(), &addresses)?;
+            (!self.has_directory_of(server)).then_some((server, addresses))
+        })
+    }
+
+    fn has_directory_of(&self, server: &Answer) -> bool {
+        self.members.members().values().any(|member| server.is_from(member))
+    }
+
+    /// The successor gets the member's role. If the line asks for another, that change follows.
+    fn replace_member(&self, kind: MemberKind) -> Option<Change> {
+        let mut members = self.members.members().iter().filter(|(_, member)| member.kind == kind);
+        members.find_map(|(&node, member)| {
+            let (server, addresses) = self.find_successor(node)?;
+            if self.runs(node, member) || self.may_have_other_writes(server) {
+                return None;
+            }
+            let addresses = self.record.with_name(&addresses, self.names.get(&node).copied());
+            let mut steps = self.removal(&[node]);
+            steps.push(ChangeStep::Add { directory: server.status.incarnation, addresses, kind });
+            self.change(format!("replacing {}, whose server has no data", self.label(node)), steps)
+        })
+    }
+
+    fn removal(&self, nodes: &[NodeId]) -> Vec<ChangeStep> {
+        let mut steps = Vec::new();
+        if !nodes.is_empty() && !self.record.lines.is_empty() {
+            steps = self.record.write(self.members, &self.names, &[], nodes);
+        }
+        steps.extend(set_roles(nodes, TargetRole::Removed));
+        steps
+    }
+
+    /// The members of this kind whose line has changed, and now asks for the kind `listed`.
+    fn pending_members(&self, kind: MemberKind, listed: Option<MemberKind>) -> Vec<NodeId> {
+        let members = self.members.members().iter().filter(|(node, member)| {
+            member.kind == kind
+                && self.is_pending(**node)
+                && self.line_of(**node).map(ServerLine::kind) == listed
+        });
+        members.map(|(node, _)| *node).collect()
+    }
+
+    fn remove_learners(&self) -> Option<Change> {
+        let nodes = self.pending_members(MemberKind::Learner, None);
+        self.change(format!("removing {}", self.labels(&nodes)), self.removal(&nodes))
+    }
+
+    /// New voters begin as learners, so that no change runs while they receive the data.
+    fn add_learners(&self) -> Option<Change> {
+        let mut record = self.record.clone();
+        let (mut ids, mut additions) = (Vec::new(), Vec::new());
+        for (&id, line) in &self.record.lines {
+            let Some(server) = self.survey.empty_server(Some(id), &line.addresses()) else {
+                continue;
+            };
+            if !record.pending.contains(&id)
+                || self.member_of(id).is_some()
+                || self.has_directory_of(server)
+                || self.may_have_other_writes(server)
+            {
+                continue;
+            }
+            if line.is_observer {
+                record.pending.remove(&id);
+            }
+            let addresses = record.with_name(&line.addresses(), Some(id));
+            let directory = server.status.incarnation;
+            additions.push(ChangeStep::Add { directory, addresses, kind: MemberKind::Learner });
+            ids.push(id);
+        }
+        if ids.is_empty() {
+            return None;
+        }
+        let mut steps = record.write(self.members, &self.names, &ids, &[]);
+        steps.extend(additions);
+        let names: Vec<_> = ids.into_iter().map(server_name).collect();
+        self.change(format!("adding {}", names.join(" and ")), steps)
+    }
+
+    /// The running voters must be a majority of all that the lines ask for, including those that
+    /// have not joined yet. So the ensemble never shrinks to a few voters on its way to many.
+    fn change_voters(&self) -> Option<Change> {
+        use MemberKind::{Learner, Voter};
+        let mut promoted = self.pending_members(Learner, Some(Voter));
+        promoted.retain(|node| self.is_ready(*node));
+        let demoted = self.pending_members(Voter, Some(Learner));
+        let removed = self.pending_members(Voter, None);
+        let stays = |node: &NodeId| !demoted.contains(node) && !removed.contains(node);
+        let voters: Vec<_> = self.members.voters().filter(stays).chain(promoted.clone()).collect();
+        let is_missing = |(id, line): &(&u32, &ServerLine)| {
+            !line.is_observer
+                && self.record.pending.contains(id)
+                && self.member_of(**id).is_none_or(|(node, _)| !voters.contains(&node))
+        };
+        let future_count = voters.len() + self.record.lines.iter().filter(is_missing).count();
+        if voters.iter().filter(|node| self.is_ready(**node)).count() <= future_count / 2 {
+            return None;
+        }
+        let mut steps = self.removal(&removed);
+        steps.extend(set_roles(&promoted, TargetRole::Voter));
+        steps.extend(set_roles(&demoted, TargetRole::Learner));
+        let parts = [("promoting", promoted), ("demoting", demoted), ("removing", removed)];
+        let parts = parts.iter().filter(|(_, nodes)| !nodes.is_empty());
+        let parts: Vec<_> = parts.map(|(verb, it)| format!("{verb} {}", self.labels(it))).collect();
+        self.change(parts.join(", and "), steps)
+    }
+}
+
+fn set_roles(nodes: &[NodeId], role: TargetRole) -> impl Iterator<Item = ChangeStep> {
+    nodes.iter().map(move |node| ChangeStep::SetRole { node: *node, role })
+}
+
+/// True if the running change gives the member's addresses to its successor.
+pub(super) fn is_released(member: &Member) -> bool {
+    member.election_addr().is_empty()
+}

@@ -1,0 +1,94 @@
+//! The latest answers of the servers. Each may be outdated.
+
+use super::report::{Lines, Report, ServerLine, Stage};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use zabkeeper_core::types::NodeId;
+use zabkeeper_core::zab::{Addresses, Member, Membership, RoleStatus, Status};
+
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    pub(super) status: Status,
+    pub(super) report: Report,
+}
+
+impl Answer {
+    pub(super) fn is_member(&self) -> bool {
+        self.report.stage == Stage::Member
+    }
+
+    pub(super) fn is_from(&self, member: &Member) -> bool {
+        member.incarnation == Some(self.status.incarnation)
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.status.role == RoleStatus::Leading { established: true }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survey {
+    /// By the address of the native port at which the server was asked.
+    pub(super) answers: BTreeMap<String, Answer>,
+    /// True if every address has been tried, so that a missing answer means something.
+    pub(super) is_complete: bool,
+}
+
+impl Survey {
+    pub(super) fn at_line(&self, line: &ServerLine) -> Option<&Answer> {
+        self.answers.get(&line.request_addr())
+    }
+
+    pub(super) fn of_member(&self, member: &Member) -> Option<&Answer> {
+        self.answers.values().find(|answer| answer.is_from(member))
+    }
+
+    /// True if the member answers at this address.
+    pub(super) fn finds(&self, member: &Member, addr: &str) -> bool {
+        self.answers.get(addr).is_some_and(|answer| answer.is_from(member))
+    }
+
+    /// The server without data that waits at these addresses, if it has this `myid`.
+    pub(super) fn empty_server(&self, id: Option<u32>, addresses: &Addresses) -> Option<&Answer> {
+        let answer = self.answers.get(addresses.get(Addresses::REQUEST))?;
+        let servers = &answer.report.servers;
+        let is_right = answer.report.stage == Stage::Joining
+            && id.is_none_or(|id| id == servers.own_id)
+            && servers.own_line()?.has_ports_of(addresses);
+        is_right.then_some(answer)
+    }
+
+    /// The newest membership of each ensemble of which a node has answered.
+    pub(super) fn memberships(&self) -> impl Iterator<Item = &Arc<Membership>> {
+        let all = || self.answers.values().map(|answer| &answer.status.membership);
+        all().filter(move |members| {
+            let is_newer = |other: &Membership| {
+                other.cluster() == members.cluster() && other.version() > members.version()
+            };
+            members.cluster().is_some() && !all().any(|other| is_newer(other))
+        })
+    }
+
+    /// The newest leader of the ensemble with these members, or of any if they name none.
+    pub(super) fn leader(&self, members: Option<&Membership>) -> Option<&Answer> {
+        let cluster = members.and_then(Membership::cluster);
+        let leaders = self.answers.values().filter(|answer| {
+            answer.leads() && (cluster.is_none() || answer.status.membership.cluster() == cluster)
+        });
+        leaders.max_by_key(|answer| answer.status.current)
+    }
+
+    /// The nodes that run at one of these lines, and that `members` has at other addresses.
+    pub(super) fn locate(&self, members: &Membership, lines: &Lines) -> BTreeMap<NodeId, Member> {
+        let locate = |(id, line): (&u32, &ServerLine)| {
+            let answer = self.at_line(line).filter(|it| it.is_member())?;
+            let Answer { status, report } = answer;
+            let is_known = members.members().get(&status.node).is_some_and(|it| line.is_at(it));
+            let incarnation = Some(status.incarnation);
+            let member =
+                Member { kind: line.kind(), addresses: line.addresses(), incarnation, life: None };
+            (report.servers.own_id == *id && !is_known).then_some((status.node, member))
+        };
+        lines.iter().filter_map(locate).collect()
+    }
+}

@@ -1,0 +1,192 @@
+//! A node without data watches the other servers, until it takes over or has been added.
+
+use super::advice::{ServerPaths, describe_waiting};
+use super::poller::{MIN_POLL_INTERVAL, Poller};
+use super::readiness::replaces_voter;
+use super::report::{DataSize, Report, ServerList, Stage, StoredData, server_name};
+use super::survey::Answer;
+use crate::config::ServerConfig;
+use crate::server::join::{Admission, JoiningNode};
+use crate::server::published::{Published, Readiness};
+use crate::server::sockets::Sockets;
+use crate::server::start_error::StartError;
+use crate::tls::node_connector;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use zabkeeper_core::types::{ChangeId, Incarnation};
+use zabkeeper_core::zab::{Probe, SenderRecord};
+
+const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// A node that waits for a long time asks less often, but at least at this interval.
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const WAITING_TIME_PER_POLL_INTERVAL: u32 = 100;
+
+/// The files of the ZooKeeper server that a node replaces.
+pub trait ZooKeeperFiles {
+    /// True if ZooKeeper cannot start with them.
+    fn has_fence(&self) -> Result<bool, StartError>;
+    /// True if there is no log and no snapshot.
+    fn is_empty(&self) -> Result<bool, StartError>;
+    /// Finds out how far the server has come.
+    fn scan(&mut self) -> Result<StoredData, StartError>;
+    /// Makes what was scanned survive a power cut.
+    fn flush(&self) -> Result<(), StartError>;
+    /// Writes the scanned data into an unfinished data directory, with the configured members.
+    fn convert(&mut self, config: &ServerConfig) -> Result<DataSize, StartError>;
+    /// Fails if the files have changed since they were scanned.
+    fn check_unchanged(&self) -> Result<(), StartError>;
+    /// Fails if they have writes, which may be newer than those of the node in `data_dir`.
+    fn check_no_history(&self, data_dir: &Path) -> Result<(), StartError>;
+    /// Durably prevents the start of ZooKeeper.
+    fn ensure_fence(&self) -> Result<(), StartError>;
+}
+
+pub(super) struct Watcher<'a> {
+    pub(super) servers: ServerList,
+    pub(super) files: &'a mut dyn ZooKeeperFiles,
+    pub(super) poller: Poller,
+    published: Published,
+    /// `None` until the node knows its host.
+    directory: Option<Incarnation>,
+    /// True if the server began with neither ZooKeeper's files nor a fence.
+    pub(super) is_empty: bool,
+    has_zookeeper_data: bool,
+    /// True if the fence shows that an ensemble has run, which this node is no member of.
+    pub(super) is_outdated: bool,
+    /// `None` until a member has answered.
+    replaces_voter: Option<bool>,
+    started_at: Instant,
+    logged_text: String,
+    logged_at: Instant,
+}
+
+impl<'a> Watcher<'a> {
+    pub(super) fn new(
+        servers: &ServerList,
+        files: &'a mut dyn ZooKeeperFiles,
+        sockets: &Sockets,
+        is_outdated: bool,
+    ) -> Result<Self, StartError> {
+        let has_fence = files.has_fence()?;
+        let is_empty = !has_fence && files.is_empty()?;
+        let mut watcher = Self {
+            servers: servers.clone(),
+            files,
+            poller: Poller::for_lines(node_connector(sockets.tls.as_ref()), servers),
+            published: sockets.published.clone(),
+            directory: None,
+            is_empty,
+            has_zookeeper_data: !has_fence && !is_empty,
+            is_outdated,
+            replaces_voter: None,
+            started_at: Instant::now(),
+            logged_text: String::new(),
+            logged_at: Instant::now(),
+        };
+        let must_ask = watcher.may_replace_voter() && servers.others().next().is_some();
+        watcher.published.set_readiness(if must_ask {
+            Readiness::Undecided
+        } else {
+            Readiness::Ready
+        });
+        watcher.set_directory(None);
+        watcher.report(Stage::Starting).publish(&watcher.published);
+        Ok(watcher)
+    }
+
+    /// Members accept only listed hosts at their native port, and learn a new IP address with a
+    /// delay. Until then, a probe shows whether they have a member with this name or address.
+    pub(super) fn set_directory(&mut self, directory: Option<Incarnation>) {
+        self.directory = directory;
+        let address = self.servers.own_line().map(|line| line.addr(line.election_port));
+        let incarnation = directory.unwrap_or(Incarnation::new(0));
+        let senders = [server_name(self.servers.own_id)].into_iter().chain(address);
+        self.poller.probes =
+            senders.map(|election_addr| Probe { election_addr, incarnation }).collect();
+    }
+
+    fn may_replace_voter(&self) -> bool {
+        (self.is_empty || self.is_outdated) && self.servers.voter(self.servers.own_id).is_some()
+    }
+
+    fn report(&self, stage: Stage) -> Report {
+        Report { has_zookeeper_data: self.has_zookeeper_data, ..Report::new(&self.servers, stage) }
+    }
+
+    pub(super) fn publish(&self, stage: Stage) {
+        self.report(stage).publish(&self.published);
+    }
+
+    /// Waits briefly for news from the servers, and from the further `addresses`.
+    pub(super) fn update(&mut self, addresses: &[String]) -> Result<(), StartError> {
+        let interval = self.started_at.elapsed() / WAITING_TIME_PER_POLL_INTERVAL;
+        let interval = interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        self.poller.update(addresses.iter().cloned(), |_| interval, MIN_POLL_INTERVAL);
+        let survey = self.poller.survey();
+        let replies = self.poller.results().flat_map(|result| &result.probe_replies);
+        let records = replies.filter(|reply| reply.cluster.is_some()).map(|reply| reply.sender);
+        // A probe cannot tell whom an admitted directory replaces, so the last result stays.
+        let probed = records.map(|record| match record {
+            SenderRecord::SameDisk => self.replaces_voter.unwrap_or(self.may_replace_voter()),
+            record => record == SenderRecord::OtherDisk && self.may_replace_voter(),
+        });
+        let news = replaces_voter(&survey, &self.servers, self.directory).or(probed.max());
+        self.replaces_voter = news.or(self.replaces_voter);
+        if self.is_empty && !self.is_outdated && news.is_some() {
+            // Otherwise, an empty ZooKeeper server could elect one that lacks writes after `revert`.
+            self.files.ensure_fence()?;
+            self.is_outdated = true;
+        }
+        let is_refused = self.poller.results().any(|result| result.is_refused);
+        let is_ready = match self.replaces_voter {
+            Some(replaces_voter) => !replaces_voter,
+            None if !self.may_replace_voter() => true,
+            None if survey.is_complete => !self.is_outdated && !is_refused,
+            None => return Ok(()),
+        };
+        self.published.set_readiness(if is_ready { Readiness::Ready } else { Readiness::NotReady });
+        Ok(())
+    }
+
+    /// Logs what the node waits for, unless the wait is short, or was logged recently.
+    pub(super) fn log_wait(&mut self, text: String) {
+        let interval = if text == self.logged_text { MAX_LOG_INTERVAL } else { MIN_LOG_INTERVAL };
+        if self.logged_at.elapsed() >= interval {
+            log::info!("{text}");
+            (self.logged_text, self.logged_at) = (text, Instant::now());
+        }
+    }
+
+    pub(super) fn wait_for_admission(
+        &mut self,
+        node: &JoiningNode,
+        paths: &ServerPaths,
+    ) -> Result<Admission, StartError> {
+        let (status, endpoints) = (node.identity_status(), node.other_endpoints());
+        let change_id = ChangeId::new(rand::random::<u64>() >> 16);
+        let mut report = self.report(Stage::Joining);
+        loop {
+            report.publish(&self.published);
+            self.update(&endpoints)?;
+            let mut survey = self.poller.survey();
+            if let Some(admission) = survey.memberships().find_map(|it| node.find_admission(it)) {
+                return Ok(admission);
+            }
+            let own = Answer { status: status.clone(), report: report.clone() };
+            survey.answers.insert(node.request_addr().to_owned(), own);
+            let mut reason = describe_waiting(&status, &survey, &self.servers, paths);
+            // A leader of release 0.4.0, or one that runs from JSON, adds no observer by itself.
+            let is_observer = self.servers.voter(self.servers.own_id).is_none();
+            if is_observer
+                && survey.leader(None).is_some_and(|leader| !leader.report.follows_lines)
+                && let Err(error) = node.add_learner(change_id)
+            {
+                reason = error.to_string();
+            }
+            let text = format!("waiting to be added to the ensemble: {reason}");
+            report.warnings = vec![text.clone()];
+            self.log_wait(text);
+        }
+    }
+}
