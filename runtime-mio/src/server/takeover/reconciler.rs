@@ -139,8 +139,8 @@ impl Reconciler {
                 || self.is_taking_over;
             let mut addresses = BTreeSet::new();
             if must_ask {
-                addresses = self.addresses_to_ask(&status, &survey);
-                addresses.retain(|addr| !addr.is_empty() && *addr != own_addr);
+                addresses = survey.addresses_to_ask(&status.membership, &self.servers);
+                addresses.remove(&own_addr);
                 survey.is_complete &= addresses.iter().all(|addr| self.poller.has_asked(addr));
                 self.reconcile(&status, &survey);
             } else {
@@ -197,26 +197,9 @@ impl Reconciler {
         }
     }
 
-    fn addresses_to_ask(&self, status: &Status, survey: &Survey) -> BTreeSet<String> {
-        let leader = survey.leader(Some(&status.membership));
-        let members = leader.map_or(&status.membership, |leader| &leader.status.membership);
-        let recorded = Record::read(members).unwrap_or_default().lines;
-        // Whether the voters agree depends on whether they answer at each other's hosts for them.
-        let voters = members.members().iter().filter(|(node, _)| members.is_voter(**node));
-        let files = voters.filter_map(|(_, it)| Some(&survey.of_member(it)?.report.servers));
-        let files: Vec<_> = files.collect();
-        let of_voters =
-            files.iter().flat_map(|it| files.iter().filter_map(|of| it.lines.get(&of.own_id)));
-        let lines = self.servers.lines.values().chain(recorded.values()).chain(of_voters);
-        let stored = members.members().values().map(|member| member.client_addr().to_owned());
-        lines.map(ServerLine::request_addr).chain(stored).collect()
-    }
-
     fn reconcile(&mut self, status: &Status, survey: &Survey) {
         let members = &status.membership;
-        let mut located = survey.locate(members, &Record::read(members).unwrap_or_default().lines);
-        located.extend(survey.locate(members, &self.servers.lines));
-        located.remove(&status.node);
+        let located = survey.locate(status, &self.servers);
         if located.is_empty() && !self.located.is_empty() {
             self.send(LoopRequest::Located(BTreeMap::new()));
         }

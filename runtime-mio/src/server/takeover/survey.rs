@@ -1,7 +1,8 @@
 //! The latest answers of the servers. Each may be outdated.
 
-use super::report::{Lines, Report, ServerLine, Stage};
-use std::collections::BTreeMap;
+use super::record::Record;
+use super::report::{Report, ServerLine, ServerList, Stage};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Addresses, Member, Membership, RoleStatus, Status};
@@ -78,17 +79,38 @@ impl Survey {
         leaders.max_by_key(|answer| answer.status.current)
     }
 
-    /// The nodes that run at one of these lines, and that `members` has at other addresses.
-    pub(super) fn locate(&self, members: &Membership, lines: &Lines) -> BTreeMap<NodeId, Member> {
+    /// Where a node with these `members` and lines asks next.
+    pub(super) fn addresses_to_ask(
+        &self,
+        members: &Membership,
+        servers: &ServerList,
+    ) -> BTreeSet<String> {
+        let members = self.leader(Some(members)).map_or(members, |it| &it.status.membership);
+        let recorded = Record::read(members).unwrap_or_default().lines;
+        // Whether the voters agree depends on whether they answer at each other's hosts for them.
+        let voters = members.members().iter().filter(|(node, _)| members.is_voter(**node));
+        let files = voters.filter_map(|(_, it)| Some(&self.of_member(it)?.report.servers));
+        let files: Vec<_> = files.collect();
+        let of_voters =
+            files.iter().flat_map(|it| files.iter().filter_map(|of| it.lines.get(&of.own_id)));
+        let lines = servers.lines.values().chain(recorded.values()).chain(of_voters);
+        let stored = members.members().values().map(|member| member.client_addr().to_owned());
+        lines.map(ServerLine::request_addr).chain(stored).filter(|it| !it.is_empty()).collect()
+    }
+
+    /// The other nodes that run at one of this node's lines, or at a recorded one, although its log
+    /// has them at other addresses.
+    pub(super) fn locate(&self, own: &Status, servers: &ServerList) -> BTreeMap<NodeId, Member> {
         let locate = |(id, line): (&u32, &ServerLine)| {
-            let answer = self.at_line(line).filter(|it| it.is_member())?;
-            let Answer { status, report } = answer;
-            let is_known = members.members().get(&status.node).is_some_and(|it| line.is_at(it));
+            let Answer { status, report } = self.at_line(line).filter(|it| it.is_member())?;
+            let stored = own.membership.members().get(&status.node);
+            let is_known = status.node == own.node || stored.is_some_and(|it| line.is_at(it));
             let incarnation = Some(status.incarnation);
             let member =
                 Member { kind: line.kind(), addresses: line.addresses(), incarnation, life: None };
             (report.servers.own_id == *id && !is_known).then_some((status.node, member))
         };
-        lines.iter().filter_map(locate).collect()
+        let recorded = Record::read(&own.membership).unwrap_or_default().lines;
+        recorded.iter().chain(&servers.lines).filter_map(locate).collect()
     }
 }

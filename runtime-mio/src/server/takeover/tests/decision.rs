@@ -1,9 +1,11 @@
 //! Runs the decisions on simulated machines. Nodes crash between any two writes, reports are
 //! outdated, a volume may vanish, and ZooKeeper starts again wherever it can.
 
-use super::decision::{Action, Takeover, compare_servers, find_newest};
-use super::report::{
-    Ballot, DataSize, Peer, Peers, Position, Report, ServerLine, ServerList, Stage, StoredData,
+use super::lines;
+use crate::server::takeover::decision::{Action, Takeover, compare_servers, find_newest};
+use crate::server::takeover::report::{
+    Ballot, DataSize, Offer, Peer, Peers, Position, Report, ServerLine, ServerList, Stage,
+    StoredData,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -13,14 +15,7 @@ const SEEDS: u64 = 600;
 const FAULTY_STEPS: usize = 400;
 
 fn servers(own_id: u32, count: u32) -> ServerList {
-    let line = |id| ServerLine {
-        host: Some(format!("zk{id}")),
-        quorum_port: 2888,
-        election_port: 3888,
-        request_port: 5003,
-        is_observer: false,
-    };
-    ServerList { own_id, lines: (0..count).map(|id| (id, line(id))).collect() }
+    ServerList { own_id, lines: lines(0..count) }
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -295,4 +290,25 @@ fn servers_must_agree_on_the_voters_and_their_ids() {
     assert!(!compare(|line| line.is_observer = true));
     assert!(compare_servers(&servers(0, 3), 1, &servers(1, 5)).unwrap_err().contains("server.3"));
     assert!(compare_servers(&servers(0, 3), 1, &servers(0, 3)).unwrap_err().contains("myid 0"));
+}
+
+#[test]
+fn nobody_promises_unless_all_voters_have_room_and_are_named_in_the_data() {
+    let size = DataSize { disk_bytes: 100, memory_bytes: 100, keys: 10 };
+    let new = |id, incarnation| {
+        Takeover::new(servers(id, 2), incarnation, StoredData::Empty, false, None)
+    };
+    let step = |own_room, other_room, other_directory| {
+        let (mut first, other) = (new(1, 1), new(0, other_directory));
+        first.set_room(own_room);
+        first.on_converted([(0, 7)].into(), size);
+        let stage = Stage::Offering(Offer { is_ready: true, room: other_room, ..other.offer() });
+        let report = Some(Report::new(&servers(0, 2), stage));
+        format!("{:?}", first.step(&[(0, Peer { report, failures: Vec::new() })].into()))
+    };
+    assert!(step(DataSize { disk_bytes: 0, ..size }, Some(size), 7).starts_with("Promise"));
+    assert!(step(size, None, 7).starts_with("Promise"));
+    assert_eq!(step(size, Some(size), 8), "Convert({0: 8})");
+    assert!(step(size, Some(DataSize { disk_bytes: 99, ..size }), 7).contains("server.0 has room"));
+    assert!(step(DataSize { keys: 9, ..size }, Some(size), 7).contains("Limits.TreeKeys"));
 }
