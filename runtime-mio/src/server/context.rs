@@ -54,8 +54,8 @@ impl Context {
     pub(super) fn is_ready(&self) -> bool {
         let node = self.replica.node();
         match self.shared.published.readiness() {
-            Readiness::Ready | Readiness::Loading => true,
-            Readiness::NotReady | Readiness::Undecided => false,
+            Readiness::Ready => true,
+            Readiness::NotReady | Readiness::Undecided | Readiness::Loading => false,
             Readiness::OnceServing => node.is_serving(),
             Readiness::OnceVoter => {
                 node.is_serving() && node.ensemble().committed().is_voter(self.shared.node)

@@ -11,7 +11,7 @@ pub(crate) enum Readiness {
     NotReady,
     /// The node has no data, and has not heard from the other servers yet. Probes wait.
     Undecided,
-    /// The node has data, and is starting. Connections to the ZooKeeper port wait.
+    /// The node has data, and is starting. Probes and all connections to the ZooKeeper port wait.
     Loading,
     OnceServing,
     OnceVoter,

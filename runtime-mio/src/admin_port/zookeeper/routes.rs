@@ -50,10 +50,10 @@ impl Routes {
 }
 
 async fn is_ready(published: &Published) -> bool {
-    while published.readiness() == Readiness::Undecided {
+    while matches!(published.readiness(), Readiness::Undecided | Readiness::Loading) {
         tokio::time::sleep(READINESS_POLL_INTERVAL).await;
     }
-    matches!(published.readiness(), Readiness::Ready | Readiness::Loading)
+    published.readiness() == Readiness::Ready
 }
 
 async fn run_command(name: &str, cache: &FigureCache) -> String {

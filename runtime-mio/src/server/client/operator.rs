@@ -2,6 +2,7 @@
 
 use crate::event_log;
 use crate::server::context::Context;
+use crate::server::takeover::{is_planned_change, keep_lines};
 use std::task::Poll;
 use zabkeeper_core::api::{OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::zab::{AdminRequest, ChangeError, Event};
@@ -23,7 +24,7 @@ pub(super) fn execute(cx: &mut Context, request: OperatorRequest) -> Result<(), 
     }
 }
 
-fn queue_admin_request(cx: &mut Context, request: AdminRequest) -> Result<(), RejectionResult> {
+fn queue_admin_request(cx: &mut Context, mut request: AdminRequest) -> Result<(), RejectionResult> {
     match cx.replica.node().check_admin(&request) {
         Ok(()) => {}
         Err(ChangeError::NotLeading) => return Err(refused(Refusal::NoLeader)),
@@ -32,7 +33,13 @@ fn queue_admin_request(cx: &mut Context, request: AdminRequest) -> Result<(), Re
     if let AdminRequest::Change(change) = &request {
         require_probes_passed(cx.diagnostics.poll_change_probes(&cx.replica, change, cx.now.at))?;
     }
-    log::info!("{}: an operator {}", cx.shared.node, event_log::describe_admin_request(&request));
+    if !matches!(&request, AdminRequest::Change(change) if is_planned_change(change.id)) {
+        let text = event_log::describe_admin_request(&request);
+        log::info!("{}: an operator {text}", cx.shared.node);
+    }
+    if let AdminRequest::Change(change) = &mut request {
+        keep_lines(cx.replica.node().ensemble().latest(), &mut change.steps);
+    }
     cx.pending_events.push_back(Event::Administer(request));
     Ok(())
 }

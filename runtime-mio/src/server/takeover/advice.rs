@@ -70,14 +70,14 @@ fn describe_unused_line(
     let option = if line.is_observer { " --learner" } else { "" };
     let add = paths.command(&format!("member add {addr}{option}"));
     let reason = match planner.survey.at_line(line) {
-        _ if !planner.record.pending.contains(&id) => format!(
+        _ if !planner.record.pending.contains(&id) && !line.is_observer => format!(
             "only a changed line changes the members. Remove the line, or start that server \
              without data, and run {add}"
         ),
-        None => format!("it is added once it answers at {addr}"),
+        None => format!("it is added once it answers at {addr}, without data"),
         Some(server) if planner.may_have_other_writes(server) => format!(
-            "most listed servers have files of ZooKeeper, which may be newer than the ensemble's \
-             data. To do without them, run {add}"
+            "it has files of ZooKeeper, and most listed servers may too. They may be newer than the \
+             ensemble's data. Start all servers. To do without the files, run {add}"
         ),
         Some(server) => describe_stranger(id, line, server).unwrap_or("it is being added".into()),
     };
@@ -122,13 +122,15 @@ fn describe_member(
     if let Some(problem) = other.and_then(|server| describe_stranger(id, line, server)) {
         return Some(format!("{label} is not at its line's address: {problem}"));
     }
-    if let Some((server, _)) = planner.find_successor(node) {
+    if let Some(server) = planner.empty_server(node, &line.addresses()) {
         let addr = line.request_addr();
         let replace = paths.command(&format!("member replace {node} {addr}"));
         let obstacle = if planner.runs(node, member) {
             "it still runs elsewhere. Check myid, stop it"
         } else if planner.may_have_other_writes(server) {
             "most listed servers have files of ZooKeeper, which may be newer. Go back to them"
+        } else if !is_pending && !line.is_at(member) {
+            "that member has other addresses than its line. Start it"
         } else {
             return None;
         };
@@ -195,6 +197,14 @@ pub(super) fn describe_lost_quorum(
     paths: &ServerPaths,
 ) -> Option<String> {
     let answer_of = |node| survey.of_member(members.members().get(&node)?);
+    if members
+        .members()
+        .keys()
+        .filter_map(|it| answer_of(*it))
+        .any(|it| it.status.role.is_serving())
+    {
+        return None;
+    }
     let has_no_log = |node| answer_of(node).is_some_and(|it| it.status.last.is_zero());
     if members.voters().filter(|node| has_no_log(*node)).count() > members.voters().count() / 2
         && members.voters().all(|node| has_no_log(node) || answer_of(node).is_none())

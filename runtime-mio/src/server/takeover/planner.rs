@@ -44,6 +44,8 @@ pub(super) struct Change {
     pub(super) request: AdminRequest,
     /// What the change does, for the log.
     pub(super) text: String,
+    /// True if answers of different age can suggest it by mistake, so that it must be due for a while.
+    pub(super) is_tentative: bool,
 }
 
 /// The members, the lines, and the servers' answers, as a leader sees them.
@@ -70,10 +72,8 @@ impl<'a> Planner<'a> {
         let names = assign_names(members, &record.lines, survey);
         let mut planner = Self { leader, members, survey, record, names };
         let is_pending = |id: &u32| match (planner.record.lines.get(id), planner.member_of(*id)) {
-            // The first lines are no change. But release 0.4.0 would add a missing observer too.
-            (Some(line), member) if is_first && !lacks_voters => {
-                line.is_observer && member.is_none()
-            }
+            // The first lines are no change.
+            _ if is_first && !lacks_voters => false,
             (Some(line), Some((_, member))) => member.kind != line.kind() || !line.is_at(member),
             (line, member) => line.is_some() || member.is_some(),
         };
@@ -92,10 +92,17 @@ impl<'a> Planner<'a> {
         if let Some(change) = self.update_record() {
             return vec![change];
         }
+        let moved = self.move_members(|node, _| self.is_pending(node));
+        // A working address that `member set-address` has set stays until the line changes.
+        let lost = self.move_members(|_, member| {
+            self.survey.is_complete && !self.survey.finds(member, member.client_addr())
+        });
+        let lost = lost.map(|change| Change { is_tentative: true, ..change });
         let next = match changes.running() {
-            Some(running) => vec![self.cancel(running), self.move_members()],
+            Some(running) => vec![self.cancel(running), moved, lost],
             None => vec![
-                self.move_members(),
+                moved,
+                lost,
                 self.replace_member(MemberKind::Voter),
                 self.remove_learners(),
                 self.replace_member(MemberKind::Learner),
@@ -138,13 +145,16 @@ impl<'a> Planner<'a> {
         !self.leader.absent_members().contains(&node) || self.survey.of_member(member).is_some()
     }
 
-    /// True if a majority of the listed voters waits with files of ZooKeeper that have no fence.
-    /// They may have run as an ensemble, and have writes that the members lack.
+    /// True if the server waits with files of ZooKeeper that have no fence, and a majority of the
+    /// listed voters may have such files. They may have run, and have writes that the members lack.
     pub(super) fn may_have_other_writes(&self, server: &Answer) -> bool {
-        let voters = || self.record.lines.values().filter(|line| !line.is_observer);
-        let answers = voters().filter_map(|line| self.survey.at_line(line));
+        let voters = || self.record.lines.iter().filter(|(_, line)| !line.is_observer);
+        let may_have_files = |(id, line): &(&u32, &ServerLine)| match self.survey.at_line(line) {
+            Some(answer) => answer.report.has_zookeeper_data,
+            None => self.member_of(**id).is_none(),
+        };
         server.report.has_zookeeper_data
-            && answers.filter(|it| it.report.has_zookeeper_data).count() > voters().count() / 2
+            && voters().filter(may_have_files).count() > voters().count() / 2
     }
 
     fn change(&self, text: String, steps: Vec<ChangeStep>) -> Option<Change> {
@@ -155,7 +165,8 @@ impl<'a> Planner<'a> {
             ChangeStep::Add { .. } | ChangeStep::SetAddresses { .. } => CHANGE_ID_PREFIX,
         };
         let (id, base) = (ChangeId::new(prefix << 32 | digest), self.members.version());
-        Some(Change { request: AdminRequest::Change(ChangeRequest { id, base, steps }), text })
+        let request = AdminRequest::Change(ChangeRequest { id, base, steps });
+        Some(Change { request, text, is_tentative: false })
     }
 
     fn labels(&self, nodes: &[NodeId]) -> String {
@@ -191,12 +202,11 @@ impl<'a> Planner<'a> {
             return None;
         };
         let text = format!("cancelling change {}, because {reason}", running.id.get());
-        is_planned_change(running.id)
-            .then_some(Change { request: AdminRequest::Cancel(running.id), text })
+        let request = AdminRequest::Cancel(running.id);
+        is_planned_change(running.id).then_some(Change { request, text, is_tentative: false })
     }
 
-    /// A working address that `member set-address` has set stays until the line changes.
-    fn move_members(&self) -> Option<Change> {
+    fn move_members(&self, must_move: impl Fn(NodeId, &Member) -> bool) -> Option<Change> {
         let (mut nodes, mut steps) = (Vec::new(), Vec::new());
         for (node, member) in self.members.members() {
             let Some(line) = self.line_of(*node).filter(|line| !line.is_at(member)) else {
@@ -206,11 +216,9 @@ impl<'a> Planner<'a> {
             line.addresses().iter().for_each(|(purpose, address)| addresses.set(purpose, address));
             let answer = self.survey.at_line(line).filter(|answer| answer.is_from(member));
             let own_line = answer.and_then(|answer| answer.report.servers.own_line());
-            let is_lost =
-                self.survey.is_complete && !self.survey.finds(member, member.client_addr());
             if own_line.is_some_and(|own| own.has_ports_of(&addresses))
                 && !is_released(member)
-                && (self.is_pending(*node) || is_lost)
+                && must_move(*node, member)
             {
                 nodes.push(*node);
                 steps.push(ChangeStep::SetAddresses { node: *node, addresses });
@@ -219,15 +227,21 @@ impl<'a> Planner<'a> {
         self.change(format!("setting the addresses of {}", self.labels(&nodes)), steps)
     }
 
-    /// The empty server that waits in the place of a member, and the addresses of that place.
-    pub(super) fn find_successor(&self, node: NodeId) -> Option<(&'a Answer, Addresses)> {
-        let member = self.members.members().get(&node)?;
-        let stored = (!self.is_pending(node)).then(|| member.addresses.clone());
-        let mut places = stored.into_iter().chain(self.line_of(node).map(ServerLine::addresses));
-        places.find_map(|addresses| {
-            let server = self.survey.empty_server(self.names.get(&node).copied(), &addresses)?;
-            (!self.has_directory_of(server)).then_some((server, addresses))
-        })
+    /// The empty server that waits in the place of a member, and the addresses of that place. A
+    /// command may have moved the member away from its line, which counts only once it changes.
+    fn find_successor(&self, node: NodeId) -> Option<(&'a Answer, Addresses)> {
+        let addresses = if self.is_pending(node) {
+            self.line_of(node)?.addresses()
+        } else {
+            self.members.members().get(&node)?.addresses.clone()
+        };
+        Some((self.empty_server(node, &addresses)?, addresses))
+    }
+
+    /// The server without data that waits at these addresses, with the member's `myid`.
+    pub(super) fn empty_server(&self, node: NodeId, addresses: &Addresses) -> Option<&'a Answer> {
+        let server = self.survey.empty_server(self.names.get(&node).copied(), addresses);
+        server.filter(|server| !self.has_directory_of(server))
     }
 
     fn has_directory_of(&self, server: &Answer) -> bool {
@@ -281,7 +295,8 @@ impl<'a> Planner<'a> {
             let Some(server) = self.survey.empty_server(Some(id), &line.addresses()) else {
                 continue;
             };
-            if !record.pending.contains(&id)
+            // As in release 0.4.0, an observer without data needs no changed line.
+            if !record.pending.contains(&id) && !line.is_observer
                 || self.member_of(id).is_some()
                 || self.has_directory_of(server)
                 || self.may_have_other_writes(server)

@@ -34,6 +34,8 @@ pub(super) struct PollResult {
     pub(super) failures: Vec<String>,
     /// True if a node runs there, but disagrees with this one about TLS.
     pub(super) is_refused: bool,
+    /// True if the machine answers that nothing listens at the native port.
+    pub(super) is_stopped: bool,
     /// From the quorum port of a node that does not accept this machine at its native port.
     pub(super) probe_replies: Vec<ProbeReply>,
     has_udp: bool,
@@ -127,8 +129,8 @@ impl Poller {
         self.states.values().filter_map(|state| state.result.as_ref())
     }
 
-    pub(super) fn has_asked(&self, addr: &str) -> bool {
-        self.states.get(addr).is_some_and(|state| state.result.is_some())
+    pub(super) fn result(&self, addr: &str) -> Option<&PollResult> {
+        self.states.get(addr)?.result.as_ref()
     }
 
     pub(super) fn survey(&self) -> Survey {
@@ -144,7 +146,7 @@ impl Poller {
     /// The other servers that have been asked.
     pub(super) fn peers(&self, servers: &ServerList) -> Peers {
         let peer = |(id, line): (u32, &ServerLine)| {
-            let result = self.states.get(&line.request_addr())?.result.as_ref()?;
+            let result = self.result(&line.request_addr())?;
             let mut report = result.answer.as_ref().map(|answer| answer.report.clone());
             if let Some(report) = report.as_mut().filter(|it| it.servers.lines.is_empty()) {
                 report.servers.own_id = id;
@@ -167,6 +169,7 @@ impl PollResult {
         };
         self.is_refused =
             is_misconfiguration(&error) || error.kind() == ErrorKind::PermissionDenied;
+        self.is_stopped = error.kind() == ErrorKind::ConnectionRefused;
         let is_closed =
             [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe]
                 .contains(&error.kind());

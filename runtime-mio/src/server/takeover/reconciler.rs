@@ -32,6 +32,8 @@ const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ABSENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Within this time, every server has been asked again.
+const TENTATIVE_DELAY: Duration = Duration::from_secs(5);
 /// Connections to the ZooKeeper port wait at most this long for the first answers of the others.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 /// A node with its data answers `imok` after this time, even if the ensemble has not settled.
@@ -68,6 +70,7 @@ impl ReconcilerThread {
             busy_since: Instant::now(),
             located: BTreeMap::new(),
             refusals: BTreeMap::new(),
+            tentative: (None, Instant::now()),
             warnings: BTreeMap::new(),
         };
         let builder = thread::Builder::new().name("reconciler".to_owned());
@@ -120,6 +123,8 @@ struct Reconciler {
     located: BTreeMap<NodeId, Member>,
     /// The changes that were refused since the members last changed, with time and reason.
     refusals: BTreeMap<String, (Instant, String)>,
+    /// The text of the tentative change, and since when the planner proposes it.
+    tentative: (Option<String>, Instant),
     /// The current warnings, each with the time of its beginning until it has been logged.
     warnings: BTreeMap<String, Option<Instant>>,
 }
@@ -141,7 +146,8 @@ impl Reconciler {
             if must_ask {
                 addresses = survey.addresses_to_ask(&status.membership, &self.servers);
                 addresses.remove(&own_addr);
-                survey.is_complete &= addresses.iter().all(|addr| self.poller.has_asked(addr));
+                survey.is_complete &=
+                    addresses.iter().all(|addr| self.poller.result(addr).is_some());
                 self.reconcile(&status, &survey);
             } else {
                 self.publish(&status, Vec::new());
@@ -204,11 +210,17 @@ impl Reconciler {
             self.send(LoopRequest::Located(BTreeMap::new()));
         }
         self.located = located;
+        // A restored node serves alone until a majority of the listed voters has joined it. If two
+        // were restored, at most one gets that far, and the other must halt.
+        let rivals = survey.find_rivals(status, &self.servers);
+        if members.voters().eq([status.node]) && !rivals.is_empty() {
+            return self.send(LoopRequest::ProbeResults(rivals));
+        }
         let Some(leader) = survey.leader(Some(members)) else {
             let newest = survey.memberships().find(|it| it.cluster() == members.cluster());
             let members = newest.unwrap_or(members);
             let warning = describe_lost_quorum(status, members, survey, &self.servers, &self.paths);
-            self.update_readiness(status, survey, false);
+            self.update_readiness(status, survey, None);
             return self.publish(status, Vec::from_iter(warning.filter(|_| survey.is_complete)));
         };
         let lacks_voters = self.is_taking_over && members.voters().eq([status.node]);
@@ -217,7 +229,8 @@ impl Reconciler {
         let progress = planner.members.changes().status.as_ref();
         let is_changing =
             !changes.is_empty() || progress.is_some_and(|it| is_planned_change(it.id));
-        self.update_readiness(status, survey, survey.is_complete && !is_changing);
+        let idle = Some(&planner).filter(|_| survey.is_complete && !is_changing);
+        self.update_readiness(status, survey, idle);
         self.follow_takeover(&planner);
         if survey.is_complete {
             let mut warnings = describe_differences(&planner, &self.paths);
@@ -225,8 +238,13 @@ impl Reconciler {
             warnings.extend(refused.map(|(it, (_, why))| format!("{} fails: {why}", it.text)));
             self.publish(status, warnings);
         }
+        let tentative = changes.iter().find(|it| it.is_tentative).map(|it| it.text.clone());
+        if tentative != self.tentative.0 {
+            self.tentative = (tentative, Instant::now());
+        }
         let is_due = |it: &Change| {
             self.refusals.get(&it.text).is_none_or(|(at, _)| at.elapsed() >= RETRY_DELAY)
+                && (!it.is_tentative || self.tentative.1.elapsed() >= TENTATIVE_DELAY)
         };
         if let Some(change) = changes
             .into_iter()
@@ -250,7 +268,12 @@ impl Reconciler {
     }
 
     /// A rollout ends when its last server is ready, so the members should match the lines by then.
-    fn update_readiness(&mut self, status: &Status, survey: &Survey, is_settled: bool) {
+    /// `idle` is the planner if it has nothing to do.
+    fn update_readiness(&mut self, status: &Status, survey: &Survey, idle: Option<&Planner<'_>>) {
+        // Such a learner is promoted only after further servers have been started.
+        let awaits_others = idle.is_some_and(|planner| {
+            planner.is_ready(status.node) && planner.members.changes().running().is_none()
+        });
         let has_new_lines = *self.has_new_lines.get_or_insert_with(|| {
             let record = Record::read(&status.membership);
             record.is_some_and(|it| !differing_lines(&self.servers, &it.lines, |_| true).is_empty())
@@ -262,12 +285,12 @@ impl Reconciler {
             Readiness::NotReady
         } else if self.readiness == Readiness::Ready {
             Readiness::Ready
-        } else if is_becoming_voter(status, &self.servers) {
+        } else if is_becoming_voter(status, &self.servers) && !awaits_others {
             self.settling_since = Instant::now();
             if has_new_lines { Readiness::NotReady } else { Readiness::OnceVoter }
         } else if elapsed >= SETTLE_TIMEOUT {
             Readiness::Ready
-        } else if has_new_lines && !(is_serving && is_settled) {
+        } else if has_new_lines && !(is_serving && idle.is_some()) {
             Readiness::NotReady
         } else if has_leader && !is_serving {
             // The leader may yet refuse the directory as an old copy.

@@ -8,7 +8,7 @@ use crate::config::ServerConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::types::{Incarnation, NodeId};
-use zabkeeper_core::zab::{Addresses, ChangeStep, Member, Membership};
+use zabkeeper_core::zab::{Addresses, ChangeStep, Member, Membership, TargetRole};
 
 /// One member has `line.N` for all lines, because a command may remove the member of a line.
 const LINE_PREFIX: &str = "line.";
@@ -54,11 +54,9 @@ impl Record {
         joining: &[u32],
         leaving: &[NodeId],
     ) -> Vec<ChangeStep> {
-        let has_lines = |(_, member): &(&NodeId, &Member)| {
-            member.addresses.iter().any(|(purpose, _)| purpose.starts_with(LINE_PREFIX))
-        };
-        let holders = members.members().iter().filter(has_lines).map(|(node, _)| *node);
-        let holder = holders.chain(members.voters()).find(|node| !leaving.contains(node));
+        let all = members.members().keys().copied();
+        let mut candidates = find_holder(members).into_iter().chain(members.voters()).chain(all);
+        let holder = candidates.find(|node| !leaving.contains(node));
         let has_member = |id: &u32| joining.contains(id) || names.values().any(|it| it == id);
         let mut steps = Vec::new();
         for (node, member) in members.members() {
@@ -99,6 +97,34 @@ impl Record {
             mark_pending(addresses, *id);
         }
     }
+}
+
+fn find_holder(members: &Membership) -> Option<NodeId> {
+    let has_lines = |(_, member): &(&NodeId, &Member)| {
+        member.addresses.iter().any(|(purpose, _)| purpose.starts_with(LINE_PREFIX))
+    };
+    members.members().iter().find(has_lines).map(|(node, _)| *node)
+}
+
+/// If the `steps` of a command remove the member that has the lines, lets another one keep them.
+pub(crate) fn keep_lines(members: &Membership, steps: &mut Vec<ChangeStep>) {
+    let (mut edited, mut leaving) = (members.members().clone(), Vec::new());
+    for step in steps.iter() {
+        match step {
+            ChangeStep::SetAddresses { node, addresses } => {
+                edited.entry(*node).and_modify(|member| member.addresses = addresses.clone());
+            }
+            ChangeStep::SetRole { node, role: TargetRole::Removed } => leaving.push(*node),
+            _ => {}
+        }
+    }
+    let edited = Membership::initial(edited);
+    let is_leaving = find_holder(&edited).is_some_and(|node| leaving.contains(&node));
+    let Some(record) = Record::read(&edited).filter(|_| is_leaving) else { return };
+    let names = edited.members().iter().filter_map(|(node, it)| Some((*node, it.server_id()?)));
+    steps.extend(record.write(&edited, &names.collect(), &[], &leaving));
+    // A new member can take over only the addresses that its predecessor has at that step.
+    steps.sort_by_key(|step| !matches!(step, ChangeStep::SetAddresses { .. }));
 }
 
 fn mark_pending(addresses: &mut Addresses, id: u32) {

@@ -5,7 +5,9 @@ use super::report::{Report, ServerLine, ServerList, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
-use zabkeeper_core::zab::{Addresses, Member, Membership, RoleStatus, Status};
+use zabkeeper_core::zab::{
+    Addresses, Member, Membership, Probe, ProbeOrigin, ProbeResult, RoleStatus, Status,
+};
 
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
@@ -96,6 +98,20 @@ impl Survey {
         let lines = servers.lines.values().chain(recorded.values()).chain(of_voters);
         let stored = members.members().values().map(|member| member.client_addr().to_owned());
         lines.map(ServerLine::request_addr).chain(stored).filter(|it| !it.is_empty()).collect()
+    }
+
+    /// The serving nodes of another ensemble whose files list this server too. The core judges
+    /// them like replies to its probes.
+    pub(super) fn find_rivals(&self, own: &Status, servers: &ServerList) -> Vec<ProbeResult> {
+        let to_result = |(peer, Answer { status, report }): (&String, &Answer)| {
+            let reply = Probe::new(own)?.reply(status);
+            let is_rival = reply.serving
+                && reply.cluster != own.membership.cluster()
+                && report.servers.lines.get(&servers.own_id)?.matches(servers.own_line()?);
+            let origin = ProbeOrigin::Configuration;
+            is_rival.then(|| ProbeResult { peer: peer.clone(), origin, reply })
+        };
+        self.answers.iter().filter_map(to_result).collect()
     }
 
     /// The other nodes that run at one of this node's lines, or at a recorded one, although its log

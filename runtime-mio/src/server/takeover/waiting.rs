@@ -14,13 +14,16 @@ use crate::tls::node_connector;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ChangeId, Incarnation};
-use zabkeeper_core::zab::{Probe, SenderRecord};
+use zabkeeper_core::zab::{Probe, ProbeReply, SenderRecord};
 
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A node that waits for a long time asks less often, but at least at this interval.
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const WAITING_TIME_PER_POLL_INTERVAL: u32 = 100;
+/// The network of a new machine may come up late. So an empty server that reaches no majority
+/// concludes only after this time that it is the first one. Common liveness probes allow for that.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The files of the ZooKeeper server that a node replaces.
 pub trait ZooKeeperFiles {
@@ -84,7 +87,7 @@ impl<'a> Watcher<'a> {
             logged_text: String::new(),
             logged_at: Instant::now(),
         };
-        let must_ask = watcher.may_replace_voter() && servers.others().next().is_some();
+        let must_ask = watcher.is_voter() && servers.others().next().is_some();
         watcher.published.set_readiness(if must_ask {
             Readiness::Undecided
         } else {
@@ -99,15 +102,54 @@ impl<'a> Watcher<'a> {
     /// delay. Until then, a probe shows whether they have a member with this name or address.
     pub(super) fn set_directory(&mut self, directory: Option<Incarnation>) {
         self.directory = directory;
-        let address = self.servers.own_line().map(|line| line.addr(line.election_port));
+        let second = match self.servers.own_line().filter(|line| line.host.is_some()) {
+            Some(line) => Some(line.addr(line.election_port)),
+            // This shows whether the members have names at all, which they lack in release 0.4.0.
+            None => self.servers.other_voters().next().map(|(id, _)| server_name(id)),
+        };
         let incarnation = directory.unwrap_or(Incarnation::new(0));
-        let senders = [server_name(self.servers.own_id)].into_iter().chain(address);
+        let senders = [server_name(self.servers.own_id)].into_iter().chain(second);
         self.poller.probes =
             senders.map(|election_addr| Probe { election_addr, incarnation }).collect();
     }
 
-    fn may_replace_voter(&self) -> bool {
-        (self.is_empty || self.is_outdated) && self.servers.voter(self.servers.own_id).is_some()
+    /// Whether the replies to the probes show that this server takes the place of a voter.
+    fn judge_probes(&self, replies: &[ProbeReply]) -> Option<bool> {
+        let [by_name, second] = replies else { return None };
+        by_name.cluster?;
+        let record = match (by_name.sender, second.sender) {
+            (SenderRecord::Unknown, record) if self.servers.own_line()?.host.is_some() => record,
+            (SenderRecord::Unknown, SenderRecord::Unknown) => return None,
+            (record, _) => record,
+        };
+        Some(match record {
+            // A probe cannot tell whom an admitted directory replaces, so the last result stays.
+            SenderRecord::SameDisk => self.replaces_voter.unwrap_or(self.is_lost_voter()),
+            record => record == SenderRecord::OtherDisk && self.is_voter(),
+        })
+    }
+
+    fn is_voter(&self) -> bool {
+        self.servers.voter(self.servers.own_id).is_some()
+    }
+
+    /// True if the server is listed as a voter, and has nothing to take over.
+    fn is_lost_voter(&self) -> bool {
+        (self.is_empty || self.is_outdated) && self.is_voter()
+    }
+
+    /// The readiness while no member has answered. `None` if it is too early to say.
+    fn is_ready_without_ensemble(&self) -> Option<bool> {
+        let voters = self.servers.other_voters();
+        let results = voters.map(|(_, line)| self.poller.result(&line.request_addr()));
+        let results: Vec<_> = results.collect::<Option<_>>()?;
+        if !self.is_lost_voter() {
+            return Some(true);
+        }
+        let silent = results.iter().filter(|it| it.answer.is_none() && !it.is_stopped).count();
+        let is_first = 2 * silent <= results.len() || self.started_at.elapsed() >= SILENCE_TIMEOUT;
+        let is_refused = self.poller.results().any(|result| result.is_refused);
+        self.poller.survey().is_complete.then_some(is_first && !self.is_outdated && !is_refused)
     }
 
     fn report(&self, stage: Stage) -> Report {
@@ -124,13 +166,7 @@ impl<'a> Watcher<'a> {
         let interval = interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         self.poller.update(addresses.iter().cloned(), |_| interval, MIN_POLL_INTERVAL);
         let survey = self.poller.survey();
-        let replies = self.poller.results().flat_map(|result| &result.probe_replies);
-        let records = replies.filter(|reply| reply.cluster.is_some()).map(|reply| reply.sender);
-        // A probe cannot tell whom an admitted directory replaces, so the last result stays.
-        let probed = records.map(|record| match record {
-            SenderRecord::SameDisk => self.replaces_voter.unwrap_or(self.may_replace_voter()),
-            record => record == SenderRecord::OtherDisk && self.may_replace_voter(),
-        });
+        let probed = self.poller.results().filter_map(|it| self.judge_probes(&it.probe_replies));
         let news = replaces_voter(&survey, &self.servers, self.directory).or(probed.max());
         self.replaces_voter = news.or(self.replaces_voter);
         if self.is_empty && !self.is_outdated && news.is_some() {
@@ -138,12 +174,9 @@ impl<'a> Watcher<'a> {
             self.files.ensure_fence()?;
             self.is_outdated = true;
         }
-        let is_refused = self.poller.results().any(|result| result.is_refused);
-        let is_ready = match self.replaces_voter {
-            Some(replaces_voter) => !replaces_voter,
-            None if !self.may_replace_voter() => true,
-            None if survey.is_complete => !self.is_outdated && !is_refused,
-            None => return Ok(()),
+        let is_ready = self.replaces_voter.map(|replaces| !replaces);
+        let Some(is_ready) = is_ready.or_else(|| self.is_ready_without_ensemble()) else {
+            return Ok(());
         };
         self.published.set_readiness(if is_ready { Readiness::Ready } else { Readiness::NotReady });
         Ok(())

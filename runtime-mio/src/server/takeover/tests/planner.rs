@@ -5,7 +5,7 @@ use super::{line, lines};
 use crate::server::takeover::advice::{ServerPaths, describe_differences, describe_lost_quorum};
 use crate::server::takeover::planner::Planner;
 use crate::server::takeover::readiness::may_rejoin;
-use crate::server::takeover::record::Record;
+use crate::server::takeover::record::{Record, keep_lines};
 use crate::server::takeover::report::{Lines, Report, ServerLine, ServerList, Stage};
 use crate::server::takeover::survey::{Answer, Survey};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use zabkeeper_core::types::{ChangeId, ClusterId, Epoch, Incarnation, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeRequest, ChangeStep, FollowerStatus, MIN_RECONFIG_LEVEL, Member,
-    Membership, RoleStatus, Status, TargetRole,
+    MemberKind, Membership, RoleStatus, Status, TargetRole,
 };
 
 /// Servers whose changes complete at once. The member n1 leads.
@@ -111,9 +111,10 @@ impl Ensemble {
     }
 
     /// A command `member`.
-    fn command(&mut self, step: ChangeStep) {
-        let base = self.members.version();
-        self.apply(&ChangeRequest { id: ChangeId::new(base.counter()), base, steps: vec![step] });
+    fn command(&mut self, steps: &[ChangeStep]) {
+        let (base, mut steps) = (self.members.version(), steps.to_vec());
+        keep_lines(&self.members, &mut steps);
+        self.apply(&ChangeRequest { id: ChangeId::new(base.counter()), base, steps });
     }
 
     /// Makes all changes, and returns those that do more than record the lines.
@@ -168,8 +169,8 @@ fn lines_that_were_outdated_before_the_upgrade_change_nothing() {
 #[test]
 fn commands_stay_until_their_line_changes() {
     let mut ensemble = Ensemble::settled(5);
-    ensemble.command(set_role(4, TargetRole::Learner));
-    ensemble.command(set_role(5, TargetRole::Removed));
+    ensemble.command(&[set_role(4, TargetRole::Learner)]);
+    ensemble.command(&[set_role(5, TargetRole::Removed)]);
     let own_file = ServerList { own_id: 5, lines: lines(1..=5) };
     assert!(!may_rejoin(&ensemble.survey(), &own_file, false));
     ensemble.run(5, 50, &lines(1..=5));
@@ -180,6 +181,54 @@ fn commands_stay_until_their_line_changes() {
     assert!(!may_rejoin(&ensemble.survey(), &own_file, true));
     ensemble.edit(&[1, 2], &lines(1..=5));
     assert_eq!(ensemble.settle(), ["adding server.5", "promoting n6 (server.5)"]);
+}
+
+#[test]
+fn commands_that_remove_the_member_with_the_lines_keep_them() {
+    let addresses = line("zk1").addresses();
+    let add =
+        ChangeStep::Add { directory: Incarnation::new(9), addresses, kind: MemberKind::Voter };
+    let set = ChangeStep::SetAddresses { node: NodeId::new(2), addresses: line("zk9").addresses() };
+    for more_steps in [vec![], vec![add.clone()], vec![add, set]] {
+        let mut ensemble = Ensemble::settled(3);
+        let record = Record::read(&ensemble.members).unwrap();
+        ensemble.command(&[vec![set_role(1, TargetRole::Removed)], more_steps].concat());
+        assert_eq!(Record::read(&ensemble.members), Some(record));
+    }
+}
+
+#[test]
+fn former_machine_does_not_replace_the_one_that_a_command_has_chosen() {
+    let mut ensemble = Ensemble::settled(3);
+    let mut addresses = line("zk9").addresses();
+    addresses.set("server", "server.2");
+    ensemble.command(&[ChangeStep::SetAddresses { node: NodeId::new(2), addresses }]);
+    ensemble.run(2, 20, &lines(1..=3));
+    ensemble
+        .assert_waits(&["other addresses than its line. Start it, or run `zabkeeper member re"]);
+}
+
+#[test]
+fn address_of_a_command_gives_way_to_an_unchanged_line_only_after_a_while() {
+    let mut ensemble = Ensemble::settled(3);
+    let mut addresses = line("zk9").addresses();
+    addresses.set("server", "server.2");
+    ensemble.command(&[ChangeStep::SetAddresses { node: NodeId::new(2), addresses }]);
+    let changes = Planner::new(&ensemble.leader(), &ensemble.survey(), false).changes();
+    assert!(matches!(&changes[..], [change] if change.is_tentative), "{changes:?}");
+    ensemble.servers.insert("zk9".into(), ensemble.servers["zk2"].clone());
+    ensemble.assert_waits(&["has the address zk9:2888, but its line has zk2:2888"]);
+}
+
+#[test]
+fn removed_observer_returns_only_without_data() {
+    let mut file = lines(1..=4);
+    file.get_mut(&4).unwrap().is_observer = true;
+    let mut ensemble = Ensemble::upgraded(1..=3, &file);
+    ensemble.assert_waits(&["added once it answers at zk4:5003, without data"]);
+    assert!(!may_rejoin(&ensemble.survey(), &ServerList { own_id: 4, lines: file.clone() }, false));
+    ensemble.run(4, 40, &file);
+    assert_eq!(ensemble.settle(), ["adding server.4"]);
 }
 
 #[test]
@@ -237,8 +286,11 @@ fn majority_with_files_of_zookeeper_is_not_added() {
     let mut ensemble = Ensemble::settled(1);
     ensemble.edit(&[1], &lines(1..=3));
     ensemble.run(2, 20, &lines(1..=3)).has_zookeeper_data = true;
+    ensemble.assert_waits(&["may be newer", "added once it answers"]);
     ensemble.run(3, 30, &lines(1..=3)).has_zookeeper_data = true;
     ensemble.assert_waits(&["may be newer", "may be newer"]);
+    ensemble.run(3, 30, &lines(1..=3));
+    assert_eq!(ensemble.settle()[0], "adding server.2 and server.3");
 }
 
 #[test]
