@@ -265,7 +265,7 @@ table! {
         HistoryOldest "history.oldest" Seconds "The Unix time since which the node has history."
         HistoryLag "history.lag_entries" Times "Applied log entries that the history does not have yet."
         HistorySize "history.size" Bytes "Size of the history's files."
-        ServerLinesPending "server_lines.pending" Times "Changed lines `server.N` that the members do not match yet. Absent without `zoo.cfg`."
+        ServerLinesPending "server_lines.pending" Times "Changed lines `server.N` of `zoo.cfg` that the members do not match yet."
         ServerLinesWarnings "server_lines.warnings" Times "Differences between the members and the lines `server.N`, as the leader sees them. Without a leader, 1 if an operator must decide. `zabkeeper status` names them."
     }
 }

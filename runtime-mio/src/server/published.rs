@@ -26,8 +26,8 @@ pub(crate) struct PublishedState {
     /// JSON for the status. Empty unless the node runs from `zoo.cfg`.
     pub(crate) report: String,
     pub(crate) server_id: Option<u32>,
-    pub(crate) warning_count: Option<usize>,
-    pub(crate) pending_line_count: Option<usize>,
+    pub(crate) warning_count: usize,
+    pub(crate) pending_line_count: usize,
 }
 
 impl Published {

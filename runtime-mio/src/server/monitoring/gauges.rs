@@ -48,8 +48,8 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
                 return Some(status.revision.get().saturating_sub(history?.revision?));
             }
             Gauge::HistorySize => return Some(history?.bytes),
-            Gauge::ServerLinesPending => cx.shared.published.lock().pending_line_count?,
-            Gauge::ServerLinesWarnings => cx.shared.published.lock().warning_count?,
+            Gauge::ServerLinesPending => cx.shared.published.lock().pending_line_count,
+            Gauge::ServerLinesWarnings => cx.shared.published.lock().warning_count,
         };
         Some(count as u64)
     };

@@ -267,12 +267,18 @@ pub(super) fn describe_waiting(
     paths: &ServerPaths,
 ) -> String {
     let status = paths.command("status");
-    let Some(leader) = survey.leader(None) else {
+    // The leader answers only the hosts in its own lines, so a follower may have to stand in.
+    let follower = || survey.answers.values().find(|it| it.status.role.is_serving());
+    let Some(leader) = survey.leader(None).or_else(follower) else {
         let mut others = survey.answers.values();
         let has_member = others.any(|it| it.report.stage == Stage::Member);
         return match survey.memberships().next() {
-            Some(members) => describe_lost_quorum(own, members, survey, servers, paths)
-                .unwrap_or(format!("it has no leader, see {status}. If it is left over, revert its nodes, and restart this one")),
+            Some(members) => {
+                describe_lost_quorum(own, members, survey, servers, paths).unwrap_or(format!(
+                    "it has no leader, see {status}. If it is left over, revert its nodes, and \
+                     restart this one"
+                ))
+            }
             None if has_member => format!("it has no leader, see {status}"),
             None if survey.answers.len() < servers.lines.len() => format!(
                 "no member answers. Start the other servers, with {} in their lines",
@@ -302,7 +308,7 @@ pub(super) fn describe_waiting(
         return format!("this server is new. {automatic}. By hand, run {add}");
     };
     let name = members.format_nodes(&[node]);
-    if !leader.status.absent_members().contains(&node) {
+    if leader.leads() && !leader.status.absent_members().contains(&node) {
         return format!("{name} still takes part. Check myid and the own line, or stop that node");
     }
     let replace = paths.command(&format!("member replace {node} {addr}"));

@@ -280,6 +280,10 @@ impl Reconciler {
         });
         let is_serving = status.role.is_serving();
         let has_leader = survey.leader(Some(&status.membership)).is_some();
+        let members = &status.membership;
+        let runs =
+            |node| members.members().get(&node).and_then(|it| survey.of_member(it)).is_some();
+        let may_settle = has_leader || !survey.is_complete || members.is_quorum(runs);
         let elapsed = self.settling_since.elapsed();
         self.readiness = if !is_serving && is_superseded(status, survey) {
             Readiness::NotReady
@@ -290,7 +294,7 @@ impl Reconciler {
             if has_new_lines { Readiness::NotReady } else { Readiness::OnceVoter }
         } else if elapsed >= SETTLE_TIMEOUT {
             Readiness::Ready
-        } else if has_new_lines && !(is_serving && idle.is_some()) {
+        } else if has_new_lines && may_settle && !(is_serving && idle.is_some()) {
             Readiness::NotReady
         } else if has_leader && !is_serving {
             // The leader may yet refuse the directory as an old copy.
@@ -338,7 +342,7 @@ impl Reconciler {
         }
         let published = self.handle.published();
         let pending = Record::read(&status.membership).unwrap_or_default().pending;
-        published.lock().pending_line_count = Some(pending.len());
+        published.lock().pending_line_count = pending.len();
         Report { warnings, ..Report::new(&self.servers, Stage::Member) }.publish(published);
     }
 }

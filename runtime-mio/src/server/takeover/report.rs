@@ -211,7 +211,7 @@ impl Report {
         let mut state = published.lock();
         state.report = json;
         state.server_id = Some(self.servers.own_id);
-        state.warning_count = Some(self.warnings.len());
+        state.warning_count = self.warnings.len();
     }
 }
 

@@ -6,6 +6,8 @@ use super::survey::Survey;
 use std::collections::BTreeSet;
 use zabkeeper_core::zab::{Member, Membership};
 
+type NamingRule<'a> = &'a dyn Fn(&Member) -> Option<u32>;
+
 /// The lines that a majority of the voters runs with. The files of other nodes count for nothing.
 pub(super) fn find_target(
     members: &Membership,
@@ -65,7 +67,7 @@ pub(super) fn assign_names(members: &Membership, lines: &Lines, survey: &Survey)
         let mut lines = lines.iter();
         lines.find(|(_, it)| it.addr(it.quorum_port) == member.message_addr()).map(|(id, _)| *id)
     };
-    let rules: [&dyn Fn(&Member) -> Option<u32>; 5] =
+    let rules: [NamingRule<'_>; 5] =
         [&answers_at_its_line, &has_listed_name, &has_listed_address, &Member::server_id, &myid];
     let mut names = Names::new();
     for rule in rules {
