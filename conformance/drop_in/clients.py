@@ -4,9 +4,10 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 from kazoo.client import KazooClient, KazooState
+from kazoo.exceptions import NodeExistsError
 from wire import Flags, Request
 
 from migration.checks import expect_equal, expect_eventually, retry, super_client
@@ -15,6 +16,8 @@ from migration.load import Writer
 LOCK = "/contended"
 CONTENDERS = 2
 HOLD_SECONDS = 0.1
+STEADY_PARENT = "/steady"
+WRITE_INTERVAL_SECONDS = 0.01
 
 
 class PersistentWriter(Writer):
@@ -26,6 +29,45 @@ class PersistentWriter(Writer):
 
     def short_session_paths(self, prefix: str) -> list[str]:
         return []
+
+
+class SteadyWriter:
+    """Creates one node after the other, and measures the pauses between them."""
+
+    def __init__(self, client: KazooClient) -> None:
+        self.client = client
+        self.acknowledged = 0
+        self.longest_pause = 0.0
+        self.failure: Future[None] = Future()
+        client.ensure_path(STEADY_PARENT)
+        threading.Thread(target=self.write, daemon=True).start()
+
+    def write(self) -> None:
+        try:
+            while True:
+                began = time.monotonic()
+                with suppress(NodeExistsError):
+                    retry(self.client.create, f"{STEADY_PARENT}/{self.acknowledged}")
+                self.longest_pause = max(self.longest_pause, time.monotonic() - began)
+                self.acknowledged += 1
+                time.sleep(WRITE_INTERVAL_SECONDS)
+        except Exception as error:  # noqa: BLE001
+            self.failure.set_exception(error)
+
+    def expect_progress(self) -> None:
+        target = self.acknowledged + 2
+        expect_eventually(
+            "a write succeeds",
+            lambda: self.acknowledged >= target or self.failure.done(),
+        )
+        if self.failure.done():
+            self.failure.result()
+
+    def expect_acknowledged_writes(self, client: KazooClient) -> None:
+        names = {str(number) for number in range(self.acknowledged)}
+        retry(client.sync, STEADY_PARENT)
+        lost = names - set(retry(client.get_children, STEADY_PARENT))
+        expect_equal("lost writes", lost, set())
 
 
 class Contenders:

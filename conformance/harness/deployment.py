@@ -4,7 +4,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -57,20 +57,26 @@ def class_path(version: str) -> str:
 class Service(Ensemble):
     """One of the two programs, on all machines."""
 
-    def __init__(self, size: int, command_line: list[str]) -> None:
+    def __init__(self, network: Network, size: int, command_line: list[str]) -> None:
         super().__init__(Path("machines").resolve(), range(0), size)
+        self.names = network.names
         self.command_line = command_line
 
     def address(self, node: int, name: str = "zookeeper") -> str:
-        return f"zk{node}:{PORTS[name]}"
+        return f"{self.names[node]}:{PORTS[name]}"
 
     def configure(self, node: int) -> None:
+        self.write_files(node, self.nodes, set(self.nodes) - set(VOTERS))
+
+    def write_files(
+        self, node: int, servers: Iterable[int], observers: Container[int]
+    ) -> None:
         directory = self.node_directory(node)
         (directory / "data/myid").write_text(f"{node}\n")
         lines = [*SETTINGS, f"dataDir={directory}/data"]
-        for peer in self.nodes:
-            role = "" if peer in VOTERS else ":observer"
-            lines.append(f"server.{peer}=zk{peer}:2888:3888{role}")
+        for peer in servers:
+            role = ":observer" if peer in observers else ""
+            lines.append(f"server.{peer}={self.names[peer]}:2888:3888{role}")
         (directory / "zoo.cfg").write_text("\n".join(lines) + "\n")
 
     def command(self) -> list[str]:
@@ -106,8 +112,9 @@ class Deployment:
         java += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
         java += ["-cp", class_path(version)]
         java += ["org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"]
-        self.zookeeper = Service(size, java)
-        self.zabkeeper = Service(size, [*self.program, "server", "--config", "zoo.cfg"])
+        self.zookeeper = Service(self.network, size, java)
+        server = [*self.program, "server", "--config", "zoo.cfg"]
+        self.zabkeeper = Service(self.network, size, server)
         self.nodes = self.zookeeper.nodes
         self.endpoints = self.zookeeper.endpoints()
         stack.callback(self.zookeeper.kill_all)

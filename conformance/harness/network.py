@@ -15,7 +15,7 @@ UNSHARE = (
     *(("--map-current-user", "--keep-caps") if os.geteuid() else ()),
 )
 SUBNET = "10.0.0"
-HOSTS = range(1, 5)
+HOSTS = range(1, 6)
 
 
 def configure(*command: str, lines: str = "") -> str:
@@ -33,7 +33,7 @@ def configure(*command: str, lines: str = "") -> str:
 
 
 class Network:
-    """The hosts zk1 to zk4. The calling process is a further host, on their bridge."""
+    """The hosts zk1 to zk5. The calling process is a further host, on their bridge."""
 
     def __init__(self, stack: ExitStack) -> None:
         if configure("ip", "link", "show", "up"):
@@ -42,13 +42,19 @@ class Network:
             link add bridge0 up address 02:00:00:00:00:01 type bridge
             address add {SUBNET}.100/24 dev bridge0"""
         configure("ip", "-batch", "-", lines=bridge)
-        names = [f"127.0.0.1 localhost {os.uname().nodename}\n"]
-        names += [f"{SUBNET}.{host} zk{host}\n" for host in HOSTS]
-        Path("hosts").write_text("".join(names))
+        self.names: dict[int, str] = {}
+        self.rename({host: f"zk{host}" for host in HOSTS})
         configure("mount", "--no-mtab", "--bind", "hosts", "/etc/hosts")
         self.namespaces: dict[int, str] = {}
         for host in HOSTS:
             self.add(stack, host)
+
+    def rename(self, names: dict[int, str]) -> None:
+        """The former names of these hosts no longer resolve."""
+        self.names.update(names)
+        lines = [f"127.0.0.1 localhost {os.uname().nodename}\n"]
+        lines += [f"{SUBNET}.{host} {name}\n" for host, name in self.names.items()]
+        Path("hosts").write_text("".join(lines))
 
     def add(self, stack: ExitStack, host: int) -> None:
         command = ["unshare", "--net", "sh", "-c", "echo; exec cat"]

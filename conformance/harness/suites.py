@@ -255,6 +255,9 @@ DROP_IN_SUITES = [
         )
     ),
     drop_in("drop-in/crashes", "crashes", "3.9.4"),
+    drop_in("drop-in/majority", "majority", "3.8.0"),
+    drop_in("drop-in/server-lines", "server_lines", "3.8.0"),
+    drop_in("drop-in/server-lines-secured", "server_lines", "3.9.4", "--secured"),
     drop_in("drop-in/ports", "ports", "3.8.0"),
     drop_in("drop-in/solr", "solr", "3.9.4"),
     with_packages_of(moving("patroni"), drop_in("drop-in/patroni", "patroni", "3.8.0")),
@@ -287,6 +290,7 @@ QUICK_SUITES = [
         migration("quick/migration", "crash", "--runs=1", "--writes=2000"),
         replace(MANUAL, name="quick/manual"),
         drop_in("quick/round-trip", "round_trip", "3.8.0"),
+        drop_in("quick/replacement", "server_lines", "3.8.0", "--only-replace"),
         replace(chaos("kazoo"), name="quick/chaos"),
     )
 ]

@@ -76,27 +76,6 @@ fn takeover_continues_after_a_kill_at_each_step() {
 
 #[test]
 #[ignore = "needs time"]
-fn node_that_has_lost_its_data_waits_to_replace_itself() {
-    let mut machines = machines::<3>();
-    run_all(&mut machines, 3);
-    machines[0].succeed(&["set", "a", "1", "--config"]);
-    let old = machines[0].node.status().node.to_string();
-    machines[0].node.kill();
-    fs::remove_dir_all(machines[0].node.path("zabkeeper")).unwrap();
-    machines[0].spawn();
-    machines[0].node.wait_for_log(&["files are outdated", "member replace"]);
-    machines[1].node.succeed(&["member", "replace", &old, &machines[0].node.endpoint]);
-    run_all(&mut machines[..1], 3);
-    assert_eq!(machines[0].node.succeed(&["get", "a"]), "1\n");
-
-    machines[1].node.stop();
-    machines[1].append(&format!("server.4={}:1:2", own_host()));
-    run_all(&mut machines[1..2], 3);
-    machines[1].node.wait_for_log(&["change no members", "zabkeeper member"]);
-}
-
-#[test]
-#[ignore = "needs time"]
 fn disagreeing_servers_and_missing_data_are_errors_that_leave_no_fence() {
     type Damage = fn(&[Machine; 2]);
     let cases: [(Damage, &str); 3] = [
