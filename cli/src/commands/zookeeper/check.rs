@@ -21,8 +21,8 @@ use zabkeeper_runtime_mio::server::takeover::{
 
 /// A file that ZooKeeper is writing can look damaged.
 const MAX_READ_ATTEMPTS: usize = 5;
-/// The node also writes the converted data, and loads it again.
-const STOP_PER_CONVERSION_TIME: u32 = 2;
+/// The node also writes the converted data, loads it again, and sends it to the other servers.
+const STOP_PER_CONVERSION_TIME: u32 = 3;
 /// For the agreement among the nodes, and the clients' pauses between their attempts.
 const MIN_STOP: Duration = Duration::from_secs(2);
 
