@@ -108,7 +108,7 @@ class Deployment:
     ) -> None:
         self.network = Network(stack)
         self.program = ["env", f"SERVER_JVMFLAGS={' '.join(java_flags)}", str(program)]
-        java = ["java", "-Xmx400m", *SMALL_JVM, *java_flags, "-Dfile.encoding=UTF-8"]
+        java = ["java", "-Xmx1g", *SMALL_JVM, *java_flags, "-Dfile.encoding=UTF-8"]
         java += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
         java += ["-cp", class_path(version)]
         java += ["org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"]

@@ -258,6 +258,9 @@ DROP_IN_SUITES = [
     drop_in("drop-in/majority", "majority", "3.8.0"),
     drop_in("drop-in/server-lines", "server_lines", "3.8.0"),
     drop_in("drop-in/server-lines-secured", "server_lines", "3.9.4", "--secured"),
+    drop_in(
+        "drop-in/million", "server_lines", "3.8.0", "--only-replace", "--znodes=1000000"
+    ),
     drop_in("drop-in/ports", "ports", "3.8.0"),
     drop_in("drop-in/solr", "solr", "3.9.4"),
     with_packages_of(moving("patroni"), drop_in("drop-in/patroni", "patroni", "3.8.0")),
