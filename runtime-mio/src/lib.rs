@@ -50,6 +50,7 @@ pub mod build_info;
 pub mod certs;
 pub mod cluster_status;
 pub mod config;
+mod engine;
 mod event_log;
 pub mod exit_code;
 #[doc(hidden)]

@@ -2,8 +2,8 @@
 
 use super::keys::StoredKeys;
 use super::replay::apply_entry;
-use crate::server::start::load_state;
-use crate::server::start_error::StartError;
+use crate::engine::start::load_state;
+use crate::engine::start_error::StartError;
 use crate::storage::{OfflineDir, OpenError, has_node_data};
 use std::fmt;
 use std::path::{Path, PathBuf};

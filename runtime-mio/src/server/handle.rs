@@ -3,11 +3,11 @@
 use super::backup::{CopyPurpose, CopyRequest};
 use super::client::load_sampler::{SampleRequest, SampleResult};
 use super::client::sockets::InProcessClient;
-use super::exit_reason::ExitReason;
-use super::monitoring::disk_space::disk_space;
-use super::monitoring::observation::Observation;
-use super::published::Published;
-use super::shared::{HistoryGauges, ServerShared};
+use crate::engine::exit_reason::ExitReason;
+use crate::engine::monitoring::disk_space::disk_space;
+use crate::engine::monitoring::observation::Observation;
+use crate::engine::published::Published;
+use crate::engine::shared::{HistoryGauges, ServerShared};
 use crate::metrics::Metrics;
 use crate::tls::{NodeTls, TlsMode};
 use mio::Waker;
@@ -42,7 +42,7 @@ pub struct NotRunningError;
 
 /// A request from another thread of this process to the event loop.
 #[derive(Debug)]
-pub(super) enum LoopRequest {
+pub(crate) enum LoopRequest {
     Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
     Status(SyncSender<Status>),
     Observe(SyncSender<Observation>),
@@ -62,11 +62,11 @@ pub(super) enum LoopRequest {
 /// A caller that waits for the result of a request. If the event loop ends before it takes the
 /// request, the caller receives a refusal, because the request was certainly not executed.
 #[derive(Debug)]
-pub(super) struct ReplyGuard(Option<SyncSender<RequestResult<Response>>>);
+pub(crate) struct ReplyGuard(Option<SyncSender<RequestResult<Response>>>);
 
 impl ReplyGuard {
     /// Records that the event loop has taken the request. Returns the channel for the result.
-    pub(super) fn into_sender(mut self) -> Option<SyncSender<RequestResult<Response>>> {
+    pub(crate) fn into_sender(mut self) -> Option<SyncSender<RequestResult<Response>>> {
         self.0.take()
     }
 }
@@ -80,7 +80,7 @@ impl Drop for ReplyGuard {
 }
 
 impl Handle {
-    pub(super) fn new(
+    pub(crate) fn new(
         inbox_sender: SyncSender<LoopRequest>,
         waker: Arc<Waker>,
         shared: Arc<ServerShared>,
@@ -97,7 +97,7 @@ impl Handle {
         &self.shared.data_dir
     }
 
-    pub(super) fn published(&self) -> &Published {
+    pub(crate) fn published(&self) -> &Published {
         &self.shared.published
     }
 
@@ -268,7 +268,7 @@ impl Handle {
         Arc::clone(&self.shared.metrics)
     }
 
-    pub(super) fn send_request(&self, request: LoopRequest) -> Result<(), NotRunningError> {
+    pub(crate) fn send_request(&self, request: LoopRequest) -> Result<(), NotRunningError> {
         self.inbox_sender.send(request).map_err(|_| NotRunningError)?;
         // Ignore a failed wake-up: the request is already in the queue, and the event loop takes it
         // after the next wake-up.

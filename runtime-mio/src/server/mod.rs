@@ -1,69 +1,38 @@
 //! Runs a node within a process. [`Server::start_with_options`] opens the disk and the sockets,
 //! and a thread runs the event loop.
 //!
-//! The event loop owns the node and all sockets. The storage threads own the disk. The two sides
-//! only share queues, and never wait for each other. The event loop has these parts:
-//!
-//! - `event_loop`: the order of work in an iteration, and the execution of the node's actions
-//! - `ports`: the table of ports, whose handlers are in `election`, `peer` and `client`
-//! - `node_tls`: the interface to the threads for TLS handshakes and reloads
-//! - `vote_auth`: the keys and MACs of votes
-//! - `disk`: the interface to the storage threads
-//! - `monitoring`: log lines, metrics and status for the operator
-//! - `context`: the context that all parts share
-//!
 //! The exit codes of a node's process are in [`exit_code`](crate::exit_code).
 
-mod address_change;
-mod backup;
-mod client;
-mod context;
-mod diagnostics;
-mod disk;
-mod election;
-mod event_loop;
-mod exit_reason;
+pub(crate) mod access_mode;
+pub(crate) mod backup;
+pub(crate) mod client;
+pub(crate) mod gauges;
 pub(crate) mod handle;
-mod join;
-mod listeners;
-mod monitoring;
-mod node_tls;
-mod peer;
-mod port_handler;
-mod ports;
-mod protocol_error;
-pub(crate) mod published;
-mod resources;
-pub(crate) mod shared;
-mod shutdown;
-mod sockets;
-pub(crate) mod start;
-pub(crate) mod start_error;
 pub(crate) mod state_copy;
 #[doc(hidden)]
 pub mod takeover;
-mod vote_auth;
 
+pub use crate::engine::exit_reason::ExitReason;
+pub use crate::engine::join::JoiningNode;
+pub use crate::engine::monitoring::disk_space::DiskSpace;
+pub use crate::engine::monitoring::observation::{LogLine, Observation};
+pub(crate) use crate::engine::resources::max_key_connections;
+#[doc(hidden)]
+pub use crate::engine::resources::{available_memory_bytes, default_tree_bytes, used_memory_bytes};
+pub use crate::engine::sockets::Sockets;
+pub(crate) use crate::engine::sockets::listen_like_zookeeper;
+#[doc(hidden)]
+pub use crate::engine::start::check_data_dir;
+pub use crate::engine::start_error::StartError;
 pub(crate) use client::load_sampler::SampleResult;
 pub(crate) use client::sockets::InProcessClient;
-pub use exit_reason::ExitReason;
 pub use handle::{Handle, NotRunningError};
-pub use join::JoiningNode;
-pub use monitoring::disk_space::DiskSpace;
-pub use monitoring::observation::{LogLine, Observation};
-pub(crate) use resources::max_key_connections;
-#[doc(hidden)]
-pub use resources::{available_memory_bytes, default_tree_bytes, used_memory_bytes};
-pub use sockets::Sockets;
-pub(crate) use sockets::listen_like_zookeeper;
-#[doc(hidden)]
-pub use start::check_data_dir;
-pub use start_error::StartError;
 pub use state_copy::{CopyError, StateCopy};
 
 use crate::config::{JoinConfig, ServerConfig, ServerOptions};
+use crate::engine::start::PreparedServer;
+use crate::engine::{resources, start};
 use crate::recorder;
-use start::PreparedServer;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, PoisonError};

@@ -2,8 +2,8 @@
 
 use super::figures::FigureCache;
 use crate::admin_port::response::{self, HttpResponse};
+use crate::engine::published::{Published, Readiness};
 use crate::metrics::{Counter, Metrics, Timer};
-use crate::server::published::{Published, Readiness};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use serde_json::{Number, Value};

@@ -1,7 +1,7 @@
 //! Finds the client connections whose certificates no longer count, and keeps track of the clients
 //! without TLS.
 
-use crate::server::ports::Port;
+use crate::engine::ports::Port;
 use crate::tls::{PortTls, unix_time};
 use rustls::pki_types::CertificateDer;
 use std::collections::{BTreeMap, HashMap};

@@ -7,14 +7,14 @@
 mod audit;
 mod codec;
 mod credentials;
-pub(super) mod handler;
+pub(crate) mod handler;
 mod latency;
-pub(super) mod load_sampler;
+pub(crate) mod load_sampler;
 mod local_requests;
 mod native_codec;
 mod operator;
 mod protocol;
 mod request_prefix;
-pub(super) mod sockets;
+pub(crate) mod sockets;
 mod transport;
-pub(super) mod zookeeper;
+pub(crate) mod zookeeper;

@@ -1,8 +1,8 @@
 //! The codec for Zabkeeper's own client protocol.
 
 use super::codec::{DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
+use crate::engine::protocol_error::ProtocolError;
 use crate::metrics::Counter;
-use crate::server::protocol_error::ProtocolError;
 use crate::tls::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
 use zabkeeper_core::api::{
     AccessResponse, CallerId, Op, OperatorRequest, Refusal, RequestResult, Response,

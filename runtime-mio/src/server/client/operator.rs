@@ -1,7 +1,7 @@
 //! Checks the requests of operators, and passes them to the node.
 
+use crate::engine::context::Context;
 use crate::event_log;
-use crate::server::context::Context;
 use crate::server::takeover::{is_planned_change, keep_lines};
 use std::task::Poll;
 use zabkeeper_core::api::{OperatorRequest, Refusal, RequestResult, Response};

@@ -3,8 +3,8 @@
 
 use super::report::{Peer, Peers, Report, ServerLine, ServerList, Stage};
 use super::survey::{Answer, Survey};
+use crate::engine::join::listener::{PING, PONG};
 use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
-use crate::server::join::listener::{PING, PONG};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

@@ -1,6 +1,6 @@
 //! What the nodes that run from one `zoo.cfg` tell each other. It travels as JSON in their status.
 
-use crate::server::published::Published;
+use crate::engine::published::Published;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,7 +2,7 @@
 
 use super::report::DataSize;
 use crate::config::ServerConfig;
-use crate::server::resources::default_tree_bytes;
+use crate::engine::resources::default_tree_bytes;
 use crate::storage;
 
 /// A node needs its journal's current segment, and the next one.

@@ -2,10 +2,10 @@
 
 use super::port::{ZooKeeperPort, has_feature_level};
 use crate::build_info;
+use crate::engine::context::Context;
 use crate::metrics::Counter;
 use crate::server::client::protocol::Protocol;
 use crate::server::client::sockets::{ClientSocket, ClientSockets};
-use crate::server::context::Context;
 use std::time::Duration;
 use zabkeeper_core::api::{CallerId, Path, Query, Response, ZkWatchCounts};
 use zabkeeper_core::replica::application::Application;

@@ -1,0 +1,146 @@
+//! The context that all parts of the event loop share.
+
+use super::diagnostics::Diagnostics;
+use super::monitoring::telemetry::Telemetry;
+use super::ports::Port;
+use super::published::Readiness;
+use super::shared::ServerShared;
+use crate::net::NameCache;
+use crate::storage::LatestFreeSpace;
+use crate::tls::{Handshakes, NodeTls, PortTls, ZooKeeperTls};
+use mio::{Poll, Registry};
+use std::collections::{BTreeSet, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use zabkeeper_core::replica::Replica;
+use zabkeeper_core::service::NodeBacklog;
+use zabkeeper_core::store::Store;
+use zabkeeper_core::types::{ConnId, NodeId, Now};
+use zabkeeper_core::zab::{Event, Member, Membership, Note, RoleStatus, Status};
+
+/// The data that every [`PortHandler`](super::port_handler::PortHandler) can use besides its own
+/// connections.
+pub(crate) struct Context {
+    /// The time at the start of the current phase of the loop iteration.
+    pub(crate) now: Now,
+    /// The backlog of the disk and the replica at the start of the current phase.
+    pub(crate) backlog: NodeBacklog,
+    pub(crate) free_space: LatestFreeSpace,
+    pub(crate) poll: Poll,
+    pub(crate) name_cache: NameCache,
+    pub(crate) telemetry: Telemetry,
+    pub(crate) diagnostics: Diagnostics,
+    /// The node and its tree. Only the event loop passes input to the node.
+    pub(crate) replica: Replica<Store>,
+    /// Events that the node has not processed yet, in order.
+    pub(crate) pending_events: VecDeque<Event>,
+    pub(crate) shared: Arc<ServerShared>,
+    pub(crate) tls: Option<NodeTls>,
+    pub(crate) zookeeper_tls: Option<ZooKeeperTls>,
+    /// Present if `tls` or `zookeeper_tls` is.
+    pub(crate) handshakes: Option<Handshakes>,
+    /// The members that this node reaches in plain text, although it has TLS.
+    pub(crate) plain_text_members: BTreeSet<NodeId>,
+    pub(crate) allows_anonymous: bool,
+}
+
+impl Context {
+    pub(crate) fn publish_access_mode(&self) {
+        let is_up_to_date = self.replica.node().is_serving() && !self.replica.is_applying();
+        self.shared.access_mode.store(self.replica.app().access().mode(), is_up_to_date);
+    }
+
+    /// False while a node that runs from `zoo.cfg` must stop a rollout.
+    pub(crate) fn is_ready(&self) -> bool {
+        let node = self.replica.node();
+        match self.shared.published.readiness() {
+            Readiness::Ready => true,
+            Readiness::NotReady | Readiness::Undecided | Readiness::Loading => false,
+            Readiness::OnceServing => node.is_serving(),
+            Readiness::OnceVoter => {
+                node.is_serving() && node.ensemble().committed().is_voter(self.shared.node)
+            }
+        }
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    /// Connects to a message port with TLS, which the node must have. The handler of that port
+    /// receives the result with `id`.
+    pub(crate) fn dial_tls(&self, id: ConnId, addr: SocketAddr) {
+        if let (Some(handshakes), Some(tls)) = (&self.handshakes, &self.tls) {
+            handshakes.dial(tls.clone(), id, addr);
+        }
+    }
+
+    /// `None` unless the port's connections go through the handshake thread.
+    pub(crate) fn port_tls(&self, port: Port) -> Option<PortTls> {
+        match port {
+            Port::Election => None,
+            Port::Messages => self.tls.clone().map(PortTls::Messages),
+            Port::Requests => self.tls.clone().map(PortTls::Requests),
+            Port::ZooKeeper => {
+                let tls = self.zookeeper_tls.clone().filter(ZooKeeperTls::has_port_unification)?;
+                Some(PortTls::ZooKeeper { tls, accepts_plain_text: true })
+            }
+            Port::ZooKeeperTls => {
+                let tls = self.zookeeper_tls.clone()?;
+                Some(PortTls::ZooKeeper { tls, accepts_plain_text: false })
+            }
+        }
+    }
+
+    /// The latest membership known to this node.
+    pub(crate) fn latest_members(&self) -> &Membership {
+        self.replica.node().ensemble().latest()
+    }
+
+    /// The current address of a member. `None` if its name is not resolved.
+    pub(crate) fn resolve_member(
+        &mut self,
+        node: NodeId,
+        address_of: fn(&Member) -> &str,
+    ) -> Option<SocketAddr> {
+        let Self { now, name_cache, replica, .. } = self;
+        let member = replica.node().ensemble().member(node)?;
+        name_cache.lookup(address_of(member), now.at)
+    }
+
+    /// The addresses at which a member may receive datagrams. Omits names that are not resolved.
+    pub(crate) fn resolve_election_addrs(&mut self, node: NodeId) -> Vec<SocketAddr> {
+        let Self { now, name_cache, replica, .. } = self;
+        let addresses = replica.node().ensemble().election_addresses(node);
+        addresses.into_iter().filter_map(|name| name_cache.lookup(name, now.at)).collect()
+    }
+
+    /// Logs and counts a [`Note`]. The core reports transitions and problems as notes.
+    pub(crate) fn log_note(&mut self, note: &Note) {
+        self.telemetry.log_note(self.now, note, self.replica.node().ensemble().latest());
+    }
+
+    /// The current status of the node, without the secret numbers with which members prove that
+    /// their disks are not old copies.
+    pub(crate) fn status(&self) -> Status {
+        let mut status = self.telemetry.enrich_and_redact_status(self.now, self.replica.status());
+        use_recorded_client_addrs(&mut status);
+        status
+    }
+}
+
+/// A server with `0.0.0.0` in its own line reports the host that it had at its start. The log
+/// follows a change of its name.
+fn use_recorded_client_addrs(status: &mut Status) {
+    let leader = match status.role {
+        RoleStatus::Following { leader, .. } => leader,
+        _ => status.node,
+    };
+    let followers = status.followers.iter_mut().map(|it| (it.node, &mut it.client_addr));
+    for (node, addr) in followers.chain([(leader, &mut status.leader_addr)]) {
+        let member = status.membership.members().get(&node);
+        if let Some(member) = member.filter(|it| it.server_name().is_some() && !addr.is_empty()) {
+            member.client_addr().clone_into(addr);
+        }
+    }
+}

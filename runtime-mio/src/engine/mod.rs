@@ -1,0 +1,37 @@
+//! The part of a node that does not depend on its application: the event loop, elections, peers
+//! and the disk.
+//!
+//! The event loop owns the node and all sockets. The storage threads own the disk. The two sides
+//! only share queues, and never wait for each other. The event loop has these parts:
+//!
+//! - `event_loop`: the order of work in an iteration, and the execution of the node's actions
+//! - `ports`: the table of ports, whose handlers are in `election`, `peer` and `client`
+//! - `node_tls`: the interface to the threads for TLS handshakes and reloads
+//! - `vote_auth`: the keys and MACs of votes
+//! - `disk`: the interface to the storage threads
+//! - `monitoring`: log lines, metrics and status for the operator
+//! - `context`: the context that all parts share
+
+mod address_change;
+pub(crate) mod context;
+mod diagnostics;
+mod disk;
+mod election;
+pub(crate) mod event_loop;
+pub(crate) mod exit_reason;
+pub(crate) mod join;
+mod listeners;
+pub(crate) mod monitoring;
+mod node_tls;
+mod peer;
+pub(crate) mod port_handler;
+pub(crate) mod ports;
+pub(crate) mod protocol_error;
+pub(crate) mod published;
+pub(crate) mod resources;
+pub(crate) mod shared;
+mod shutdown;
+pub(crate) mod sockets;
+pub(crate) mod start;
+pub(crate) mod start_error;
+mod vote_auth;

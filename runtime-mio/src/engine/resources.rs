@@ -1,0 +1,286 @@
+//! Determines the system's limits for this process, and adapts the configuration to them.
+
+use crate::config::{MIN_CLIENT_MEMORY_BYTES, MIN_WATCH_BYTES, ServerConfig};
+use crate::storage;
+use crate::tls::HANDSHAKE_RESERVED_FDS;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::fs;
+use std::path::Path;
+
+/// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
+/// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
+const TREE_MEMORY_DIVISOR: u64 = 3;
+/// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory, and the
+/// watches of ZooKeeper's clients to the same amount.
+const CLIENT_MEMORY_DIVISOR: u64 = 8;
+/// On a small file system, limits each journal segment, and the log between two checkpoints, to
+/// 1/`DISK_SIZE_DIVISOR` of the file system's size.
+const DISK_SIZE_DIVISOR: u64 = 64;
+/// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this
+/// number of bytes.
+const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
+/// Limits for the number of clients that may wait for a TLS handshake.
+const MAX_WAITING_HANDSHAKES: usize = 8192;
+const MIN_WAITING_HANDSHAKES: usize = 16;
+const MAX_KEY_CONNECTIONS: usize = 256;
+
+/// Adapts the configuration to the descriptors, memory and disk space available to this process.
+pub(crate) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
+    let fd_limit = raise_fd_limit();
+    let net = &mut config.net;
+    let max_clients = max_clients(net.clients, fd_limit);
+    if max_clients < net.clients {
+        log::warn!(
+            "{max_clients} clients may connect, not {}: this process may have {} descriptors, and \
+             keeps some for its disk and for peers; see `ulimit -Hn`, LimitNOFILE",
+            net.clients,
+            fd_limit.unwrap_or(usize::MAX)
+        );
+        net.clients = max_clients;
+    }
+    let memory = memory_limit_bytes();
+    let memory_share =
+        |divisor: u64| memory.map(|total| usize::try_from(total / divisor).unwrap_or(usize::MAX));
+    if let Some(limit) = memory_share(CLIENT_MEMORY_DIVISOR) {
+        let min_bytes = MIN_CLIENT_MEMORY_BYTES.max(net.client_memory_for_values());
+        net.clients_memory = net.clients_memory.min(limit.max(min_bytes));
+    }
+    let max_state_bytes = &mut config.core.limits.state_bytes;
+    if *max_state_bytes == usize::MAX
+        && let Some(limit) = default_tree_bytes()
+    {
+        *max_state_bytes = limit;
+    }
+    let limits = &mut config.core.limits;
+    if let Some(disk_bytes) = storage::file_system_bytes(&config.data_dir) {
+        let disk_share = usize::try_from(disk_bytes / DISK_SIZE_DIVISOR).unwrap_or(usize::MAX);
+        limits.checkpoint_bytes = limits.checkpoint_bytes.min(disk_share.max(MIN_CHECKPOINT_BYTES));
+        config.storage.journal.limit_segment_bytes(disk_bytes / DISK_SIZE_DIVISOR);
+    }
+    let max_state_bytes = limits.state_bytes;
+    log::info!(
+        "memory limits: {max_state_bytes} bytes for keys, {} bytes for clients",
+        net.clients_memory
+    );
+    config
+}
+
+/// The value of `Limits.TreeBytes` that a node on this machine has by default. `None` if the size of
+/// the memory is unknown.
+pub fn default_tree_bytes() -> Option<usize> {
+    let bytes = memory_limit_bytes()? / TREE_MEMORY_DIVISOR;
+    Some(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+/// Returns the number of clients that may wait for a TLS handshake. If descriptors are scarce, these
+/// get up to half of those of the connected clients.
+pub(crate) fn fit_handshakes_to_host(config: &mut ServerConfig) -> usize {
+    let available = max_clients(usize::MAX, raise_fd_limit());
+    let spare = available.saturating_sub(config.net.clients).max(available / 2);
+    let descriptors = spare.min(MAX_WAITING_HANDSHAKES + HANDSHAKE_RESERVED_FDS);
+    let clients = available - descriptors;
+    if clients < config.net.clients {
+        log::warn!(
+            "{}: {clients} clients may connect, not {}: TLS handshakes need the other descriptors; \
+             see `ulimit -Hn`, LimitNOFILE",
+            config.node,
+            config.net.clients
+        );
+        config.net.clients = clients;
+    }
+    descriptors.saturating_sub(HANDSHAKE_RESERVED_FDS).max(MIN_WAITING_HANDSHAKES)
+}
+
+/// Leaves descriptors for clients over HTTP, each of which has two more than other clients.
+pub(crate) fn fit_clients_to_key_api(config: &mut ServerConfig) {
+    let clients = max_clients_with_key_api(raise_fd_limit());
+    if clients < config.net.clients {
+        log::warn!(
+            "{}: {clients} clients may connect, not {}: AdminKeyApi needs the other descriptors; \
+             see `ulimit -Hn`, LimitNOFILE",
+            config.node,
+            config.net.clients
+        );
+        config.net.clients = clients;
+    }
+}
+
+fn max_clients_with_key_api(fd_limit: Option<usize>) -> usize {
+    /// Two for each of the admin port's 256 event streams.
+    const STREAM_FDS: usize = 512;
+    let available = max_clients(usize::MAX, fd_limit).saturating_sub(2 * key_connections(fd_limit));
+    available.saturating_sub(STREAM_FDS).max(available / 3).max(1)
+}
+
+/// The number of connections to the admin port that may send requests for keys.
+pub(crate) fn max_key_connections() -> usize {
+    key_connections(raise_fd_limit())
+}
+
+/// If descriptors are scarce, these connections get a quarter of them, at two each.
+fn key_connections(fd_limit: Option<usize>) -> usize {
+    (max_clients(usize::MAX, fd_limit) / 8).clamp(1, MAX_KEY_CONNECTIONS)
+}
+
+/// Adapts the memory for the watches of ZooKeeper's clients to the memory of this process.
+pub(crate) fn fit_watch_bytes_to_host(configured: usize) -> usize {
+    let share = memory_limit_bytes().map_or(u64::MAX, |total| total / CLIENT_MEMORY_DIVISOR);
+    configured.min(usize::try_from(share).unwrap_or(usize::MAX).max(MIN_WATCH_BYTES))
+}
+
+/// Raises the soft limit for descriptors to the hard one. Returns the resulting limit, or `None` if
+/// the number of descriptors is unlimited.
+fn raise_fd_limit() -> Option<usize> {
+    let limit = getrlimit(Resource::Nofile);
+    if limit.current != limit.maximum {
+        let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+        // Ignore errors: if the limit cannot be raised, the old limit applies and is returned.
+        let _ = setrlimit(Resource::Nofile, raised);
+    }
+    getrlimit(Resource::Nofile).current.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX))
+}
+
+/// Descriptors reserved for the disk, for peers, and for clients that only ask for the status.
+const RESERVED_FDS: usize = 272;
+
+/// Maximum number of clients if the process may open `fd_limit` file descriptors. `configured` is
+/// the configured maximum. If few descriptors are available, clients get half of them.
+fn max_clients(configured: usize, fd_limit: Option<usize>) -> usize {
+    let unreserved = |total: usize| total - RESERVED_FDS.min(total / 2);
+    configured.min(fd_limit.map_or(usize::MAX, unreserved)).max(1)
+}
+
+/// Bytes of memory that this process may use: the minimum of the machine's memory, the limits of
+/// its control groups, and its own limits.
+fn memory_limit_bytes() -> Option<u64> {
+    let rlimits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
+    let machine_memory =
+        fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_mem_total(&text));
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let cgroup_limit = cgroup_memory_limit(&groups, |path| fs::read_to_string(path).ok());
+    rlimits.into_iter().chain([machine_memory, cgroup_limit]).flatten().min()
+}
+
+/// Bytes of memory that this process can take without taking them from other processes.
+pub fn available_memory_bytes() -> Option<u64> {
+    let read = |path: &Path| fs::read_to_string(path).ok();
+    let of_machine =
+        read("/proc/meminfo".as_ref()).and_then(|it| parse_kib_field(&it, "MemAvailable:"));
+    let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
+    let of_groups =
+        cgroup_memory_limit(&groups, |file| Some(unused_cgroup_bytes(file, read)?.to_string()));
+    [memory_limit_bytes(), of_machine, of_groups].into_iter().flatten().min()
+}
+
+/// The page cache counts as unused, because the kernel frees it on demand.
+fn unused_cgroup_bytes(limit_file: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit: u64 = read(limit_file)?.trim().parse().ok()?;
+    let stat = read(&limit_file.with_file_name("memory.stat"))?;
+    let used =
+        stat.lines().find_map(|it| it.strip_prefix("anon ").or(it.strip_prefix("total_rss ")))?;
+    Some(limit.saturating_sub(used.parse().ok()?))
+}
+
+/// Bytes of memory that this process uses, without its program file.
+pub fn used_memory_bytes() -> Option<u64> {
+    parse_kib_field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
+}
+
+/// Extracts the machine's memory in bytes from the text of `/proc/meminfo`.
+fn parse_mem_total(text: &str) -> Option<u64> {
+    parse_kib_field(text, "MemTotal:")
+}
+
+fn parse_kib_field(text: &str, label: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
+    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    kib.checked_mul(1024)
+}
+
+/// The lowest memory limit of the control groups in `/proc/self/cgroup` and of all groups above
+/// them. `memory.high` counts as a limit, too, because the kernel severely slows down processes
+/// that exceed it.
+fn cgroup_memory_limit(text: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit_of = |line: &str| {
+        let mut parts = line.splitn(3, ':');
+        let _hierarchy_id = parts.next()?;
+        let controllers = parts.next()?;
+        let path = parts.next()?;
+        let (root, files): (_, &[_]) = match controllers {
+            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
+            list if list.split(',').any(|it| it == "memory") => {
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+            }
+            _ => return None,
+        };
+        let own_group = Path::new(path.trim_start_matches('/'));
+        // In a container, `own_group` may be a path on the host. The limits of the container's
+        // group are then in the directory `root` itself.
+        let groups = own_group.ancestors().map(|group| Path::new(root).join(group));
+        let limits = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
+        limits.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min()
+    };
+    text.lines().filter_map(limit_of).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cgroup_limit_is_minimum_over_ancestors() {
+        let read = |path: &Path| {
+            let text = match path.to_str().unwrap() {
+                "/sys/fs/cgroup/a/b/memory.max" => "max",
+                "/sys/fs/cgroup/a/memory.max" => "100663296\n",
+                "/sys/fs/cgroup/slow/memory.max" => "100663296\n",
+                "/sys/fs/cgroup/slow/memory.high" => "50331648\n",
+                "/sys/fs/cgroup/memory/a/memory.limit_in_bytes" => "9223372036854771712",
+                _ => return None,
+            };
+            Some(text.to_owned())
+        };
+        assert_eq!(cgroup_memory_limit("0::/a/b\n", read), Some(96 << 20));
+        assert_eq!(
+            cgroup_memory_limit("4:cpu,memory:/a\n3:pids:/x\n", read),
+            Some(9223372036854771712)
+        );
+        assert_eq!(cgroup_memory_limit("0::/slow\n", read), Some(48 << 20));
+        assert_eq!(cgroup_memory_limit("0::/c\n", read), None);
+        assert_eq!(parse_mem_total("MemFree: 7 kB\nMemTotal:       2048 kB\n"), Some(2 << 20));
+    }
+
+    #[test]
+    fn other_processes_of_a_cgroup_reduce_its_unused_memory() {
+        for stat in ["anon 30\nfile 60\n", "rss 5\ntotal_cache 60\ntotal_rss 30\n"] {
+            let read = |path: &Path| {
+                Some(if path.ends_with("memory.stat") { stat } else { "100\n" }.into())
+            };
+            assert_eq!(unused_cgroup_bytes("a/memory.max".as_ref(), read), Some(70));
+        }
+    }
+
+    #[test]
+    fn clients_over_http_leave_reserved_descriptors() {
+        for fd_limit in [1024, 1300, 4096, 65_536] {
+            let clients = max_clients_with_key_api(Some(fd_limit));
+            let used = clients + 2 * key_connections(Some(fd_limit)) + 2 * clients.min(256);
+            assert!((fd_limit - 2..=fd_limit).contains(&(used + RESERVED_FDS)), "{fd_limit}");
+        }
+    }
+
+    #[test]
+    fn client_limit_leaves_reserved_descriptors() {
+        assert_eq!(max_clients(4096, None), 4096);
+        assert_eq!(max_clients(4096, Some(1_000_000)), 4096);
+        assert_eq!(max_clients(4096, Some(1024)), 752);
+        assert_eq!(max_clients(4096, Some(64)), 32);
+        assert_eq!(max_clients(8, Some(1024)), 8);
+    }
+
+    #[test]
+    fn system_limits_can_be_read() {
+        assert!(memory_limit_bytes().is_some_and(|bytes| bytes > 1 << 20));
+        assert!(raise_fd_limit().is_none_or(|limit| limit > 16));
+    }
+}

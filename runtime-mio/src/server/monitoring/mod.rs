@@ -1,8 +1,0 @@
-//! What an operator sees of a running node: log lines, metrics and status.
-
-pub(crate) mod access_mode;
-pub(crate) mod disk_space;
-pub(crate) mod gauges;
-pub(crate) mod loop_timing;
-pub(crate) mod observation;
-pub(crate) mod telemetry;
