@@ -100,3 +100,18 @@ fn no_crate_has_an_import_cycle() {
         "import from the file that defines a name, and move what two files share to a third";
     assert!(cycles.is_empty(), "{advice}:\n{}", cycles.join("\n"));
 }
+
+#[test]
+fn the_engine_knows_neither_the_tree_nor_its_server() {
+    let files = find_files("runtime-mio/src/engine", "rs");
+    assert!(files.len() > 40, "only these files were found: {files:?}");
+    for file in files {
+        let code = strip_comments_and_strings(&read(&file));
+        let mut words = code.split(|it: char| !it.is_alphanumeric() && it != '_');
+        assert_eq!(words.find(|word| ["Store", "Service"].contains(word)), None, "{file}");
+    }
+    for (from, targets) in import_graph("runtime-mio/src") {
+        let server = targets.iter().find(|to| layer_of(to) == "server");
+        assert!(layer_of(&from) != "engine" || server.is_none(), "{from} uses {server:?}");
+    }
+}

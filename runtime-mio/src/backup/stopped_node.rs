@@ -135,7 +135,7 @@ impl StoppedNode {
         let stored = self.offline.open_state().map_err(open_error)?;
         let log = &self.offline.journal_state.log;
         let applied = stored.meta.applied;
-        let tree = load_state(stored.items, stored.meta.digest, applied);
+        let tree = load_state::<Store>(stored.items, stored.meta.digest, applied);
         let mut tree =
             tree.map_err(|error| StoppedNodeError::State(self.dir.clone(), Box::new(error)))?;
         tree.set_feature_level(log.membership_at(applied.txid).level());

@@ -7,9 +7,9 @@
 //! the data directory contains the addresses that were configured at the previous start. Only
 //! configured addresses that differ from those in the file replace the ones in the log.
 
+use super::handle::EngineHandle;
 use crate::admin_client::{AdminClient, AdminError};
 use crate::config::ServerConfig;
-use crate::server::handle::Handle;
 use crate::storage;
 use crate::tls::node_connector;
 use std::path::{Path, PathBuf};
@@ -97,7 +97,7 @@ impl AddressChange {
 
     /// Starts a thread that asks the leader to record the new addresses, and tries again until they
     /// are recorded. `handle` belongs to this node.
-    pub(crate) fn spawn_recorder(self, handle: Handle) -> io::Result<()> {
+    pub(super) fn spawn_recorder(self, handle: EngineHandle) -> io::Result<()> {
         let node = self.node;
         log::info!("{node}: its configured addresses have changed; the ensemble will record them");
         // Save only the unchanged addresses until the ensemble has confirmed the new ones. If the
@@ -116,7 +116,7 @@ impl AddressChange {
         Ok(())
     }
 
-    fn record_with_retries(&self, handle: &Handle) {
+    fn record_with_retries(&self, handle: &EngineHandle) {
         let node = self.node;
         let mut last_logged_refusal = None;
         let mut duplicate_since = None;
@@ -154,10 +154,10 @@ impl AddressChange {
 
     /// Asks the leader to record the new addresses, unless the committed members already contain
     /// them.
-    fn try_record_addresses(&self, handle: &Handle) -> Result<RecordProgress, AdminError> {
+    fn try_record_addresses(&self, handle: &EngineHandle) -> Result<RecordProgress, AdminError> {
         let mut admin =
             AdminClient::for_cluster(self.cluster, self.endpoints.clone(), ATTEMPT_TIMEOUT)
-                .with_connector(node_connector(handle.tls()));
+                .with_connector(node_connector(handle.shared.tls.as_ref()));
         let leader = admin.leader()?;
         let members = leader.membership.clone();
         let recorded = members.members().get(&self.node);

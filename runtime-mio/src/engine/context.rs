@@ -3,8 +3,8 @@
 use super::diagnostics::Diagnostics;
 use super::monitoring::telemetry::Telemetry;
 use super::ports::Port;
-use super::published::Readiness;
-use super::shared::ServerShared;
+use super::replica::AnyReplica;
+use super::shared::EngineShared;
 use crate::net::NameCache;
 use crate::storage::LatestFreeSpace;
 use crate::tls::{Handshakes, NodeTls, PortTls, ZooKeeperTls};
@@ -12,57 +12,35 @@ use mio::{Poll, Registry};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use zabkeeper_core::replica::Replica;
-use zabkeeper_core::service::NodeBacklog;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, NodeId, Now};
 use zabkeeper_core::zab::{Event, Member, Membership, Note, RoleStatus, Status};
 
 /// The data that every [`PortHandler`](super::port_handler::PortHandler) can use besides its own
 /// connections.
-pub(crate) struct Context {
+pub(crate) struct Context<R: ?Sized = dyn AnyReplica> {
     /// The time at the start of the current phase of the loop iteration.
     pub(crate) now: Now,
-    /// The backlog of the disk and the replica at the start of the current phase.
-    pub(crate) backlog: NodeBacklog,
+    /// The data that waits for the disk at the start of the current phase.
+    pub(crate) disk_queue_bytes: usize,
     pub(crate) free_space: LatestFreeSpace,
     pub(crate) poll: Poll,
     pub(crate) name_cache: NameCache,
     pub(crate) telemetry: Telemetry,
     pub(crate) diagnostics: Diagnostics,
-    /// The node and its tree. Only the event loop passes input to the node.
-    pub(crate) replica: Replica<Store>,
     /// Events that the node has not processed yet, in order.
     pub(crate) pending_events: VecDeque<Event>,
-    pub(crate) shared: Arc<ServerShared>,
+    pub(crate) shared: Arc<EngineShared>,
     pub(crate) tls: Option<NodeTls>,
     pub(crate) zookeeper_tls: Option<ZooKeeperTls>,
     /// Present if `tls` or `zookeeper_tls` is.
     pub(crate) handshakes: Option<Handshakes>,
     /// The members that this node reaches in plain text, although it has TLS.
     pub(crate) plain_text_members: BTreeSet<NodeId>,
-    pub(crate) allows_anonymous: bool,
+    /// The node and its application. Only the event loop passes input to the node.
+    pub(crate) replica: R,
 }
 
-impl Context {
-    pub(crate) fn publish_access_mode(&self) {
-        let is_up_to_date = self.replica.node().is_serving() && !self.replica.is_applying();
-        self.shared.access_mode.store(self.replica.app().access().mode(), is_up_to_date);
-    }
-
-    /// False while a node that runs from `zoo.cfg` must stop a rollout.
-    pub(crate) fn is_ready(&self) -> bool {
-        let node = self.replica.node();
-        match self.shared.published.readiness() {
-            Readiness::Ready => true,
-            Readiness::NotReady | Readiness::Undecided | Readiness::Loading => false,
-            Readiness::OnceServing => node.is_serving(),
-            Readiness::OnceVoter => {
-                node.is_serving() && node.ensemble().committed().is_voter(self.shared.node)
-            }
-        }
-    }
-
+impl<R: AnyReplica + ?Sized> Context<R> {
     pub(crate) fn registry(&self) -> &Registry {
         self.poll.registry()
     }

@@ -17,12 +17,13 @@
 //! iteration is short, regardless of how much clients send.
 //!
 //! Each port in the table [`PORT_SPECS`] has a handler. The handlers and the disk share a
-//! [`Context`].
+//! [`AppContext`]. The [`Frontend`] has the handler for clients.
 
-use super::context::Context;
 use super::disk::DiskQueue;
 use super::election::handler::ElectionHandler;
 use super::exit_reason::ExitReason;
+use super::frontend::{AppContext, Frontend};
+use super::handle::EngineRequest;
 use super::listeners::{AcceptResult, Listeners};
 use super::monitoring::loop_timing::LoopPhase;
 use super::node_tls::{self, TlsWatcher};
@@ -33,10 +34,6 @@ use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage};
 use crate::event_log::halt_level;
 use crate::metrics::Counter;
 use crate::net::PortClass;
-use crate::server::backup::BackupTracker;
-use crate::server::client::handler::ClientHandler;
-use crate::server::gauges;
-use crate::server::handle::LoopRequest;
 use crate::storage::StorageCommand;
 use crate::tls::Handshakes;
 use mio::Events;
@@ -45,12 +42,9 @@ use std::mem;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
-use zabkeeper_core::api::{Refusal, RequestResult};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
-use zabkeeper_core::service::NodeBacklog;
-use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Instant, Micros};
+use zabkeeper_core::replica::{ClientOutput, Input, Outputs, Replica};
+use zabkeeper_core::types::{Instant, Micros, RefuseReason, ReplicaResult};
 use zabkeeper_core::zab::{Action, Event, HaltReason};
 
 /// Capacity that the buffer of changes keeps between steps. A single command can make 100,000.
@@ -62,51 +56,52 @@ const CONNECTION_SWEEP_INTERVAL: Micros = Micros::millis(100);
 /// milliseconds at most.
 const MAX_FINAL_WRITE_ATTEMPTS: usize = 200;
 
-pub(crate) struct PortHandlers {
-    pub(crate) election: ElectionHandler,
-    pub(crate) peers: PeerHandler,
-    pub(crate) clients: ClientHandler,
+pub(super) struct PortHandlers<F> {
+    pub(super) election: ElectionHandler,
+    pub(super) peers: PeerHandler,
+    pub(super) clients: F,
 }
 
-impl PortHandlers {
-    fn for_port(&mut self, port: Port) -> &mut dyn PortHandler {
+impl<F> PortHandlers<F> {
+    fn for_port<A: Application + 'static>(&mut self, port: Port) -> &mut dyn PortHandler<Replica<A>>
+    where
+        F: Frontend<A>,
+    {
         match port {
             Port::Election => &mut self.election,
             Port::Messages => &mut self.peers,
-            Port::Requests | Port::ZooKeeper | Port::ZooKeeperTls => &mut self.clients,
+            Port::Requests | Port::ZooKeeper | Port::ZooKeeperTls => self.clients.ports(),
         }
     }
 }
 
 /// The event loop, with all data that its thread owns.
-pub(crate) struct EventLoop {
+pub(super) struct EventLoop<A: Application, F> {
     clock: Clock,
-    cx: Context,
+    cx: AppContext<A>,
     listeners: Listeners,
-    handlers: PortHandlers,
+    handlers: PortHandlers<F>,
     disk: DiskQueue,
-    outputs: Outputs<Store>,
-    inbox: Receiver<LoopRequest>,
-    backup: BackupTracker,
+    outputs: Outputs<A>,
+    inbox: Receiver<EngineRequest>,
     tls_watcher: TlsWatcher,
     next_sweep_at: Option<Instant>,
     shutdown: ShutdownStage,
     exit_reason: Option<ExitReason>,
 }
 
-impl EventLoop {
+impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
     /// Creates the event loop. `outputs` contains the node's first actions, which [`Self::run`]
     /// executes.
-    pub(crate) fn new(
+    pub(super) fn new(
         clock: Clock,
-        cx: Context,
+        cx: AppContext<A>,
         listeners: Listeners,
-        handlers: PortHandlers,
+        handlers: PortHandlers<F>,
         disk: DiskQueue,
-        outputs: Outputs<Store>,
-        inbox: Receiver<LoopRequest>,
+        outputs: Outputs<A>,
+        inbox: Receiver<EngineRequest>,
     ) -> Self {
-        cx.publish_access_mode();
         Self {
             clock,
             cx,
@@ -115,7 +110,6 @@ impl EventLoop {
             disk,
             outputs,
             inbox,
-            backup: BackupTracker::default(),
             tls_watcher: TlsWatcher::default(),
             next_sweep_at: None,
             shutdown: ShutdownStage::NotRequested,
@@ -124,7 +118,7 @@ impl EventLoop {
     }
 
     /// Runs until the node stops, and returns the reason.
-    pub(crate) fn run(mut self) -> ExitReason {
+    pub(super) fn run(mut self) -> ExitReason {
         let mut events = Events::with_capacity(1024);
         self.refresh_clock();
         self.process_outputs();
@@ -161,8 +155,8 @@ impl EventLoop {
         if self.dispatch_events(events) {
             self.cx.name_cache.process_results(self.cx.now.at);
             self.check_tls();
+            self.handlers.clients.process_inbox(&mut self.cx);
             self.process_inbox();
-            self.handlers.clients.resume_kerberos_logins(&self.cx);
         }
         if self.cx.handshakes.is_some() {
             self.process_handshakes();
@@ -173,7 +167,7 @@ impl EventLoop {
         if !self.handlers.peers.has_pending_writes() {
             self.disk.submit_pending(&self.cx);
         }
-        if self.handlers.clients.connections_with_unread_requests() > 0 {
+        if self.handlers.clients.has_unread_requests() {
             self.maybe_tick();
             if self.handlers.clients.has_large_read_backlog() {
                 self.write_ports(PortClass::Nodes);
@@ -189,19 +183,15 @@ impl EventLoop {
         self.process_completions();
         self.maybe_tick();
         self.submit_requests();
+        self.handlers.clients.publish(&mut self.cx);
         self.end_phase(LoopPhase::Core);
         self.write_ports(PortClass::Nodes);
         // Write to peers before submitting to the disk. Otherwise, the storage thread may take the
         // processor immediately, and delay the messages to peers.
         self.disk.submit_pending(&self.cx);
-        self.cx.publish_access_mode();
         self.write_ports(PortClass::Clients);
-        while let Some(session) = self.cx.replica.take_expired_session() {
-            self.cx.telemetry.on_session_expired(self.cx.now, &session);
-        }
         self.sweep_slow_connections_if_due();
-        self.handlers.clients.complete_local_requests();
-        self.backup.end_unread_copy(&mut self.cx.replica, self.cx.now.at);
+        self.handlers.clients.end_iteration(&mut self.cx);
         self.continue_shutdown();
         self.end_phase(LoopPhase::Write);
         self.cx.telemetry.end_iteration(self.cx.now);
@@ -211,18 +201,14 @@ impl EventLoop {
     /// Ends a phase of the iteration. Updates the time and the backlog for the next phase.
     fn end_phase(&mut self, phase: LoopPhase) {
         self.cx.now.at = self.clock.monotonic();
-        self.cx.backlog = self.current_backlog();
+        self.cx.disk_queue_bytes = self.disk.queued_bytes();
         self.cx.telemetry.end_phase(phase, self.cx.now);
     }
 
     /// Updates the time and the backlog that the handlers see.
     fn refresh_clock(&mut self) {
         self.cx.now = self.clock.now();
-        self.cx.backlog = self.current_backlog();
-    }
-
-    fn current_backlog(&self) -> NodeBacklog {
-        NodeBacklog::of(&self.cx.replica, self.disk.queued_bytes())
+        self.cx.disk_queue_bytes = self.disk.queued_bytes();
     }
 
     /// Waits until there is something to do.
@@ -288,7 +274,8 @@ impl EventLoop {
     #[cold]
     fn accept_connections(&mut self, spec: &PortSpec) {
         for _ in 0..spec.max_accepts_per_iteration {
-            match self.listeners.accept(&mut self.cx, spec.port) {
+            let is_accepting = self.handlers.clients.is_accepting(spec.port);
+            match self.listeners.accept(&mut self.cx, spec.port, is_accepting) {
                 AcceptResult::Connection(stream, from) => {
                     if let Some(handshakes) = &self.cx.handshakes
                         && let Some(tls) = self.cx.port_tls(spec.port)
@@ -302,7 +289,7 @@ impl EventLoop {
                 AcceptResult::Nothing => return,
                 AcceptResult::NoDescriptor => {
                     if spec.class == PortClass::Nodes
-                        && self.handlers.clients.evict_stalest_client(&mut self.cx)
+                        && self.handlers.clients.evict_client(&mut self.cx)
                     {
                         self.listeners.mark_ready(spec.port);
                     }
@@ -378,7 +365,7 @@ impl EventLoop {
 
     /// Passes the requests of this iteration to the node.
     fn submit_requests(&mut self) {
-        self.cx.replica.keep_alive(self.cx.now, self.handlers.clients.take_keepalives());
+        self.handlers.clients.report_keepalives(&mut self.cx);
         let cancelled = self.handlers.clients.take_cancelled_requests();
         if !cancelled.is_empty() {
             self.handle_event(Event::Forget(cancelled));
@@ -387,15 +374,15 @@ impl EventLoop {
         if self.exit_reason.is_some() {
             // The node has halted, so refuse these requests: they are certainly not executed.
             for request in requests {
-                let refused = RequestResult::Refused(Refusal::Stopping);
-                self.handlers.clients.on_result(request.ticket, refused);
+                let refused = ReplicaResult::Refused(RefuseReason::Stopping);
+                let output = ClientOutput::Reply(request.ticket, refused);
+                self.handlers.clients.on_output(&self.cx.replica, output, &[]);
             }
         } else if !requests.is_empty() {
             self.cx.replica.handle(self.cx.now, Input::Requests(requests), &mut self.outputs);
             self.process_outputs();
             self.drain_events();
         }
-        self.handlers.clients.complete_local_requests();
     }
 
     fn handle_event(&mut self, event: Event) {
@@ -428,20 +415,8 @@ impl EventLoop {
         }
         self.outputs.actions = actions;
         let Outputs { news: client_outputs, effects, .. } = &mut self.outputs;
-        let clients = &mut self.handlers.clients;
         for output in client_outputs.drain(..) {
-            match output {
-                ClientOutput::Reply(request_id, result) => {
-                    clients.on_result(request_id, result.into())
-                }
-                ClientOutput::Applied(revision, effect_range) => {
-                    clients.on_applied(revision, &effects[effect_range])
-                }
-                ClientOutput::Installed(revision) => {
-                    clients.on_snapshot_installed(revision);
-                    self.backup.on_snapshot_installed();
-                }
-            }
+            self.handlers.clients.on_output(&self.cx.replica, output, effects);
         }
         effects.clear();
         effects.shrink_to(MAX_IDLE_EFFECT_CAPACITY);
@@ -497,70 +472,16 @@ impl EventLoop {
     fn process_inbox(&mut self) {
         while let Ok(request) = self.inbox.try_recv() {
             match request {
-                LoopRequest::Status(reply_sender) => {
+                EngineRequest::Status(reply_sender) => {
                     let _ = reply_sender.try_send(self.cx.status());
                 }
-                LoopRequest::Authenticate(identity, reply_sender) => {
-                    let _ =
-                        reply_sender.send(self.cx.replica.app().access().authenticate(&identity));
-                }
-                LoopRequest::Connect(client, reply_sender) => {
-                    if self.handlers.clients.accept_in_process(&mut self.cx, client) {
-                        let _ = reply_sender.send(());
-                    }
-                }
-                LoopRequest::Copy(purpose, request) => {
-                    // The admin port checks the mode again when it has received the copy.
-                    self.cx.publish_access_mode();
-                    self.backup.handle_request(
-                        &mut self.cx.replica,
-                        self.cx.now.at,
-                        purpose,
-                        request,
-                    )
-                }
-                LoopRequest::StateBytes(reply_sender) => {
-                    let _ = reply_sender.try_send(self.cx.replica.app().memory_bytes() as u64);
-                }
-                LoopRequest::HistoryWarning(text) => {
-                    let text = format!("{}: {text}", self.cx.shared.node);
-                    self.cx.telemetry.log_and_count(
-                        Counter::HistoryWarnings,
-                        log::Level::Warn,
-                        self.cx.now,
-                        &text,
-                    );
-                }
-                LoopRequest::Observe(reply_sender) => {
-                    let _ =
-                        reply_sender.try_send(gauges::observe(&self.cx, &self.handlers.clients));
-                }
-                LoopRequest::ZooKeeperFigures(reply_sender) => {
-                    let _ = reply_sender.send(self.handlers.clients.zookeeper_figures(&self.cx));
-                }
-                LoopRequest::SampleLoad(request) => {
-                    self.handlers.clients.begin_load_sample(self.cx.now.at, request);
-                }
-                LoopRequest::ProbeResults(results) => {
+                EngineRequest::ProbeResults(results) => {
                     self.cx.replica.handle_probes(self.cx.now, &results, &mut self.outputs);
                     self.process_outputs();
                     self.drain_events();
                 }
-                LoopRequest::Located(members) => self.cx.replica.report_located(members),
-                LoopRequest::KeepImportedSessionsAlive => {
-                    self.cx.replica.keep_imported_sessions_alive(self.cx.now);
-                }
-                LoopRequest::Stop => self.begin_shutdown(),
-                LoopRequest::Execute { op, timeout, reply_sender } => {
-                    if let Some(reply_sender) = reply_sender.into_sender() {
-                        self.handlers.clients.submit_local_request(
-                            &mut self.cx,
-                            op,
-                            timeout,
-                            reply_sender,
-                        );
-                    }
-                }
+                EngineRequest::Located(members) => self.cx.replica.report_located(members),
+                EngineRequest::Stop => self.begin_shutdown(),
             }
         }
     }
@@ -568,12 +489,12 @@ impl EventLoop {
     /// Sends the replies that are left when the loop ends, as far as the sockets accept them.
     fn flush_final_replies(&mut self) {
         let clients = &mut self.handlers.clients;
-        clients.complete_local_requests();
+        clients.publish(&mut self.cx);
         for _ in 0..MAX_FINAL_WRITE_ATTEMPTS {
             if clients.is_drained() {
                 return;
             }
-            clients.write(&mut self.cx);
+            clients.ports().write(&mut self.cx);
         }
     }
 
@@ -596,7 +517,7 @@ impl EventLoop {
         let activity = ClientActivity {
             request_count: self.cx.telemetry.metrics().count(Counter::ClientRequests),
             has_pending_replies: !self.handlers.clients.is_drained(),
-            has_connections: !self.handlers.clients.is_empty(),
+            has_connections: self.handlers.clients.has_connections(),
         };
         if drain.poll_finished(self.cx.now.at, &activity) && self.exit_reason.is_none() {
             self.exit_reason = Some(ExitReason::Stopped);

@@ -21,7 +21,7 @@ pub enum ExitReason {
 }
 
 impl ExitReason {
-    pub(crate) fn from_panic(panic: &(dyn Any + Send)) -> Self {
+    pub(super) fn from_panic(panic: &(dyn Any + Send)) -> Self {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
         Self::Failed(format!("a bug in the node: {text}"))

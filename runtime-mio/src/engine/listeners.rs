@@ -2,7 +2,6 @@
 
 use super::context::Context;
 use super::ports::{LISTENER_CONN_ID, Port};
-use super::published::Readiness;
 use crate::host_filter::HostFilter;
 use crate::metrics::Counter;
 use crate::net::canonical_addr;
@@ -67,15 +66,20 @@ impl Listeners {
         }
     }
 
-    /// Accepts the next connection of a port.
-    pub(super) fn accept(&mut self, cx: &mut Context, port: Port) -> AcceptResult {
+    /// Accepts the next connection of a port, or pauses the port unless `is_accepting` is true.
+    pub(super) fn accept(
+        &mut self,
+        cx: &mut Context,
+        port: Port,
+        is_accepting: bool,
+    ) -> AcceptResult {
         let is_ready = |listener: &&mut PortListener| {
             listener.port == port && listener.state == AcceptState::Ready
         };
         let Some(listener) = self.listeners.iter_mut().find(is_ready) else {
             return AcceptResult::Nothing;
         };
-        if port.is_zookeeper() && cx.shared.published.readiness() == Readiness::Loading {
+        if !is_accepting {
             listener.state = AcceptState::Paused;
             return AcceptResult::Nothing;
         }

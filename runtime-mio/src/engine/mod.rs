@@ -5,7 +5,8 @@
 //! only share queues, and never wait for each other. The event loop has these parts:
 //!
 //! - `event_loop`: the order of work in an iteration, and the execution of the node's actions
-//! - `ports`: the table of ports, whose handlers are in `election`, `peer` and `client`
+//! - `ports`: the table of ports, whose handlers are in `election`, `peer` and the frontend
+//! - `frontend`: the interface to the clients of the application
 //! - `node_tls`: the interface to the threads for TLS handshakes and reloads
 //! - `vote_auth`: the keys and MACs of votes
 //! - `disk`: the interface to the storage threads
@@ -17,21 +18,26 @@ pub(crate) mod context;
 mod diagnostics;
 mod disk;
 mod election;
-pub(crate) mod event_loop;
+mod event_loop;
 pub(crate) mod exit_reason;
+pub(crate) mod frontend;
+pub(crate) mod handle;
 pub(crate) mod join;
 mod listeners;
 pub(crate) mod monitoring;
 mod node_tls;
+pub(crate) mod operator;
 mod peer;
 pub(crate) mod port_handler;
 pub(crate) mod ports;
 pub(crate) mod protocol_error;
 pub(crate) mod published;
+pub(crate) mod replica;
 pub(crate) mod resources;
 pub(crate) mod shared;
 mod shutdown;
 pub(crate) mod sockets;
 pub(crate) mod start;
 pub(crate) mod start_error;
+pub(crate) mod thread;
 mod vote_auth;

@@ -10,10 +10,10 @@ use log::Level;
 
 /// Passes one result of the handshake thread to the handler of a port. Returns false if there is
 /// none.
-pub(super) fn deliver_outcome(
-    cx: &mut Context,
+pub(super) fn deliver_outcome<R>(
+    cx: &mut Context<R>,
     spec: &PortSpec,
-    handler: &mut dyn PortHandler,
+    handler: &mut dyn PortHandler<R>,
 ) -> bool {
     let Some(handshakes) = &cx.handshakes else {
         return false;

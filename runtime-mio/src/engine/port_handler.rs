@@ -11,38 +11,38 @@ use zabkeeper_core::types::{ConnId, Instant};
 /// The handler of a port, which owns the port's connections and their buffers. It adds events for
 /// the node to [`Context::pending_events`], and the event loop passes them to the node after each
 /// call.
-pub(crate) trait PortHandler {
+pub(crate) trait PortHandler<R> {
     /// Takes over a new plain-text connection to `port`, whatever the TLS mode is.
-    fn accept(&mut self, cx: &mut Context, port: Port, stream: TcpStream, from: SocketAddr);
+    fn accept(&mut self, cx: &mut Context<R>, port: Port, stream: TcpStream, from: SocketAddr);
 
     /// Takes over a new connection whose TLS handshake is complete.
-    fn accept_tls(&mut self, _: &mut Context, _: Established) {}
+    fn accept_tls(&mut self, _: &mut Context<R>, _: Established) {}
 
     /// Receives the result of [`Context::dial_tls`].
-    fn on_dialed(&mut self, _: &mut Context, _: ConnId, _: Result<Established, DialError>) {}
+    fn on_dialed(&mut self, _: &mut Context<R>, _: ConnId, _: Result<Established, DialError>) {}
 
     /// Applies the current TLS mode and certificates to open connections. Called at the start, after
     /// each change, and once per reload interval, because certificates expire.
-    fn on_tls_check(&mut self, _: &mut Context) {}
+    fn on_tls_check(&mut self, _: &mut Context<R>) {}
 
     /// Handles an event of a connection or, for UDP, of the port itself.
-    fn on_ready(&mut self, cx: &mut Context, conn: ConnId, event: &PollEvent);
+    fn on_ready(&mut self, cx: &mut Context<R>, conn: ConnId, event: &PollEvent);
 
     /// Prepares to read input in a new iteration of the event loop.
-    fn begin_iteration(&mut self, cx: &mut Context);
+    fn begin_iteration(&mut self, cx: &mut Context<R>);
 
     /// Processes a small part of the input. Returns false if nothing is left for this loop
     /// iteration.
-    fn read(&mut self, cx: &mut Context) -> bool;
+    fn read(&mut self, cx: &mut Context<R>) -> bool;
 
     /// Writes queued data, as far as the sockets and the time limit of the loop iteration allow.
-    fn write(&mut self, cx: &mut Context);
+    fn write(&mut self, cx: &mut Context<R>);
 
     /// True if the next loop iteration has work to do even if no event arrives.
-    fn has_pending_work(&self, cx: &Context) -> bool;
+    fn has_pending_work(&self, cx: &Context<R>) -> bool;
 
     /// Closes connections that are idle or too slow.
-    fn sweep_timeouts(&mut self, cx: &mut Context);
+    fn sweep_timeouts(&mut self, cx: &mut Context<R>);
 
     /// The time at which [`Self::sweep_timeouts`] must be called next, or `None` if there is
     /// nothing to check. `next_regular` is the time of the next regular check. If no check is

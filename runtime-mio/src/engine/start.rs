@@ -7,85 +7,124 @@ use super::disk::DiskQueue;
 use super::election::handler::ElectionHandler;
 use super::election::prober::ClusterProber;
 use super::event_loop::{EventLoop, PortHandlers};
-use super::listeners::Listeners;
+use super::frontend::Frontend;
+use super::handle::{EngineHandle, INBOX_CAPACITY};
+use super::join;
 use super::monitoring::telemetry::Telemetry;
 use super::peer::handler::PeerHandler;
 use super::ports::WAKER_TOKEN;
-use super::shared::ServerShared;
-use super::sockets::{ACCEPT_BACKLOG, Sockets};
+use super::shared::EngineShared;
+use super::sockets::Sockets;
 use super::start_error::StartError;
+use super::thread::NodeThread;
 use super::vote_auth::VoteAuthenticator;
-use super::{join, resources};
-use crate::config::{JoinConfig, ServerConfig, ServerOptions, ZooKeeperConfig};
+use crate::config::{JoinConfig, ServerConfig};
 use crate::event_log::format_members;
 use crate::net::NameCache;
-use crate::recorder::owner::Owner;
-use crate::server::client::handler::ClientHandler;
-use crate::server::client::zookeeper::port::{BoundPorts, ZooKeeperPort};
-use crate::server::handle::LoopRequest;
 use crate::storage::fs::DirFs;
-use crate::storage::{self, BootstrapConfig, LogReader, OfflineDir, OpenedStorage, StorageThread};
+use crate::storage::{self, BootstrapConfig, LogReader, OpenedStorage, StorageThread};
 use crate::tls::{Handshakes, ZooKeeperTls, node_connector};
-use mio::net::UdpSocket;
 use mio::{Poll, Waker};
 use std::collections::{BTreeSet, VecDeque};
-use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex};
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{Outputs, Replica};
-use zabkeeper_core::service::{Limits, NodeBacklog, Service};
-use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{BootToken, Digest, Incarnation, Instant, NodeId, RequestId};
+use zabkeeper_core::types::{BootToken, Digest, Incarnation, Instant, NodeId};
 use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position, RecoveredState};
-use zabkeeper_zookeeper::CodecConfig;
 
-/// A node that is ready to run.
-pub(crate) struct PreparedServer {
-    pub(crate) event_loop: EventLoop,
-    pub(crate) waker: Arc<Waker>,
-    pub(crate) shared: Arc<ServerShared>,
-    /// The addresses that the ensemble must record, if the configured addresses have changed.
-    pub(crate) address_change: Option<AddressChange>,
-    pub(crate) prober: ClusterProber,
-    pub(crate) incarnation: Incarnation,
-    /// For the recorder of the history.
-    pub(crate) journal: LogReader<DirFs>,
+/// The ports' TLS, apart from the node's own.
+pub(crate) struct TlsSetup {
+    pub(crate) zookeeper_tls: Option<ZooKeeperTls>,
+    /// The number of clients that may wait for a handshake. Present if any port has TLS.
+    pub(crate) max_waiting_clients: Option<usize>,
 }
 
-/// Builds the event loop. The node sends and answers nothing before the loop runs.
-pub(crate) fn prepare(
-    JoinConfig { server: config, endpoints }: JoinConfig,
+/// What a frontend is built from.
+pub(crate) struct FrontendSetup<'a, A: Application> {
+    /// With the node's id from its data directory.
+    pub(crate) config: &'a ServerConfig,
+    pub(crate) sockets: &'a Sockets,
+    pub(crate) replica: &'a mut Replica<A>,
+    pub(crate) handle: &'a EngineHandle,
+    pub(crate) now: Instant,
+}
+
+/// A node that is ready to run.
+pub(crate) struct PreparedNode<A: Application, F> {
+    event_loop: EventLoop<A, F>,
+    handle: EngineHandle,
+    /// The addresses that the ensemble must record, if the configured addresses have changed.
+    address_change: Option<AddressChange>,
+    prober: ClusterProber,
+    pub(crate) incarnation: Incarnation,
+    journal: LogReader<DirFs>,
+}
+
+impl<A: Application + 'static, F: Frontend<A> + Send + 'static> PreparedNode<A, F>
+where
+    Replica<A>: Send,
+    Outputs<A>: Send,
+{
+    /// Also returns a reader of the journal, for other threads.
+    pub(crate) fn spawn(self) -> Result<(NodeThread, LogReader<DirFs>), StartError> {
+        let Self { event_loop, handle, address_change, prober, journal, .. } = self;
+        prober.spawn(handle.clone()).map_err(StartError::spawn_failed)?;
+        if let Some(address_change) = address_change {
+            address_change.spawn_recorder(handle.clone()).map_err(StartError::spawn_failed)?;
+        }
+        let thread = NodeThread::spawn(handle, || event_loop.run());
+        Ok((thread.map_err(StartError::spawn_failed)?, journal))
+    }
+}
+
+/// Builds the event loop. The node sends and answers nothing before the loop runs. `build_frontend`
+/// also returns the handle with which other threads reach that frontend.
+pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
+    JoinConfig { server: mut config, endpoints }: JoinConfig,
     sockets: Sockets,
-    inbox: Receiver<LoopRequest>,
-) -> Result<PreparedServer, StartError> {
+    tls: TlsSetup,
+    build_frontend: impl FnOnce(FrontendSetup<'_, A>) -> Result<(F, H), StartError>,
+) -> Result<(PreparedNode<A, F>, H), StartError> {
     let clock = Clock::start();
-    // Report a wrong setting before the data directory is changed.
-    let codec_config = check_zookeeper_port(&sockets)?;
-    let zookeeper_tls = open_zookeeper_tls(&sockets)?;
-    let mut config = resources::fit_limits_to_host(config);
-    let has_tls = sockets.tls.is_some() || zookeeper_tls.is_some();
-    let max_waiting = has_tls.then(|| resources::fit_handshakes_to_host(&mut config));
     config.data_dir = storage::absolute_path(config.data_dir);
     let (mut prober, invitations) =
         ClusterProber::new(&config, &endpoints, node_connector(sockets.tls.as_ref()));
     let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
         restore_node(&mut config, &sockets, &mut prober, &clock)?;
-    let mut clients = build_client_handler(&config, &sockets, codec_config, clock.monotonic())
-        .map_err(StartError::socket_setup_failed)?;
-    let shared = build_shared(&config, &sockets).map_err(StartError::socket_setup_failed)?;
-    let allows_anonymous = sockets.allows_anonymous;
-    let PolledSockets { poll, waker, election, probe_socket, listeners } =
-        register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
+    let socket_error = StartError::socket_setup_failed;
+    let poll = Poll::new().map_err(socket_error)?;
+    let waker = Arc::new(Waker::new(poll.registry(), WAKER_TOKEN).map_err(socket_error)?);
     let notify = wake_callback(&waker);
-    clients.start_kerberos(notify.clone()).map_err(StartError::spawn_failed)?;
+    let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);
+    let shared = Arc::new(EngineShared {
+        node: config.node,
+        max_state_bytes: config.core.limits.state_bytes,
+        metrics: Arc::default(),
+        data_dir: config.data_dir.clone(),
+        disk_space: Arc::default(),
+        local_request_addr: sockets.local_request_addr().map_err(socket_error)?,
+        tls: sockets.tls.clone(),
+        exit_reason: Mutex::new(None),
+    });
+    let handle = EngineHandle { inbox_sender, waker, shared: Arc::clone(&shared) };
+    let (clients, frontend_handle) = build_frontend(FrontendSetup {
+        config: &config,
+        sockets: &sockets,
+        replica: &mut replica,
+        handle: &handle,
+        now: clock.monotonic(),
+    })?;
+    let has_plain_zookeeper_port = sockets.zookeeper_addr().map_err(socket_error)?.is_some();
+    let probe_socket = sockets.clone_election_socket().map_err(socket_error)?;
+    let (election, listeners) = sockets.register(poll.registry()).map_err(socket_error)?;
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
-    let handshakes = start_tls(&shared, zookeeper_tls.as_ref(), max_waiting, &waker)?;
+    let handshakes = start_tls(&handle, &tls, has_plain_zookeeper_port)?;
     let free_space = store.space_monitor.latest_free_space();
     let journal = LogReader::new(store.journal.fs.clone(), store.journal.segment_map.clone());
-    let incarnation = replica.status().incarnation;
+    let incarnation = replica.node().status().incarnation;
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
     let authenticator = build_authenticator(&shared, &probe_socket, &name_cache)?;
     let diagnostics = Diagnostics::new(
@@ -102,7 +141,7 @@ pub(crate) fn prepare(
     };
     let cx = Context {
         now: clock.now(),
-        backlog: NodeBacklog::default(),
+        disk_queue_bytes: 0,
         free_space,
         poll,
         name_cache,
@@ -110,16 +149,16 @@ pub(crate) fn prepare(
         diagnostics,
         replica,
         pending_events: VecDeque::new(),
-        shared: Arc::clone(&shared),
         tls: shared.tls.clone(),
-        zookeeper_tls,
+        shared,
+        zookeeper_tls: tls.zookeeper_tls,
         handshakes,
         plain_text_members: BTreeSet::new(),
-        allows_anonymous,
     };
     let disk = DiskQueue::new(storage);
     let event_loop = EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox);
-    Ok(PreparedServer { event_loop, waker, shared, address_change, prober, incarnation, journal })
+    let node = PreparedNode { event_loop, handle, address_change, prober, incarnation, journal };
+    Ok((node, frontend_handle))
 }
 
 /// Ignores errors. Waking the event loop only fails if the system lacks resources, and a later call
@@ -129,30 +168,16 @@ fn wake_callback(waker: &Arc<Waker>) -> impl Fn() + Clone + Send + Sync + use<> 
     move || drop(waker.wake())
 }
 
-fn check_zookeeper_port(sockets: &Sockets) -> Result<Option<CodecConfig>, StartError> {
-    if let Some(tls) = &sockets.tls {
-        tls.check_zookeeper_port(sockets.zookeeper.as_ref().is_some_and(|it| it.addr.is_some()))?;
-    }
-    let codec_config = sockets.zookeeper.as_ref().map(ZooKeeperConfig::codec_config);
-    codec_config.transpose().map_err(StartError::ZooKeeperConfig)
-}
-
-fn open_zookeeper_tls(sockets: &Sockets) -> Result<Option<ZooKeeperTls>, StartError> {
-    let config = sockets.zookeeper.as_ref().and_then(|zookeeper| zookeeper.tls.as_ref());
-    Ok(config.map(|config| ZooKeeperTls::open(config, sockets.tls.as_ref())).transpose()?)
-}
-
-/// Starts the handshake thread. `max_waiting_clients` is present if any port has TLS.
+/// Starts the handshake thread, if any port has TLS.
 fn start_tls(
-    shared: &ServerShared,
-    zookeeper_tls: Option<&ZooKeeperTls>,
-    max_waiting_clients: Option<usize>,
-    waker: &Arc<Waker>,
+    EngineHandle { shared, waker, .. }: &EngineHandle,
+    TlsSetup { zookeeper_tls, max_waiting_clients }: &TlsSetup,
+    has_plain_zookeeper_port: bool,
 ) -> Result<Option<Handshakes>, StartError> {
-    let Some(max_clients) = max_waiting_clients else { return Ok(None) };
+    let Some(max_clients) = *max_waiting_clients else { return Ok(None) };
     let node = shared.node;
     if let Some(tls) = &shared.tls {
-        tls.subscribe(waker, shared.zookeeper_addr.is_some())?;
+        tls.subscribe(waker, has_plain_zookeeper_port)?;
         log::info!("{node}: TLS mode {}; {}", tls.mode(), tls.certificate());
     }
     if let Some(tls) = zookeeper_tls {
@@ -168,7 +193,7 @@ fn start_tls(
 
 /// `None` for a node without TLS.
 fn build_authenticator(
-    shared: &ServerShared,
+    shared: &EngineShared,
     election_socket: &std::net::UdpSocket,
     name_cache: &NameCache,
 ) -> Result<Option<Arc<VoteAuthenticator>>, StartError> {
@@ -178,22 +203,22 @@ fn build_authenticator(
 }
 
 /// A node with the state from its data directory.
-struct RestoredNode {
+struct RestoredNode<A: Application> {
     store: storage::DiskStorage,
-    replica: Replica<Store>,
+    replica: Replica<A>,
     /// The node's first actions.
-    outputs: Outputs<Store>,
+    outputs: Outputs<A>,
     election_addr: SocketAddr,
     address_change: Option<AddressChange>,
 }
 
 /// Also updates `config` with the node's identity from the data directory.
-fn restore_node(
+fn restore_node<A: Application>(
     config: &mut ServerConfig,
     sockets: &Sockets,
     prober: &mut ClusterProber,
     clock: &Clock,
-) -> Result<RestoredNode, StartError> {
+) -> Result<RestoredNode<A>, StartError> {
     let opened = open_data_dir(config)?;
     let OpenedStorage { store, recovered, digest, items, created, joined } = opened;
     config.core.joined = joined;
@@ -213,7 +238,6 @@ fn restore_node(
         Replica::restore(config.core.clone(), recovered, app, rand::random(), clock.now())
             .map_err(StartError::Restore)?;
     replica.share_step_limits();
-    replica.audit_refusals();
     let probe_results = prober.probe_before_start(&replica.status());
     replica.handle_probes(clock.now(), &probe_results, &mut outputs);
     let members = replica.node().ensemble().latest();
@@ -236,7 +260,7 @@ fn open_data_dir(config: &ServerConfig) -> Result<OpenedStorage, StartError> {
 }
 
 /// Checks that a node without data may start. Returns the id with which it has waited to be added.
-fn check_first_start(
+pub(crate) fn check_first_start(
     config: &ServerConfig,
     is_joining: bool,
 ) -> Result<Option<Incarnation>, StartError> {
@@ -254,123 +278,16 @@ fn check_first_start(
     }
 }
 
-fn bootstrap_config(config: &ServerConfig, pending_id: Option<Incarnation>) -> BootstrapConfig {
+pub(crate) fn bootstrap_config(
+    config: &ServerConfig,
+    pending_id: Option<Incarnation>,
+) -> BootstrapConfig {
     BootstrapConfig {
         node: config.node,
         membership: Arc::clone(&config.membership),
         incarnation: pending_id.unwrap_or_else(|| Incarnation::new(rand::random())),
         secret: rand::random(),
         life: BootToken::new(rand::random()),
-    }
-}
-
-/// Reads the data directory as a start does, without changing it.
-pub fn check_data_dir(options: &ServerOptions) -> Result<(), StartError> {
-    let mut config = options.node().clone();
-    config.data_dir = storage::absolute_path(config.data_dir);
-    let dir = &config.data_dir;
-    if !storage::has_node_data(dir) {
-        check_first_start(&config, !options.join_endpoints().is_empty())?;
-        check_history_owner(options, None)?;
-        return if dir.exists() { Ok(storage::check_no_orphaned_data(dir)?) } else { Ok(()) };
-    }
-    let offline = OfflineDir::open_as(dir, Some(&bootstrap_config(&config, None)))?;
-    check_history_owner(options, Some(offline.identity.incarnation))?;
-    let state = offline.open_state()?;
-    load_state(state.items, state.meta.digest, state.meta.applied).map(drop)
-}
-
-pub(crate) fn check_history_owner(
-    options: &ServerOptions,
-    incarnation: Option<Incarnation>,
-) -> Result<Owner, StartError> {
-    let owner = Owner::new(options, incarnation);
-    owner.check_configured_dir(options).map_err(StartError::HistoryDir)?;
-    Ok(owner)
-}
-
-/// The node's sockets, registered with the event loop's `Poll`.
-struct PolledSockets {
-    poll: Poll,
-    waker: Arc<Waker>,
-    election: UdpSocket,
-    /// A second handle to the election socket, for other threads.
-    probe_socket: std::net::UdpSocket,
-    listeners: Listeners,
-}
-
-fn register_sockets(sockets: Sockets) -> io::Result<PolledSockets> {
-    let poll = Poll::new()?;
-    let waker = Arc::new(Waker::new(poll.registry(), WAKER_TOKEN)?);
-    let probe_socket = sockets.clone_election_socket()?;
-    let (election, listeners) = sockets.register(poll.registry())?;
-    Ok(PolledSockets { poll, waker, election, probe_socket, listeners })
-}
-
-fn build_shared(config: &ServerConfig, sockets: &Sockets) -> io::Result<Arc<ServerShared>> {
-    let local_request_addr = sockets.local_request_addr()?;
-    let (plain_addr, tls_addr) = (sockets.zookeeper_addr()?, sockets.zookeeper_tls_addr()?);
-    let (tls, published) = (sockets.tls.clone(), sockets.published.clone());
-    Ok(Arc::new(ServerShared::new(
-        config,
-        local_request_addr,
-        plain_addr,
-        tls_addr,
-        tls,
-        published,
-    )))
-}
-
-/// `codec_config` is present if `sockets` has a ZooKeeper port.
-fn build_client_handler(
-    config: &ServerConfig,
-    sockets: &Sockets,
-    codec_config: Option<CodecConfig>,
-    now: Instant,
-) -> io::Result<ClientHandler> {
-    let mut limits = service_limits(config);
-    let (Some(zookeeper), Some(codec_config)) = (&sockets.zookeeper, codec_config) else {
-        return Ok(ClientHandler::new(Service::new(limits, RequestId::new(0)), None));
-    };
-    limits.zookeeper_watch_bytes = resources::fit_watch_bytes_to_host(zookeeper.watch_bytes);
-    log::info!(
-        "{}: ZooKeeper port: session timeouts of {} to {} ms, {} bytes for watches, four-letter \
-         words: {}",
-        config.node,
-        zookeeper.min_session_millis,
-        zookeeper.max_session_millis,
-        limits.zookeeper_watch_bytes,
-        zookeeper.words,
-    );
-    let ports = BoundPorts {
-        zookeeper: sockets.zookeeper_addr()?.map(|addr| addr.port()),
-        zookeeper_tls: sockets.zookeeper_tls_addr()?.map(|addr| addr.port()),
-        election: sockets.election_addr()?.port(),
-        message: sockets.message_addr()?.port(),
-        listen_backlog: ACCEPT_BACKLOG,
-    };
-    let mut service = Service::new(limits, RequestId::new(0));
-    service.set_zookeeper_user(zookeeper.user.clone());
-    let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, &ports, now)?;
-    Ok(ClientHandler::new(service, Some(port)))
-}
-
-/// The limits for clients, from the configuration.
-fn service_limits(config: &ServerConfig) -> Limits {
-    let net = &config.net;
-    Limits {
-        max_value_bytes: net.value_bytes,
-        max_clients: net.clients,
-        max_clients_per_addr: net.clients_of_one,
-        memory_bytes: net.clients_memory,
-        max_pending_requests: net.client_requests,
-        max_unsent_bytes: net.client_buffer,
-        stall_timeout: net.client_stall,
-        min_read_bytes_per_second: net.client_rate,
-        receive_timeout: net.client_request,
-        idle_timeout: net.client_idle,
-        leader_wait: config.core.timeouts.hold,
-        ..Limits::default()
     }
 }
 
@@ -440,21 +357,21 @@ fn log_ensemble(
 }
 
 /// Loads the application's state from the disk, and verifies its digest.
-pub(crate) fn load_state(
+pub(crate) fn load_state<A: Application>(
     mut items: storage::StateIter,
     stored: Digest,
     applied: Position,
-) -> Result<Store, StartError> {
-    let mut tree = Store::empty();
+) -> Result<A, StartError> {
+    let mut app = A::empty();
     let at = applied.txid;
     let state_error = |error| StartError::State { at, error };
     while let Some((key, value)) = items.read_next()? {
-        tree.load(key, value).map_err(state_error)?;
+        app.load(key, value).map_err(state_error)?;
     }
-    tree.finish_load(applied.revision).map_err(state_error)?;
-    let found = tree.digest();
+    app.finish_load(applied.revision).map_err(state_error)?;
+    let found = app.digest();
     if found != stored {
         return Err(StartError::StateDigest { at, stored, found });
     }
-    Ok(tree)
+    Ok(app)
 }

@@ -1,19 +1,20 @@
 //! Collects the state of a running node for monitoring.
 
-use crate::engine::context::Context;
+use super::client::handler::ClientHandler;
+use super::context::{Context, current_backlog};
+use super::shared::ServerShared;
 use crate::engine::monitoring::observation::Observation;
 use crate::metrics::Gauge;
-use crate::server::client::handler::ClientHandler;
 use std::sync::PoisonError;
 use zabkeeper_core::replica::application::Application;
 
-pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
+pub(super) fn observe(cx: &Context, shared: &ServerShared, handler: &ClientHandler) -> Observation {
     let status = cx.status();
     let details = handler.status_details(cx);
     let tls = details.tls.as_ref();
     let clients = handler.usage();
     let tree = cx.replica.app();
-    let history = *cx.shared.history.lock().unwrap_or_else(PoisonError::into_inner);
+    let history = *shared.history.lock().unwrap_or_else(PoisonError::into_inner);
     let gauge_value = |gauge| {
         let count = match gauge {
             Gauge::ClientConnections => clients.connections,
@@ -21,8 +22,8 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
             Gauge::ClientMemory => clients.memory_bytes,
             Gauge::ClientUnread => handler.connections_with_unread_requests(),
             Gauge::RequestWaiting => status.waiting,
-            Gauge::RequestMemory => cx.backlog.pending_write_bytes,
-            Gauge::DiskQueue => cx.backlog.disk_bytes,
+            Gauge::RequestMemory => current_backlog(cx).pending_write_bytes,
+            Gauge::DiskQueue => cx.disk_queue_bytes,
             Gauge::LogMemory => status.log_bytes,
             Gauge::StateKeys => tree.len(),
             Gauge::StateSessions => tree.session_count(),
@@ -48,8 +49,8 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
                 return Some(status.revision.get().saturating_sub(history?.revision?));
             }
             Gauge::HistorySize => return Some(history?.bytes),
-            Gauge::ServerLinesPending => cx.shared.published.lock().pending_line_count,
-            Gauge::ServerLinesWarnings => cx.shared.published.lock().warning_count,
+            Gauge::ServerLinesPending => shared.published.lock().pending_line_count,
+            Gauge::ServerLinesWarnings => shared.published.lock().warning_count,
         };
         Some(count as u64)
     };
@@ -58,7 +59,7 @@ pub(crate) fn observe(cx: &Context, handler: &ClientHandler) -> Observation {
         gauges,
         log: cx.telemetry.recent_lines(),
         disk: None,
-        is_ready: cx.is_ready(),
+        is_ready: shared.is_ready(cx),
         status,
         details,
     }

@@ -3,16 +3,13 @@
 use super::backup::{CopyPurpose, CopyRequest};
 use super::client::load_sampler::{SampleRequest, SampleResult};
 use super::client::sockets::InProcessClient;
+use super::shared::{HistoryGauges, ServerShared};
 use crate::engine::exit_reason::ExitReason;
-use crate::engine::monitoring::disk_space::disk_space;
+use crate::engine::handle::{EngineHandle, NotRunningError};
 use crate::engine::monitoring::observation::Observation;
 use crate::engine::published::Published;
-use crate::engine::shared::{HistoryGauges, ServerShared};
 use crate::metrics::Metrics;
 use crate::tls::{NodeTls, TlsMode};
-use mio::Waker;
-use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, PoisonError};
@@ -22,7 +19,7 @@ use zabkeeper_core::api::{
     AccessError, AccessMode, Authentication, Op, Refusal, RequestResult, Response, VerifiedIdentity,
 };
 use zabkeeper_core::types::{Micros, NodeId};
-use zabkeeper_core::zab::{Member, ProbeResult, Status};
+use zabkeeper_core::zab::Status;
 use zabkeeper_zookeeper::words::Figures;
 
 /// Pause before retrying a request that was refused because there was no leader.
@@ -31,20 +28,15 @@ const NO_LEADER_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// A handle to a running node, for any thread.
 #[derive(Clone, Debug)]
 pub struct Handle {
+    pub(super) engine: EngineHandle,
     inbox_sender: SyncSender<LoopRequest>,
-    waker: Arc<Waker>,
     shared: Arc<ServerShared>,
 }
 
-/// The error returned by calls to a node that no longer runs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NotRunningError;
-
-/// A request from another thread of this process to the event loop.
+/// A request from another thread of this process to the tree's frontend.
 #[derive(Debug)]
-pub(crate) enum LoopRequest {
+pub(super) enum LoopRequest {
     Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
-    Status(SyncSender<Status>),
     Observe(SyncSender<Observation>),
     ZooKeeperFigures(oneshot::Sender<Option<Figures>>),
     Authenticate(VerifiedIdentity, oneshot::Sender<Result<Authentication, AccessError>>),
@@ -53,20 +45,17 @@ pub(crate) enum LoopRequest {
     StateBytes(SyncSender<u64>),
     HistoryWarning(String),
     SampleLoad(SampleRequest),
-    ProbeResults(Vec<ProbeResult>),
-    Located(BTreeMap<NodeId, Member>),
     KeepImportedSessionsAlive,
-    Stop,
 }
 
 /// A caller that waits for the result of a request. If the event loop ends before it takes the
 /// request, the caller receives a refusal, because the request was certainly not executed.
 #[derive(Debug)]
-pub(crate) struct ReplyGuard(Option<SyncSender<RequestResult<Response>>>);
+pub(super) struct ReplyGuard(Option<SyncSender<RequestResult<Response>>>);
 
 impl ReplyGuard {
     /// Records that the event loop has taken the request. Returns the channel for the result.
-    pub(crate) fn into_sender(mut self) -> Option<SyncSender<RequestResult<Response>>> {
+    pub(super) fn into_sender(mut self) -> Option<SyncSender<RequestResult<Response>>> {
         self.0.take()
     }
 }
@@ -80,30 +69,30 @@ impl Drop for ReplyGuard {
 }
 
 impl Handle {
-    pub(crate) fn new(
+    pub(super) fn new(
+        engine: EngineHandle,
         inbox_sender: SyncSender<LoopRequest>,
-        waker: Arc<Waker>,
         shared: Arc<ServerShared>,
     ) -> Self {
-        Self { inbox_sender, waker, shared }
+        Self { engine, inbox_sender, shared }
     }
 
     /// The node's id.
     pub fn node(&self) -> NodeId {
-        self.shared.node
+        self.engine.shared.node
     }
 
     pub(crate) fn data_dir(&self) -> &std::path::Path {
-        &self.shared.data_dir
+        &self.engine.shared.data_dir
     }
 
-    pub(crate) fn published(&self) -> &Published {
+    pub(super) fn published(&self) -> &Published {
         &self.shared.published
     }
 
     /// The address at which this process can always reach the node's client port.
     pub(crate) fn local_request_addr(&self) -> SocketAddr {
-        self.shared.local_request_addr
+        self.engine.shared.local_request_addr
     }
 
     /// The address of the node's ZooKeeper port in plain text, if it has one.
@@ -118,7 +107,7 @@ impl Handle {
 
     /// The node's TLS, if it has any, for example to change the mode.
     pub fn tls(&self) -> Option<&NodeTls> {
-        self.shared.tls.as_ref()
+        self.engine.shared.tls.as_ref()
     }
 
     /// Executes `op` on the node. If there is no leader, waits for one. Returns after about
@@ -157,9 +146,7 @@ impl Handle {
 
     /// The current status of the node.
     pub fn status(&self) -> Result<Status, NotRunningError> {
-        let (reply_sender, status) = sync_channel(1);
-        self.send_request(LoopRequest::Status(reply_sender))?;
-        status.recv().map_err(|_| NotRunningError)
+        self.engine.status()
     }
 
     /// The current state of the node, in more detail than [`Self::status`]. `None` if the node does
@@ -168,10 +155,9 @@ impl Handle {
         let (reply_sender, observation) = sync_channel(1);
         // If the queue is full, do not wait, but treat the node as not answering.
         self.inbox_sender.try_send(LoopRequest::Observe(reply_sender)).ok()?;
-        let _ = self.waker.wake();
+        self.engine.wake();
         let mut observation = observation.recv_timeout(timeout).ok()?;
-        let dir = self.shared.data_dir.clone();
-        observation.disk = self.shared.disk_space.query(move || disk_space(&dir));
+        observation.disk = self.engine.disk_space();
         Some(observation)
     }
 
@@ -221,7 +207,7 @@ impl Handle {
     ) -> oneshot::Receiver<T> {
         let (reply_sender, reply) = oneshot::channel();
         if self.inbox_sender.try_send(request(reply_sender)).is_ok() {
-            let _ = self.waker.wake();
+            self.engine.wake();
         }
         reply
     }
@@ -248,39 +234,28 @@ impl Handle {
         let sent = self.inbox_sender.try_send(request);
         // The event loop takes requests only when it is woken, so the queue would otherwise fill
         // up.
-        let _ = self.waker.wake();
+        self.engine.wake();
         matches!(sent, Err(TrySendError::Disconnected(_)))
     }
 
     /// Asks the node to stop; see [`Server::stop`](super::Server::stop).
     pub fn stop(&self) {
-        // Ignore errors: they mean that the node has already stopped.
-        let _ = self.send_request(LoopRequest::Stop);
+        self.engine.stop();
     }
 
     /// The reason why the node no longer runs. `None` while it runs.
     pub fn exit_reason(&self) -> Option<ExitReason> {
-        self.shared.exit_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.engine.exit_reason()
     }
 
     /// The node's counters and measurements since its start. They are updated while the node runs.
     pub fn metrics(&self) -> Arc<Metrics> {
-        Arc::clone(&self.shared.metrics)
+        Arc::clone(&self.engine.shared.metrics)
     }
 
-    pub(crate) fn send_request(&self, request: LoopRequest) -> Result<(), NotRunningError> {
+    pub(super) fn send_request(&self, request: LoopRequest) -> Result<(), NotRunningError> {
         self.inbox_sender.send(request).map_err(|_| NotRunningError)?;
-        // Ignore a failed wake-up: the request is already in the queue, and the event loop takes it
-        // after the next wake-up.
-        let _ = self.waker.wake();
+        self.engine.wake();
         Ok(())
     }
 }
-
-impl fmt::Display for NotRunningError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the node does not run any more")
-    }
-}
-
-impl std::error::Error for NotRunningError {}

@@ -3,16 +3,21 @@
 //!
 //! The exit codes of a node's process are in [`exit_code`](crate::exit_code).
 
-pub(crate) mod access_mode;
-pub(crate) mod backup;
-pub(crate) mod client;
-pub(crate) mod gauges;
+mod access_mode;
+mod backup;
+mod client;
+mod context;
+mod frontend;
+mod gauges;
 pub(crate) mod handle;
+pub(crate) mod shared;
+mod start;
 pub(crate) mod state_copy;
 #[doc(hidden)]
 pub mod takeover;
 
 pub use crate::engine::exit_reason::ExitReason;
+pub use crate::engine::handle::NotRunningError;
 pub use crate::engine::join::JoiningNode;
 pub use crate::engine::monitoring::disk_space::DiskSpace;
 pub use crate::engine::monitoring::observation::{LogLine, Observation};
@@ -21,34 +26,27 @@ pub(crate) use crate::engine::resources::max_key_connections;
 pub use crate::engine::resources::{available_memory_bytes, default_tree_bytes, used_memory_bytes};
 pub use crate::engine::sockets::Sockets;
 pub(crate) use crate::engine::sockets::listen_like_zookeeper;
-#[doc(hidden)]
-pub use crate::engine::start::check_data_dir;
 pub use crate::engine::start_error::StartError;
 pub(crate) use client::load_sampler::SampleResult;
 pub(crate) use client::sockets::InProcessClient;
-pub use handle::{Handle, NotRunningError};
+pub use handle::Handle;
+#[doc(hidden)]
+pub use start::check_data_dir;
 pub use state_copy::{CopyError, StateCopy};
 
 use crate::config::{JoinConfig, ServerConfig, ServerOptions};
-use crate::engine::start::PreparedServer;
-use crate::engine::{resources, start};
+use crate::engine::resources;
+use crate::engine::thread::NodeThread;
 use crate::recorder;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, PoisonError};
-use std::thread::JoinHandle;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::server::*;
-
-/// Maximum number of queued requests from this process. If the queue is full, callers block.
-const INBOX_CAPACITY: usize = 1024;
 
 /// A running node. Dropping this value stops the node, and waits until its thread has ended.
 #[derive(Debug)]
 pub struct Server {
     handle: Handle,
-    thread: Option<JoinHandle<ExitReason>>,
+    thread: NodeThread,
 }
 
 impl Server {
@@ -97,37 +95,11 @@ impl Server {
         if options.admin().is_some_and(|admin| admin.has_key_api) {
             resources::fit_clients_to_key_api(&mut config.server);
         }
-        let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);
-        let PreparedServer {
-            event_loop,
-            waker,
-            shared,
-            address_change,
-            prober,
-            incarnation,
-            journal,
-        } = start::prepare(config, sockets, inbox)?;
-        let history_owner = start::check_history_owner(&options, Some(incarnation))?;
-        let handle = Handle::new(inbox_sender, waker, Arc::clone(&shared));
-        prober.spawn(handle.clone()).map_err(StartError::spawn_failed)?;
-        if let Some(address_change) = address_change {
-            address_change.spawn_recorder(handle.clone()).map_err(StartError::spawn_failed)?;
-        }
-        let name = format!("node {}", shared.node);
-        let thread = std::thread::Builder::new()
-            .name(name)
-            .spawn(move || {
-                // Catch a panic, so that `Handle::exit_reason` reports that the node has ended.
-                let run = AssertUnwindSafe(|| event_loop.run());
-                let reason =
-                    catch_unwind(run).unwrap_or_else(|panic| ExitReason::from_panic(&*panic));
-                *shared.exit_reason.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some(reason.clone());
-                reason
-            })
-            .map_err(StartError::spawn_failed)?;
+        let (node, handle) = start::prepare(config, sockets)?;
+        let history_owner = start::check_history_owner(&options, Some(node.incarnation))?;
+        let (thread, journal) = node.spawn()?;
         recorder::thread::spawn(&options, history_owner, handle.clone(), journal);
-        Ok(Self { handle, thread: Some(thread) })
+        Ok(Self { handle, thread })
     }
 
     /// A handle to this node, for other threads.
@@ -144,21 +116,6 @@ impl Server {
 
     /// Waits until the node has stopped, and returns the reason.
     pub fn wait(mut self) -> ExitReason {
-        self.join()
-    }
-
-    fn join(&mut self) -> ExitReason {
-        match self.thread.take().map(JoinHandle::join) {
-            Some(Ok(reason)) => reason,
-            Some(Err(panic)) => ExitReason::from_panic(&*panic),
-            None => ExitReason::Stopped,
-        }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.stop();
-        self.join();
+        self.thread.join()
     }
 }

@@ -2,14 +2,13 @@
 //! the result to the core. The change waits for this report.
 
 use crate::admin_client::connectivity::{ClusterView, Connectivity, ProbeVerdict, probe_all};
+use crate::engine::replica::AnyReplica;
 use crate::net::Connector;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
 use zabkeeper_core::api::DiagnosticTarget;
-use zabkeeper_core::replica::Replica;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Status, TargetRole};
 
@@ -51,7 +50,7 @@ impl MembershipChangeGate {
     /// client port.
     pub(super) fn drive_probes(
         &mut self,
-        replica: &mut Replica<Store>,
+        replica: &mut dyn AnyReplica,
         address: SocketAddr,
         now: Instant,
     ) {
@@ -102,12 +101,13 @@ impl MembershipChangeGate {
         self.running_probe_round = Some(receiver);
     }
 
-    fn report_connectivity(&mut self, replica: &mut Replica<Store>, result: Connectivity) {
+    fn report_connectivity(&mut self, replica: &mut dyn AnyReplica, result: Connectivity) {
         for problem in result.problems.iter().filter(|it| !self.problems.contains(it)) {
             log::warn!("{}: {problem}; check the address and the firewalls", replica.node().id());
         }
         self.problems = result.problems;
-        replica.report_reachable(self.probed_group.membership_version, result.connected_nodes);
+        let nodes = result.connected_nodes.into_iter().collect();
+        replica.report_reachable(self.probed_group.membership_version, nodes);
     }
 }
 

@@ -6,8 +6,9 @@
 mod gate;
 mod ports;
 
-use super::shared::ServerShared;
+use super::shared::EngineShared;
 use super::vote_auth::VoteAuthenticator;
+use crate::engine::replica::AnyReplica;
 use crate::net::ResolveFn;
 use crate::tls::node_connector;
 use gate::MembershipChangeGate;
@@ -19,8 +20,6 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::thread;
 use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget};
-use zabkeeper_core::replica::Replica;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Addresses, ChangeRequest, ChangeStep, TargetRole, Vote};
 
@@ -33,7 +32,7 @@ const PROBE_RESULT_TTL: Micros = Micros::millis(5_000);
 
 /// The probes of one node.
 pub(crate) struct Diagnostics {
-    shared: Arc<ServerShared>,
+    shared: Arc<EngineShared>,
     election: Arc<ElectionPort>,
     resolver: Arc<ResolveFn>,
     probes: Vec<ProbeTask>,
@@ -52,13 +51,13 @@ impl Diagnostics {
     /// `election` is a second handle to the node's election socket. From now on, `replica` changes
     /// the voters only after successful probes.
     pub(super) fn new(
-        shared: Arc<ServerShared>,
+        shared: Arc<EngineShared>,
         election: UdpSocket,
         authenticator: Option<Arc<VoteAuthenticator>>,
         resolver: Arc<ResolveFn>,
-        replica: &mut Replica<Store>,
+        replica: &mut dyn AnyReplica,
     ) -> Self {
-        replica.report_reachable(Txid::ZERO, []);
+        replica.report_reachable(Txid::ZERO, Vec::new());
         let election = Arc::new(ElectionPort::new(election, authenticator));
         Self { shared, election, resolver, probes: Vec::new(), change_gate: None }
     }
@@ -70,7 +69,7 @@ impl Diagnostics {
 
     /// Continues the probes for the running change, if this node leads. Call this in each loop
     /// iteration.
-    pub(super) fn drive_change_probes(&mut self, replica: &mut Replica<Store>, now: Instant) {
+    pub(super) fn drive_change_probes(&mut self, replica: &mut dyn AnyReplica, now: Instant) {
         let node = replica.node();
         if node.ensemble().committed().changes().running().is_some() && node.is_established() {
             let gate = self.change_gate.get_or_insert_with(|| {
@@ -79,14 +78,14 @@ impl Diagnostics {
             gate.drive_probes(replica, self.shared.local_request_addr, now);
         } else if self.change_gate.take().is_some() {
             // The report would be out of date by the time this node leads again.
-            replica.report_reachable(Txid::ZERO, []);
+            replica.report_reachable(Txid::ZERO, Vec::new());
         }
     }
 
     /// Starts the requested probe, or returns its result.
-    pub(crate) fn poll_request(
+    pub(super) fn poll_request(
         &mut self,
-        replica: &Replica<Store>,
+        replica: &dyn AnyReplica,
         request: &DiagnosticRequest,
         now: Instant,
     ) -> Poll<Result<(), String>> {
@@ -112,9 +111,9 @@ impl Diagnostics {
     ///
     /// The addresses of a stopped node cannot be tested. They are accepted, because no quorum
     /// depends on a stopped node.
-    pub(crate) fn poll_change_probes(
+    pub(super) fn poll_change_probes(
         &mut self,
-        replica: &Replica<Store>,
+        replica: &dyn AnyReplica,
         change: &ChangeRequest,
         now: Instant,
     ) -> Poll<Result<(), String>> {
@@ -150,7 +149,7 @@ impl Diagnostics {
 
     fn poll_probe(
         &mut self,
-        replica: &Replica<Store>,
+        replica: &dyn AnyReplica,
         id: u64,
         target: &DiagnosticTarget,
         now: Instant,
@@ -182,7 +181,7 @@ impl Diagnostics {
 
     fn start_probe(
         &mut self,
-        replica: &Replica<Store>,
+        replica: &dyn AnyReplica,
         id: u64,
         target: &DiagnosticTarget,
         now: Instant,
@@ -228,7 +227,7 @@ fn to_failure(message: String) -> ProbeFailure {
 /// The voters and future voters whose election or message address a change replaces. An ensemble's
 /// only member is omitted, because no other node uses its addresses.
 fn voters_with_new_addresses<'a>(
-    replica: &Replica<Store>,
+    replica: &dyn AnyReplica,
     change: &'a ChangeRequest,
 ) -> Vec<(NodeId, &'a Addresses)> {
     let members = replica.node().ensemble().latest();

@@ -6,6 +6,7 @@ use super::prober::ProbeTarget;
 use crate::engine::context::Context;
 use crate::engine::port_handler::PortHandler;
 use crate::engine::ports::Port;
+use crate::engine::replica::AnyReplica;
 use crate::engine::vote_auth::VoteAuthenticator;
 use crate::event_log;
 use crate::metrics::Counter;
@@ -45,20 +46,20 @@ pub(crate) struct ElectionHandler {
     tls_generation: Option<u64>,
 }
 
-impl PortHandler for ElectionHandler {
+impl<R: AnyReplica> PortHandler<R> for ElectionHandler {
     /// There are no connections over UDP.
-    fn accept(&mut self, _: &mut Context, _: Port, _: TcpStream, _: SocketAddr) {}
+    fn accept(&mut self, _: &mut Context<R>, _: Port, _: TcpStream, _: SocketAddr) {}
 
-    fn on_ready(&mut self, _: &mut Context, _: ConnId, _: &PollEvent) {
+    fn on_ready(&mut self, _: &mut Context<R>, _: ConnId, _: &PollEvent) {
         self.is_readable = true;
     }
 
-    fn begin_iteration(&mut self, cx: &mut Context) {
+    fn begin_iteration(&mut self, cx: &mut Context<R>) {
         cx.diagnostics.drive_change_probes(&mut cx.replica, cx.now.at);
         self.datagram_budget = MAX_DATAGRAMS_PER_ITERATION;
     }
 
-    fn read(&mut self, cx: &mut Context) -> bool {
+    fn read(&mut self, cx: &mut Context<R>) -> bool {
         self.current_sender = None;
         if !self.is_readable || self.datagram_budget == 0 {
             return false;
@@ -93,13 +94,13 @@ impl PortHandler for ElectionHandler {
     }
 
     /// Votes are sent immediately, so there is nothing left to write.
-    fn write(&mut self, _: &mut Context) {}
+    fn write(&mut self, _: &mut Context<R>) {}
 
-    fn has_pending_work(&self, _: &Context) -> bool {
+    fn has_pending_work(&self, _: &Context<R>) -> bool {
         self.is_readable
     }
 
-    fn sweep_timeouts(&mut self, cx: &mut Context) {
+    fn sweep_timeouts(&mut self, cx: &mut Context<R>) {
         let Some(authenticator) = &self.authenticator else { return };
         authenticator.refresh_keys(cx.replica.node().ensemble());
         for failure in authenticator.take_failures() {
@@ -111,7 +112,7 @@ impl PortHandler for ElectionHandler {
         self.authenticator.as_ref().map(|_| next_regular.after(KEY_CHECK_DELAY))
     }
 
-    fn on_tls_check(&mut self, cx: &mut Context) {
+    fn on_tls_check(&mut self, cx: &mut Context<R>) {
         let Some(authenticator) = &self.authenticator else { return };
         let tls = authenticator.tls();
         let generation = Some(tls.generation());

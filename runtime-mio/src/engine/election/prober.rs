@@ -2,8 +2,8 @@
 //! judges the replies.
 
 use crate::config::ServerConfig;
+use crate::engine::handle::{EngineHandle, EngineRequest};
 use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
-use crate::server::handle::{Handle, LoopRequest};
 use crate::storage;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -143,17 +143,17 @@ impl ClusterProber {
         self.run_round(status, conflicting)
     }
 
-    pub(crate) fn spawn(self, handle: Handle) -> io::Result<()> {
+    pub(crate) fn spawn(self, handle: EngineHandle) -> io::Result<()> {
         let name = "prober".to_owned();
         thread::Builder::new().name(name).spawn(move || self.run(&handle)).map(drop)
     }
 
-    fn run(mut self, handle: &Handle) {
+    fn run(mut self, handle: &EngineHandle) {
         let mut invited = Vec::new();
         while let Ok(status) = handle.status() {
             let results = self.run_round(&status, invited);
             if !results.is_empty()
-                && handle.send_request(LoopRequest::ProbeResults(results)).is_err()
+                && handle.send_request(EngineRequest::ProbeResults(results)).is_err()
             {
                 return;
             }

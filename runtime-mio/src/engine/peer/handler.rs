@@ -8,6 +8,7 @@ use super::unidentified::MAX_HANDSHAKE_BYTES;
 use crate::engine::context::Context;
 use crate::engine::port_handler::PortHandler;
 use crate::engine::ports::Port;
+use crate::engine::replica::AnyReplica;
 use crate::engine::vote_auth::VoteAuthenticator;
 use crate::event_log;
 use crate::metrics::Counter;
@@ -62,12 +63,12 @@ struct ReadProgress {
     has_completed_message: bool,
 }
 
-impl PortHandler for PeerHandler {
-    fn accept(&mut self, cx: &mut Context, _: Port, stream: TcpStream, from: SocketAddr) {
+impl<R: AnyReplica> PortHandler<R> for PeerHandler {
+    fn accept(&mut self, cx: &mut Context<R>, _: Port, stream: TcpStream, from: SocketAddr) {
         self.accept_plain_text(cx, stream, from);
     }
 
-    fn accept_tls(&mut self, cx: &mut Context, established: Established) {
+    fn accept_tls(&mut self, cx: &mut Context<R>, established: Established) {
         let id = self.next_conn_id();
         let from = established.addr;
         let accepted = PeerConn::with_tls(cx, id, established, PeerStage::Unidentified);
@@ -75,15 +76,20 @@ impl PortHandler for PeerHandler {
         self.mark_readable(id);
     }
 
-    fn on_dialed(&mut self, cx: &mut Context, id: ConnId, result: Result<Established, DialError>) {
+    fn on_dialed(
+        &mut self,
+        cx: &mut Context<R>,
+        id: ConnId,
+        result: Result<Established, DialError>,
+    ) {
         self.finish_tls_dial(cx, id, result);
     }
 
-    fn on_tls_check(&mut self, cx: &mut Context) {
+    fn on_tls_check(&mut self, cx: &mut Context<R>) {
         self.enforce_tls(cx);
     }
 
-    fn on_ready(&mut self, _: &mut Context, id: ConnId, event: &PollEvent) {
+    fn on_ready(&mut self, _: &mut Context<R>, id: ConnId, event: &PollEvent) {
         if let Some(peer) = self.conns.get_mut(&id) {
             peer.conn.on_event(event);
             // A socket with new data is usually reported as writable, too. So check whether any
@@ -96,12 +102,12 @@ impl PortHandler for PeerHandler {
         self.mark_readable(id);
     }
 
-    fn begin_iteration(&mut self, _: &mut Context) {
+    fn begin_iteration(&mut self, _: &mut Context<R>) {
         self.reads_remaining = self.readable_conns.len();
     }
 
     /// Processes the next received message. If there is none, reads data from the next connection.
-    fn read(&mut self, cx: &mut Context) -> bool {
+    fn read(&mut self, cx: &mut Context<R>) -> bool {
         if let Some(mut current_read) = self.current_read.take() {
             if self.process_next_message(cx, &mut current_read) {
                 self.current_read = Some(current_read);
@@ -131,7 +137,7 @@ impl PortHandler for PeerHandler {
         true
     }
 
-    fn write(&mut self, cx: &mut Context) {
+    fn write(&mut self, cx: &mut Context<R>) {
         let mut dirty_conns = mem::take(&mut self.dirty_conns);
         for id in dirty_conns.drain(..) {
             self.write_conn(cx, id);
@@ -140,13 +146,13 @@ impl PortHandler for PeerHandler {
         self.dirty_conns = dirty_conns;
     }
 
-    fn has_pending_work(&self, _: &Context) -> bool {
+    fn has_pending_work(&self, _: &Context<R>) -> bool {
         self.has_pending_writes() || !self.readable_conns.is_empty()
     }
 
     /// Closes connections that were not established in time, and accepted connections on which no
     /// message arrived in time.
-    fn sweep_timeouts(&mut self, cx: &mut Context) {
+    fn sweep_timeouts(&mut self, cx: &mut Context<R>) {
         self.enforce_tls(cx);
         let overdue = self
             .conns

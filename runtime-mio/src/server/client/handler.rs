@@ -15,10 +15,11 @@ use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::SocketStats;
 use super::zookeeper::words;
-use crate::engine::context::Context;
 use crate::engine::port_handler::PortHandler;
 use crate::engine::ports::Port;
 use crate::metrics::Counter;
+use crate::server::context::{Context, current_backlog};
+use crate::server::shared::ServerShared;
 use crate::tls::{Established, TlsMode, TlsSession, unix_time};
 use log::Level;
 use mio::event::Event as PollEvent;
@@ -30,8 +31,9 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::api::{Effect, Op, Query, RequestResult, Response, ZkWatchCounts};
-use zabkeeper_core::replica::ClientRequest;
+use zabkeeper_core::replica::{ClientRequest, Replica};
 use zabkeeper_core::service::{InboundRequest, Service};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, SessionId};
 use zabkeeper_proto::StatusDetails;
 use zabkeeper_zookeeper::words::Figures;
@@ -61,7 +63,7 @@ pub(crate) struct ClientUsage {
     pub(crate) zookeeper_watches: ZkWatchCounts,
 }
 
-impl PortHandler for ClientHandler {
+impl PortHandler<Replica<Store>> for ClientHandler {
     fn accept(&mut self, cx: &mut Context, port: Port, stream: TcpStream, from: SocketAddr) {
         self.open(cx, port, stream, from, None);
     }
@@ -107,7 +109,7 @@ impl PortHandler for ClientHandler {
 
     fn read(&mut self, cx: &mut Context) -> bool {
         let now = cx.now.at;
-        let backlog = cx.backlog;
+        let backlog = current_backlog(cx);
         self.service.check_clocks(cx.now);
         self.service.read_requests(now, backlog, &mut ClientTransport::new(&mut self.sockets, cx));
         false
@@ -127,7 +129,7 @@ impl PortHandler for ClientHandler {
     }
 
     fn has_pending_work(&self, cx: &Context) -> bool {
-        self.service.has_work(cx.backlog)
+        self.service.has_work(current_backlog(cx))
     }
 
     fn sweep_timeouts(&mut self, cx: &mut Context) {
@@ -161,13 +163,17 @@ impl PortHandler for ClientHandler {
 }
 
 impl ClientHandler {
-    pub(crate) fn new(mut service: Service, zookeeper_port: Option<ZooKeeperPort>) -> Self {
+    pub(crate) fn new(
+        mut service: Service,
+        zookeeper_port: Option<ZooKeeperPort>,
+        shared: Arc<ServerShared>,
+    ) -> Self {
         if let Some(port) = &zookeeper_port {
             service.set_derives_session_passwords(port.derives_session_passwords);
         }
         Self {
             service,
-            sockets: ClientSockets::new(zookeeper_port),
+            sockets: ClientSockets::new(zookeeper_port, shared),
             local_requests: LocalRequests::default(),
             unchecked_conns: Vec::new(),
             audit_log: AuditLog::default(),
@@ -259,8 +265,9 @@ impl ClientHandler {
         if let Some(identity) = &client.identity {
             self.service.set_identity(id, identity.clone());
         }
-        let protocol =
-            Protocol::Native(NativeCodec::new(cx.shared.max_command_bytes).with_large_replies());
+        let protocol = Protocol::Native(
+            NativeCodec::new(self.sockets.shared.max_command_bytes).with_large_replies(),
+        );
         let opened = self.sockets.open_in_process(cx, id, client, protocol);
         let is_open = opened.is_ok();
         self.finish_opening(cx, id, from, has_slot, opened);
@@ -340,7 +347,7 @@ impl ClientHandler {
                 codec: new_codec(Arc::clone(&zookeeper.codec_config), from.ip(), x509_id)?,
                 stats: Box::new(SocketStats::new(cx.now.wall)),
             }),
-            _ => Ok(Protocol::Native(NativeCodec::new(cx.shared.max_command_bytes))),
+            _ => Ok(Protocol::Native(NativeCodec::new(self.sockets.shared.max_command_bytes))),
         }
     }
 
@@ -464,8 +471,8 @@ impl ClientHandler {
                  for the disk, {} reads for the tree. The longest turn took {}",
                 cx.shared.node,
                 waited.get() / 1000,
-                cx.backlog.disk_bytes,
-                cx.backlog.deferred_reads,
+                current_backlog(cx).disk_bytes,
+                current_backlog(cx).deferred_reads,
                 cx.telemetry.longest_iteration(),
             );
             cx.telemetry.log_and_count(Counter::ClientUnread, Level::Warn, cx.now, &text);

@@ -7,14 +7,14 @@
 mod audit;
 mod codec;
 mod credentials;
-pub(crate) mod handler;
+pub(super) mod handler;
 mod latency;
-pub(crate) mod load_sampler;
+pub(super) mod load_sampler;
 mod local_requests;
 mod native_codec;
 mod operator;
 mod protocol;
 mod request_prefix;
-pub(crate) mod sockets;
+pub(super) mod sockets;
 mod transport;
-pub(crate) mod zookeeper;
+pub(super) mod zookeeper;

@@ -9,15 +9,17 @@ use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::PortStats;
 use crate::build_info;
-use crate::engine::context::Context;
 use crate::engine::ports::Port;
 use crate::net::Conn;
+use crate::server::context::Context;
+use crate::server::shared::ServerShared;
 use crate::tls::TlsSession;
 use mio::net::TcpStream;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use zabkeeper_core::api::{RequestResult, Response, VerifiedIdentity};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::service::{Reply, Service};
@@ -41,6 +43,7 @@ pub(crate) struct InProcessClient {
 }
 
 pub(super) struct ClientSockets {
+    pub(super) shared: Arc<ServerShared>,
     /// The socket of each client, at the index that [`slot_index`] returns for its connection.
     slots: Vec<Option<ClientSocket>>,
     encoding_cache: EncodingCache,
@@ -107,8 +110,9 @@ fn storage_status(cx: &Context) -> StorageStatus {
 }
 
 impl ClientSockets {
-    pub(super) fn new(zookeeper_port: Option<ZooKeeperPort>) -> Self {
+    pub(super) fn new(zookeeper_port: Option<ZooKeeperPort>, shared: Arc<ServerShared>) -> Self {
         Self {
+            shared,
             slots: Vec::new(),
             encoding_cache: EncodingCache::default(),
             announced_members_version: Txid::default(),
@@ -147,7 +151,7 @@ impl ClientSockets {
             certificate.as_ref().is_none_or(|it| it.identity == VerifiedIdentity::Anonymous);
         if let Protocol::Native(codec) = &mut protocol
             && is_anonymous
-            && !cx.allows_anonymous
+            && !self.shared.allows_anonymous
         {
             let requires_node_tls = cx.tls.iter().any(|tls| tls.mode().requires_node_tls());
             codec.require_login(requires_node_tls);
@@ -250,7 +254,7 @@ impl ClientSockets {
         let mut details = StatusDetails::default();
         build_info::VERSION.clone_into(&mut details.release);
         details.access_mode = cx.replica.app().access().mode();
-        details.takeover_report.clone_from(&cx.shared.published.lock().report);
+        details.takeover_report.clone_from(&self.shared.published.lock().report);
         details.storage = Some(storage_status(cx));
         if let Some(tls) = &cx.tls {
             let expiry = tls.expiry();

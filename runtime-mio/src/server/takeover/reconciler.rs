@@ -15,6 +15,7 @@ use super::survey::{Answer, Survey};
 use super::target::differing_lines;
 use crate::admin_client::AdminClient;
 use crate::engine::exit_reason::ExitReason;
+use crate::engine::handle::EngineRequest;
 use crate::engine::published::Readiness;
 use crate::engine::start_error::StartError;
 use crate::server::handle::{Handle, LoopRequest};
@@ -153,7 +154,7 @@ impl Reconciler {
                 self.publish(&status, Vec::new());
             }
             if !self.located.is_empty() {
-                self.send(LoopRequest::Located(self.located.clone()));
+                self.send(EngineRequest::Located(self.located.clone()));
             }
             let is_busy = self.busy_since.elapsed() < BUSY_PERIOD;
             let max_age = |result: &PollResult| match &result.answer {
@@ -168,9 +169,9 @@ impl Reconciler {
         self
     }
 
-    fn send(&self, request: LoopRequest) {
+    fn send(&self, request: EngineRequest) {
         // The next step notices that the node has ended.
-        let _ = self.handle.send_request(request);
+        let _ = self.handle.engine.send_request(request);
     }
 
     fn observe(&mut self, status: &Status) {
@@ -207,14 +208,14 @@ impl Reconciler {
         let members = &status.membership;
         let located = survey.locate(status, &self.servers);
         if located.is_empty() && !self.located.is_empty() {
-            self.send(LoopRequest::Located(BTreeMap::new()));
+            self.send(EngineRequest::Located(BTreeMap::new()));
         }
         self.located = located;
         // A restored node serves alone until a majority of the listed voters has joined it. If two
         // were restored, at most one gets that far, and the other must halt.
         let rivals = survey.find_rivals(status, &self.servers);
         if members.voters().eq([status.node]) && !rivals.is_empty() {
-            return self.send(LoopRequest::ProbeResults(rivals));
+            return self.send(EngineRequest::ProbeResults(rivals));
         }
         let Some(leader) = survey.leader(Some(members)) else {
             let newest = survey.memberships().find(|it| it.cluster() == members.cluster());
@@ -317,7 +318,7 @@ impl Reconciler {
             is_absent && since.elapsed() < ABSENT_SERVER_TIMEOUT
                 || is_receiving && since.elapsed() < RECEIVING_SERVER_TIMEOUT
         }) {
-            self.send(LoopRequest::KeepImportedSessionsAlive);
+            let _ = self.handle.send_request(LoopRequest::KeepImportedSessionsAlive);
         }
         let is_voter = |id: &u32| record.lines.get(id).is_some_and(|line| !line.is_observer);
         if self.is_taking_over

@@ -3,8 +3,8 @@
 
 use super::port::has_feature_level;
 use super::stats::SocketStats;
-use crate::engine::context::Context;
 use crate::metrics::Counter;
+use crate::server::context::Context;
 use log::Level;
 use std::net::SocketAddr;
 use zabkeeper_core::api::{MAX_PATH_BYTES, Refusal, ZkError, ZkOpFailure, ZkResponse};

@@ -4,10 +4,10 @@ use super::host::Host;
 use super::identities::ClientIdentities;
 use super::sasl_reload::spawn_reloader;
 use crate::config::{ServerConfig, ZooKeeperConfig};
-use crate::engine::context::Context;
 use crate::kerberos::KerberosConfig;
 use crate::metrics::Counter;
 use crate::reload::ReloadFailures;
+use crate::server::context::Context;
 use std::io;
 use std::sync::Arc;
 use zabkeeper_core::api::{

@@ -2,10 +2,10 @@
 
 use super::port::{ZooKeeperPort, has_feature_level};
 use crate::build_info;
-use crate::engine::context::Context;
 use crate::metrics::Counter;
 use crate::server::client::protocol::Protocol;
 use crate::server::client::sockets::{ClientSocket, ClientSockets};
+use crate::server::context::Context;
 use std::time::Duration;
 use zabkeeper_core::api::{CallerId, Path, Query, Response, ZkWatchCounts};
 use zabkeeper_core::replica::application::Application;
@@ -28,7 +28,7 @@ pub(crate) fn answer(
     watches: ZkWatchCounts,
 ) -> String {
     let Some(port) = &sockets.zookeeper_port else { return String::new() };
-    if !cx.is_ready() && word != *b"envi" {
+    if !sockets.shared.is_ready(cx) && word != *b"envi" {
         return words::render_not_ready(word, &port.whitelist);
     }
     words::render(word, &port.whitelist, &NodeFacts { cx, port, sockets, watches })
@@ -92,7 +92,8 @@ impl WordSource for NodeFacts<'_> {
 
     fn settings(&self) -> Settings {
         let settings = self.port.settings.clone();
-        let server_id = self.cx.shared.published.lock().server_id.unwrap_or(settings.server_id);
+        let server_id =
+            self.sockets.shared.published.lock().server_id.unwrap_or(settings.server_id);
         Settings { server_id, ..settings }
     }
 

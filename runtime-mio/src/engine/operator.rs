@@ -1,0 +1,63 @@
+//! Checks the requests of operators.
+
+use super::context::Context;
+use crate::event_log;
+use std::task::Poll;
+use zabkeeper_core::api::{OperatorRequest, Refusal, RequestResult, Response};
+use zabkeeper_core::zab::{AdminRequest, ChangeError};
+
+/// The result for the operator if a request is not accepted.
+pub(crate) type RejectionResult = Box<RequestResult<Response>>;
+
+/// Returns the request that the caller must pass to the node, if there is one.
+pub(crate) fn check(
+    cx: &mut Context,
+    request: OperatorRequest,
+) -> Result<Option<AdminRequest>, RejectionResult> {
+    match request {
+        OperatorRequest::Execute(request) => {
+            check_admin_request(cx, &request).map(|()| Some(request))
+        }
+        OperatorRequest::Identify => {
+            let reason = "this node already belongs to an ensemble, and does not wait to be added";
+            Err(invalid(reason.to_owned()))
+        }
+        OperatorRequest::Diagnose(request) => {
+            let probes = cx.diagnostics.poll_request(&cx.replica, &request, cx.now.at);
+            require_probes_passed(probes).map(|()| None)
+        }
+        _ => Err(refused(Refusal::Unsupported)),
+    }
+}
+
+fn check_admin_request(cx: &mut Context, request: &AdminRequest) -> Result<(), RejectionResult> {
+    match cx.replica.node().check_admin(request) {
+        Ok(()) => {}
+        Err(ChangeError::NotLeading) => return Err(refused(Refusal::NoLeader)),
+        Err(error) => return Err(invalid(error.to_string())),
+    }
+    if let AdminRequest::Change(change) = request {
+        require_probes_passed(cx.diagnostics.poll_change_probes(&cx.replica, change, cx.now.at))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn log_request(cx: &Context, request: &AdminRequest) {
+    log::info!("{}: an operator {}", cx.shared.node, event_log::describe_admin_request(request));
+}
+
+/// While the probes are running, the node is busy, and the client repeats the request.
+fn require_probes_passed(probes: Poll<Result<(), String>>) -> Result<(), RejectionResult> {
+    match probes {
+        Poll::Pending => Err(refused(Refusal::Busy)),
+        Poll::Ready(result) => result.map_err(invalid),
+    }
+}
+
+fn refused(refusal: Refusal) -> RejectionResult {
+    Box::new(RequestResult::Refused(refusal))
+}
+
+fn invalid(reason: String) -> RejectionResult {
+    Box::new(RequestResult::Invalid(reason))
+}

@@ -1,0 +1,11 @@
+//! The context of an event loop that replicates the tree.
+
+use crate::engine::frontend::AppContext;
+use zabkeeper_core::service::NodeBacklog;
+use zabkeeper_core::store::Store;
+
+pub(crate) type Context = AppContext<Store>;
+
+pub(super) fn current_backlog(cx: &Context) -> NodeBacklog {
+    NodeBacklog::of(&cx.replica, cx.disk_queue_bytes)
+}

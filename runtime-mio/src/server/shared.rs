@@ -1,0 +1,65 @@
+//! The data that the tree's frontend shares with other threads.
+
+use super::access_mode::SharedAccessMode;
+use super::context::Context;
+use crate::config::ServerConfig;
+use crate::engine::published::{Published, Readiness};
+use crate::engine::sockets::Sockets;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_core::zab::Limits;
+
+/// What the recorder of the history has last reported.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HistoryGauges {
+    pub(crate) is_recording: bool,
+    pub(crate) revision: Option<u64>,
+    pub(crate) oldest_seconds: Option<u64>,
+    pub(crate) bytes: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct ServerShared {
+    /// The limit for native commands, which does not grow with the values of ZooKeeper's clients.
+    pub(super) max_command_bytes: usize,
+    pub(super) allows_anonymous: bool,
+    pub(super) zookeeper_addr: Option<SocketAddr>,
+    pub(super) zookeeper_tls_addr: Option<SocketAddr>,
+    pub(super) published: Published,
+    pub(super) access_mode: SharedAccessMode,
+    /// `None` if the node keeps no history.
+    pub(super) history: Mutex<Option<HistoryGauges>>,
+}
+
+impl ServerShared {
+    pub(super) fn new(config: &ServerConfig, sockets: &Sockets) -> io::Result<Self> {
+        Ok(Self {
+            max_command_bytes: if config.net.value_bytes > MAX_VALUE_BYTES {
+                Limits::default().command_bytes
+            } else {
+                config.core.limits.command_bytes
+            },
+            allows_anonymous: sockets.allows_anonymous,
+            zookeeper_addr: sockets.zookeeper_addr()?,
+            zookeeper_tls_addr: sockets.zookeeper_tls_addr()?,
+            published: sockets.published.clone(),
+            access_mode: SharedAccessMode::default(),
+            history: Mutex::new(None),
+        })
+    }
+
+    /// False while a node that runs from `zoo.cfg` must stop a rollout.
+    pub(super) fn is_ready(&self, cx: &Context) -> bool {
+        let node = cx.replica.node();
+        match self.published.readiness() {
+            Readiness::Ready => true,
+            Readiness::NotReady | Readiness::Undecided | Readiness::Loading => false,
+            Readiness::OnceServing => node.is_serving(),
+            Readiness::OnceVoter => {
+                node.is_serving() && node.ensemble().committed().is_voter(node.id())
+            }
+        }
+    }
+}
