@@ -1,10 +1,11 @@
 //! The names of the fields of a configuration file.
 
-pub(super) const ROOT_FIELDS: [&str; 16] = [
+pub(super) const ROOT_FIELDS: [&str; 17] = [
     "Host",
     "Peer",
     "Join",
     "DataDir",
+    "Storage",
     "RequestHosts",
     "AnonymousAccess",
     "AdminAddr",

@@ -9,6 +9,7 @@ use super::request_hosts::{HostPattern, take_request_hosts};
 use super::server::{JoinConfig, ServerConfig};
 use super::tls::take_tls;
 use super::zookeeper::ZooKeeperConfig;
+use crate::storage::StorageEngine;
 use crate::tls::{TlsConfig, TlsError, ZOOKEEPER_PORT_CONFLICT, ZooKeeperCertificate};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,6 +42,7 @@ pub struct ServerOptions {
     admin: Option<AdminConfig>,
     zookeeper: Option<ZooKeeperConfig>,
     tls: Option<TlsConfig>,
+    storage_engine: Option<StorageEngine>,
     /// `None` if every host may connect to the native port.
     pub(crate) request_hosts: Option<Vec<HostPattern>>,
     pub(crate) allows_anonymous: bool,
@@ -138,6 +140,7 @@ impl ServerOptions {
     ) -> Result<Self, ConfigError> {
         let mut options = Self::from(JoinConfig::from_fields(&mut root, overrides.is_learner)?);
         options.is_learner = overrides.is_learner;
+        options.storage_engine = take_storage_engine(&mut root)?;
         options.request_hosts = take_request_hosts(&mut root)?;
         options.allows_anonymous = allows_anonymous(&root)?;
         options.history = HistoryConfig::take(&mut root, path)?;
@@ -223,6 +226,17 @@ impl ServerOptions {
         Self { zookeeper: Some(zookeeper), ..self }
     }
 
+    /// The setting `Storage`. Without it, a data directory keeps its engine.
+    pub const fn storage_engine(&self) -> Option<StorageEngine> {
+        self.storage_engine
+    }
+
+    /// Makes the node store its state with this engine. Its start copies a state from the other one.
+    #[must_use]
+    pub fn with_storage_engine(self, engine: StorageEngine) -> Self {
+        Self { storage_engine: Some(engine), ..self }
+    }
+
     /// The TLS configuration, if the node has one.
     pub const fn tls(&self) -> Option<&TlsConfig> {
         self.tls.as_ref()
@@ -238,6 +252,14 @@ impl ServerOptions {
     }
 }
 
+fn take_storage_engine(root: &mut ObjectFields<'_>) -> Result<Option<StorageEngine>, ConfigError> {
+    let Some(name) = root.take_string("Storage")? else { return Ok(None) };
+    let mut engines = [StorageEngine::Tables, StorageEngine::Sled].into_iter();
+    let engine = engines.find(|engine| engine.to_string().eq_ignore_ascii_case(&name));
+    let unknown = || root.contradiction("Storage", r#"it must be "tables" or "sled""#);
+    engine.map(Some).ok_or_else(unknown)
+}
+
 impl From<ServerConfig> for ServerOptions {
     fn from(node: ServerConfig) -> Self {
         Self {
@@ -247,6 +269,7 @@ impl From<ServerConfig> for ServerOptions {
             admin: None,
             zookeeper: None,
             tls: None,
+            storage_engine: None,
             request_hosts: None,
             allows_anonymous: true,
             history: None,

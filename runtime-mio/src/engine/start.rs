@@ -22,7 +22,9 @@ use crate::config::{JoinConfig, ServerConfig};
 use crate::event_log::format_members;
 use crate::net::NameCache;
 use crate::storage::fs::DirFs;
-use crate::storage::{self, BootstrapConfig, LogReader, OpenedStorage, StorageThread};
+use crate::storage::{
+    self, BootstrapConfig, LogReader, OpenedStorage, StorageEngine, StorageThread,
+};
 use crate::tls::{Handshakes, ZooKeeperTls, node_connector};
 use mio::{Poll, Waker};
 use std::collections::{BTreeSet, VecDeque};
@@ -86,6 +88,7 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
     JoinConfig { server: mut config, endpoints }: JoinConfig,
     sockets: Sockets,
     tls: TlsSetup,
+    storage_engine: Option<StorageEngine>,
     build_frontend: impl FnOnce(FrontendSetup<'_, A>) -> Result<(F, H), StartError>,
 ) -> Result<(PreparedNode<A, F>, H), StartError> {
     let clock = Clock::start();
@@ -93,7 +96,7 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
     let (mut prober, invitations) =
         ClusterProber::new(&config, &endpoints, node_connector(sockets.tls.as_ref()));
     let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
-        restore_node(&mut config, &sockets, &mut prober, &clock)?;
+        restore_node(&mut config, storage_engine, &sockets, &mut prober, &clock)?;
     let socket_error = StartError::socket_setup_failed;
     let poll = Poll::new().map_err(socket_error)?;
     let waker = Arc::new(Waker::new(poll.registry(), WAKER_TOKEN).map_err(socket_error)?);
@@ -215,11 +218,12 @@ struct RestoredNode<A: Application> {
 /// Also updates `config` with the node's identity from the data directory.
 fn restore_node<A: Application>(
     config: &mut ServerConfig,
+    storage_engine: Option<StorageEngine>,
     sockets: &Sockets,
     prober: &mut ClusterProber,
     clock: &Clock,
 ) -> Result<RestoredNode<A>, StartError> {
-    let opened = open_data_dir(config)?;
+    let opened = open_data_dir(config, storage_engine)?;
     let OpenedStorage { store, recovered, digest, items, created, joined } = opened;
     config.core.joined = joined;
     join::remove_id_files(&config.data_dir);
@@ -250,13 +254,17 @@ fn restore_node<A: Application>(
     Ok(RestoredNode { store, replica, outputs, election_addr, address_change })
 }
 
-fn open_data_dir(config: &ServerConfig) -> Result<OpenedStorage, StartError> {
+fn open_data_dir(
+    config: &ServerConfig,
+    engine: Option<StorageEngine>,
+) -> Result<OpenedStorage, StartError> {
     let pending_id = if storage::has_node_data(&config.data_dir) {
         None
     } else {
         check_first_start(config, config.membership.cluster().is_some())?
     };
-    Ok(storage::open(&config.data_dir, &config.storage, &bootstrap_config(config, pending_id))?)
+    let bootstrap = bootstrap_config(config, pending_id);
+    Ok(storage::open_with_engine(&config.data_dir, &config.storage, &bootstrap, engine)?)
 }
 
 /// Checks that a node without data may start. Returns the id with which it has waited to be added.

@@ -95,7 +95,7 @@ impl Server {
         if options.admin().is_some_and(|admin| admin.has_key_api) {
             resources::fit_clients_to_key_api(&mut config.server);
         }
-        let (node, handle) = start::prepare(config, sockets)?;
+        let (node, handle) = start::prepare(config, sockets, options.storage_engine())?;
         let history_owner = start::check_history_owner(&options, Some(node.incarnation))?;
         let (thread, journal) = node.spawn()?;
         recorder::thread::spawn(&options, history_owner, handle.clone(), journal);

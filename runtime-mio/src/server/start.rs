@@ -14,7 +14,7 @@ use crate::engine::start::{
 };
 use crate::engine::start_error::StartError;
 use crate::recorder::owner::Owner;
-use crate::storage::{self, OfflineDir};
+use crate::storage::{self, OfflineDir, StorageEngine};
 use crate::tls::ZooKeeperTls;
 use std::io;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ use zabkeeper_zookeeper::CodecConfig;
 pub(super) fn prepare(
     JoinConfig { server: config, endpoints }: JoinConfig,
     sockets: Sockets,
+    storage_engine: Option<StorageEngine>,
 ) -> Result<(PreparedNode<Store, TreeFrontend>, Handle), StartError> {
     // Report a wrong setting before the data directory is changed.
     let codec_config = check_zookeeper_port(&sockets)?;
@@ -36,7 +37,9 @@ pub(super) fn prepare(
     let max_waiting_clients = has_tls.then(|| resources::fit_handshakes_to_host(&mut config));
     let tls = TlsSetup { zookeeper_tls, max_waiting_clients };
     let config = JoinConfig { server: config, endpoints };
-    start::prepare(config, sockets, tls, |setup| build_frontend(setup, codec_config))
+    start::prepare(config, sockets, tls, storage_engine, |setup| {
+        build_frontend(setup, codec_config)
+    })
 }
 
 fn build_frontend(

@@ -272,6 +272,16 @@ impl StorageFailure {
         }
     }
 
+    /// For a failure while the data directory `dir` is being opened.
+    pub(crate) fn into_open_error(self, dir: &Path) -> OpenError {
+        match self {
+            Self::Damaged(corruption) => OpenError::Damaged(corruption),
+            Self::Refused(reason) => {
+                OpenError::io("write the state store in", dir)(io::Error::other(reason))
+            }
+        }
+    }
+
     pub(crate) fn from_io(error: io::Error) -> Self {
         Self::Refused(error.to_string())
     }

@@ -8,7 +8,7 @@
 //! | `journal-<number>.zkj` | the journal's segments, numbered consecutively; see [`segment`] |
 //! | `past-<number>.zkj` | archived segments, kept for followers that lag behind |
 //! | `spare-<number>.zkj` | preallocated files for future segments |
-//! | `state-<generation>/` | the application's state: tables, and their manifest in a sled database |
+//! | `state-<generation>/` | the application's state: its manifest in sled, and tables or, with the engine sled, `keys/` |
 //! | `history/` | the recorded history, which the node itself never needs |
 //! | `reserve` | space that the node frees when another program has filled the disk |
 //! | `LOCK` | locked by the process that uses the directory |
@@ -46,7 +46,9 @@ pub use dir::lock::lock_holder_pid;
 pub use dir::markers::REVERTING_DIR;
 pub(crate) use dir::markers::has_unfinished_restore;
 pub(crate) use dir::offline::OfflineDir;
-pub use dir::open::{OpenedStorage, Options, StorageContents, open, open_with_fs};
+pub use dir::open::{
+    OpenedStorage, Options, StorageContents, open, open_with_engine, open_with_fs,
+};
 pub(crate) use dir::open::{
     check_no_orphaned_data, clear_dir_if_never_joined, discard_restore, finish_restore,
     has_node_data, open_for_restore,
@@ -61,8 +63,10 @@ pub(crate) use journal::log_reader::{LogReadRequest, LogReader};
 pub use journal::recovery::inspect_journal;
 pub use journal::writer::{Journal, JournalOptions};
 pub use journal::{fs, segment};
+pub use state::element::Element;
 pub use state::generations::Generations;
-pub use state::items::{Element, StateIter};
+pub use state::items::StateIter;
+pub use state::key_store::StorageEngine;
 pub use thread::{StorageHandle, StorageThread};
 
 #[doc(hidden)]

@@ -2,7 +2,7 @@
 
 use super::command::{StorageCommand, StorageCompletion};
 use super::dir::lock::DirLock;
-use super::state::sled_manifest;
+use super::state::sled_db;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -118,7 +118,7 @@ impl StorageShared {
         snapshot_id: u64,
         work: impl FnOnce() -> Result<T, String>,
     ) -> Result<Option<T>, String> {
-        let failures_before = sled_manifest::failed_flush_count();
+        let failures_before = sled_db::failed_flush_count();
         self.writing_snapshot_id.store(snapshot_id, Ordering::Relaxed);
         let result = work();
         self.writing_snapshot_id.store(NO_SNAPSHOT, Ordering::Relaxed);
@@ -127,7 +127,7 @@ impl StorageShared {
             // may have lost data of the current state, too.
             Err(_)
                 if !self.wants_snapshot(snapshot_id)
-                    && sled_manifest::failed_flush_count() == failures_before =>
+                    && sled_db::failed_flush_count() == failures_before =>
             {
                 Ok(None)
             }

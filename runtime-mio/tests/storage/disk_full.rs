@@ -10,7 +10,7 @@ use std::time::Duration;
 use zabkeeper_core::types::{Digest, Txid, WriteId};
 use zabkeeper_core::zab::{Entry, Position, Record};
 use zabkeeper_runtime_mio::storage::{
-    StorageCommand, StorageCompletion, StorageHandle, StorageThread,
+    StorageCommand, StorageCompletion, StorageEngine, StorageHandle, StorageThread,
 };
 
 /// Time limit for every step of a test. It is long enough for a slow machine.
@@ -150,8 +150,57 @@ fn checkpoints_and_compactions_resume_when_space_is_freed() {
 
 #[test]
 #[ignore = "needs mounts"]
+fn sled_waits_for_space_and_loses_nothing_if_it_is_stopped_meanwhile() {
+    let small_fs = TestMount::tmpfs("sled-waits", "size=512m");
+    drop(open_with(&small_fs.dir, StorageEngine::Sled));
+    let mut node = TestStorage::start(&small_fs.dir);
+    let entries = make_entries(Position::ZERO, 1, 40, 10);
+    node.append_entries(1, &entries);
+    node.wait_for(&StorageCompletion::Persisted(WriteId::new(1)));
+    let names: Vec<String> = (0..40).map(|n| format!("{n:02}")).collect();
+    let changes = |round: usize| -> Vec<_> {
+        names.iter().map(|name| (name.as_str(), Some(vec![round as u8; 1 << 20]))).collect()
+    };
+    for (round, entry) in entries.iter().enumerate().take(2) {
+        let filler = FillerFile::fill(&small_fs.dir);
+        node.completions.clear();
+        node.submit_checkpoint(entry.position(), &changes(round));
+        node.wait_for(&StorageCompletion::SpaceShort(true));
+        // The state thread may use up all of the reserve but the share of the journal and the start.
+        let started_at = std::time::Instant::now();
+        while small_fs.dir.join("reserve").metadata().unwrap().len() > 8 << 20 {
+            assert!(started_at.elapsed() < STEP_TIMEOUT, "the reserve is not used");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        assert!(!node.has_completed(&checkpointed(entry.txid)), "80 MB on a full disk");
+        if round == 0 {
+            filler.remove();
+            node.wait_for(&checkpointed(entry.txid));
+            node.wait_for(&StorageCompletion::SpaceShort(false));
+        }
+    }
+    node.stop();
+    fs::remove_file(small_fs.dir.join("other-program")).unwrap();
+    let opened = open_node(&small_fs.dir);
+    let round = entries.iter().position(|it| it.position() == opened.recovered.applied).unwrap();
+    let values: Vec<_> = load_elements(opened.items).into_values().collect();
+    assert!(values == vec![vec![round as u8; 1 << 20]; 40]);
+
+    drop(opened.store);
+    FillerFile::fill(&small_fs.dir);
+    assert_eq!(load_elements(open_node(&small_fs.dir).items).len(), 40);
+}
+
+#[test]
+#[ignore = "needs mounts"]
 fn a_discarded_snapshot_releases_its_space_on_a_full_disk() {
+    discard_a_snapshot_on_a_full_disk(StorageEngine::Tables);
+    discard_a_snapshot_on_a_full_disk(StorageEngine::Sled);
+}
+
+fn discard_a_snapshot_on_a_full_disk(engine: StorageEngine) {
     let small_fs = TestMount::tmpfs("snapshot-gives-up", "size=160m");
+    drop(open_with(&small_fs.dir, engine));
     let mut node = TestStorage::start(&small_fs.dir);
     node.handle.submit(vec![StorageCommand::StageOpen(1)]);
     for n in 0..300 {

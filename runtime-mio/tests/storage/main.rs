@@ -4,5 +4,6 @@ mod backlog;
 mod corruption;
 mod directory;
 mod disk_full;
+mod engines;
 mod power_cut;
 mod support;

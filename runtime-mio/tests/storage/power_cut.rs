@@ -17,10 +17,11 @@ use zabkeeper_core::zab::{
     Checkpoint, Entry, EntryBody, ItemChange, LogBase, Position, Record, Retention,
 };
 use zabkeeper_runtime_mio::storage::{
-    JournalOptions, Options, StorageCommand, StorageCompletion, StorageHandle, StorageThread, open,
+    JournalOptions, Options, StorageCommand, StorageCompletion, StorageEngine, StorageHandle,
+    StorageThread, open, open_with_engine,
 };
 
-const POWER_CUT_COUNT: u64 = 45;
+const POWER_CUT_COUNT: u64 = 50;
 /// The number of power cuts before the writer begins to write large checkpoints.
 const CUTS_BEFORE_LARGE_CHECKPOINTS: u64 = 41;
 /// The number of different keys. Successive entries write to these keys in turn.
@@ -32,6 +33,8 @@ const LARGE_CHECKPOINT_PERIOD: u64 = 4;
 /// it. Even then, a restart must find either all or none of its changes.
 const BALLAST_KEY_COUNT: u64 = 170;
 const BALLAST_VALUE_BYTES: usize = 60_000;
+/// The size of the first ballast element.
+const LARGEST_VALUE_BYTES: usize = 1 << 20;
 /// The number of changes in each `StorageCommand::CheckpointPart`.
 const CHANGES_PER_PART: usize = 16;
 /// Small segments make the journal start, delete and reuse segments often.
@@ -52,14 +55,24 @@ struct WriterProgress {
 #[test]
 #[ignore = "needs loop devices"]
 fn acknowledged_writes_survive_real_power_cuts() {
+    check_power_cuts(StorageEngine::Tables, 200 << 20);
+}
+
+#[test]
+#[ignore = "needs loop devices"]
+fn acknowledged_writes_in_sled_survive_real_power_cuts() {
+    check_power_cuts(StorageEngine::Sled, 500 << 20);
+}
+
+fn check_power_cuts(engine: StorageEngine, disk_bytes: u64) {
     let scratch = ScratchDir::new("power");
-    let (outer, inner_image) =
-        create_nested_image(&scratch).expect("power cuts need root, loop devices and ext4 tools");
+    let (outer, inner_image) = create_nested_image(&scratch, disk_bytes)
+        .expect("power cuts need root, loop devices and ext4 tools");
     let inner = TestMount::image("power-inner", &inner_image).unwrap();
     let dir = inner.dir.join("node");
     let progress = WriterProgress::default();
     let last = thread::scope(|scope| {
-        scope.spawn(|| run_writer(&dir, &progress));
+        scope.spawn(|| run_writer(&dir, engine, &progress));
         // When this guard is dropped, it stops the writer, even if a check has failed.
         let _stop = StopOnDrop(&progress.should_stop);
         (0..POWER_CUT_COUNT)
@@ -93,12 +106,12 @@ impl Drop for StopOnDrop<'_> {
 }
 
 /// Creates a file system that contains the image of another file system.
-fn create_nested_image(scratch: &Path) -> Result<(TestMount, PathBuf), String> {
+fn create_nested_image(scratch: &Path, bytes: u64) -> Result<(TestMount, PathBuf), String> {
     let outer_image = scratch.join("outer.img");
-    make_image(&outer_image, 280 << 20)?;
+    make_image(&outer_image, bytes * 7 / 5)?;
     let outer = TestMount::image("power-outer", &outer_image)?;
     let inner_image = outer.dir.join("inner.img");
-    make_image(&inner_image, 200 << 20)?;
+    make_image(&inner_image, bytes)?;
     Ok((outer, inner_image))
 }
 
@@ -133,8 +146,9 @@ fn simulate_power_cut(
 }
 
 /// Writes entries and checkpoints, and prunes the log, until the test ends.
-fn run_writer(dir: &Path, progress: &WriterProgress) {
-    let opened = open(dir, &STORAGE_OPTIONS, &bootstrap(1, 3, 11)).unwrap();
+fn run_writer(dir: &Path, engine: StorageEngine, progress: &WriterProgress) {
+    let opened =
+        open_with_engine(dir, &STORAGE_OPTIONS, &bootstrap(1, 3, 11), Some(engine)).unwrap();
     let (notifier, notifications) = channel();
     let handle = StorageThread::spawn(opened.store, move || _ = notifier.send(())).unwrap();
     // Keep about 1 MiB of old entries for followers. Segments that contain only older entries are
@@ -241,11 +255,9 @@ impl LoadWriter {
         self.checkpoint_count += 1;
         let large_checkpoints = progress.writes_large_checkpoints.load(Ordering::SeqCst);
         if large_checkpoints && self.checkpoint_count.is_multiple_of(LARGE_CHECKPOINT_PERIOD) {
-            let mut value = counter.to_be_bytes().to_vec();
-            value.resize(BALLAST_VALUE_BYTES, 0);
             for n in 0..BALLAST_KEY_COUNT {
                 let key = ballast_key(n).into_bytes().into();
-                let value = Some(value.clone().into());
+                let value = Some(ballast_value(n, counter).into());
                 let change = ItemChange { key, value };
                 latest_changes.insert(change.key.clone(), change);
             }
@@ -297,9 +309,10 @@ fn check_data_dir(dir: &Path, last_entry: u64, last_checkpoint: u64) -> Recovere
     let expected = (first..=applied).map(|counter| (key(counter), entry_content(counter)));
     assert_eq!(state, expected.collect(), "the state at {applied}");
     let ballast_counter = ballast.values().next().map(|value| {
-        assert_eq!(ballast.len() as u64, BALLAST_KEY_COUNT, "part of a checkpoint");
-        assert!(ballast.values().all(|other| other == value), "parts of two checkpoints");
-        u64::from_be_bytes(value[..8].try_into().unwrap())
+        let counter = u64::from_be_bytes(value[..8].try_into().unwrap());
+        let expected = (0..BALLAST_KEY_COUNT).map(|n| (ballast_key(n), ballast_value(n, counter)));
+        assert!(ballast == expected.collect(), "parts of two checkpoints, or of one");
+        counter
     });
     let last_ballast = ballast_counter.unwrap_or(0);
     assert!(last_ballast <= applied);
@@ -312,6 +325,11 @@ fn check_data_dir(dir: &Path, last_entry: u64, last_checkpoint: u64) -> Recovere
 
 fn ballast_key(n: u64) -> String {
     format!("z-ballast/{n}")
+}
+
+fn ballast_value(n: u64, counter: u64) -> Vec<u8> {
+    let bytes = if n == 0 { LARGEST_VALUE_BYTES } else { BALLAST_VALUE_BYTES };
+    counter.to_be_bytes().repeat(bytes / 8)
 }
 
 fn key(counter: u64) -> String {

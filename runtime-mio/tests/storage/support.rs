@@ -11,7 +11,9 @@ use zabkeeper_core::types::{BootToken, Digest, Epoch, Incarnation, NodeId, Txid,
 use zabkeeper_core::zab::{
     Checkpoint, Entry, EntryBody, ItemChange, Member, Membership, Position, SnapshotItem,
 };
-use zabkeeper_runtime_mio::storage::{BootstrapConfig, OpenedStorage, Options, StateIter, open};
+use zabkeeper_runtime_mio::storage::{
+    BootstrapConfig, OpenedStorage, Options, StateIter, StorageEngine, open, open_with_engine,
+};
 
 /// A directory for one test, which is removed at the end.
 pub(crate) struct ScratchDir(PathBuf);
@@ -122,6 +124,11 @@ pub(crate) fn bootstrap(node: u32, member_count: u32, incarnation: u64) -> Boots
 
 pub(crate) fn open_node(dir: &Path) -> OpenedStorage {
     open(dir, &Options::default(), &bootstrap(1, 3, 11)).unwrap_or_else(|error| panic!("{error}"))
+}
+
+pub(crate) fn open_with(dir: &Path, engine: StorageEngine) -> OpenedStorage {
+    let opened = open_with_engine(dir, &Options::default(), &bootstrap(1, 3, 11), Some(engine));
+    opened.unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// Creates `count` entries in the given epoch. The first one follows the position `last`.

@@ -7,11 +7,10 @@ use super::open::has_never_joined_ensemble;
 use crate::storage::error::{Corruption, OpenError};
 use crate::storage::journal::fs::DirFs;
 use crate::storage::journal::recovery;
-use crate::storage::state::flush_size::FlushPacer;
+use crate::storage::state::engine::open_store;
 use crate::storage::state::items::StateIter;
-use crate::storage::state::manifest::StateMeta;
-use crate::storage::state::sled_manifest::copy_for_reading;
-use crate::storage::state::store::{StateStore, generation_name};
+use crate::storage::state::manifest::{StateMeta, generation_name};
+use crate::storage::state::sled_db::copy_for_reading;
 use std::path::{Path, PathBuf};
 use zabkeeper_core::zab::{Identity, JournalState};
 
@@ -57,7 +56,7 @@ impl OfflineDir {
         Ok(Self { dir: dir.to_path_buf(), identity, journal_state: scan.state, _lock: lock })
     }
 
-    /// Opens the application's state, by way of a copy of its manifest.
+    /// Opens the application's state, by way of a copy of its files of sled.
     pub(crate) fn open_state(&self) -> Result<StoredState, OpenError> {
         let generation = self.journal_state.installed.unwrap_or(0);
         let from = self.dir.join(generation_name(generation));
@@ -66,7 +65,7 @@ impl OfflineDir {
             temp_dir.map_err(OpenError::io("create a directory in", std::env::temp_dir()))?;
         let to = temp_dir.path().join(generation_name(generation));
         copy_for_reading(&from, &to).map_err(OpenError::io("copy the catalogue of", &from))?;
-        let store = StateStore::open(temp_dir.path(), generation, FlushPacer::default())?;
+        let store = open_store(temp_dir.path(), generation)?;
         let meta = store.meta();
         let items = store.items()?;
         if self.journal_state.log.position_at(meta.applied.txid) != Some(meta.applied) {

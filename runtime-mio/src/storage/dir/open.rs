@@ -18,11 +18,12 @@ use crate::storage::journal::segment_head::HeadRecord;
 use crate::storage::journal::truncations::Truncations;
 use crate::storage::journal::writer::{Journal, JournalOptions};
 use crate::storage::journal::{archive, recovery};
+use crate::storage::state::engine::{change_engine, create_store, open_store};
 use crate::storage::state::flush_size::FlushPacer;
 use crate::storage::state::generations::Generations;
 use crate::storage::state::items::StateIter;
-use crate::storage::state::manifest::StateMeta;
-use crate::storage::state::store::{StateStore, TableSeries, generation_name};
+use crate::storage::state::key_store::StorageEngine;
+use crate::storage::state::manifest::{StateMeta, generation_name};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -75,16 +76,29 @@ pub fn open(
     options: &Options,
     bootstrap: &BootstrapConfig,
 ) -> Result<OpenedStorage, OpenError> {
+    open_with_engine(dir, options, bootstrap, None)
+}
+
+/// Like [`open`]. If the state is stored with another engine than `engine`, it is copied. With
+/// `None`, a directory keeps its engine, and a new one gets the default.
+pub fn open_with_engine(
+    dir: &Path,
+    options: &Options,
+    bootstrap: &BootstrapConfig,
+    engine: Option<StorageEngine>,
+) -> Result<OpenedStorage, OpenError> {
     if has_unfinished_restore(dir) {
         return Err(OpenError::Partial(dir.to_path_buf()));
     }
-    open_with_fs(DirFs::new(dir), dir, options, bootstrap).map(|(store, contents)| OpenedStorage {
-        store,
-        recovered: contents.recovered,
-        digest: contents.digest,
-        items: contents.items,
-        created: contents.created,
-        joined: contents.joined,
+    open_dir(DirFs::new(dir), dir, options, bootstrap, engine).map(|(store, contents)| {
+        OpenedStorage {
+            store,
+            recovered: contents.recovered,
+            digest: contents.digest,
+            items: contents.items,
+            created: contents.created,
+            joined: contents.joined,
+        }
     })
 }
 
@@ -109,11 +123,21 @@ pub fn open_with_fs<F: JournalFs>(
     options: &Options,
     bootstrap: &BootstrapConfig,
 ) -> Result<(DiskStorage<F>, StorageContents), OpenError> {
+    open_dir(fs, dir, options, bootstrap, None)
+}
+
+fn open_dir<F: JournalFs>(
+    fs: F,
+    dir: &Path,
+    options: &Options,
+    bootstrap: &BootstrapConfig,
+    engine: Option<StorageEngine>,
+) -> Result<(DiskStorage<F>, StorageContents), OpenError> {
     create_private_dir(dir).map_err(OpenError::io("create", dir))?;
     let lock = DirLock::acquire_exclusive(dir)?;
     let names = fs.names().map_err(OpenError::io("list", dir))?;
     if !recovery::has_journal(&names) {
-        return open_locked(fs, dir, options, bootstrap, lock);
+        return open_locked(fs, dir, options, bootstrap, engine, lock);
     }
     reserve::free_space_for_startup(dir, || {
         if let Err(error) = archive::remove_archive(&fs) {
@@ -123,7 +147,7 @@ pub fn open_with_fs<F: JournalFs>(
     // The node needs the data in this directory. So wait for disk space and file descriptors
     // instead of failing.
     let scope = RetryScope::new(dir, DiskReservePurpose::Startup, Arc::default(), || true);
-    scope.run(|| open_locked(fs, dir, options, bootstrap, lock))
+    scope.run(|| open_locked(fs, dir, options, bootstrap, engine, lock))
 }
 
 fn open_locked<F: JournalFs>(
@@ -131,13 +155,14 @@ fn open_locked<F: JournalFs>(
     dir: &Path,
     options: &Options,
     bootstrap: &BootstrapConfig,
+    engine: Option<StorageEngine>,
     lock: DirLock,
 ) -> Result<(DiskStorage<F>, StorageContents), OpenError> {
     drop_page_cache(dir, is_node_file).map_err(OpenError::io("read", dir))?;
     let names = fs.names().map_err(OpenError::io("list", dir))?;
     let mut created = !recovery::has_journal(&names);
     if created {
-        initialise(&fs, dir, options, bootstrap)?;
+        initialise(&fs, dir, options, bootstrap, engine)?;
     }
     remove_marker(dir, INITIALISING_MARKER)?;
     let mut scan = recovery::scan_journal(&fs, dir)?;
@@ -153,7 +178,7 @@ fn open_locked<F: JournalFs>(
             "{mismatch}. The directory never took part in an ensemble, so it is initialised again"
         );
         remove_journal_files(&fs, dir, &names)?;
-        initialise(&fs, dir, options, bootstrap)?;
+        initialise(&fs, dir, options, bootstrap, engine)?;
         remove_marker(dir, INITIALISING_MARKER)?;
         scan = recovery::scan_journal(&fs, dir)?;
         created = true;
@@ -161,7 +186,7 @@ fn open_locked<F: JournalFs>(
     let identity = scan.head().identity;
     let joined = JoinInfo::new(&scan.head().initial_membership);
     let generation = scan.state.installed.unwrap_or(0);
-    let state = StateStore::open(dir, generation, FlushPacer::default())?;
+    let mut state = open_store(dir, generation)?;
     let StateMeta { applied, digest, .. } = state.meta();
     check_state_is_in_log(applied, generation, &scan.state)?;
     // Make the journal durable before removing old states. Otherwise, a power cut could undo the
@@ -169,7 +194,10 @@ fn open_locked<F: JournalFs>(
     let (journal, journal_state) =
         scan.open_for_append(fs, dir, options.journal, bootstrap.life)?;
     remove_other_generations(dir, generation)?;
-    state.remove_orphaned_tables()?;
+    state.remove_orphans()?;
+    if let Some(engine) = engine.filter(|engine| *engine != state.engine()) {
+        state = change_engine(dir, state, engine)?;
+    }
     let contents = StorageContents {
         recovered: journal_state.into_recovered(identity, applied),
         digest,
@@ -224,7 +252,7 @@ pub(crate) fn open_for_restore(
         check_no_orphaned_data(dir)?;
         create_marker(dir, RESTORING_MARKER)?;
     }
-    open_locked(fs, dir, options, bootstrap, lock).map(|(store, _)| store)
+    open_locked(fs, dir, options, bootstrap, None, lock).map(|(store, _)| store)
 }
 
 /// Allows a node to start in a directory that [`open_for_restore`] has initialised. All data must
@@ -325,6 +353,7 @@ fn initialise<F: JournalFs>(
     dir: &Path,
     options: &Options,
     bootstrap: &BootstrapConfig,
+    engine: Option<StorageEngine>,
 ) -> Result<(), OpenError> {
     check_no_orphaned_data(dir)?;
     create_marker(dir, INITIALISING_MARKER)?;
@@ -337,13 +366,10 @@ fn initialise<F: JournalFs>(
         node: bootstrap.node,
         incarnation: bootstrap.incarnation,
     };
-    let meta = StateMeta { generation: 0, applied: Position::ZERO, digest: Digest::ZERO };
-    let mut state = StateStore::create(dir, 0, FlushPacer::default())?;
-    state.seal(dir, meta, TableSeries::default()).map_err(|error| OpenError::Io {
-        what: "write the state store in",
-        path: dir.to_path_buf(),
-        source: io::Error::other(error.into_message()),
-    })?;
+    let mut state =
+        create_store(dir, 0, engine.unwrap_or(StorageEngine::Tables), FlushPacer::default())?;
+    let finished = state.finish_items(StateMeta::empty(0)).and_then(|()| state.publish());
+    finished.map_err(|failure| failure.into_open_error(dir))?;
     drop(state);
     let head = HeadRecord {
         identity,

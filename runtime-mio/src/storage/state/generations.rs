@@ -1,10 +1,11 @@
 //! Manages the generations of the application's state. A generation is a complete state on disk:
 //! either the current state, or a snapshot that is being received.
 
+use super::element::element_digest;
+use super::engine::{count_and_digest, create_store};
 use super::flush_size::FlushPacer;
-use super::items;
+use super::key_store::{KeyStore, StorageEngine};
 use super::manifest::StateMeta;
-use super::store::{StateStore, TableSeries};
 use crate::storage::error::StorageFailure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,9 +16,10 @@ use zabkeeper_core::zab::{Checkpoint, ItemChange, Position, SnapshotItem};
 /// or installed. Must not be used after an error.
 pub struct Generations {
     dir: PathBuf,
+    engine: StorageEngine,
     /// Valid generations, oldest first. There is more than one only while the journal installs a
     /// snapshot.
-    live: Vec<StateStore>,
+    live: Vec<Box<dyn KeyStore>>,
     incoming: Option<IncomingSnapshot>,
     /// A snapshot that is durable but not being installed yet.
     sealed: Option<SealedSnapshot>,
@@ -32,9 +34,8 @@ pub struct Generations {
 /// start removes the snapshot, so they must not forbid a restart.
 struct IncomingSnapshot {
     snapshot_id: u64,
-    store: StateStore,
-    tables: TableSeries,
-    /// Received elements that are not in a table yet.
+    store: Box<dyn KeyStore>,
+    /// Received elements that are not written yet.
     buffered: Vec<SnapshotItem>,
     buffered_bytes: usize,
     /// Number of parts stored so far.
@@ -45,7 +46,7 @@ struct IncomingSnapshot {
 
 struct SealedSnapshot {
     snapshot_id: u64,
-    store: StateStore,
+    store: Box<dyn KeyStore>,
 }
 
 /// Approximate number of bytes of a snapshot that are sorted in memory at a time. The sender should
@@ -56,12 +57,14 @@ const SORT_BUFFER_BYTES: usize = 1 << 20;
 pub(crate) const NOT_SEALED_ERROR: &str = "a snapshot was to be installed that was never sealed";
 
 impl Generations {
-    pub(crate) fn new(dir: &Path, current: StateStore, min_free_bytes: u64) -> Self {
+    pub(crate) fn new(dir: &Path, mut current: Box<dyn KeyStore>, min_free_bytes: u64) -> Self {
+        current.configure(current.pacer().clone(), min_free_bytes);
         Self {
+            engine: current.engine(),
             dir: dir.to_path_buf(),
             last_generation: current.meta().generation,
             pacer: current.pacer().clone(),
-            live: vec![current.with_min_free_bytes(min_free_bytes)],
+            live: vec![current],
             min_free_bytes,
             incoming: None,
             sealed: None,
@@ -80,7 +83,7 @@ impl Generations {
     /// After an error, do not use this `Generations` any more.
     pub(crate) fn reclaim_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
         self.discard_snapshot_if(|_| true);
-        self.live.last_mut().map_or(Ok(()), StateStore::reclaim_space_for_snapshot)
+        self.live.last_mut().map_or(Ok(()), |store| store.reclaim_space_for_snapshot())
     }
 
     /// Begins to store a snapshot. Discards any earlier snapshot that is not being installed.
@@ -90,11 +93,11 @@ impl Generations {
     pub fn begin_snapshot(&mut self, snapshot_id: u64) -> Result<(), String> {
         self.discard_snapshot_if(|_| true);
         self.last_generation += 1;
-        let store = StateStore::create(&self.dir, self.last_generation, self.pacer.for_snapshot());
+        let store =
+            create_store(&self.dir, self.last_generation, self.engine, self.pacer.for_snapshot());
         self.incoming = Some(IncomingSnapshot {
             snapshot_id,
             store: store.map_err(|error| error.to_string())?,
-            tables: TableSeries::default(),
             buffered: Vec::new(),
             buffered_bytes: 0,
             part_count: 0,
@@ -163,11 +166,11 @@ impl Generations {
         else {
             return Err("a snapshot was to be sealed that was never received".into());
         };
-        let result = incoming.seal(&self.dir, at, digest, should_continue);
+        let result = incoming.seal(at, digest, should_continue);
         match result {
             Ok(true) => {
-                let store = incoming.store.with_pacer(self.pacer.clone());
-                let store = store.with_min_free_bytes(self.min_free_bytes);
+                let mut store = incoming.store;
+                store.configure(self.pacer.clone(), self.min_free_bytes);
                 self.sealed = Some(SealedSnapshot { snapshot_id, store });
             }
             // Remove the unusable snapshot, because it occupies disk space.
@@ -244,8 +247,8 @@ impl Generations {
     }
 
     /// Finds the stored state to which a checkpoint at the log position `at` applies.
-    fn store_for_checkpoint(&mut self, at: Txid) -> Result<&mut StateStore, StorageFailure> {
-        let is_not_ahead = |store: &&mut StateStore| store.meta().applied.txid <= at;
+    fn store_for_checkpoint(&mut self, at: Txid) -> Result<&mut Box<dyn KeyStore>, StorageFailure> {
+        let is_not_ahead = |store: &&mut Box<dyn KeyStore>| store.meta().applied.txid <= at;
         let store = self.live.iter_mut().rev().find(is_not_ahead);
         store.ok_or_else(|| format!("a checkpoint at {at} behind the stored state").into())
     }
@@ -260,7 +263,7 @@ impl Generations {
         if self.has_pending_snapshot() {
             return Ok(false);
         }
-        self.live.last_mut().map_or(Ok(false), StateStore::compact_step)
+        self.live.last_mut().map_or(Ok(false), |store| store.compact_step())
     }
 
     /// Time until a failed compaction is retried. `None` if the last compaction did not fail, or if
@@ -269,7 +272,7 @@ impl Generations {
         self.live
             .last()
             .filter(|_| !self.has_pending_snapshot())
-            .and_then(StateStore::compaction_retry_delay)
+            .and_then(|store| store.compaction_retry_delay())
     }
 
     /// True if a snapshot is being received, or is durable but not being installed yet.
@@ -279,14 +282,14 @@ impl Generations {
 
     /// True if free space is so scarce that tables must be merged before the next checkpoint.
     pub(crate) fn needs_compaction_before_write(&self) -> bool {
-        self.live.last().is_some_and(StateStore::needs_compaction_before_write)
+        self.live.last().is_some_and(|store| store.needs_compaction_before_write())
     }
 }
 
 impl IncomingSnapshot {
     fn add(&mut self, new_items: &[SnapshotItem]) -> Result<(), String> {
         self.element_count += new_items.len() as u64;
-        let digests = new_items.iter().map(|item| items::element_digest(&item.key, &item.value));
+        let digests = new_items.iter().map(|item| element_digest(&item.key, &item.value));
         self.digest_sum = digests.fold(self.digest_sum, Digest::plus);
         self.buffered_bytes +=
             new_items.iter().map(|item| item.key.len() + item.value.len()).sum::<usize>();
@@ -298,7 +301,6 @@ impl IncomingSnapshot {
     /// `should_continue` returned false.
     fn seal(
         &mut self,
-        dir: &Path,
         at: Position,
         digest: Digest,
         should_continue: &mut dyn FnMut(u64) -> bool,
@@ -306,13 +308,10 @@ impl IncomingSnapshot {
         self.write_buffered()?;
         let generation = self.store.meta().generation;
         let meta = StateMeta { generation, applied: at, digest };
-        self.store
-            .seal(dir, meta, std::mem::take(&mut self.tables))
-            .map_err(StorageFailure::into_message)?;
+        let finished = self.store.finish_items(meta).and_then(|()| self.store.publish());
+        finished.map_err(StorageFailure::into_message)?;
         let part_count = self.part_count;
-        let totals = self
-            .store
-            .count_and_digest(&mut || should_continue(part_count))
+        let totals = count_and_digest(&*self.store, &mut || should_continue(part_count))
             .map_err(|error| error.to_string())?;
         match totals {
             None => Ok(false),
@@ -321,8 +320,7 @@ impl IncomingSnapshot {
         }
     }
 
-    /// Writes the buffered elements to disk. If their keys follow those of the last table, adds
-    /// them to that table.
+    /// Writes the buffered elements to disk.
     fn write_buffered(&mut self) -> Result<(), String> {
         let mut items = std::mem::take(&mut self.buffered);
         self.buffered_bytes = 0;
@@ -330,14 +328,13 @@ impl IncomingSnapshot {
         // A table cannot contain duplicate keys. If duplicates are removed here, `Self::seal`
         // fails, because it finds fewer elements than were received.
         items.dedup_by(|a, b| a.key == b.key);
-        let elements = items.iter().map(|item| (&item.key, Some(&item.value)));
-        self.store.write_elements(&mut self.tables, elements).map_err(StorageFailure::into_message)
+        self.store.write_items(&items).map_err(StorageFailure::into_message)
     }
 }
 
 /// Removes an unused generation. If that fails, the remaining files do no harm, and the next start
 /// removes them.
-fn remove_generation(store: StateStore) {
+fn remove_generation(store: Box<dyn KeyStore>) {
     if let Err(error) = store.destroy() {
         log::warn!("an unused state cannot be removed from the disk: {error}");
     }

@@ -1,26 +1,27 @@
 //! Iterates over the elements of a stored application state: keys with their values.
 
+use super::element::Element;
 use super::merge_iter::MergeIter;
+use super::sled_entries::SledElements;
 use crate::storage::error::{Corruption, OpenError};
-use zabkeeper_core::types::{Digest, Digester};
+use std::panic::AssertUnwindSafe;
 
-/// The digest of one element. If two sets of elements have equal sums of digests, the sets are
-/// almost certainly equal.
-pub(crate) fn element_digest(key: &[u8], value: &[u8]) -> Digest {
-    Digester::after(Digest::ZERO).bytes(key).bytes(value).finish()
-}
+/// The elements of a stored state, sorted by the first 1,024 bytes of their keys at least.
+pub struct StateIter(Source);
 
-/// A key and its value.
-pub type Element<'a> = (&'a [u8], &'a [u8]);
-
-/// The elements of a stored state, sorted by key.
-pub struct StateIter {
-    merge_iter: MergeIter,
+enum Source {
+    Tables(Box<MergeIter>),
+    // The wrapper keeps `StateIter` unwind safe. sled's panics are caught, and end the reading.
+    Sled(AssertUnwindSafe<Box<SledElements>>),
 }
 
 impl StateIter {
     pub(crate) fn new(merge_iter: MergeIter) -> Self {
-        Self { merge_iter }
+        Self(Source::Tables(merge_iter.into()))
+    }
+
+    pub(super) fn of_sled(elements: SledElements) -> Self {
+        Self(Source::Sled(AssertUnwindSafe(elements.into())))
     }
 
     /// The next element; `None` after the last one.
@@ -35,8 +36,12 @@ impl StateIter {
     /// Like [`Self::next_element`], but distinguishes damage from a failed system call. Must not be
     /// called again after an error, because later calls report every error as damage.
     pub(crate) fn read_next(&mut self) -> Result<Option<Element<'_>>, OpenError> {
+        let merge_iter = match &mut self.0 {
+            Source::Tables(merge_iter) => merge_iter,
+            Source::Sled(elements) => return elements.read_next(),
+        };
         // Skip tombstones.
-        while self.merge_iter.advance()? && matches!(self.merge_iter.record(), Some((_, None))) {}
-        Ok(self.merge_iter.record().and_then(|(key, value)| Some((key, value?))))
+        while merge_iter.advance()? && matches!(merge_iter.record(), Some((_, None))) {}
+        Ok(merge_iter.record().and_then(|(key, value)| Some((key, value?))))
     }
 }

@@ -7,9 +7,12 @@ use std::path::Path;
 use zabkeeper_core::types::Digest;
 use zabkeeper_core::zab::Position;
 
-/// The format version of stored states and their tables. This release reads and writes no other
-/// version.
+/// The format version of a state in tables.
 const FORMAT_VERSION: u32 = 3;
+/// The format version of a state in sled. The manifest has only this number and the generation.
+const SLED_FORMAT_VERSION: u32 = 4;
+/// The subdirectory of a generation in which sled has the elements.
+pub(super) const KEYS_DIR: &str = "keys";
 /// Number of 64-bit fields in the manifest before the list of tables.
 const META_FIELD_COUNT: usize = 8;
 /// Number of 64-bit fields in the manifest for each table.
@@ -23,6 +26,25 @@ pub(crate) struct StateMeta {
     pub applied: Position,
     /// The digest of the application's state.
     pub digest: Digest,
+}
+
+impl StateMeta {
+    pub(crate) const fn empty(generation: u64) -> Self {
+        Self { generation, applied: Position::ZERO, digest: Digest::ZERO }
+    }
+}
+
+pub(crate) fn generation_name(generation: u64) -> String {
+    format!("state-{generation:010}")
+}
+
+/// The manifest of a generation whose elements are in sled.
+pub(super) fn for_sled(generation: u64) -> Vec<u8> {
+    [SLED_FORMAT_VERSION.into(), generation].into_iter().flat_map(u64::to_be_bytes).collect()
+}
+
+pub(super) fn decode_numbers(bytes: &[u8]) -> Option<Vec<u64>> {
+    bytes.chunks(8).map(|raw| Some(u64::from_be_bytes(raw.try_into().ok()?))).collect()
 }
 
 /// A stored state: its metadata and the tables that contain it.
@@ -47,16 +69,15 @@ impl Manifest {
 
     /// Decodes a manifest. `dir` and `name` are used only in errors.
     pub(crate) fn decode(bytes: &[u8], dir: &Path, name: &str) -> Result<Self, OpenError> {
-        let numbers = bytes.chunks(8).map(|raw| Some(u64::from_be_bytes(raw.try_into().ok()?)));
-        let numbers: Option<Vec<u64>> = numbers.collect();
-        let numbers = numbers.unwrap_or_default();
+        let numbers = decode_numbers(bytes).unwrap_or_default();
         // Every format begins with its version, so the version of an unknown format is readable,
         // too.
         if let Some(version) = numbers.first().and_then(|n| u32::try_from(*n).ok())
-            && version != FORMAT_VERSION
+            && ![FORMAT_VERSION, SLED_FORMAT_VERSION].contains(&version)
         {
             let file = dir.to_path_buf();
-            return Err(OpenError::Version { file, found: version, supported: FORMAT_VERSION });
+            let supported = version.clamp(FORMAT_VERSION, SLED_FORMAT_VERSION);
+            return Err(OpenError::Version { file, found: version, supported });
         }
         let corruption = || Corruption::new("the list of the state's tables makes no sense", name);
         Ok(Self::from_numbers(&numbers).ok_or_else(corruption)?)

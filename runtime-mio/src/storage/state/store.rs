@@ -1,4 +1,4 @@
-//! The application's state on disk. It lags behind the journal.
+//! The application's state in tables. It lags behind the journal.
 //!
 //! Each generation of the state has its own directory, `state-<generation>`. A received snapshot is
 //! written into a new generation, while the old one stays in use. The journal's `Install` record
@@ -14,13 +14,14 @@
 
 use super::compaction::{self, Compaction, CompactionError};
 use super::flush_size::FlushPacer;
-use super::items::{self, StateIter};
-use super::manifest::{Manifest, StateMeta};
+use super::items::StateIter;
+use super::key_store::{KeyStore, StorageEngine};
+use super::manifest::{KEYS_DIR, Manifest, StateMeta, generation_name};
 use super::merge_iter::MergeIter;
 use super::schedule::{COMPACTION_RETRY_DELAY, CompactionSchedule};
 use super::sled_manifest::ManifestStore;
-use super::table::{TableMeta, TableWriter, parse_table_name, table_name};
-use crate::storage::dir::files::{create_private_dir, sync_dir};
+use super::table::{TableMeta, TableWriter, remove_tables_except, table_name};
+use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::free_space::{FreeSpace, query_free_space};
 use crate::storage::dir::io_error::{is_disk_full, with_path};
 use crate::storage::dir::reserve;
@@ -30,9 +31,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{fs, io};
-use zabkeeper_core::types::{Digest, Payload, Txid};
-use zabkeeper_core::zab::{Checkpoint, ItemChange, Position};
+use std::{fs, io, mem};
+use zabkeeper_core::types::{Payload, Txid};
+use zabkeeper_core::zab::{Checkpoint, ItemChange, SnapshotItem};
 
 /// One generation of the stored state. It must not be used after an error.
 pub(crate) struct StateStore {
@@ -50,6 +51,8 @@ pub(crate) struct StateStore {
     /// The configured number of bytes that should be free on the file system.
     min_free_bytes: u64,
 
+    /// The tables of a store that has no manifest yet.
+    new_tables: TableSeries,
     partial_checkpoint: Option<PartialCheckpoint>,
     /// Size in bytes of the tables that the last checkpoint added.
     last_checkpoint_bytes: u64,
@@ -66,7 +69,7 @@ struct PartialCheckpoint {
 /// several tables. A new base is also split into parts, so that a later compaction needs little
 /// space.
 #[derive(Default)]
-pub(crate) struct TableSeries {
+struct TableSeries {
     finished: Vec<TableMeta>,
     current: Option<OpenTable>,
 }
@@ -77,37 +80,30 @@ struct OpenTable {
 }
 
 impl StateStore {
-    /// Creates an empty generation. It becomes valid with [`Self::seal`].
-    pub(crate) fn create(
+    /// Begins an empty store in the generation's directory, which has no tables.
+    pub(crate) fn begin(
         parent: &Path,
         generation: u64,
         pacer: FlushPacer,
     ) -> Result<Self, OpenError> {
         let name = generation_name(generation);
         let dir = parent.join(&name);
-        if dir.exists() {
-            fs::remove_dir_all(&dir).map_err(OpenError::io("remove", &dir))?;
-        }
-        create_private_dir(&dir).map_err(OpenError::io("create", &dir))?;
         let manifest_store = ManifestStore::open_or_create(&dir, &name)?;
-        let meta = StateMeta { generation, applied: Position::ZERO, digest: Digest::ZERO };
-        let manifest = Manifest { meta, tables: Vec::new() };
+        let manifest = Manifest { meta: StateMeta::empty(generation), tables: Vec::new() };
         Ok(Self::new(dir, name, manifest_store, pacer, manifest, 0))
     }
 
-    /// Opens the generation that the journal names.
-    pub(crate) fn open(
+    /// Opens the tables that `manifest` lists.
+    pub(super) fn load(
         parent: &Path,
         generation: u64,
+        manifest_store: ManifestStore,
+        manifest: &[u8],
         pacer: FlushPacer,
     ) -> Result<Self, OpenError> {
         let name = generation_name(generation);
         let dir = parent.join(&name);
-        let manifest_store = ManifestStore::open(&dir, &name)?;
-        let manifest = manifest_store.read()?;
-        let manifest =
-            manifest.ok_or_else(|| Corruption::new("the state's position is missing", &name))?;
-        let manifest = Manifest::decode(&manifest, &dir, &name)?;
+        let manifest = Manifest::decode(manifest, &dir, &name)?;
         if manifest.meta.generation != generation {
             let description =
                 format!("this is generation {}, moved here", manifest.meta.generation);
@@ -117,9 +113,7 @@ impl StateStore {
         let mut store = Self::new(dir, name, manifest_store, pacer, manifest, base_len);
         // Open all tables to detect missing files.
         store.items()?;
-        store.manifest_store.verify_flush()?;
-        store.manifest_store.sync_files().map_err(OpenError::io("flush", &store.dir))?;
-        sync_dir(parent).map_err(OpenError::io("flush", parent))?;
+        store.manifest_store.make_durable()?;
         Ok(store)
     }
 
@@ -144,38 +138,15 @@ impl StateStore {
             compaction: None,
             schedule: CompactionSchedule::default(),
             min_free_bytes: 0,
+            new_tables: TableSeries::default(),
             partial_checkpoint: None,
             last_checkpoint_bytes: 0,
         }
     }
 
-    /// Replaces the [`FlushPacer`], which determines the size of the store's flushes.
-    pub(crate) fn with_pacer(self, pacer: FlushPacer) -> Self {
-        Self { pacer, ..self }
-    }
-
-    /// Sets the configured number of bytes that should be free on the file system.
-    pub(crate) fn with_min_free_bytes(self, min_free_bytes: u64) -> Self {
-        Self { min_free_bytes, ..self }
-    }
-
-    /// The [`FlushPacer`], which determines the size of the store's flushes.
-    pub(crate) fn pacer(&self) -> &FlushPacer {
-        &self.pacer
-    }
-
-    pub(crate) fn meta(&self) -> StateMeta {
-        self.manifest.meta
-    }
-
-    /// All stored elements.
-    pub(crate) fn items(&self) -> Result<StateIter, OpenError> {
-        Ok(StateIter::new(MergeIter::open(&self.dir, &self.manifest.tables)?))
-    }
-
     /// Writes elements to the tables in `series`. The keys must be in strictly ascending order.
     /// Begins a new table if the first key does not follow the last key of the current table.
-    pub(crate) fn write_elements<'a>(
+    fn write_elements<'a>(
         &mut self,
         series: &mut TableSeries,
         elements: impl IntoIterator<Item = (&'a Payload, Option<&'a Payload>)>,
@@ -255,111 +226,6 @@ impl StateStore {
     ) -> Result<Vec<TableMeta>, StorageFailure> {
         self.finish_table(&mut series)?;
         Ok(series.finished)
-    }
-
-    /// Completes a new generation from the tables in `series`, and makes it durable. `meta`
-    /// contains its position and digest.
-    pub(crate) fn seal(
-        &mut self,
-        parent: &Path,
-        meta: StateMeta,
-        series: TableSeries,
-    ) -> Result<(), StorageFailure> {
-        let tables = self.finish_table_series(series)?;
-        self.base_table_count = tables.len();
-        self.write_manifest(Manifest { meta, tables })?;
-        let sync = || -> io::Result<()> {
-            self.manifest_store.sync_files()?;
-            sync_dir(parent)
-        };
-        sync().map_err(|error| self.io_failure(error))
-    }
-
-    /// Writes some of the next checkpoint's changes. They take effect only with
-    /// [`Self::checkpoint`], which writes the remaining changes.
-    pub(crate) fn checkpoint_part(
-        &mut self,
-        at: Txid,
-        changes: &[ItemChange],
-    ) -> Result<(), StorageFailure> {
-        let begin = || PartialCheckpoint { last_txid: at, tables: TableSeries::default() };
-        let PartialCheckpoint { last_txid: pending_at, tables: mut series } =
-            self.partial_checkpoint.take().unwrap_or_else(begin);
-        if pending_at != at {
-            let reason = format!("{}: a checkpoint at {at} amid one at {pending_at}", self.name);
-            return Err(StorageFailure::Refused(reason));
-        }
-        if changes.iter().any(|change| change.value.is_none()) {
-            self.schedule.on_deletions();
-        }
-        let elements = changes.iter().map(|change| (&change.key, change.value.as_ref()));
-        if changes.is_sorted_by(|a, b| a.key < b.key) {
-            self.write_elements(&mut series, elements)?;
-        } else {
-            // If a key occurs twice, the last change to it applies.
-            let sorted: BTreeMap<_, _> = elements.collect();
-            self.write_elements(&mut series, sorted)?;
-        }
-        self.partial_checkpoint = Some(PartialCheckpoint { last_txid: at, tables: series });
-        Ok(())
-    }
-
-    /// Advances the state to the log position of `checkpoint`, atomically and durably.
-    pub(crate) fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), StorageFailure> {
-        let meta = StateMeta {
-            generation: self.manifest.meta.generation,
-            applied: checkpoint.at,
-            digest: checkpoint.digest,
-        };
-        self.checkpoint_part(checkpoint.at.txid, &checkpoint.changes)?;
-        let series =
-            self.partial_checkpoint.take().map(|partial| partial.tables).unwrap_or_default();
-        let new_tables = self.finish_table_series(series)?;
-        if !new_tables.is_empty() {
-            sync_dir(&self.dir).map_err(|error| self.io_failure(error))?;
-        }
-        self.last_checkpoint_bytes = new_tables.iter().map(|table| table.file_bytes).sum();
-        if self.manifest.tables.is_empty() {
-            // The new tables are not in the manifest yet, so corruption in them does not prevent
-            // the next start.
-            self.base_table_count = compaction::count_base_tables(&self.dir, &new_tables)
-                .map_err(|error| StorageFailure::Refused(error.to_string()))?;
-        }
-        let tables = [self.manifest.tables.as_slice(), &new_tables].concat();
-        self.write_manifest(Manifest { meta, tables })
-    }
-
-    /// Runs the next step of a compaction if there are too many tables. Returns true if another
-    /// step should follow. Does nothing between the parts of a checkpoint, because the next part
-    /// will arrive soon.
-    pub(crate) fn compact_step(&mut self) -> Result<bool, StorageFailure> {
-        if self.partial_checkpoint.is_some() || self.schedule.must_wait(self.manifest.tables.len())
-        {
-            return Ok(false);
-        }
-        self.schedule.retry_at = None;
-        match self.advance_compaction() {
-            Ok(has_more) => Ok(has_more),
-            Err(CompactionError::Retryable(reason)) => {
-                self.postpone_compaction(&reason);
-                Ok(false)
-            }
-            Err(CompactionError::Fatal(failure)) => Err(failure),
-        }
-    }
-
-    /// Time until a failed compaction is retried. `None` if the last compaction did not fail, or if
-    /// a checkpoint is arriving in parts.
-    pub(crate) fn compaction_retry_delay(&self) -> Option<Duration> {
-        if self.partial_checkpoint.is_some() {
-            return None;
-        }
-        self.schedule.retry_at.map(|at| at.saturating_duration_since(Instant::now()))
-    }
-
-    /// True if free space is so scarce that tables must be merged before the next checkpoint.
-    pub(crate) fn needs_compaction_before_write(&self) -> bool {
-        self.free_space().is_some_and(FreeSpace::needs_compaction_before_write)
     }
 
     fn free_space(&self) -> Option<FreeSpace> {
@@ -450,22 +316,6 @@ impl StateStore {
         (count > 1).then(|| tables.len() - count..tables.len())
     }
 
-    /// If the file system has too little space for a second copy of the state, merges all tables,
-    /// provided that this can free space.
-    pub(crate) fn reclaim_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
-        let bytes: u64 = self.manifest.tables.iter().map(|table| table.file_bytes).sum();
-        match self.free_space() {
-            Some(space)
-                if (self.compaction.is_some()
-                    || self.base_table_count < self.manifest.tables.len())
-                    && space.free_bytes < bytes + self.min_free_bytes =>
-            {
-                self.compact_all()
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Frees space by merging tables immediately: first the tables that
     /// [`Self::pick_small_newer_tables`] selects, then all tables. If a system call fails, further
     /// merges are postponed.
@@ -552,39 +402,6 @@ impl StateStore {
         }
     }
 
-    /// Reads all elements. Returns their number and the sum of their digests. Calls
-    /// `should_continue` regularly, and returns `None` as soon as `should_continue` returns false.
-    pub(crate) fn count_and_digest(
-        &self,
-        should_continue: &mut dyn FnMut() -> bool,
-    ) -> Result<Option<(u64, Digest)>, OpenError> {
-        const PROGRESS_INTERVAL_BYTES: usize = 1 << 20;
-        let mut count = 0;
-        let mut digest_sum = Digest::ZERO;
-        let mut bytes_since_progress = 0;
-        let mut elements = self.items()?;
-        while let Some((key, value)) = elements.read_next()? {
-            count += 1;
-            digest_sum = digest_sum.plus(items::element_digest(key, value));
-            bytes_since_progress += key.len() + value.len();
-            if bytes_since_progress >= PROGRESS_INTERVAL_BYTES || count % 1024 == 0 {
-                bytes_since_progress = 0;
-                self.pacer.report_progress(0);
-                if !should_continue() {
-                    return Ok(None);
-                }
-            }
-        }
-        Ok(Some((count, digest_sum)))
-    }
-
-    /// Deletes the generation from the disk.
-    pub(crate) fn destroy(self) -> io::Result<()> {
-        let Self { dir, manifest_store, compaction, .. } = self;
-        drop((manifest_store, compaction));
-        retry_on_fd_limit(|| fs::remove_dir_all(&dir))
-    }
-
     /// Replaces the manifest. All tables in the new manifest must be durable, unless the
     /// generation is not in use yet.
     fn write_manifest(&mut self, manifest: Manifest) -> Result<(), StorageFailure> {
@@ -594,30 +411,172 @@ impl StateStore {
         Ok(())
     }
 
-    /// Removes tables that are not in the manifest. Such tables exist if a process ended while it
-    /// wrote or removed them.
-    pub(crate) fn remove_orphaned_tables(&self) -> Result<(), OpenError> {
-        self.try_remove_orphaned_tables().map_err(OpenError::io("remove old tables in", &self.dir))
-    }
-
-    fn try_remove_orphaned_tables(&self) -> io::Result<()> {
-        for entry in retry_on_fd_limit(|| fs::read_dir(&self.dir))? {
-            let entry = entry?;
-            let number = entry.file_name().to_str().and_then(parse_table_name);
-            let is_in_manifest =
-                |number| self.manifest.tables.iter().any(|table| table.number == number);
-            if number.is_some_and(|number| !is_in_manifest(number)) {
-                fs::remove_file(entry.path())?;
-            }
-        }
-        Ok(())
-    }
-
     fn io_failure(&self, error: io::Error) -> StorageFailure {
         StorageFailure::from_io(with_path(&self.dir)(error))
     }
 }
 
-pub(crate) fn generation_name(generation: u64) -> String {
-    format!("state-{generation:010}")
+#[cfg(test)]
+impl StateStore {
+    pub(crate) fn open(
+        parent: &Path,
+        generation: u64,
+        pacer: FlushPacer,
+    ) -> Result<Self, OpenError> {
+        let (manifest_store, manifest) = ManifestStore::open(parent, generation)?;
+        Self::load(parent, generation, manifest_store, &manifest, pacer)
+    }
+}
+
+impl KeyStore for StateStore {
+    fn engine(&self) -> StorageEngine {
+        StorageEngine::Tables
+    }
+
+    fn meta(&self) -> StateMeta {
+        self.manifest.meta
+    }
+
+    fn pacer(&self) -> &FlushPacer {
+        &self.pacer
+    }
+
+    fn configure(&mut self, pacer: FlushPacer, min_free_bytes: u64) {
+        (self.pacer, self.min_free_bytes) = (pacer, min_free_bytes);
+    }
+
+    fn items(&self) -> Result<StateIter, OpenError> {
+        Ok(StateIter::new(MergeIter::open(&self.dir, &self.manifest.tables)?))
+    }
+
+    fn write_items(&mut self, items: &[SnapshotItem]) -> Result<(), StorageFailure> {
+        let mut series = mem::take(&mut self.new_tables);
+        self.write_elements(&mut series, items.iter().map(|item| (&item.key, Some(&item.value))))?;
+        self.new_tables = series;
+        Ok(())
+    }
+
+    fn finish_items(&mut self, meta: StateMeta) -> Result<(), StorageFailure> {
+        let series = mem::take(&mut self.new_tables);
+        let tables = self.finish_table_series(series)?;
+        self.base_table_count = tables.len();
+        self.manifest = Manifest { meta, tables };
+        sync_dir(&self.dir).map_err(|error| self.io_failure(error))
+    }
+
+    fn publish(&mut self) -> Result<(), StorageFailure> {
+        self.manifest_store.publish(&self.manifest.encode())?;
+        self.pacer.report_progress(0);
+        Ok(())
+    }
+
+    fn checkpoint_part(&mut self, at: Txid, changes: &[ItemChange]) -> Result<(), StorageFailure> {
+        let begin = || PartialCheckpoint { last_txid: at, tables: TableSeries::default() };
+        let PartialCheckpoint { last_txid: pending_at, tables: mut series } =
+            self.partial_checkpoint.take().unwrap_or_else(begin);
+        if pending_at != at {
+            let reason = format!("{}: a checkpoint at {at} amid one at {pending_at}", self.name);
+            return Err(StorageFailure::Refused(reason));
+        }
+        if changes.iter().any(|change| change.value.is_none()) {
+            self.schedule.on_deletions();
+        }
+        let elements = changes.iter().map(|change| (&change.key, change.value.as_ref()));
+        if changes.is_sorted_by(|a, b| a.key < b.key) {
+            self.write_elements(&mut series, elements)?;
+        } else {
+            // If a key occurs twice, the last change to it applies.
+            let sorted: BTreeMap<_, _> = elements.collect();
+            self.write_elements(&mut series, sorted)?;
+        }
+        self.partial_checkpoint = Some(PartialCheckpoint { last_txid: at, tables: series });
+        Ok(())
+    }
+
+    fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), StorageFailure> {
+        let meta = StateMeta {
+            generation: self.manifest.meta.generation,
+            applied: checkpoint.at,
+            digest: checkpoint.digest,
+        };
+        self.checkpoint_part(checkpoint.at.txid, &checkpoint.changes)?;
+        let series =
+            self.partial_checkpoint.take().map(|partial| partial.tables).unwrap_or_default();
+        let new_tables = self.finish_table_series(series)?;
+        if !new_tables.is_empty() {
+            sync_dir(&self.dir).map_err(|error| self.io_failure(error))?;
+        }
+        self.last_checkpoint_bytes = new_tables.iter().map(|table| table.file_bytes).sum();
+        if self.manifest.tables.is_empty() {
+            // The new tables are not in the manifest yet, so corruption in them does not prevent
+            // the next start.
+            self.base_table_count = compaction::count_base_tables(&self.dir, &new_tables)
+                .map_err(|error| StorageFailure::Refused(error.to_string()))?;
+        }
+        let tables = [self.manifest.tables.as_slice(), &new_tables].concat();
+        self.write_manifest(Manifest { meta, tables })
+    }
+
+    fn remove_orphans(&self) -> Result<(), OpenError> {
+        let keys_dir = self.dir.join(KEYS_DIR);
+        if keys_dir.exists() {
+            fs::remove_dir_all(&keys_dir).map_err(OpenError::io("remove", &keys_dir))?;
+        }
+        remove_tables_except(&self.dir, &self.manifest.tables)
+    }
+
+    fn destroy(self: Box<Self>) -> io::Result<()> {
+        let dir = self.dir.clone();
+        drop(self);
+        retry_on_fd_limit(|| fs::remove_dir_all(&dir))
+    }
+
+    /// Runs the next step of a compaction if there are too many tables. Returns true if another
+    /// step should follow. Does nothing between the parts of a checkpoint, because the next part
+    /// will arrive soon.
+    fn compact_step(&mut self) -> Result<bool, StorageFailure> {
+        if self.partial_checkpoint.is_some() || self.schedule.must_wait(self.manifest.tables.len())
+        {
+            return Ok(false);
+        }
+        self.schedule.retry_at = None;
+        match self.advance_compaction() {
+            Ok(has_more) => Ok(has_more),
+            Err(CompactionError::Retryable(reason)) => {
+                self.postpone_compaction(&reason);
+                Ok(false)
+            }
+            Err(CompactionError::Fatal(failure)) => Err(failure),
+        }
+    }
+
+    /// Time until a failed compaction is retried. `None` if the last compaction did not fail, or if
+    /// a checkpoint is arriving in parts.
+    fn compaction_retry_delay(&self) -> Option<Duration> {
+        if self.partial_checkpoint.is_some() {
+            return None;
+        }
+        self.schedule.retry_at.map(|at| at.saturating_duration_since(Instant::now()))
+    }
+
+    /// True if free space is so scarce that tables must be merged before the next checkpoint.
+    fn needs_compaction_before_write(&self) -> bool {
+        self.free_space().is_some_and(FreeSpace::needs_compaction_before_write)
+    }
+
+    /// If the file system has too little space for a second copy of the state, merges all tables,
+    /// provided that this can free space.
+    fn reclaim_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
+        let bytes: u64 = self.manifest.tables.iter().map(|table| table.file_bytes).sum();
+        match self.free_space() {
+            Some(space)
+                if (self.compaction.is_some()
+                    || self.base_table_count < self.manifest.tables.len())
+                    && space.free_bytes < bytes + self.min_free_bytes =>
+            {
+                self.compact_all()
+            }
+            _ => Ok(()),
+        }
+    }
 }

@@ -348,6 +348,21 @@ fn parse_record(chunk: &[u8], offset: usize) -> Option<(Range<usize>, Option<Ran
     (end <= chunk.len()).then_some((key, value))
 }
 
+/// Removes the other tables in `dir`. They exist if a process ended while it wrote or removed them.
+pub(super) fn remove_tables_except(dir: &Path, kept: &[TableMeta]) -> Result<(), OpenError> {
+    let remove = || -> io::Result<()> {
+        for entry in retry_on_fd_limit(|| std::fs::read_dir(dir))? {
+            let entry = entry?;
+            let number = entry.file_name().to_str().and_then(parse_table_name);
+            if number.is_some_and(|number| kept.iter().all(|table| table.number != number)) {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    };
+    remove().map_err(OpenError::io("remove old tables in", dir))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

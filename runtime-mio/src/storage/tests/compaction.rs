@@ -1,13 +1,14 @@
 //! Tests how much disk space a compaction needs, and how compactions behave when the disk is full.
 
+use super::state::empty_store;
 use super::state::{
     ModelChanges, StateModel, assert_state_after_kill, key, new_generations, position, table_names,
     value, write_checkpoint,
 };
 use crate::storage::state::flush_size::FlushPacer;
 use crate::storage::state::generations::Generations;
-use crate::storage::state::manifest::StateMeta;
-use crate::storage::state::store::{StateStore, TableSeries, generation_name};
+use crate::storage::state::manifest::generation_name;
+use crate::storage::state::store::StateStore;
 use crate::storage::state::table::table_name;
 use std::fs;
 use std::ops::RangeInclusive;
@@ -15,7 +16,6 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zabkeeper_core::types::Digest;
-use zabkeeper_core::zab::Position;
 
 #[test]
 fn compaction_is_retried_after_disk_full() {
@@ -127,7 +127,7 @@ fn interrupted_compaction_needs_space_for_only_one_part() {
     assert_state_after_kill(dir.path(), 8, &model);
     drop(generations);
     let store = StateStore::open(dir.path(), 0, FlushPacer::default()).unwrap();
-    let mut generations = Generations::new(dir.path(), store, 0);
+    let mut generations = Generations::new(dir.path(), Box::new(store), 0);
     let mut steps = 0;
     while generations.compact_step().unwrap() {
         steps += 1;
@@ -150,9 +150,7 @@ fn interrupted_compaction_needs_space_for_only_one_part() {
 fn deleted_data_is_removed_if_a_quota_leaves_no_space_for_the_reserve() {
     for is_incomplete in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        let mut store = StateStore::create(dir.path(), 0, FlushPacer::default()).unwrap();
-        let meta = StateMeta { generation: 0, applied: Position::ZERO, digest: Digest::ZERO };
-        store.seal(dir.path(), meta, TableSeries::default()).unwrap();
+        let store = Box::new(empty_store(dir.path()));
         let mut generations = Generations::new(dir.path(), store, 1);
         if is_incomplete {
             fs::write(dir.path().join("reserve"), b"").unwrap();
@@ -176,9 +174,7 @@ fn deleted_data_is_removed_if_a_quota_leaves_no_space_for_the_reserve() {
 #[test]
 fn compaction_under_quota_is_retried_after_more_deletions() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = StateStore::create(dir.path(), 0, FlushPacer::default()).unwrap();
-    let meta = StateMeta { generation: 0, applied: Position::ZERO, digest: Digest::ZERO };
-    store.seal(dir.path(), meta, TableSeries::default()).unwrap();
+    let store = Box::new(empty_store(dir.path()));
     let mut generations = Generations::new(dir.path(), store, 1);
     fs::write(dir.path().join("reserve"), b"").unwrap();
     let mut model = StateModel::new();

@@ -5,9 +5,10 @@ use crate::storage::StateIter;
 use crate::storage::error::OpenError;
 use crate::storage::state::flush_size::FlushPacer;
 use crate::storage::state::generations::Generations;
-use crate::storage::state::manifest::StateMeta;
+use crate::storage::state::key_store::KeyStore;
+use crate::storage::state::manifest::generation_name;
 use crate::storage::state::merge_iter::MergeIter;
-use crate::storage::state::store::{StateStore, TableSeries, generation_name};
+use crate::storage::state::store::StateStore;
 use crate::storage::state::table::{TableMeta, TableWriter, table_name};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -312,7 +313,7 @@ proptest! {
                         drop(generations);
                         let store = StateStore::open(dir.path(), generation, FlushPacer::default()).unwrap();
                         prop_assert_eq!(&elements_of(&store).unwrap(), &model);
-                        generations = Generations::new(dir.path(), store, 0);
+                        generations = Generations::new(dir.path(), Box::new(store), 0);
                     } else {
                         write_checkpoint(&mut generations, &mut after, n, ModelChanges::new());
                         model = after;
@@ -327,7 +328,7 @@ proptest! {
                     drop(generations);
                     let store = StateStore::open(dir.path(), generation, FlushPacer::default()).unwrap();
                     prop_assert_eq!(&elements_of(&store).unwrap(), &model);
-                    generations = Generations::new(dir.path(), store, 0);
+                    generations = Generations::new(dir.path(), Box::new(store), 0);
                 }
                 TestStep::Install(keys) => {
                     model = keys.iter().map(|k| (key(*k), value(*k, n, 50))).collect();
@@ -347,18 +348,23 @@ proptest! {
         drop(generations);
         let store = StateStore::open(dir.path(), generation, FlushPacer::default()).unwrap();
         prop_assert_eq!(elements_of(&store).unwrap(), model);
-        store.remove_orphaned_tables().unwrap();
+        store.remove_orphans().unwrap();
         let table_files = fs::read_dir(dir.path().join(generation_name(generation))).unwrap();
         let table_files = table_files.filter(|e| e.as_ref().unwrap().path().extension().is_some_and(|x| x == "zkt"));
         prop_assert!(table_files.count() <= 8);
     }
 }
 
+pub(super) fn empty_store(dir: &Path) -> StateStore {
+    fs::create_dir(dir.join(generation_name(0))).unwrap();
+    let mut store = StateStore::begin(dir, 0, FlushPacer::default()).unwrap();
+    store.publish().unwrap();
+    store
+}
+
 /// An empty state at the beginning of the log.
 pub(super) fn new_generations(dir: &Path) -> (Generations, StateModel) {
-    let mut store = StateStore::create(dir, 0, FlushPacer::default()).unwrap();
-    let meta = StateMeta { generation: 0, applied: Position::ZERO, digest: Digest::ZERO };
-    store.seal(dir, meta, TableSeries::default()).unwrap();
+    let store = Box::new(empty_store(dir));
     (Generations::new(dir, store, 0), StateModel::new())
 }
 
