@@ -26,7 +26,7 @@
 //! * [`store::Store`], the metadata tree of Zabkeeper. Its commands, queries and responses are in
 //!   [`api`].
 //! * A [`StateMachine`] of your own, with four methods, if its state is small. See
-//!   `examples/counter.rs`.
+//!   `examples/counter.rs`, and `examples/three_nodes/` for a runtime with several nodes.
 //! * An [`Application`](replica::application::Application) of your own, for a large state with
 //!   incremental checkpoints, watches or sessions.
 //!

@@ -1,12 +1,13 @@
-//! Runs Zabkeeper nodes, with mio for sockets. Use [`server::Server`] to embed a node in a
-//! program. A node stores its log in a journal, and its tree in sorted tables. The database sled
-//! holds only the manifest, which lists these tables.
+//! Runs Zabkeeper nodes, with mio for sockets. [`Node`] replicates your own state machine, and
+//! [`server::Server`] the tree of keys. A node stores its log in a journal, and its state in sled
+//! or in sorted tables.
 //!
 //! # Modules
 //!
 //! | running a node | |
 //! | --- | --- |
-//! | [`server`] | the node: its event loop, its client ports, joining, and the takeover from ZooKeeper |
+//! | [`embedded`] | a node for your own state machine |
+//! | [`server`] | a node for the tree: its client ports, and the takeover from ZooKeeper |
 //! | [`config`] | its configuration, and the file that contains it |
 //! | [`storage`] | its data directory: the journal and the checkpoints |
 //! | [`tls`] | its certificate, whom it trusts, and its handshakes |
@@ -30,6 +31,8 @@
 //! | [`text`] | decodes text files, as editors save them |
 //! | [`exit_code`] | the exit codes of the program `zabkeeper` |
 //!
+//! Both kinds of node run on the private module `engine`: the event loop, elections and peers.
+//!
 //! # Linking
 //!
 //! This crate defines the C function `sync_file_range`, because sled's flush would otherwise not
@@ -50,6 +53,7 @@ pub mod build_info;
 pub mod certs;
 pub mod cluster_status;
 pub mod config;
+pub mod embedded;
 mod engine;
 mod event_log;
 pub mod exit_code;
@@ -70,6 +74,7 @@ mod v0_1;
 #[doc(hidden)]
 pub mod vote_keys;
 
+pub use embedded::Node;
 #[doc(no_inline)]
 pub use zabkeeper_client as client;
 

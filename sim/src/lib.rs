@@ -4,8 +4,9 @@
 //! one thread, one event queue, no real clock and no unordered map. The same seed therefore gives
 //! the same run, down to the hash of its trace.
 //!
-//! There are two ways to use it:
+//! There are three ways to use it:
 //!
+//! - [`Simulation`] tests your own state machine.
 //! - The program `zabkeeper-sim` generates plans from seeds, runs thousands of them, and shrinks
 //!   those that fail.
 //! - [`Cluster`] is an ensemble inside a unit test, without ports, threads or waiting.
@@ -30,6 +31,7 @@ pub mod clients;
 pub mod cluster;
 pub mod explore;
 pub mod generate;
+mod machine;
 pub mod model;
 pub mod mutants;
 pub mod panics;
@@ -43,3 +45,6 @@ pub mod violation;
 pub mod world;
 
 pub use cluster::{CallId, Cluster, Failure, Via};
+pub use machine::{Simulation, SimulationFailure};
+#[doc(no_inline)]
+pub use zabkeeper_core::types::{Rng, RngExt};

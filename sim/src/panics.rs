@@ -43,6 +43,9 @@ pub(crate) fn catch_as_violation<T>(
     CATCHING_PANICS.set(before);
     result.unwrap_or_else(|payload| {
         let text = LAST_PANIC.with(|last| last.borrow_mut().take());
+        if let Some(violation) = payload.downcast_ref::<Violation>() {
+            return Err(violation.clone());
+        }
         let text = text.unwrap_or_else(|| panic_message(&*payload));
         Err(Violation::new("the core's own assertions", text))
     })

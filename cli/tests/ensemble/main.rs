@@ -8,6 +8,7 @@ mod support;
 
 mod client;
 mod client_tour;
+mod embedded;
 mod endpoints;
 mod failover;
 mod joining;
@@ -19,4 +20,5 @@ mod recreated;
 mod removals;
 mod sessions;
 mod split_brain;
+mod storage_engines;
 mod watches;

@@ -58,6 +58,15 @@ pub trait StateMachine: Clone + Default + fmt::Debug {
     fn supports(_command: &[u8]) -> bool {
         true
     }
+
+    /// A hash that is equal on all nodes that have applied the same commands, and that
+    /// [`StateMachine::restore`] keeps. By default, it is that of [`StateMachine::snapshot`].
+    ///
+    /// A machine that keeps a running hash in its state is serialized less often, and may then
+    /// write its hash maps in any order.
+    fn digest(&self) -> Digest {
+        Digester::after(Digest::ZERO).bytes(&self.snapshot()).finish()
+    }
 }
 
 /// The [`Application`] that replicates a [`StateMachine`]. [`Default`] creates it.
@@ -99,6 +108,13 @@ impl<M: StateMachine> StateMachineApp<M> {
     }
 }
 
+/// Begins with this state instead of the initial one, as a restore from a backup does.
+impl<M: StateMachine> From<M> for StateMachineApp<M> {
+    fn from(machine: M) -> Self {
+        Self { machine, ..Self::default() }
+    }
+}
+
 fn chunk_key(index: u64) -> Payload {
     index.to_be_bytes().as_slice().into()
 }
@@ -132,7 +148,7 @@ impl<M: StateMachine> Application for StateMachineApp<M> {
     }
 
     fn digest(&self) -> Digest {
-        Digester::after(Digest::ZERO).bytes(&self.machine.snapshot()).finish()
+        self.machine.digest()
     }
 
     fn begin_checkpoint(&mut self) {

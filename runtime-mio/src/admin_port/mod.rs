@@ -41,8 +41,9 @@ mod streams;
 mod undelete;
 mod zookeeper;
 
-#[doc(hidden)]
 pub use access::UNDELETE_TOKEN_FILE;
+#[doc(hidden)]
+pub(crate) use prometheus::render_metrics;
 pub use zookeeper::ZooKeeperHttp;
 
 use crate::config::{AdminConfig, TlsConfig};

@@ -52,11 +52,18 @@ const COUNTER_FAMILIES: [CounterFamily; 4] = [
 
 /// All metrics. If the node does not answer, those that describe its current state are missing.
 pub(super) fn render(node_state: &NodeState, metrics: &Metrics) -> String {
+    match node_state {
+        NodeState::Running(observation) => render_metrics(Some(observation), metrics),
+        _ => render_metrics(None, metrics),
+    }
+}
+
+pub(crate) fn render_metrics(observation: Option<&Observation>, metrics: &Metrics) -> String {
     let mut out = MetricsWriter::default();
     out.write_build_info();
     out.write_header("zabkeeper_up", "gauge", "1 if the node answers within half a second.");
-    out.write_sample("zabkeeper_up", &[], u8::from(matches!(node_state, NodeState::Running(_))));
-    if let NodeState::Running(observation) = node_state {
+    out.write_sample("zabkeeper_up", &[], u8::from(observation.is_some()));
+    if let Some(observation) = observation {
         out.write_node_state(observation);
     }
     out.write_counters(metrics);

@@ -56,7 +56,7 @@ pub(super) fn check_dir_unused(config: &ServerConfig) -> Result<(), RestoreFailu
 /// different states. But the old ensemble may have continued after the saved state, and the same
 /// backup may be restored twice. So use the microseconds since 1970, which grow faster than the
 /// revisions of any ensemble.
-fn first_revision(saved: Revision) -> Revision {
+pub(crate) fn first_revision(saved: Revision) -> Revision {
     let now_micros = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now_micros = u64::try_from(now_micros.as_micros()).unwrap_or_default();
     // Prefer the clock, because with the saved revision, all restores of the same backup would
@@ -95,19 +95,41 @@ pub fn stage_imported_tree(
         feature_level: config.core.versions.newest(),
         digest: tree.store.digest(),
     };
-    let snapshot = ConnId::default();
-    tree.store.open_snapshot(snapshot);
-    let mut has_more = true;
-    let next_part = || {
-        Ok(has_more.then(|| {
-            let (items, is_last) = tree.store.read_snapshot(snapshot, SNAPSHOT_PART_BYTES);
-            has_more = !is_last;
-            items
-        }))
-    };
+    let next_part = snapshot_parts(&mut tree.store);
     let mut others = config.membership.members().clone();
     others.retain(|_, member| member.incarnation.is_some());
     write_unfinished_dir(config, &initial, others, next_part).map(drop)
+}
+
+/// Like [`create_data_dir`], with a state that comes from no ensemble.
+pub(crate) fn restore_state(
+    mut state: impl Application,
+    config: &ServerConfig,
+) -> Result<(), RestoreFailure> {
+    let initial = InitialState {
+        epoch: Epoch::ZERO,
+        revision: Revision::ZERO,
+        time: WallTime::default(),
+        feature_level: config.core.versions.newest(),
+        digest: state.digest(),
+    };
+    create_data_dir(config, &initial, snapshot_parts(&mut state)).map(drop)
+}
+
+/// The argument `next_part` of [`create_data_dir`], for a state in memory.
+pub(super) fn snapshot_parts(
+    state: &mut impl Application,
+) -> impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure> {
+    let snapshot = ConnId::default();
+    state.open_snapshot(snapshot);
+    let mut has_more = true;
+    move || {
+        Ok(has_more.then(|| {
+            let (items, is_last) = state.read_snapshot(snapshot, SNAPSHOT_PART_BYTES);
+            has_more = !is_last;
+            items
+        }))
+    }
 }
 
 fn write_unfinished_dir(

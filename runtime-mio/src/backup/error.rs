@@ -66,6 +66,8 @@ pub enum RestoreFailure {
     Backup(BackupError),
     /// The contents of the backup are inconsistent.
     Load(LoadError),
+    /// The state of a machine cannot be serialized. Contains the serializer's message.
+    Unencodable(String),
     /// The restored state differs from the saved state.
     Digest,
     /// The data directory already contains the data of a node.
@@ -81,6 +83,7 @@ impl fmt::Display for RestoreFailure {
         match self {
             Self::Backup(error) => write!(f, "{error}"),
             Self::Load(error) => write!(f, "{error}; use another backup"),
+            Self::Unencodable(reason) => write!(f, "the state cannot be serialized: {reason}"),
             Self::Digest => {
                 write!(f, "its contents differ from what was saved; use another backup")
             }

@@ -27,6 +27,7 @@ mod writer;
 pub use create::RestoredEnsemble;
 #[doc(hidden)]
 pub use create::stage_imported_tree;
+pub(crate) use create::{first_revision, restore_state};
 pub use error::{BackupError, RestoreFailure};
 pub use format::FILE_MAGIC;
 pub(crate) use format::{BLOCK_HEADER_BYTES, encode_block};

@@ -1,6 +1,8 @@
 //! Creates a new ensemble from the nodes that remain after a majority was lost for good.
 
-use super::create::{InitialState, RestoredEnsemble, check_dir_unused, create_data_dir};
+use super::create::{
+    InitialState, RestoredEnsemble, check_dir_unused, create_data_dir, snapshot_parts,
+};
 use super::error::RestoreFailure;
 use super::stopped_node::{StoppedNode, StoppedNodeError};
 use crate::config::ServerConfig;
@@ -9,14 +11,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::types::{ConnId, NodeId, Revision};
+use zabkeeper_core::store::Store;
+use zabkeeper_core::types::{ClusterId, NodeId, Revision};
 use zabkeeper_core::zab::Membership;
-
-/// The id of the snapshot that this module reads. A running node uses the id of the connection that
-/// receives the snapshot, but here, any id works.
-const SNAPSHOT_READER_ID: ConnId = ConnId::new(0);
-/// Approximate number of bytes of the state that are copied at a time.
-const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 
 /// The remaining nodes of an ensemble, with the data in their directories.
 pub struct EnsembleRecovery {
@@ -189,28 +186,29 @@ impl EnsembleRecovery {
         &self,
         config: &ServerConfig,
     ) -> Result<RestoredEnsemble, RecoveryError> {
+        let (tree, cluster, revision) = self.create_data_dir_of::<Store>(config)?;
+        Ok(RestoredEnsemble { cluster, keys: tree.len(), revision })
+    }
+
+    /// Returns the state, the new ensemble, and the revision at which it begins.
+    pub(crate) fn create_data_dir_of<A: Application>(
+        &self,
+        config: &ServerConfig,
+    ) -> Result<(A, ClusterId, Revision), RecoveryError> {
         self.check_preconditions(config)?;
         let newest = &self.newest_node;
-        let mut tree = newest.load_tree().map_err(RecoveryError::Node)?;
+        let mut state: A =
+            newest.load(config.membership.application()).map_err(RecoveryError::Node)?;
         let at = newest.last_position();
         let initial = InitialState {
             epoch: newest.highest_epoch(),
             revision: at.revision,
             time: at.time,
             feature_level: newest.feature_level(),
-            digest: tree.digest(),
+            digest: state.digest(),
         };
-        tree.open_snapshot(SNAPSHOT_READER_ID);
-        let mut reached_end = false;
-        let created = create_data_dir(config, &initial, || {
-            if reached_end {
-                return Ok(None);
-            }
-            let (items, is_last) = tree.read_snapshot(SNAPSHOT_READER_ID, SNAPSHOT_PART_BYTES);
-            reached_end = is_last;
-            Ok(Some(items))
-        });
+        let created = create_data_dir(config, &initial, snapshot_parts(&mut state));
         let (cluster, revision) = created.map_err(RecoveryError::Create)?;
-        Ok(RestoredEnsemble { cluster, keys: tree.len(), revision })
+        Ok((state, cluster, revision))
     }
 }

@@ -45,7 +45,12 @@ impl fmt::Display for StoppedNodeError {
             }
             // Do not add the path of the directory to these errors, because their texts already
             // contain it.
-            Self::Open(_, error @ (OpenError::InUse { .. } | OpenError::Io { .. })) => {
+            Self::Open(
+                _,
+                error @ (OpenError::InUse { .. }
+                | OpenError::Io { .. }
+                | OpenError::WrongApplication { .. }),
+            ) => {
                 write!(f, "{error}")
             }
             Self::Open(dir, error) => write!(f, "{}: {error}", dir.display()),
@@ -131,11 +136,18 @@ impl StoppedNode {
 
     /// The state as of the last log entry.
     pub fn load_tree(&self) -> Result<Store, StoppedNodeError> {
+        self.load(None)
+    }
+
+    pub(super) fn load<A: Application>(
+        &self,
+        application: Option<&str>,
+    ) -> Result<A, StoppedNodeError> {
         let open_error = |error| StoppedNodeError::Open(self.dir.clone(), error);
-        let stored = self.offline.open_state().map_err(open_error)?;
+        let stored = self.offline.open_state(application).map_err(open_error)?;
         let log = &self.offline.journal_state.log;
         let applied = stored.meta.applied;
-        let tree = load_state::<Store>(stored.items, stored.meta.digest, applied);
+        let tree = load_state::<A>(stored.items, stored.meta.digest, applied);
         let mut tree =
             tree.map_err(|error| StoppedNodeError::State(self.dir.clone(), Box::new(error)))?;
         tree.set_feature_level(log.membership_at(applied.txid).level());

@@ -58,6 +58,7 @@ impl ClusterStatus {
             "server": self.server_name(status.node),
             "address": report.addr,
             "reached": true,
+            "application": status.membership.application(),
             "release": self.release(status),
             "tls": self.tls_json(status),
             "refused_reloads": self.refused_reloads(status),

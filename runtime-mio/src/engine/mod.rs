@@ -27,6 +27,7 @@ mod listeners;
 pub(crate) mod monitoring;
 mod node_tls;
 pub(crate) mod operator;
+pub(crate) mod operator_conn;
 mod peer;
 pub(crate) mod port_handler;
 pub(crate) mod ports;

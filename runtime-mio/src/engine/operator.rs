@@ -2,9 +2,10 @@
 
 use super::context::Context;
 use crate::event_log;
+use crate::storage::describe_application;
 use std::task::Poll;
 use zabkeeper_core::api::{OperatorRequest, Refusal, RequestResult, Response};
-use zabkeeper_core::zab::{AdminRequest, ChangeError};
+use zabkeeper_core::zab::{Addresses, AdminRequest, ChangeError, ChangeStep, Membership};
 
 /// The result for the operator if a request is not accepted.
 pub(crate) type RejectionResult = Box<RequestResult<Response>>;
@@ -37,7 +38,21 @@ fn check_admin_request(cx: &mut Context, request: &AdminRequest) -> Result<(), R
         Err(error) => return Err(invalid(error.to_string())),
     }
     if let AdminRequest::Change(change) = request {
+        check_application(cx.latest_members(), &change.steps)?;
         require_probes_passed(cx.diagnostics.poll_change_probes(&cx.replica, change, cx.now.at))?;
+    }
+    Ok(())
+}
+
+fn check_application(members: &Membership, steps: &[ChangeStep]) -> Result<(), RejectionResult> {
+    for step in steps {
+        let ChangeStep::Add { addresses, .. } = step else { continue };
+        let name = Some(addresses.get(Addresses::APPLICATION)).filter(|name| !name.is_empty());
+        if name != members.application() {
+            let [new, own] = [name, members.application()].map(describe_application);
+            let addr = addresses.get(Addresses::REQUEST);
+            return Err(invalid(format!("{addr} runs {new}, but this ensemble runs {own}")));
+        }
     }
     Ok(())
 }

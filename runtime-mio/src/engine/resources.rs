@@ -45,6 +45,17 @@ pub(crate) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
         let min_bytes = MIN_CLIENT_MEMORY_BYTES.max(net.client_memory_for_values());
         net.clients_memory = net.clients_memory.min(limit.max(min_bytes));
     }
+    fit_state_to_host(&mut config);
+    log::info!(
+        "memory limits: {} bytes for keys, {} bytes for clients",
+        config.core.limits.state_bytes,
+        config.net.clients_memory
+    );
+    config
+}
+
+/// Adapts the limits of the state and of the log to the memory and the disk.
+pub(crate) fn fit_state_to_host(config: &mut ServerConfig) {
     let max_state_bytes = &mut config.core.limits.state_bytes;
     if *max_state_bytes == usize::MAX
         && let Some(limit) = default_tree_bytes()
@@ -57,12 +68,6 @@ pub(crate) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
         limits.checkpoint_bytes = limits.checkpoint_bytes.min(disk_share.max(MIN_CHECKPOINT_BYTES));
         config.storage.journal.limit_segment_bytes(disk_bytes / DISK_SIZE_DIVISOR);
     }
-    let max_state_bytes = limits.state_bytes;
-    log::info!(
-        "memory limits: {max_state_bytes} bytes for keys, {} bytes for clients",
-        net.clients_memory
-    );
-    config
 }
 
 /// The value of `Limits.TreeBytes` that a node on this machine has by default. `None` if the size of

@@ -2,7 +2,7 @@
 
 use super::ports::Port;
 use crate::exit_code;
-use crate::storage::OpenError;
+use crate::storage::{OpenError, describe_application};
 use crate::tls::TlsError;
 use std::path::PathBuf;
 use std::{fmt, io};
@@ -72,6 +72,12 @@ pub enum StartError {
     Takeover(String),
     /// `History.Dir` belongs to another node. The text gives the remedy.
     HistoryDir(String),
+    /// An embedded node does not have this setting of the configuration.
+    UnsupportedSetting(&'static str),
+    /// The node at this address in `Join` runs another application. `name` is `None` for the tree.
+    ForeignApplication { addr: String, name: Option<String> },
+    /// Another version of the machine has written the stored state.
+    UndecodableState { name: &'static str, reason: String },
 }
 
 impl StartError {
@@ -103,6 +109,9 @@ impl StartError {
             | Self::ZooKeeperData(_)
             | Self::Takeover(_)
             | Self::HistoryDir(_)
+            | Self::UnsupportedSetting(_)
+            | Self::ForeignApplication { .. }
+            | Self::Storage(OpenError::WrongApplication { .. })
             | Self::Tls(_) => exit_code::USAGE_ERROR,
             // A later attempt may succeed, because addresses and names may not be available right
             // after a boot.
@@ -115,6 +124,7 @@ impl StartError {
             }
             Self::Storage(OpenError::Unsupported { .. })
             | Self::State { error: LoadError::Unsupported(_), .. }
+            | Self::UndecodableState { .. }
             | Self::Restore(RestoreError::Unsupported(_)) => exit_code::NEWER_DATA,
             Self::Storage(_) => exit_code::DATA_DAMAGED,
             Self::State { .. } | Self::StateDigest { .. } | Self::Restore(_) => {
@@ -163,6 +173,20 @@ impl fmt::Display for StartError {
             ),
             Self::Takeover(reason) => write!(f, "cannot take over from ZooKeeper: {reason}"),
             Self::HistoryDir(reason) => write!(f, "{reason}"),
+            Self::UnsupportedSetting(setting) => write!(
+                f,
+                "remove {setting} from the configuration: only `zabkeeper server` has that setting"
+            ),
+            Self::ForeignApplication { addr, name } => write!(
+                f,
+                "the node at {addr} runs {}: list only the nodes of this application in Join",
+                describe_application(name.as_deref())
+            ),
+            Self::UndecodableState { name, reason } => write!(
+                f,
+                "this version of {name} cannot decode its stored state: {reason}. Nothing is lost: \
+                 start the version that wrote it, or give new fields #[serde(default)]"
+            ),
             Self::Tls(error) => write!(f, "{error}"),
             Self::Storage(error) => write!(f, "{error}"),
             Self::State { error: error @ LoadError::Unsupported(_), .. } => {

@@ -256,7 +256,7 @@ fn describe_identity_check(note: &Note) -> Option<NoteLine> {
             Counter::NoteForeignVote,
             format!(
                 "ignored a vote from {node}, because its list of nodes differs; compare the \
-                 configuration files"
+                 configuration files, and check that it runs the same application"
             ),
         ),
         Note::StrangerVote(node) => NoteLine::warn(

@@ -137,7 +137,7 @@ pub fn check_data_dir(options: &ServerOptions) -> Result<(), StartError> {
     }
     let offline = OfflineDir::open_as(dir, Some(&bootstrap_config(&config, None)))?;
     check_history_owner(options, Some(offline.identity.incarnation))?;
-    let state = offline.open_state()?;
+    let state = offline.open_state(None)?;
     load_state::<Store>(state.items, state.meta.digest, state.meta.applied).map(drop)
 }
 

@@ -39,6 +39,15 @@ pub enum OpenError {
         /// The members according to the configuration.
         configured: Arc<Membership>,
     },
+    /// The directory belongs to another application. `None` stands for the tree.
+    WrongApplication {
+        /// The data directory.
+        dir: PathBuf,
+        /// The application that owns the directory.
+        stored: Option<String>,
+        /// The application that has tried to open it.
+        expected: Option<String>,
+    },
     /// The directory was written by a release with another format.
     Version {
         /// The file or directory with the other format.
@@ -193,6 +202,13 @@ impl fmt::Display for OpenError {
                 "{file} at byte {offset}: an undamaged record that this release cannot read ({reason}); \
                  start the newer release that wrote it"
             ),
+            Self::WrongApplication { dir, stored, expected } => write!(
+                f,
+                "{} belongs to {}, not to {}; give each its own DataDir",
+                dir.display(),
+                describe_application(stored.as_deref()),
+                describe_application(expected.as_deref())
+            ),
             Self::Settings { file, why: reason } => write!(
                 f,
                 "{} was made with other settings than this release has ({reason}); start the release \
@@ -246,6 +262,7 @@ impl std::error::Error for OpenError {
             | Self::InUse { .. }
             | Self::WrongNode { .. }
             | Self::WrongCluster { .. }
+            | Self::WrongApplication { .. }
             | Self::Version { .. }
             | Self::Unsupported { .. }
             | Self::Settings { .. }
@@ -314,6 +331,10 @@ impl fmt::Display for StorageFailure {
 }
 
 impl std::error::Error for StorageFailure {}
+
+pub(crate) fn describe_application(name: Option<&str>) -> String {
+    name.map_or("`zabkeeper server`".to_owned(), |name| format!("the application {name}"))
+}
 
 /// Formats a list of members for messages.
 pub(super) struct MemberList<'a>(pub(super) &'a Membership);

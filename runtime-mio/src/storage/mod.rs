@@ -8,7 +8,7 @@
 //! | `journal-<number>.zkj` | the journal's segments, numbered consecutively; see [`segment`] |
 //! | `past-<number>.zkj` | archived segments, kept for followers that lag behind |
 //! | `spare-<number>.zkj` | preallocated files for future segments |
-//! | `state-<generation>/` | the application's state: its manifest in sled, and tables or, with the engine sled, `keys/` |
+//! | `state-<generation>/` | the application's state: a manifest in sled, and tables or sled's `keys/` |
 //! | `history/` | the recorded history, which the node itself never needs |
 //! | `reserve` | space that the node frees when another program has filled the disk |
 //! | `LOCK` | locked by the process that uses the directory |
@@ -57,6 +57,7 @@ pub(crate) use dir::permissions::private_open_options;
 pub(crate) use dir::space_monitor::LatestFreeSpace;
 pub(crate) use dir::volatile::volatility_reason;
 pub(crate) use dir::zookeeper::find_zookeeper_data;
+pub(crate) use error::describe_application;
 pub use error::{Corruption, OpenError, StorageFailure};
 pub(crate) use journal::codec::{position_from_numbers, position_to_numbers};
 pub(crate) use journal::log_reader::{LogReadRequest, LogReader};

@@ -53,8 +53,8 @@ pub(crate) use zookeeper::ZooKeeperTls;
 /// What a connection passes before it reaches the event loop. Public only for fuzzing.
 #[doc(hidden)]
 pub mod fuzzing {
-    pub use super::handshake::exchange::{ExchangeError, PendingHandshake};
-    pub use super::sniff::{SNIFF_BYTES, is_client_hello};
+    pub use crate::tls::handshake::exchange::{ExchangeError, PendingHandshake};
+    pub use crate::tls::sniff::{SNIFF_BYTES, is_client_hello};
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use super::members;
 use super::sessions::{AppliedEntry, SessionChecker};
 use super::zookeeper::model::ZkModel;
 use crate::model::host::Host;
+use crate::model::machine::{Boxed, ReferenceMachine};
 use crate::model::size;
 use crate::violation::{CheckResult, ensure, fail};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,8 @@ use zabkeeper_core::zab::{
     Entry, EntryBody, Membership, Position, RecordedToken, RequestOrigin, Status,
 };
 
+pub(crate) const DIGEST_CHECK: &str = "StateDigest (21)";
+
 /// All entries that any node ever proposed or committed.
 #[derive(Debug)]
 pub struct GlobalLog {
@@ -40,6 +43,8 @@ pub struct GlobalLog {
     /// Last committed boot token of each member. A disk that lacks it is an old copy.
     boot_tokens: BTreeMap<NodeId, RecordedToken>,
     reference_tree: Store,
+    /// Gets the commands instead of the tree, in a run with a user's machine.
+    pub(crate) machine: Option<Boxed<dyn ReferenceMachine>>,
     digests: BTreeMap<Txid, Digest>,
     responses: BTreeMap<Revision, Response>,
     effects: BTreeMap<Revision, Arc<[Effect]>>,
@@ -68,6 +73,7 @@ impl GlobalLog {
             boot_tokens: BTreeMap::new(),
             digests: BTreeMap::from([(Txid::ZERO, reference_tree.digest())]),
             reference_tree,
+            machine: None,
             responses: BTreeMap::new(),
             effects: BTreeMap::new(),
             sessions: SessionChecker::default(),
@@ -314,7 +320,10 @@ impl GlobalLog {
             );
         }
         match &entry.body {
-            EntryBody::Command(command) => self.apply(&entry, command)?,
+            EntryBody::Command(command) => match &mut self.machine {
+                Some(machine) => machine.apply(entry.position().meta(), command)?,
+                None => self.apply(&entry, command)?,
+            },
             EntryBody::Lives(boot_tokens) => {
                 let recorded = boot_tokens
                     .iter()
@@ -335,7 +344,8 @@ impl GlobalLog {
                 self.reference_tree.set_feature_level(membership.level());
             }
         }
-        self.digests.insert(entry.txid, self.reference_tree.digest());
+        let digest = self.machine.as_ref().map(|machine| machine.digest());
+        self.digests.insert(entry.txid, digest.unwrap_or_else(|| self.reference_tree.digest()));
         self.index_by_txid.insert(entry.txid, self.committed.len());
         self.committed.push(entry);
         Ok(())
@@ -427,7 +437,7 @@ impl GlobalLog {
         };
         ensure!(
             status.digest == *expected,
-            "StateDigest (21)",
+            DIGEST_CHECK,
             "{node}'s state at {} has the digest {}, it should be {expected}",
             status.applied,
             status.digest

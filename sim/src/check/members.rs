@@ -17,7 +17,7 @@ use zabkeeper_core::zab::{
 pub(super) fn check_feature_level_committed(host: &Host) -> CheckResult {
     let Some(process) = &host.process else { return Ok(()) };
     let applied = process.replica.app().feature_level();
-    let committed = process.replica.node().ensemble().committed().level();
+    let committed = process.node().ensemble().committed().level();
     ensure!(
         applied <= committed,
         "NothingAboveLevel (42)",
@@ -36,7 +36,7 @@ pub(super) fn check_new_voters_have_log(
     committed: &[Entry],
 ) -> CheckResult {
     let Some(process) = &leader.process else { return Ok(()) };
-    let ensemble = process.replica.node().ensemble();
+    let ensemble = process.node().ensemble();
     let proposed = ensemble.latest().version();
     let has_log = |journal: &JournalState| {
         let is_missing =

@@ -140,7 +140,7 @@ impl InvariantChecker {
         if host.is_twin {
             return Ok(());
         }
-        if let Some(node) = host.process.as_ref().map(|process| process.replica.node())
+        if let Some(node) = host.process.as_ref().map(|process| process.node())
             && node.is_serving()
         {
             let caught_up_at = self.log.access.caught_up_at.entry((host.id, host.boot_count));

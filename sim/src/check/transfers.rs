@@ -50,7 +50,7 @@ impl TransferChecker {
         actions: &[Action],
         now: Instant,
     ) -> CheckResult {
-        let Some(node) = host.process.as_ref().map(|process| process.replica.node()) else {
+        let Some(node) = host.process.as_ref().map(|process| process.node()) else {
             return Ok(());
         };
         let Some(epoch) = node.leader_epoch().filter(|_| node.is_established()) else {

@@ -4,20 +4,24 @@ use super::bandwidth::DiskSpeed;
 use super::disk::Disk;
 use super::disk::queue::DiskFile;
 use super::disk::space::FreeSpace;
+use super::machine::{Boxed, MachineReplica};
 use super::vote_keys::VoteKey;
 use crate::clients::connections::ClientConnections;
 use crate::plan::options::SimOptions;
 use crate::rng::{RngStream, stream_rng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use zabkeeper_core::api::Query;
-use zabkeeper_core::replica::{Input, Replica};
+use zabkeeper_core::replica::{Input, Outputs, Replica};
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
-    ConnId, Instant, NodeId, Now, RequestId, Rng, RngExt, Round, Txid, WallTime,
+    ConnId, Incarnation, Instant, NodeId, Now, RequestId, Rng, RngExt, Round, Txid, WallTime,
 };
 use zabkeeper_core::zab::{
-    Config, Event, HaltReason, Identity, ItemChange, JournalState, LogBase, Status,
+    Config, Event, HaltReason, Identity, ItemChange, JournalState, LogBase, Member, Membership,
+    Node, ProbeResult, RecoveredState, Status,
 };
 
 /// A machine of the cluster.
@@ -93,6 +97,9 @@ pub struct PlannedCrash {
 pub struct Process {
     /// The node and its application.
     pub replica: Replica<Store>,
+    /// Takes the place of `replica` in a run with a user's machine. That field is public, so it
+    /// keeps its type, and then has an idle replica. The methods of `Process` choose the right one.
+    pub(crate) machine: Option<Boxed<dyn MachineReplica>>,
     /// Status of the replica after its last step.
     pub status: Status,
     /// Inputs that arrived during a pause; `None` while the process is not paused.
@@ -293,6 +300,7 @@ impl Process {
         Self {
             status: replica.status(),
             replica,
+            machine: None,
             paused_inputs: None,
             tick_at: None,
             busy_until: 0,
@@ -307,6 +315,67 @@ impl Process {
             cancelled_requests: BTreeSet::new(),
             connections,
             vote_keys: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn with_machine(
+        machine: Box<dyn MachineReplica>,
+        connections: ClientConnections,
+    ) -> Self {
+        let node = NodeId::new(1);
+        let members = Arc::new(Membership::initial([(node, Member::initial("e", "m"))].into()));
+        let identity =
+            Identity { list: members.list_digest(), node, incarnation: Incarnation::new(1) };
+        let recovered = RecoveredState::fresh(identity, members);
+        let idle =
+            Replica::restore(Config::new(node), recovered, Store::default(), 0, Now::default());
+        let process = Self::new(idle.expect("an empty disk").0, connections);
+        Self { status: machine.status(), machine: Some(AssertUnwindSafe(machine)), ..process }
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        self.machine.as_ref().map_or_else(|| self.replica.node(), |machine| machine.node())
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.machine.as_ref().map_or_else(|| self.replica.deadline(), |machine| machine.deadline())
+    }
+
+    /// Renews [`Self::status`] after a step.
+    pub(crate) fn check_replica(&mut self) {
+        self.status = match &self.machine {
+            Some(machine) => machine.status(),
+            None => {
+                self.replica.check_invariants();
+                self.replica.status()
+            }
+        };
+    }
+
+    pub(crate) fn report_reachable(&mut self, version: Txid, nodes: Vec<NodeId>) {
+        match &mut self.machine {
+            Some(machine) => machine.report_reachable(version, nodes),
+            None => self.replica.report_reachable(version, nodes),
+        }
+    }
+
+    /// A machine keeps its replies for `World::take_machine_replies`.
+    pub(crate) fn handle(&mut self, now: Now, input: Input<Query>, out: &mut Outputs<Store>) {
+        match &mut self.machine {
+            Some(machine) => out.actions = machine.handle(now, input),
+            None => self.replica.handle(now, input, out),
+        }
+    }
+
+    pub(crate) fn handle_probes(
+        &mut self,
+        now: Now,
+        results: &[ProbeResult],
+        out: &mut Outputs<Store>,
+    ) {
+        match &mut self.machine {
+            Some(machine) => out.actions = machine.handle_probes(now, results),
+            None => self.replica.handle_probes(now, results, out),
         }
     }
 

@@ -5,6 +5,7 @@ pub mod codec;
 pub mod disk;
 pub mod event;
 pub mod host;
+pub(crate) mod machine;
 pub mod net;
 pub mod queue;
 pub mod quiet_period;

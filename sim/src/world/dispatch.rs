@@ -71,6 +71,10 @@ impl World {
         {
             return Err(Violation::new("the canary", "something was committed, as it should be"));
         }
+        if self.checks.log.machine.is_some() {
+            // Each result was compared with the reference when it was given.
+            return Ok(());
+        }
         client::check_refused_calls(&self.history, &self.checks.log)?;
         for (key, ops) in linearizability::histories_by_key(&self.history) {
             match linearizability::check_linearizable(&ops, MAX_SEARCH_STATES_PER_KEY) {

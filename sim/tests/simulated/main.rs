@@ -3,4 +3,5 @@
 mod cluster;
 mod explore;
 mod explore_sessions;
+mod machines;
 mod schedules;

@@ -33,6 +33,7 @@ OTHER_LANGUAGES = [
 OTHER_TESTS = {
     "README.md": ".ci/readme",
     "containers.md": ".ci/deploy",
+    "embedding.md": ".ci/embedding",
     "kubernetes.md": ".ci/deploy",
     "moving-from-zookeeper.md": "conformance/migration/manual.py",
 }

@@ -3,7 +3,7 @@
 use crate::types::{BootToken, ClusterId, Digester, MemberListDigest, NodeId, Txid, Version};
 use crate::zab::membership::boot_tokens::RecordedToken;
 use crate::zab::membership::change_status::MemberChanges;
-use crate::zab::membership::member::{Member, MemberKind};
+use crate::zab::membership::member::{Addresses, Member, MemberKind};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -78,6 +78,12 @@ impl Membership {
     #[must_use]
     pub fn with_level(self, level: Version) -> Self {
         Self { level, ..self }
+    }
+
+    /// The name of the application that the members run. `None` for the tree.
+    pub fn application(&self) -> Option<&str> {
+        let mut names = self.members.values().map(|it| it.addresses.get(Addresses::APPLICATION));
+        names.find(|name| !name.is_empty())
     }
 
     /// The feature level of the ensemble: a protocol version that every member must support.

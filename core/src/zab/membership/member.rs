@@ -56,6 +56,8 @@ impl Addresses {
     /// The purpose of a member's name in ZooKeeper's configuration, such as `server.2`. Like an
     /// address, it is unique, and passes to a node that replaces the member.
     pub const SERVER: &str = "server";
+    /// The purpose of the name of the application, which all members share. The tree has none.
+    pub const APPLICATION: &str = "application";
 
     /// The address for this purpose; empty if there is none.
     pub fn get(&self, purpose: &str) -> &str {
@@ -96,7 +98,9 @@ impl Addresses {
     ///
     /// Members can share an address for clients, for example the name of a service.
     pub(super) fn exclusive_addresses(&self) -> impl Iterator<Item = Endpoint<'_>> {
-        let exclusive = self.iter().filter(|(purpose, _)| *purpose != Self::REQUEST);
+        let exclusive = self.iter().filter(|(purpose, _)| {
+            *purpose != Self::REQUEST && !purpose.ends_with(Self::APPLICATION)
+        });
         exclusive.map(|(purpose, address)| Endpoint { is_udp: purpose == Self::ELECTION, address })
     }
 

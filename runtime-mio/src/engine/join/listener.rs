@@ -3,6 +3,7 @@
 
 use super::words::WordListener;
 use crate::config::ServerConfig;
+use crate::engine::operator_conn::{MAX_CONNECTIONS, OperatorConn, add_connection};
 use crate::engine::published::Published;
 use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
@@ -12,34 +13,25 @@ use crate::metrics::Counter;
 use crate::net::PortClass;
 use crate::net::canonical_addr;
 use crate::tls::{
-    Established, Failure, Handshakes, LATE_CLIENT_HELLO, NodeTls, Outcome, PortTls,
-    UNEXPECTED_CLIENT_HELLO, is_client_hello,
+    Failure, Handshakes, LATE_CLIENT_HELLO, NodeTls, Outcome, PortTls, UNEXPECTED_CLIENT_HELLO,
 };
 use log::Level;
 use mio::net::TcpStream;
-use rustls::StreamOwned;
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
-use zabkeeper_core::api::{
-    AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response,
-    VerifiedIdentity,
-};
+use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::types::{Incarnation, Revision};
 use zabkeeper_core::zab::Status;
-use zabkeeper_proto::client::{self, ClientReply};
-use zabkeeper_proto::{StatusDetails, encode_status, frame};
+use zabkeeper_proto::StatusDetails;
 
-/// If more clients connect, the oldest connection is closed.
-const MAX_CONNECTIONS: usize = 128;
 /// Much less than [`MAX_CONNECTIONS`], so that a new client has several rounds to send its request.
 const MAX_ACCEPTS_PER_ROUND: usize = 32;
-const MAX_REQUEST_BYTES: usize = 4096;
 const IDLE_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after a round that has left connections in the listener's queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
@@ -58,7 +50,7 @@ pub(crate) struct JoinListener {
     host_filter: Option<HostFilter>,
     tls: Option<NodeTls>,
     handshakes: Option<Handshakes>,
-    connections: VecDeque<Connection>,
+    connections: VecDeque<OperatorConn>,
     clock: Clock,
     rate_limiter: LogRateLimiter,
 }
@@ -129,12 +121,11 @@ impl JoinListener {
             }
             let accepted = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.accept()).count();
             let taken = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.take_outcome()).count();
-            let is_tls_required =
-                self.tls.as_ref().is_some_and(|it| it.mode().requires_client_tls());
             for mut connection in std::mem::take(&mut self.connections) {
-                if connection.serve(&self.status, &self.published, is_tls_required).is_ok() {
+                let execute = |op| execute(op, &self.status);
+                if connection.serve(self.tls.as_ref(), || self.details(), execute).is_ok() {
                     self.connections.push_back(connection);
-                } else if is_client_hello(&connection.input) == Some(true) {
+                } else if connection.has_client_hello() {
                     let reason = if self.tls.is_some() {
                         LATE_CLIENT_HELLO
                     } else {
@@ -169,7 +160,7 @@ impl JoinListener {
     fn open(&mut self, stream: TcpStream, from: SocketAddr) {
         match self.handshakes.as_ref().zip(self.tls.clone()) {
             Some((handshakes, tls)) => handshakes.accept(PortTls::Requests(tls), stream, from),
-            None => self.add(stream, Some(Refusal::TlsRequired)),
+            None => self.add(OperatorConn::plain(stream)),
         }
     }
 
@@ -177,14 +168,11 @@ impl JoinListener {
     fn take_outcome(&mut self) -> bool {
         match self.handshakes.as_ref().and_then(|it| it.take_outcome(PortClass::Clients)) {
             None => return false,
-            Some(Outcome::Plain(stream, _)) => self.add(stream, Some(Refusal::TlsRequired)),
-            Some(Outcome::Accepted(Established { stream, session, .. })) => {
-                // A token does not count, because the node does not have the users yet.
-                let is_anonymous = session.identity == VerifiedIdentity::Anonymous;
-                let refusal = is_anonymous.then_some(Refusal::AuthenticationRequired);
-                if let rustls::Connection::Server(connection) = session.connection {
-                    self.add(StreamOwned::new(connection, stream), refusal);
-                }
+            Some(Outcome::Plain(stream, _)) => self.add(OperatorConn::plain(stream)),
+            Some(Outcome::Accepted(established)) => {
+                OperatorConn::with_tls(established, |_| true)
+                    .into_iter()
+                    .for_each(|it| self.add(it));
             }
             Some(Outcome::Failed(Failure { counter, text, .. })) => self.warn(counter, &text),
             Some(Outcome::Dialed(..) | Outcome::PlainZooKeeper(..)) => {}
@@ -192,12 +180,14 @@ impl JoinListener {
         true
     }
 
-    fn add(&mut self, stream: impl Stream + 'static, refusal: Option<Refusal>) {
-        if self.connections.len() == MAX_CONNECTIONS {
-            self.connections.pop_front();
-        }
-        let stream = Box::new(stream);
-        self.connections.push_back(Connection { stream, input: Vec::new(), refusal });
+    fn add(&mut self, connection: OperatorConn) {
+        add_connection(&mut self.connections, connection);
+    }
+
+    fn details(&self) -> StatusDetails {
+        let mut details = StatusDetails::default();
+        details.takeover_report.clone_from(&self.published.lock().report);
+        details
     }
 
     fn warn(&mut self, counter: Counter, text: &str) {
@@ -205,68 +195,12 @@ impl JoinListener {
     }
 }
 
-trait Stream: Read + Write + Send {}
-
-impl<T: Read + Write + Send> Stream for T {}
-
-struct Connection {
-    stream: Box<dyn Stream>,
-    input: Vec<u8>,
-    /// The answer to all requests in the mode `require`, if the client has no certificate.
-    refusal: Option<Refusal>,
-}
-
-impl Connection {
-    /// Reads once, and answers the complete requests. After an error, the connection must be
-    /// closed. That includes a client that does not read its replies.
-    fn serve(
-        &mut self,
-        status: &Status,
-        published: &Published,
-        is_tls_required: bool,
-    ) -> io::Result<()> {
-        let mut chunk = [0; MAX_REQUEST_BYTES];
-        match self.stream.read(&mut chunk) {
-            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-            Ok(count) => self.input.extend_from_slice(chunk.get(..count).unwrap_or_default()),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
-            Err(error) => return Err(error),
+fn execute(op: Op, status: &Status) -> RequestResult<Response> {
+    match op {
+        Op::Operator(operator) if *operator == OperatorRequest::Identify => {
+            let response = Response::Status(Box::new(status.clone()));
+            RequestResult::Done { revision: Revision::ZERO, response }
         }
-        let mut output = Vec::new();
-        while let Some(request) = frame::parse(&self.input, frame::Kind::Request, MAX_REQUEST_BYTES)
-            .map_err(|_| ErrorKind::InvalidData)?
-        {
-            let result = match self.refusal {
-                Some(refusal) if is_tls_required => RequestResult::Refused(refusal),
-                _ => execute(&request, status),
-            };
-            let id = client::request_id(&request).unwrap_or_default();
-            match result {
-                RequestResult::Done { response: Response::Status(status), .. } => {
-                    let mut details = StatusDetails::default();
-                    details.takeover_report.clone_from(&published.lock().report);
-                    encode_status(id, &status, &details, &mut output);
-                }
-                result => client::encode_reply(&ClientReply { id, result }, &mut output),
-            }
-            let consumed = request.encoded_len();
-            self.input.drain(..consumed);
-        }
-        self.stream.write_all(&output)?;
-        self.stream.flush()
+        _ => RequestResult::Refused(Refusal::NoLeader),
     }
-}
-
-fn execute(request: &frame::Frame<'_>, status: &Status) -> RequestResult<Response> {
-    let response = match client::decode_request(request).map(|request| request.op) {
-        Ok(Op::Operator(operator)) if *operator == OperatorRequest::Identify => {
-            Response::Status(Box::new(status.clone()))
-        }
-        // The client stays anonymous, and may go on to its request.
-        Ok(Op::Authenticate(_)) => {
-            Response::Access(Box::new(AccessResponse::Authenticated(Authentication::default())))
-        }
-        _ => return RequestResult::Refused(Refusal::NoLeader),
-    };
-    RequestResult::Done { revision: Revision::ZERO, response }
 }

@@ -54,7 +54,7 @@ impl JoiningNode {
         endpoints: Vec<String>,
     ) -> Result<Result<Self, ServerConfig>, StartError> {
         config.data_dir = storage::absolute_path(config.data_dir);
-        if storage::clear_dir_if_never_joined(&config.data_dir)? {
+        if storage::clear_dir_if_never_joined(&config.data_dir, config.membership.application())? {
             return Ok(Err(config));
         }
         let sockets = Sockets::bind(&config)?;
@@ -163,6 +163,11 @@ impl JoiningNode {
                 .memberships()
                 .map(|(_, members)| members)
                 .max_by_key(|members| members.version());
+            let own = self.config.membership.application();
+            if let Some((addr, other)) = poller.memberships().find(|it| it.1.application() != own) {
+                let name = other.application().map(str::to_owned);
+                return Err(StartError::ForeignApplication { addr: addr.to_owned(), name });
+            }
             if let Some(admission) = newest.and_then(|members| self.find_admission(members)) {
                 return Ok(admission);
             }

@@ -1,7 +1,6 @@
 //! Polls the addresses in `Join` for the members. Each address has its own thread, so that a dead
 //! one delays no other.
 
-use crate::client::{Client, ClientError, Operations, Options};
 use crate::net::Connector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 use zabkeeper_client::parts::StatusError;
+use zabkeeper_client::{Client, ClientError, Operations, Options};
 use zabkeeper_core::types::RefuseReason;
 use zabkeeper_core::zab::Membership;
 

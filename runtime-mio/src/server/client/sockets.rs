@@ -8,7 +8,7 @@ use super::protocol::Protocol;
 use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::PortStats;
-use crate::build_info;
+use crate::engine::monitoring::details::status_details;
 use crate::engine::ports::Port;
 use crate::net::Conn;
 use crate::server::context::Context;
@@ -21,10 +21,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use zabkeeper_core::api::{RequestResult, Response, VerifiedIdentity};
-use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::service::{Reply, Service};
 use zabkeeper_core::types::{ConnId, Txid, slot_index};
-use zabkeeper_proto::{StatusDetails, StorageStatus, TlsStatus};
+use zabkeeper_proto::StatusDetails;
 
 /// Size in bytes up to which a reply needs no memory reservation.
 const SMALL_REPLY_BYTES: usize = 4 << 10;
@@ -94,19 +93,6 @@ impl ClientSocket {
         }
         Ok(decoded.progress)
     }
-}
-
-fn storage_status(cx: &Context) -> StorageStatus {
-    let tree = cx.replica.app();
-    let space = cx.free_space.get();
-    let mut storage = StorageStatus::default();
-    storage.keys = tree.len() as u64;
-    storage.sessions = tree.session_count() as u64;
-    storage.state_bytes = tree.memory_bytes() as u64;
-    storage.state_limit_bytes = cx.shared.max_state_bytes as u64;
-    storage.disk_free_bytes = space.map(|space| space.free_bytes);
-    storage.disk_size_bytes = space.map(|space| space.total_bytes);
-    storage
 }
 
 impl ClientSockets {
@@ -251,24 +237,17 @@ impl ClientSockets {
     }
 
     pub(super) fn status_details(&self, cx: &Context) -> StatusDetails {
-        let mut details = StatusDetails::default();
-        build_info::VERSION.clone_into(&mut details.release);
+        let mut details = status_details(cx);
         details.access_mode = cx.replica.app().access().mode();
         details.takeover_report.clone_from(&self.shared.published.lock().report);
-        details.storage = Some(storage_status(cx));
-        if let Some(tls) = &cx.tls {
-            let expiry = tls.expiry();
-            let status = details.tls.insert(TlsStatus::default());
-            status.mode = tls.mode();
-            status.certificate_expires_at = expiry.certificate_at;
-            status.ca_expires_at = expiry.ca_at;
-            status.is_expiry_near = expiry.is_near;
-            status.plain_text_members = cx.plain_text_members.iter().copied().collect();
+        if let Some(storage) = &mut details.storage {
+            storage.keys = cx.replica.app().len() as u64;
+            storage.sessions = cx.replica.app().session_count() as u64;
+        }
+        if let Some(status) = &mut details.tls {
             status.plain_text_clients = self.plain_text_clients.total();
             status.plain_text_client_addrs = self.plain_text_clients.some_addrs();
             status.plain_text_zookeeper_clients = self.plain_text_clients.zookeeper_total();
-            details.expiry_warnings.extend(tls.certificate().client_ca_warning());
-            details.refused_reloads.extend(tls.reload_failures().current());
         }
         if let Some(tls) = &cx.zookeeper_tls {
             details.expiry_warnings.extend(tls.certificate().expiry_warning());

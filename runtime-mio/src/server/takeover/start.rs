@@ -37,7 +37,7 @@ pub fn prepare(
     storage::create_private_dir(&dir).map_err(OpenError::io("create", &dir))?;
     old_directory::finish_if_begun(&dir)?;
     discard_conversion(&dir)?;
-    let has_data = storage::clear_dir_if_never_joined(&dir)?;
+    let has_data = storage::clear_dir_if_never_joined(&dir, None)?;
     if !has_data {
         storage::check_no_orphaned_data(&dir)?;
         on_wait();

@@ -38,6 +38,19 @@ pub struct BootstrapConfig {
     pub life: BootToken,
 }
 
+/// Checks that the directory, whose journal names these `members`, belongs to the application.
+pub(super) fn check_application(
+    dir: &Path,
+    members: &Membership,
+    expected: Option<&str>,
+) -> Result<(), OpenError> {
+    if members.application() == expected {
+        return Ok(());
+    }
+    let [stored, expected] = [members.application(), expected].map(|it| it.map(str::to_owned));
+    Err(OpenError::WrongApplication { dir: dir.to_path_buf(), stored, expected })
+}
+
 /// Checks that the directory belongs to the configured node. `members` is the latest membership in
 /// its log.
 pub(crate) fn check_identity(

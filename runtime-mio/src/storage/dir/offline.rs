@@ -1,6 +1,6 @@
 //! Reads the data directory of a stopped node without changing it.
 
-use super::identity::{BootstrapConfig, check_identity};
+use super::identity::{BootstrapConfig, check_application, check_identity};
 use super::lock::DirLock;
 use super::markers::has_unfinished_restore;
 use super::open::has_never_joined_ensemble;
@@ -12,7 +12,8 @@ use crate::storage::state::items::StateIter;
 use crate::storage::state::manifest::{StateMeta, generation_name};
 use crate::storage::state::sled_db::copy_for_reading;
 use std::path::{Path, PathBuf};
-use zabkeeper_core::zab::{Identity, JournalState};
+use std::sync::Arc;
+use zabkeeper_core::zab::{Identity, JournalState, Membership};
 
 /// The data directory of a stopped node. The node cannot start while this value exists.
 pub(crate) struct OfflineDir {
@@ -21,6 +22,7 @@ pub(crate) struct OfflineDir {
     pub identity: Identity,
     /// The protocol's state.
     pub journal_state: JournalState,
+    initial_membership: Arc<Membership>,
     _lock: Option<DirLock>,
 }
 
@@ -48,16 +50,27 @@ impl OfflineDir {
             return Err(OpenError::Partial(dir.to_path_buf()));
         }
         let scan = recovery::scan_journal(&DirFs::new(dir), dir)?;
+        let initial_membership = Arc::clone(&scan.head().initial_membership);
+        if let Some(bootstrap) = bootstrap {
+            check_application(dir, &initial_membership, bootstrap.membership.application())?;
+        }
         if let Some(bootstrap) = bootstrap.filter(|_| !has_never_joined_ensemble(&scan)) {
             let members = scan.state.log.membership_at(scan.state.log.last().txid);
             check_identity(dir, bootstrap, scan.head(), &members)?;
         }
         let identity = scan.head().identity;
-        Ok(Self { dir: dir.to_path_buf(), identity, journal_state: scan.state, _lock: lock })
+        Ok(Self {
+            dir: dir.to_path_buf(),
+            identity,
+            initial_membership,
+            journal_state: scan.state,
+            _lock: lock,
+        })
     }
 
     /// Opens the application's state, by way of a copy of its files of sled.
-    pub(crate) fn open_state(&self) -> Result<StoredState, OpenError> {
+    pub(crate) fn open_state(&self, application: Option<&str>) -> Result<StoredState, OpenError> {
+        check_application(&self.dir, &self.initial_membership, application)?;
         let generation = self.journal_state.installed.unwrap_or(0);
         let from = self.dir.join(generation_name(generation));
         let temp_dir = tempfile::tempdir();

@@ -166,6 +166,8 @@ fn open_locked<F: JournalFs>(
     }
     remove_marker(dir, INITIALISING_MARKER)?;
     let mut scan = recovery::scan_journal(&fs, dir)?;
+    let application = bootstrap.membership.application();
+    identity::check_application(dir, &scan.head().initial_membership, application)?;
     let members = scan.state.log.membership_at(scan.state.log.last().txid);
     if let Err(mismatch) = identity::check_identity(dir, bootstrap, scan.head(), &members) {
         if !has_never_joined_ensemble(&scan) {
@@ -275,7 +277,10 @@ pub(crate) fn discard_restore(dir: &Path) -> Result<(), OpenError> {
 
 /// If the directory's node never took part in an ensemble, removes the node's journal, so that the
 /// node can join an ensemble. Returns true if the directory still contains a node's data.
-pub(crate) fn clear_dir_if_never_joined(dir: &Path) -> Result<bool, OpenError> {
+pub(crate) fn clear_dir_if_never_joined(
+    dir: &Path,
+    application: Option<&str>,
+) -> Result<bool, OpenError> {
     if has_unfinished_restore(dir) {
         return Ok(true);
     }
@@ -285,6 +290,7 @@ pub(crate) fn clear_dir_if_never_joined(dir: &Path) -> Result<bool, OpenError> {
     let _lock = DirLock::acquire_exclusive(dir)?;
     let fs = DirFs::new(dir);
     let scan = recovery::scan_journal(&fs, dir)?;
+    identity::check_application(dir, &scan.head().initial_membership, application)?;
     let is_blank = has_never_joined_ensemble(&scan);
     if is_blank {
         log::info!("{} never took part in an ensemble, so it is emptied", dir.display());
@@ -366,8 +372,10 @@ fn initialise<F: JournalFs>(
         node: bootstrap.node,
         incarnation: bootstrap.incarnation,
     };
-    let mut state =
-        create_store(dir, 0, engine.unwrap_or(StorageEngine::Tables), FlushPacer::default())?;
+    let is_tree = members.application().is_none();
+    let engine =
+        engine.unwrap_or(if is_tree { StorageEngine::Tables } else { StorageEngine::Sled });
+    let mut state = create_store(dir, 0, engine, FlushPacer::default())?;
     let finished = state.finish_items(StateMeta::empty(0)).and_then(|()| state.publish());
     finished.map_err(|failure| failure.into_open_error(dir))?;
     drop(state);

@@ -76,6 +76,8 @@ pub struct Disk {
     journal_queue: DiskQueue,
     store_queue: DiskQueue,
     last_op_seq: u64,
+    /// False if the state is a user's machine, which only its replica can load.
+    has_tree: bool,
     durable_snapshot_progress: SnapshotProgress,
 }
 
@@ -114,6 +116,7 @@ impl Disk {
             journal_queue: DiskQueue::default(),
             store_queue: DiskQueue::default(),
             last_op_seq: 0,
+            has_tree: true,
             durable_snapshot_progress: SnapshotProgress::default(),
         }
     }
@@ -270,6 +273,11 @@ impl Disk {
         Ok((recovered, tree))
     }
 
+    pub(crate) fn recover_for_machine(&mut self) -> RecoveredState {
+        self.has_tree = false;
+        self.journal_state.clone().into_recovered(self.identity, self.state.at)
+    }
+
     fn apply(&mut self, queued: QueuedOp) -> Result<(), String> {
         match queued.op {
             DiskOp::Record(id, record) => {
@@ -315,7 +323,7 @@ impl Disk {
         let elements = items.iter();
         let elements =
             elements.map(|(key, value)| SnapshotItem { key: key.clone(), value: value.clone() });
-        if load_tree(at.revision, elements)?.digest() != digest {
+        if self.has_tree && load_tree(at.revision, elements)?.digest() != digest {
             return Err(format!("the snapshot sealed at {} is another", at.txid));
         }
         self.sealed_snapshot = Some((stage, StoredState { at, digest, items }));

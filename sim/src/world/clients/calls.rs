@@ -37,6 +37,9 @@ impl World {
         let Some(first) = calls.first() else { return Ok(()) };
         let node = NodeId::new(self.history.calls[*first].op.node);
         if self.host(node).process.is_some() && !self.host(node).is_twin {
+            if self.checks.log.machine.is_some() {
+                return self.submit_machine_calls(node, calls);
+            }
             self.queue_local_calls(node, calls);
             return Ok(());
         }
@@ -70,8 +73,8 @@ impl World {
                 format!("{node} answers {request_id}, which nobody asked or it had answered");
             return Err(Violation::new("one answer a request", detail));
         };
-        let led_epoch = process.replica.node().leader_epoch();
-        let pending = process.replica.node().ensemble().pending().cloned();
+        let led_epoch = process.node().leader_epoch();
+        let pending = process.node().ensemble().pending().cloned();
         process.connections.service.on_result(request_id, result.clone());
         let result = match result {
             RequestResult::Done { revision, response } => {

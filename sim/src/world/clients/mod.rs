@@ -3,6 +3,7 @@
 mod calls;
 mod connections;
 mod driver;
+mod machine;
 mod serving;
 mod undelete;
 mod users;

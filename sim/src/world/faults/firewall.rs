@@ -3,9 +3,8 @@
 //! The runtime probes the ports of the future voters, and reports the result to the leader. The
 //! simulator makes these reports, too. Its firewalls affect only the probes.
 
+use crate::model::host::Process;
 use crate::violation::{CheckResult, ensure};
-use zabkeeper_core::replica::Replica;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Membership;
 
@@ -25,22 +24,22 @@ fn is_firewalled(members: &Membership, node: NodeId, now: u64) -> bool {
 }
 
 /// Reports the result of the probes to a node whose log contains an incomplete change.
-pub(crate) fn report_probe_results(replica: &mut Replica<Store>, now: u64) {
-    let members = replica.node().ensemble().committed();
-    if members.changes().running().is_none() && replica.node().ensemble().pending().is_none() {
+pub(crate) fn report_probe_results(process: &mut Process, now: u64) {
+    let members = process.node().ensemble().committed();
+    if members.changes().running().is_none() && process.node().ensemble().pending().is_none() {
         return;
     }
     let members = members.clone();
     let nodes = members.members().keys().copied();
-    replica.report_reachable(
+    process.report_reachable(
         members.version(),
-        nodes.filter(|node| !is_firewalled(&members, *node, now)),
+        nodes.filter(|node| !is_firewalled(&members, *node, now)).collect(),
     );
 }
 
 /// Checks that no node logs a membership in which a node behind a firewall has become a voter.
-pub(crate) fn check_new_voters_reachable(replica: &Replica<Store>, now: u64) -> CheckResult {
-    let ensemble = replica.node().ensemble();
+pub(crate) fn check_new_voters_reachable(process: &Process, now: u64) -> CheckResult {
+    let ensemble = process.node().ensemble();
     let Some(pending) = ensemble.pending() else { return Ok(()) };
     for node in pending.voters() {
         ensure!(

@@ -29,7 +29,7 @@ impl World {
         choice: u32,
     ) -> CheckResult {
         let Some(process) = &self.host(leader).process else { return Ok(()) };
-        let node = process.replica.node();
+        let node = process.node();
         let membership = node.ensemble().latest();
         let request = match change {
             // An absent node might run an older release. Raising the feature level could then
@@ -64,7 +64,7 @@ impl World {
     /// Requests a feature level with the ZooKeeper port, if the leader would accept it.
     pub(crate) fn raise_feature_level(&mut self, leader: NodeId) -> CheckResult {
         let Some(process) = &self.host(leader).process else { return Ok(()) };
-        let node = process.replica.node();
+        let node = process.node();
         let request = AdminRequest::RaiseLevel(self.upgraded_level());
         // An absent node might run an older release.
         if node.ensemble().latest().level() >= ZOOKEEPER_FEATURE_LEVEL

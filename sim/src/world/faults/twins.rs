@@ -23,7 +23,7 @@ impl World {
     ) -> CheckResult {
         let host = self.host(node);
         if let Some(process) = &host.process {
-            let targets = process.replica.node().members_to_probe(&members);
+            let targets = process.node().members_to_probe(&members);
             let targets: Vec<NodeId> = targets.into_iter().map(|(target, _)| target).collect();
             if !targets.is_empty() {
                 let replies = WorldEvent::ProbeReplies { node, boot: host.boot_count, targets };
@@ -64,7 +64,7 @@ impl World {
         let clock = self.host(node).clock(self.now);
         let mut out = Outputs::default();
         if let Some(process) = &mut self.host_mut(node).process {
-            process.replica.handle_probes(clock, &results, &mut out);
+            process.handle_probes(clock, &results, &mut out);
         }
         self.after_step(node, out)
     }

@@ -61,7 +61,7 @@ impl World {
     /// Breaks some connections at random while a part of a snapshot is being read for them.
     pub(crate) fn maybe_break_snapshot_conns(&mut self, node: NodeId) {
         let Some(process) = &self.hosts[host_index(node)].process else { return };
-        let reads = process.replica.node().snapshot_reads();
+        let reads = process.node().snapshot_reads();
         for conn in reads.into_iter().filter_map(|(_, conn)| conn) {
             self.count_event("a part of a state waits");
             self.net.maybe_break_during_read(

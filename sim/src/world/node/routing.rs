@@ -40,7 +40,7 @@ impl World {
     }
 
     fn ensemble_of(&self, node: NodeId) -> Option<&Ensemble> {
-        Some(self.host(node).process.as_ref()?.replica.node().ensemble())
+        Some(self.host(node).process.as_ref()?.node().ensemble())
     }
 
     fn listens_on(&self, node: NodeId, address_of: fn(&Member) -> &str, address: &str) -> bool {

@@ -63,7 +63,7 @@ impl World {
     ) {
         let host = self.host_mut(node);
         let Some(process) = &host.process else { return };
-        if !process.replica.node().is_disk_full() {
+        if !process.node().is_disk_full() {
             return;
         }
         let app = process.replica.app();

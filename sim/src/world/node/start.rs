@@ -9,7 +9,7 @@ use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
 use zabkeeper_core::api::{DERIVED_PASSWORDS_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
-use zabkeeper_core::replica::Replica;
+use zabkeeper_core::replica::{Outputs, Replica};
 use zabkeeper_core::types::{BootToken, NodeId, Version, VersionRange};
 use zabkeeper_core::zab::{HaltReason, MIN_RECONFIG_LEVEL};
 
@@ -48,15 +48,25 @@ impl World {
             Violation::new("storage rules", format!("{node} cannot begin a life: {detail}"))
         })?;
         host.issued_journal = host.disk.journal_state.clone();
-        let (recovered, tree) =
-            host.disk.recover().map_err(|detail| Violation::new("state store", detail))?;
-        let clock = host.clock(now);
-        let restored = Replica::restore(host.config.clone(), recovered, tree, seed, clock);
-        let (mut replica, out) = restored
-            .map_err(|error| Violation::new("recovery", format!("{node} cannot start: {error}")))?;
-        replica.share_step_limits();
-        let status = replica.status();
-        host.process = Some(Process::new(replica, connections));
+        let (config, clock) = (host.config.clone(), host.clock(now));
+        let (process, out) = if let Some(reference) = &self.checks.log.machine {
+            let disk = &mut self.hosts[host_index(node)].disk;
+            let recovered = disk.recover_for_machine();
+            let (replica, actions) =
+                reference.start_replica(config, recovered, &disk.state, seed, clock)?;
+            (Process::with_machine(replica, connections), Outputs { actions, ..Outputs::new() })
+        } else {
+            let recovered = self.host(node).disk.recover();
+            let (recovered, tree) = recovered.map_err(|it| Violation::new("state store", it))?;
+            let (mut replica, out) = Replica::restore(config, recovered, tree, seed, clock)
+                .map_err(|error| {
+                    Violation::new("recovery", format!("{node} cannot start: {error}"))
+                })?;
+            replica.share_step_limits();
+            (Process::new(replica, connections), out)
+        };
+        let status = process.status.clone();
+        self.host_mut(node).process = Some(process);
         self.checks.on_start(&self.hosts[host_index(node)], &status)?;
         self.trace_event(node.get(), || "starts".to_string());
         self.after_step(node, out)

@@ -79,10 +79,10 @@ impl World {
         }
         self.trace.record_event(now, node.get(), || TraceEventKind::Input(describe::input(&input)));
         let mut out = Outputs::default();
-        firewall::report_probe_results(&mut process.replica, now);
-        let before = PreStepState::capture(process.replica.node(), &input);
-        process.replica.handle(clock, input, &mut out);
-        firewall::check_new_voters_reachable(&process.replica, now)?;
+        firewall::report_probe_results(process, now);
+        let before = PreStepState::capture(process.node(), &input);
+        process.handle(clock, input, &mut out);
+        firewall::check_new_voters_reachable(process, now)?;
         self.checks.transfers.on_step(host, before, &out.actions, clock.at)?;
         if storage_failed {
             check_halt_is_only_output(node, &out)?;
@@ -102,6 +102,7 @@ impl World {
     pub(crate) fn after_step(&mut self, node: NodeId, out: Outputs<Store>) -> CheckResult {
         self.trace.steps += 1;
         self.check_step(node, &out)?;
+        let machine_replies = self.take_machine_replies(node)?;
         let boot = self.host(node).boot_count;
         for action in out.actions {
             if !self.is_running(node, boot) {
@@ -145,6 +146,7 @@ impl World {
             }
         }
         if self.is_running(node, boot) {
+            self.send_machine_replies(node, machine_replies);
             if let Some(PlannedCrash { downtime_micros: downtime, .. }) =
                 self.host(node).planned_crash
             {

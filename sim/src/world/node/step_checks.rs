@@ -25,7 +25,7 @@ impl World {
             Input::Event(_) => {}
             Input::Requests(requests) => {
                 let process = self.host(node).process.as_ref();
-                let led_epoch = process.and_then(|process| process.replica.node().leader_epoch());
+                let led_epoch = process.and_then(|process| process.node().leader_epoch());
                 let Some(epoch) = led_epoch else { return };
                 let is_linearizable = |request: &&ClientRequest<Query>| {
                     matches!(&request.request, Request::Read { level: ReadLevel::Linearizable, .. })
@@ -66,9 +66,7 @@ impl World {
         }
         let host = &mut self.hosts[host_index(node)];
         let Some(process) = &mut host.process else { return Ok(()) };
-        process.replica.check_invariants();
-        let status = process.replica.status();
-        process.status = status;
+        process.check_replica();
         if process.replica.deferred_reads() > 0 {
             self.count_event("reads put off");
         }
@@ -80,7 +78,8 @@ impl World {
         self.checks.on_step(&self.hosts, host, status, self.now)?;
         self.start_new_members();
         let host = &self.hosts[host_index(node)];
-        let Some(Process { status, .. }) = &host.process else { return Ok(()) };
+        // The limits of the queues allow only for the sizes of the tree's values.
+        let Some(Process { status, machine: None, .. }) = &host.process else { return Ok(()) };
         let queues = bounds::queue_sizes(host, status, &self.queue_limits);
         self.check_queue_sizes(node, queues)
     }
@@ -178,7 +177,7 @@ impl World {
             // Check only votes to all peers, because a reply to a single peer may name an older
             // candidate. With two members, broadcasts and replies look the same, so nothing is
             // checked.
-            let members = process.replica.node().ensemble().members().len();
+            let members = process.node().ensemble().members().len();
             if members > 2 && votes.count() + 1 >= members {
                 EpochChecker::check_vote_not_behind(vote, self.checks.log.memberships())?;
             }

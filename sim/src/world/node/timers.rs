@@ -80,7 +80,7 @@ impl World {
         let max_lateness = self.plan.options.tick_late;
         let host = &mut self.hosts[host_index(node)];
         let Some(process) = &host.process else { return };
-        let Some(deadline) = process.replica.deadline() else { return };
+        let Some(deadline) = process.deadline() else { return };
         let mut at = host.to_sim_time(deadline).max(now + 1);
         let Some(process) = &mut host.process else { return };
         // The timer is rescheduled only if it must fire earlier. A timer that fires too early is

@@ -1,0 +1,6 @@
+//! Nodes that replicate a user's machine, together with the program `zabkeeper`.
+
+mod applications;
+mod calls;
+mod example;
+mod support;

@@ -1,0 +1,59 @@
+//! A machine, and nodes for it that run in the test's process.
+
+use crate::cli_support::wait_until;
+use crate::support::{TestEnsemble, TestEnsembleBuilder, TestNode};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::time::Duration;
+use zabkeeper_machine::{EntryMeta, Machine};
+use zabkeeper_runtime_mio::Node;
+use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_runtime_mio::embedded::NodeHandle;
+
+/// The words that were sent, in their order and without surrounding spaces.
+#[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Words {
+    pub(super) list: Vec<String>,
+}
+
+impl Machine for Words {
+    const NAME: &'static str = "words";
+    type Command = String;
+    /// The number of words.
+    type Response = usize;
+
+    fn apply(&mut self, _: EntryMeta, word: String) -> usize {
+        assert_ne!(word, "poison");
+        self.list.push(word.trim().to_owned());
+        self.list.len()
+    }
+}
+
+/// Nodes that write checkpoints often, and keep only the newest segment of their journal.
+pub(super) fn forgetful(count: usize) -> TestEnsembleBuilder {
+    let limits = json!({"CheckpointEntries": 10, "RetainEntries": 1, "JournalBytes": 0});
+    TestEnsemble::builder().nodes(count).config(json!({"Limits": limits}))
+}
+
+pub(super) fn options(node: &TestNode) -> ServerOptions {
+    ServerOptions::load(node.config_file.as_ref()).unwrap()
+}
+
+pub(super) fn start<M: Machine>(node: &TestNode) -> Node<M> {
+    Node::start(options(node)).unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// A handle that outlasts the elections of a busy machine.
+pub(super) fn handle<M: Machine>(node: &Node<M>) -> NodeHandle<M> {
+    node.handle().with_timeout(Duration::from_secs(60))
+}
+
+pub(super) fn words(node: &Node<Words>) -> Vec<String> {
+    handle(node).read(|words| words.list.clone()).wait().unwrap()
+}
+
+/// Proposes enough words for several checkpoints, and waits for one of them.
+pub(super) fn fill(node: &Node<Words>) {
+    (0..30).for_each(|number| _ = handle(node).propose(number.to_string()).wait().unwrap());
+    wait_until("the log is pruned", || node.handle().status().unwrap().base.counter() > 10);
+}

@@ -1,0 +1,139 @@
+//! Turns a [`Machine`] into the core's [`StateMachine`]. Only for Zabkeeper's own crates.
+//!
+//! The serialized state is a version byte, the digest (8 bytes), the recent responses, and the
+//! machine as CBOR.
+
+use crate::machine::Machine;
+use crate::proposal::take_number;
+use crate::responses::RecentResponses;
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+use zabkeeper_core::replica::{LoadError, StateMachine, StateMachineApp};
+use zabkeeper_core::types::{Digest, Digester, EntryMeta, Revision};
+
+pub use crate::proposal::{decode_command, encode_command, new_proposal_id};
+
+const FORMAT_VERSION: u8 = 1;
+
+pub type MachineApp<M> = StateMachineApp<MachineState<M>>;
+
+/// What has happened on this thread, and does not fit through the core's interface.
+#[derive(Default)]
+pub struct ThreadReport {
+    /// The duration and the size of the last serialization.
+    pub last_snapshot: Option<(Duration, usize)>,
+    /// Why the last state could not be decoded.
+    pub decode_error: Option<String>,
+}
+
+thread_local! {
+    static REPORT: RefCell<ThreadReport> = RefCell::default();
+}
+
+pub fn take_thread_report() -> ThreadReport {
+    REPORT.take()
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct MachineState<M> {
+    machine: M,
+    responses: RecentResponses,
+    /// Covers all commands and responses. A digest of the serialized machine would take long, and
+    /// would depend on the order of its hash maps.
+    digest: Digest,
+}
+
+impl<M> MachineState<M> {
+    /// The first state of an ensemble that begins after `revision`. Older ids count as forgotten.
+    pub fn restored(machine: M, revision: Revision) -> Self {
+        Self {
+            machine,
+            responses: RecentResponses::forgotten_up_to(revision),
+            digest: Digest::ZERO,
+        }
+    }
+
+    pub const fn get(&self) -> &M {
+        &self.machine
+    }
+}
+
+impl<M: Machine> MachineState<M> {
+    /// The error is the serializer's message.
+    pub fn try_snapshot(&self) -> Result<Vec<u8>, String> {
+        let mut bytes = vec![FORMAT_VERSION];
+        bytes.extend(self.digest.get().to_be_bytes());
+        self.responses.encode(&mut bytes);
+        ciborium::into_writer(&self.machine, &mut bytes).map_err(|error| error.to_string())?;
+        Ok(bytes)
+    }
+}
+
+impl<M: Machine> StateMachine for MachineState<M> {
+    /// The caller reads the machine itself, once the read is confirmed.
+    type Query = ();
+    /// `None` for a read, and for a repeated command whose response is no longer known.
+    type Response = Option<M::Response>;
+
+    fn apply(&mut self, meta: EntryMeta, bytes: &[u8]) -> Option<M::Response> {
+        let (id, command) = decode_command(bytes)?;
+        if let Some(known) = id.and_then(|id| self.responses.find(id)) {
+            return ciborium::from_reader(known).ok();
+        }
+        let response = self.machine.apply(meta, command);
+        let mut encoded = Vec::new();
+        if ciborium::into_writer(&response, &mut encoded).is_err() {
+            encoded.clear();
+        }
+        if let Some(id) = id {
+            self.responses.insert(id.key(), meta.revision, &encoded);
+        }
+        // A response may contain a hash map too, so the order of its bytes must not count.
+        let sum =
+            encoded.iter().map(|byte| (u64::from(*byte) + 1).pow(3)).fold(0, u64::wrapping_add);
+        self.digest = Digester::after(self.digest).bytes(bytes).number(sum).finish();
+        Some(response)
+    }
+
+    fn query(&self, (): &()) -> Option<M::Response> {
+        None
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        let started_at = Instant::now();
+        // The log keeps all commands since the last checkpoint, so stopping loses nothing.
+        let bytes = self.try_snapshot().unwrap_or_else(|error| {
+            panic!("the state of {} cannot be serialized: {error}", M::NAME)
+        });
+        REPORT.with_borrow_mut(|it| it.last_snapshot = Some((started_at.elapsed(), bytes.len())));
+        bytes
+    }
+
+    fn restore(mut bytes: &[u8]) -> Result<Self, LoadError> {
+        const DESCRIPTION: &str = "the state of a machine";
+        if bytes.split_off_first() != Some(&FORMAT_VERSION) {
+            return Err(LoadError::Unsupported(DESCRIPTION));
+        }
+        let head = take_number(&mut bytes).zip(RecentResponses::decode(&mut bytes));
+        let (digest, responses) = head.ok_or(LoadError::Malformed(DESCRIPTION))?;
+        let machine = ciborium::from_reader(bytes).map_err(|error| {
+            let reason = match error {
+                ciborium::de::Error::Semantic(_, text) => text,
+                error => error.to_string(),
+            };
+            log::error!("this version of {} cannot decode a state: {reason}", M::NAME);
+            REPORT.with_borrow_mut(|report| report.decode_error = Some(reason));
+            // Checksums have verified the bytes, so another version must have written them.
+            LoadError::Unsupported(DESCRIPTION)
+        })?;
+        Ok(Self { machine, responses, digest: Digest::new(digest) })
+    }
+
+    fn supports(command: &[u8]) -> bool {
+        decode_command::<M::Command>(command).is_some()
+    }
+
+    fn digest(&self) -> Digest {
+        self.digest
+    }
+}

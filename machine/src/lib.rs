@@ -1,0 +1,15 @@
+//! [`Machine`], the trait for your own replicated state. `zabkeeper_runtime_mio::Node` runs it on an
+//! ensemble, and `zabkeeper_sim::Simulation` tests it under faults. docs/embedding.md is the guide.
+
+#[doc(hidden)]
+pub mod adapter;
+mod machine;
+mod proposal;
+mod responses;
+#[cfg(test)]
+mod tests;
+
+pub use machine::Machine;
+pub use proposal::ProposalId;
+#[doc(no_inline)]
+pub use zabkeeper_core::types::{EntryMeta, Revision, WallTime};

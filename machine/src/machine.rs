@@ -1,0 +1,48 @@
+//! The trait that users implement.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Debug;
+use zabkeeper_core::types::EntryMeta;
+
+/// A state that every node holds in memory, and changes by the same commands in the same order.
+///
+/// [`Default`] must return the state before the first command. The state, commands and responses
+/// are stored as CBOR, so all their fields must survive serialization. A checkpoint serializes the
+/// whole state while the node does nothing else, so keep it below 20 MB.
+///
+/// ```
+/// use serde::{Deserialize, Serialize};
+/// use zabkeeper_machine::{EntryMeta, Machine};
+///
+/// #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+/// struct Counter(u64);
+///
+/// impl Machine for Counter {
+///     const NAME: &'static str = "counter";
+///     type Command = u64;
+///     type Response = u64;
+///
+///     fn apply(&mut self, _: EntryMeta, amount: u64) -> u64 {
+///         self.0 = self.0.saturating_add(amount);
+///         self.0
+///     }
+/// }
+/// ```
+pub trait Machine: Clone + Default + Debug + Serialize + DeserializeOwned + Send + 'static {
+    /// Identifies the application, with up to 64 ASCII letters, digits, `-`, `_` or `.`. A node
+    /// refuses the directories and nodes of other applications, so the name must never change.
+    const NAME: &'static str;
+    /// A request to change the state.
+    type Command: Serialize + DeserializeOwned;
+    /// The result of a command. An invalid command should get an error as its response.
+    type Response: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + 'static;
+
+    /// Applies a committed command. Each node calls this, and again after a restart.
+    ///
+    /// The new state and the response may depend only on the state and the arguments: not on a
+    /// clock, on random numbers, or on the order of a `HashMap`. `meta.time` is the leader's clock.
+    ///
+    /// **A panic stops every node,** also after a restart, until you deploy a version without it.
+    fn apply(&mut self, meta: EntryMeta, command: Self::Command) -> Self::Response;
+}

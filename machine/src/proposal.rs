@@ -1,0 +1,63 @@
+//! A command in the log: the byte 0, or the byte 1 and a [`ProposalId`], followed by CBOR.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use zabkeeper_core::types::{Payload, Revision};
+
+const PLAIN_TAG: u8 = 0;
+const ONCE_TAG: u8 = 1;
+
+/// Identifies a command that may be proposed several times, on any node, but must be applied only
+/// once. `NodeHandle::new_proposal_id` creates one. It can be serialized, so that a client of your
+/// service can keep it for its retries.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct ProposalId {
+    random: [u64; 2],
+    /// A revision that existed before the command was first proposed.
+    seen: u64,
+}
+
+impl ProposalId {
+    pub(crate) const fn key(self) -> [u64; 2] {
+        self.random
+    }
+
+    pub(crate) const fn seen(self) -> Revision {
+        Revision::new(self.seen)
+    }
+}
+
+/// `seen` must be committed already.
+pub const fn new_proposal_id(random: [u64; 2], seen: Revision) -> ProposalId {
+    ProposalId { random, seen: seen.get() }
+}
+
+/// The error is the serializer's message.
+pub fn encode_command(id: Option<ProposalId>, command: &impl Serialize) -> Result<Payload, String> {
+    let mut bytes = vec![if id.is_some() { ONCE_TAG } else { PLAIN_TAG }];
+    if let Some(ProposalId { random: [first, second], seen }) = id {
+        bytes.extend([first, second, seen].map(u64::to_be_bytes).as_flattened());
+    }
+    match ciborium::into_writer(command, &mut bytes) {
+        Ok(()) => Ok(bytes.into()),
+        Err(ciborium::ser::Error::Value(text)) => Err(text),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// `None` if this version of the machine does not know the command.
+pub fn decode_command<C: DeserializeOwned>(mut bytes: &[u8]) -> Option<(Option<ProposalId>, C)> {
+    let id = match *bytes.split_off_first()? {
+        PLAIN_TAG => None,
+        ONCE_TAG => {
+            let mut number = || take_number(&mut bytes);
+            Some(ProposalId { random: [number()?, number()?], seen: number()? })
+        }
+        _ => return None,
+    };
+    Some((id, ciborium::from_reader(bytes).ok()?))
+}
+
+pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(bytes.split_off(..8)?.try_into().ok()?))
+}

@@ -1,0 +1,70 @@
+//! The responses to the latest commands with a [`ProposalId`]. They are part of the replicated state.
+
+use crate::proposal::{ProposalId, take_number};
+use std::collections::{BTreeMap, VecDeque};
+use zabkeeper_core::types::Revision;
+
+pub(crate) const MAX_RESPONSES: usize = 10_000;
+/// Beyond this total, only the id of a command is kept. Ids are never forgotten because of sizes,
+/// which may differ between two versions of a machine.
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecentResponses {
+    /// Encoded, or empty if the response could not be kept.
+    by_id: BTreeMap<[u64; 2], Vec<u8>>,
+    /// The ids, each with the revision of its command, oldest first.
+    order: VecDeque<([u64; 2], Revision)>,
+    total_bytes: usize,
+    /// The revision of the newest command that was forgotten.
+    forgotten: Revision,
+}
+
+impl RecentResponses {
+    pub(crate) fn forgotten_up_to(forgotten: Revision) -> Self {
+        Self { forgotten, ..Self::default() }
+    }
+
+    /// `None` if the command was certainly not applied. Otherwise, its response, or nothing.
+    pub(crate) fn find(&self, id: ProposalId) -> Option<&[u8]> {
+        // An earlier copy has a higher revision than the one that its proposer had seen.
+        let may_be_forgotten = id.seen() < self.forgotten;
+        self.by_id.get(&id.key()).map(Vec::as_slice).or(may_be_forgotten.then_some(&[]))
+    }
+
+    pub(crate) fn insert(&mut self, key: [u64; 2], revision: Revision, response: &[u8]) {
+        if self.order.len() == MAX_RESPONSES
+            && let Some((oldest, revision)) = self.order.pop_front()
+        {
+            self.total_bytes -= self.by_id.remove(&oldest).map_or(0, |bytes| bytes.len());
+            self.forgotten = revision;
+        }
+        let fits = self.total_bytes + response.len() <= MAX_RESPONSE_BYTES;
+        let response = if fits { response } else { &[] };
+        self.total_bytes += response.len();
+        self.by_id.insert(key, response.to_vec());
+        self.order.push_back((key, revision));
+    }
+
+    pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
+        let head = [self.forgotten.get(), self.order.len() as u64];
+        bytes.extend(head.map(u64::to_be_bytes).as_flattened());
+        for (key, revision) in &self.order {
+            let response = self.by_id.get(key).map_or(&[][..], Vec::as_slice);
+            let numbers = [key[0], key[1], revision.get(), response.len() as u64];
+            bytes.extend(numbers.map(u64::to_be_bytes).as_flattened());
+            bytes.extend(response);
+        }
+    }
+
+    pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let mut responses = Self::forgotten_up_to(Revision::new(take_number(bytes)?));
+        for _ in 0..take_number(bytes)? {
+            let key = [take_number(bytes)?, take_number(bytes)?];
+            let (revision, length) = (take_number(bytes)?, take_number(bytes)?);
+            let response = bytes.split_off(..usize::try_from(length).ok()?)?;
+            responses.insert(key, Revision::new(revision), response);
+        }
+        Some(responses)
+    }
+}

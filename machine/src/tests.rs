@@ -1,0 +1,143 @@
+use crate::adapter::{MachineState, encode_command, new_proposal_id, take_thread_report};
+use crate::responses::MAX_RESPONSES;
+use crate::{EntryMeta, Machine, ProposalId, Revision, WallTime};
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use zabkeeper_core::replica::{LoadError, StateMachine};
+use zabkeeper_core::types::Digest;
+
+/// Counts how often each pair was sent. The response has all counts.
+#[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+struct Pairs(HashMap<(u8, u8), u32>);
+
+impl Machine for Pairs {
+    const NAME: &'static str = "pairs";
+    type Command = (u8, u8);
+    type Response = Self;
+
+    fn apply(&mut self, _: EntryMeta, pair: (u8, u8)) -> Self {
+        *self.0.entry(pair).or_default() += 1;
+        self.clone()
+    }
+}
+
+/// Responds with as many bytes as the command says.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+struct Filler {
+    applied: u32,
+}
+
+impl Machine for Filler {
+    const NAME: &'static str = "filler";
+    type Command = usize;
+    type Response = String;
+
+    fn apply(&mut self, _: EntryMeta, bytes: usize) -> String {
+        self.applied += 1;
+        "x".repeat(bytes)
+    }
+}
+
+fn apply<M: Machine>(
+    state: &mut MachineState<M>,
+    revision: u64,
+    id: Option<ProposalId>,
+    command: M::Command,
+) -> Option<M::Response> {
+    let meta = EntryMeta { revision: Revision::new(revision), time: WallTime::default() };
+    state.apply(meta, &encode_command(id, &command).unwrap())
+}
+
+fn id(number: u64, seen: u64) -> Option<ProposalId> {
+    Some(new_proposal_id([number, 7], Revision::new(seen)))
+}
+
+fn copy<M: Machine>(state: &MachineState<M>) -> MachineState<M> {
+    MachineState::restore(&state.snapshot()).unwrap()
+}
+
+#[test]
+fn digest_begins_at_zero_and_does_not_depend_on_the_order_of_a_hash_map() {
+    let mut state = MachineState::<Pairs>::default();
+    assert_eq!(state.digest(), Digest::ZERO);
+    for number in 0..30 {
+        let (mut restored, before) = (copy(&state), state.digest());
+        apply(&mut state, 1, None, (number, 1));
+        apply(&mut restored, 1, None, (number, 1));
+        assert_eq!((restored.digest(), restored.get()), (state.digest(), state.get()));
+        assert_ne!(state.digest(), before);
+    }
+}
+
+#[test]
+fn digest_shows_different_responses() {
+    let mut states = [Pairs::default(), Pairs([((1, 1), 1)].into())]
+        .map(|machine| MachineState::restored(machine, Revision::ZERO));
+    states.iter_mut().for_each(|state| drop(apply(state, 1, None, (1, 1))));
+    assert_ne!(states[0].digest(), states[1].digest());
+}
+
+#[test]
+fn repeated_id_gets_its_first_response_until_that_is_forgotten() {
+    let mut state = MachineState::<Filler>::default();
+    assert_eq!(apply(&mut state, 1, id(0, 0), 1).unwrap(), "x");
+    for revision in 2..=MAX_RESPONSES as u64 {
+        apply(&mut state, revision, id(revision, 0), 0).unwrap();
+    }
+    let mut state = copy(&state);
+    assert_eq!(apply(&mut state, 20_000, id(0, 0), 5).unwrap(), "x");
+    apply(&mut state, 20_001, id(20_001, 0), 0).unwrap();
+
+    let mut state = copy(&state);
+    assert_eq!(apply(&mut state, 20_002, id(0, 0), 5), None);
+    assert_eq!(apply(&mut state, 20_003, id(20_003, 0), 5), None);
+    assert_eq!(state.get().applied, MAX_RESPONSES as u32 + 1);
+    assert_eq!(apply(&mut state, 20_004, id(20_004, 1), 2).unwrap(), "xx");
+}
+
+#[test]
+fn response_that_is_too_large_to_keep_is_not_produced_again() {
+    let mut state = MachineState::<Filler>::default();
+    assert!(apply(&mut state, 1, id(1, 0), 9 << 20).is_some());
+    assert_eq!(apply(&mut state, 2, id(1, 0), 9 << 20), None);
+    assert!(state.get().applied == 1 && state.snapshot().len() < 100);
+}
+
+#[test]
+fn ids_from_before_a_restore_are_not_applied() {
+    let mut state = MachineState::restored(Filler::default(), Revision::new(100));
+    assert_eq!(apply(&mut state, 101, id(1, 99), 1), None);
+    assert!(apply(&mut state, 102, id(2, 100), 1).is_some());
+}
+
+#[test]
+fn formats_are_stable() {
+    let hex = |bytes: &[u8]| bytes.iter().map(|it| format!("{it:x} ")).collect::<String>();
+    let zeros = "0 ".repeat(7);
+    assert_eq!(hex(&encode_command(None, &(1, 2)).unwrap()), "0 82 1 2 ");
+    let once = encode_command(id(3, 4), &1).unwrap();
+    assert_eq!(hex(&once), format!("1 {zeros}3 {zeros}7 {zeros}4 1 "));
+    let mut state = MachineState::restored(Filler::default(), Revision::new(2));
+    apply(&mut state, 5, id(3, 4), 1);
+    let numbers = [2, 1, 3, 7, 5, 2].map(|number| format!("{zeros}{number} ")).concat();
+    let machine = "a1 67 61 70 70 6c 69 65 64 1 ";
+    assert_eq!(
+        hex(&state.snapshot()),
+        format!("1 ab c0 ef af 24 62 64 e {numbers}61 78 {machine}")
+    );
+}
+
+#[test]
+fn foreign_and_damaged_bytes_are_errors() {
+    let mut state = MachineState::<Pairs>::default();
+    apply(&mut state, 1, id(1, 0), (1, 2));
+    let (snapshot, command) = (state.snapshot(), encode_command(id(1, 0), &(1, 2)).unwrap());
+    for end in 0..snapshot.len() {
+        assert!(MachineState::<Pairs>::restore(&snapshot[..end]).is_err());
+    }
+    assert!((0..command.len()).all(|end| !MachineState::<Pairs>::supports(&command[..end])));
+    assert!(!MachineState::<Filler>::supports(&command));
+    let error = MachineState::<Filler>::restore(&snapshot).unwrap_err();
+    assert!(matches!(error, LoadError::Unsupported(_)));
+    assert!(take_thread_report().decode_error.unwrap().contains("invalid type"));
+}

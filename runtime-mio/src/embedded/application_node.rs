@@ -1,0 +1,132 @@
+//! Starts the engine with an application other than the tree.
+
+use super::application_handle::{ApplicationHandle, MAX_TIMEOUT};
+use super::frontend::EmbeddedFrontend;
+use super::queue::CallQueue;
+use crate::backup::{self, EnsembleRecovery, RecoveryError, RestoreFailure};
+use crate::config::{JoinConfig, ServerConfig, ServerOptions};
+use crate::engine::exit_reason::ExitReason;
+use crate::engine::join::JoiningNode;
+use crate::engine::operator_conn::MAX_CONNECTIONS;
+use crate::engine::resources;
+use crate::engine::sockets::Sockets;
+use crate::engine::start::{self, TlsSetup};
+use crate::engine::start_error::StartError;
+use crate::engine::thread::NodeThread;
+use std::sync::Arc;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{Outputs, Replica};
+use zabkeeper_core::types::Micros;
+use zabkeeper_core::zab::{Addresses, Membership};
+
+const MAX_NAME_BYTES: usize = 64;
+
+/// Like [`Node`](super::Node), for an [`Application`], whose checkpoints and snapshots are
+/// incremental. The digest of [`Application::empty`] must be zero.
+#[derive(Debug)]
+pub struct ApplicationNode<A: Application> {
+    handle: ApplicationHandle<A>,
+    thread: NodeThread,
+}
+
+impl<A: Application + 'static> ApplicationNode<A>
+where
+    Replica<A>: Send,
+    Outputs<A>: Send,
+    A::Query: Send,
+{
+    /// See [`Node::start`](super::Node::start). `name` identifies the application.
+    ///
+    /// # Panics
+    /// Here and in the other functions, unless `name` follows the rules of
+    /// [`Machine::NAME`](zabkeeper_machine::Machine::NAME).
+    pub fn start(name: &str, options: ServerOptions) -> Result<Self, StartError> {
+        check_settings(&options)?;
+        if let Some(tls) = options.tls() {
+            tls.open()?;
+        }
+        let (config, endpoints) = (named_config(name, &options), options.join_endpoints().to_vec());
+        let joining = if endpoints.is_empty() {
+            Err(config)
+        } else {
+            JoiningNode::prepare(config, endpoints.clone())?
+        };
+        let (mut config, sockets) = match joining {
+            Ok(joining) => {
+                let addr = joining.request_addr();
+                log::info!(
+                    "waiting to be added to the ensemble: run `zabkeeper member add {addr}`"
+                );
+                joining.with_options(&options)?.wait()?
+            }
+            Err(config) => {
+                let sockets = Sockets::bind(&config)?.with_options(&options)?;
+                (config, sockets)
+            }
+        };
+        resources::fit_state_to_host(&mut config);
+        // A call waits for a leader as long as its own timeout allows, and so keeps its order.
+        config.core.timeouts.hold = Micros::new(MAX_TIMEOUT.as_micros() as u64);
+        let max_waiting_clients = sockets.tls.as_ref().map(|_| MAX_CONNECTIONS);
+        let tls = TlsSetup { zookeeper_tls: None, max_waiting_clients };
+        let config = JoinConfig { server: config, endpoints };
+        let (node, handle) =
+            start::prepare(config, sockets, tls, options.storage_engine(), |it| {
+                let core = &it.config.core;
+                let queue = Arc::new(CallQueue::new(core.limits.clone()));
+                let frontend = EmbeddedFrontend::new(Arc::clone(&queue), core.timeouts.sync);
+                Ok((frontend, ApplicationHandle::new(it.handle.clone(), queue)))
+            })?;
+        Ok(Self { handle, thread: node.spawn()?.0 })
+    }
+
+    /// See [`Node::restore`](super::Node::restore).
+    pub fn restore(name: &str, options: &ServerOptions, state: A) -> Result<(), RestoreFailure> {
+        backup::restore_state(state, &named_config(name, options))
+    }
+
+    /// See [`Node::recover`](super::Node::recover).
+    pub fn recover(
+        name: &str,
+        options: &ServerOptions,
+        survivors: &EnsembleRecovery,
+    ) -> Result<(), RecoveryError> {
+        survivors.create_data_dir_of::<A>(&named_config(name, options)).map(drop)
+    }
+
+    /// A handle to this node, for any thread.
+    pub fn handle(&self) -> ApplicationHandle<A> {
+        self.handle.clone()
+    }
+
+    /// Waits until the node has stopped, and returns the reason.
+    pub fn wait(mut self) -> ExitReason {
+        self.thread.join()
+    }
+}
+
+fn check_settings(options: &ServerOptions) -> Result<(), StartError> {
+    let settings = [
+        ("ZooKeeperAddr or ZooKeeper", options.zookeeper().is_some()),
+        ("AdminAddr", options.admin().is_some()),
+        ("History", options.history.is_some()),
+        ("AnonymousAccess", !options.allows_anonymous),
+    ];
+    let found = settings.into_iter().find(|(_, is_set)| *is_set);
+    found.map_or(Ok(()), |(setting, _)| Err(StartError::UnsupportedSetting(setting)))
+}
+
+/// With the name among the members, nodes of different applications have different lists, and so
+/// never form an ensemble. The journal stores that list.
+fn named_config(name: &str, options: &ServerOptions) -> ServerConfig {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+    assert!(
+        (1..=MAX_NAME_BYTES).contains(&name.len()) && name.chars().all(is_allowed),
+        "the name {name:?} must have 1 to {MAX_NAME_BYTES} ASCII letters, digits, `-`, `_` or `.`"
+    );
+    let mut config = options.node().clone();
+    let mut members = config.membership.members().clone();
+    members.values_mut().for_each(|member| member.addresses.set(Addresses::APPLICATION, name));
+    config.membership = Arc::new(Membership::initial(members));
+    config
+}

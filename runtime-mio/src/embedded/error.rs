@@ -1,0 +1,93 @@
+//! The reasons why a call to an embedded node has no result.
+
+use std::fmt;
+use zabkeeper_core::types::{RefuseReason, ReplicaResult};
+
+/// The reason why a proposal or a read has no result.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CallError {
+    /// The command was not applied, and never will be.
+    Refused(Refusal),
+    /// The command may have been applied, or may still be. A read never has this error.
+    Unknown,
+}
+
+/// The reason why a call was certainly not executed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// No leader with a majority of the voters has answered in time.
+    NoLeader,
+    /// Too many calls are waiting.
+    Busy,
+    /// The encoded command exceeds the limit, by default a little more than 1 MiB.
+    TooLarge,
+    /// A disk is almost full, or the state has reached its limit.
+    NoSpace,
+    /// The command cannot be serialized. Contains the serializer's message.
+    Unencodable(String),
+    /// This node or the leader cannot decode the command.
+    Unsupported,
+    /// The node has stopped, or is stopping.
+    Stopped,
+}
+
+impl From<Refusal> for CallError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+pub(super) fn to_call_result<T>(result: ReplicaResult<T>) -> Result<T, CallError> {
+    let refusal = match result {
+        ReplicaResult::Done { answer, .. } => return Ok(answer),
+        ReplicaResult::Unknown => return Err(CallError::Unknown),
+        ReplicaResult::Refused(RefuseReason::NoLeader | RefuseReason::TimedOut) => {
+            Refusal::NoLeader
+        }
+        ReplicaResult::Refused(RefuseReason::TooLarge) => Refusal::TooLarge,
+        ReplicaResult::Refused(RefuseReason::NoSpace) => Refusal::NoSpace,
+        ReplicaResult::Refused(RefuseReason::Stopping) => Refusal::Stopped,
+        ReplicaResult::Refused(RefuseReason::Unsupported) | ReplicaResult::Invalid(_) => {
+            Refusal::Unsupported
+        }
+        ReplicaResult::Refused(_) => Refusal::Busy,
+    };
+    Err(refusal.into())
+}
+
+impl fmt::Display for CallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(refusal) => write!(f, "not executed: {refusal}"),
+            Self::Unknown => f.write_str(
+                "the command may or may not have been applied; read the state to find out, or use \
+                 propose_once for retries",
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoLeader => {
+                "no leader has answered in time; a majority of the voters must run, and all of \
+                 them at the first start"
+            }
+            Self::Busy => "too many calls are waiting; wait for some results, and try again",
+            Self::TooLarge => "the command is too large; split it, or raise Limits.ValueBytes",
+            Self::NoSpace => "a disk is almost full, or the state has reached Limits.TreeBytes",
+            Self::Unencodable(reason) => {
+                return write!(f, "the command cannot be encoded: {reason}");
+            }
+            Self::Unsupported => {
+                "this node or the leader cannot decode the command; check its Deserialize, and \
+                 upgrade all nodes before you send a new kind of command"
+            }
+            Self::Stopped => "the node has stopped; `wait` returns the reason",
+        })
+    }
+}
+
+impl std::error::Error for CallError {}

@@ -1,0 +1,148 @@
+//! Connects the event loop to the handles of an embedded node.
+
+use super::error::{CallError, Refusal, to_call_result};
+use super::operator_port::OperatorPort;
+use super::queue::{Call, CallQueue, Callback, NodeState};
+use crate::engine::frontend::{AppContext, Frontend};
+use crate::engine::monitoring::details::status_details;
+use crate::engine::monitoring::observation::Observation;
+use crate::engine::port_handler::PortHandler;
+use crate::metrics::{Counter, Gauge};
+use rustc_hash::FxHashMap;
+use std::mem;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{ClientOutput, ClientRequest, Replica, Request};
+use zabkeeper_core::types::{Micros, RequestId};
+use zabkeeper_machine::adapter::take_thread_report;
+
+pub(super) struct EmbeddedFrontend<A: Application> {
+    queue: Arc<CallQueue<A>>,
+    operators: OperatorPort,
+    requests: Vec<ClientRequest<A::Query>>,
+    /// The calls that the replica has, or gets next. True marks a write.
+    callbacks: FxHashMap<RequestId, (bool, Callback<A>)>,
+    last_ticket: u64,
+    published: (NodeState, bool),
+    /// A serialization that takes this long endangers the node's role.
+    slow_snapshot_duration: Duration,
+}
+
+impl<A: Application> EmbeddedFrontend<A> {
+    pub(super) fn new(queue: Arc<CallQueue<A>>, leader_timeout: Micros) -> Self {
+        Self {
+            queue,
+            operators: OperatorPort::default(),
+            requests: Vec::new(),
+            callbacks: FxHashMap::default(),
+            last_ticket: 0,
+            published: Default::default(),
+            slow_snapshot_duration: Duration::from_micros(leader_timeout.get() / 4),
+        }
+    }
+}
+
+impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
+    fn ports(&mut self) -> &mut dyn PortHandler<Replica<A>> {
+        &mut self.operators
+    }
+
+    fn process_inbox(&mut self, cx: &mut AppContext<A>) {
+        let (calls, now) = (self.queue.take_calls(), Instant::now());
+        cx.telemetry.metrics().add(Counter::ClientRequests, calls.len() as u64);
+        for Call { request, deadline, callback } in calls {
+            self.last_ticket += 1;
+            let ticket = RequestId::new(self.last_ticket);
+            let timeout = deadline.saturating_duration_since(now).as_micros();
+            let deadline = cx.now.at.after(Micros::new(timeout as u64));
+            self.callbacks.insert(ticket, (matches!(request, Request::Write(_)), callback));
+            self.requests.push(ClientRequest { ticket, deadline, request });
+        }
+        for observer in self.queue.take_observers() {
+            let _ = observer.try_send(observe(cx));
+        }
+    }
+
+    fn evict_client(&mut self, _: &mut AppContext<A>) -> bool {
+        self.operators.close_oldest()
+    }
+
+    fn take_requests(&mut self) -> Vec<ClientRequest<A::Query>> {
+        mem::take(&mut self.requests)
+    }
+
+    fn on_output(&mut self, replica: &Replica<A>, output: ClientOutput<A>, _: &[A::Effect]) {
+        let Some((ticket, result)) = output.into_reply() else { return };
+        let Some((is_write, callback)) = self.callbacks.remove(&ticket) else { return };
+        callback(match to_call_result(result) {
+            Ok(response) => Ok((replica, response)),
+            Err(CallError::Unknown) if !is_write => Err(Refusal::NoLeader.into()),
+            Err(error) => Err(error),
+        });
+    }
+
+    fn publish(&mut self, cx: &mut AppContext<A>) {
+        let (replica, node) = (&cx.replica, cx.replica.node());
+        let state =
+            NodeState { revision: replica.applied_revision(), is_leader: node.is_established() };
+        let current = (state, node.is_serving() && !replica.is_applying());
+        if mem::replace(&mut self.published, current) != current {
+            self.queue.publish(current.0, current.1);
+        }
+    }
+
+    fn end_iteration(&mut self, cx: &mut AppContext<A>) {
+        self.publish(cx);
+        if let Some((duration, bytes)) = take_thread_report().last_snapshot
+            && duration >= self.slow_snapshot_duration
+        {
+            log::warn!(
+                "{}: serializing the state ({bytes} bytes) has blocked the node for {} ms. At four \
+                 times as long, the ensemble replaces it as leader: shrink the state, raise \
+                 Timeouts.SyncMs, or implement Application",
+                cx.shared.node,
+                duration.as_millis()
+            );
+        }
+    }
+
+    fn begin_shutdown(&mut self) {
+        self.queue.close();
+    }
+
+    fn is_drained(&self) -> bool {
+        self.callbacks.is_empty()
+    }
+}
+
+/// This also runs if the event loop panics.
+impl<A: Application> Drop for EmbeddedFrontend<A> {
+    fn drop(&mut self) {
+        self.queue.close();
+        for request in &self.requests {
+            self.callbacks.remove(&request.ticket);
+        }
+        for (_, (is_write, callback)) in self.callbacks.drain() {
+            callback(Err(if is_write { CallError::Unknown } else { Refusal::Stopped.into() }));
+        }
+    }
+}
+
+fn observe<A: Application + 'static>(cx: &AppContext<A>) -> Observation {
+    let (status, details) = (cx.status(), status_details(cx));
+    let mut gauges = vec![
+        (Gauge::RequestWaiting, status.waiting as u64),
+        (Gauge::DiskQueue, cx.disk_queue_bytes as u64),
+        (Gauge::LogMemory, status.log_bytes as u64),
+    ];
+    if let Some(tls) = &details.tls {
+        gauges.extend([
+            (Gauge::TlsCertificateExpiry, tls.certificate_expires_at),
+            (Gauge::TlsCaExpiry, tls.ca_expires_at),
+            (Gauge::TlsPlainTextMembers, tls.plain_text_members.len() as u64),
+            (Gauge::ReloadRefused, u64::from(!details.refused_reloads.is_empty())),
+        ]);
+    }
+    Observation { gauges, log: Vec::new(), disk: None, is_ready: true, status, details }
+}

@@ -1,0 +1,61 @@
+//! A node that replicates a [`Machine`].
+
+use super::application_node::ApplicationNode;
+use super::handle::NodeHandle;
+use crate::backup::{self, EnsembleRecovery, RecoveryError, RestoreFailure};
+use crate::config::ServerOptions;
+use crate::engine::exit_reason::ExitReason;
+use crate::engine::start_error::StartError;
+use zabkeeper_core::types::Revision;
+use zabkeeper_machine::Machine;
+use zabkeeper_machine::adapter::{MachineApp, MachineState, take_thread_report};
+
+/// A running member of an ensemble that replicates the machine `M`. It has its own threads. Dropping
+/// this value stops the node, and waits until it has ended.
+#[derive(Debug)]
+#[must_use = "the node stops when this value is dropped"]
+pub struct Node<M: Machine>(ApplicationNode<MachineApp<M>>);
+
+impl<M: Machine> Node<M> {
+    /// Opens the data directory, binds the configured addresses and runs the node. Returns once the
+    /// node runs, even if there is no leader yet. A node with `Join` and without data first waits,
+    /// without a time limit, until it has been added.
+    ///
+    /// # Panics
+    /// If [`Machine::NAME`] has other characters than it may.
+    pub fn start(options: ServerOptions) -> Result<Self, StartError> {
+        take_thread_report();
+        ApplicationNode::start(M::NAME, options).map(Self).map_err(|error| {
+            let reason = take_thread_report().decode_error;
+            reason.map_or(error, |reason| StartError::UndecodableState { name: M::NAME, reason })
+        })
+    }
+
+    /// Creates the data directory of a node that begins with this state, such as one from a backup.
+    /// The node is the only member of a new ensemble, which others can join.
+    pub fn restore(options: &ServerOptions, machine: M) -> Result<(), RestoreFailure> {
+        let state = MachineState::restored(machine, backup::first_revision(Revision::ZERO));
+        state.try_snapshot().map_err(RestoreFailure::Unencodable)?;
+        ApplicationNode::restore(M::NAME, options, MachineApp::from(state))
+    }
+
+    /// Like [`Node::restore`], with the newest state in the directories that remain after a majority
+    /// of the voters was lost. That state may lack the latest commands.
+    pub fn recover(
+        options: &ServerOptions,
+        survivors: &EnsembleRecovery,
+    ) -> Result<(), RecoveryError> {
+        ApplicationNode::<MachineApp<M>>::recover(M::NAME, options, survivors)
+    }
+
+    /// A handle to this node, for any thread.
+    pub fn handle(&self) -> NodeHandle<M> {
+        NodeHandle(self.0.handle())
+    }
+
+    /// Waits until the node has stopped, and returns the reason: [`NodeHandle::stop`], its removal
+    /// from the ensemble, or an error.
+    pub fn wait(self) -> ExitReason {
+        self.0.wait()
+    }
+}
