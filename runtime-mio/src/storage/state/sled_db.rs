@@ -57,7 +57,9 @@ impl SledDb {
         sizes: SledSizes,
     ) -> Result<Self, OpenError> {
         let mut store = Self { dir: dir.to_path_buf(), name: name.to_owned(), sizes, db: None };
-        store.retry_with_reopen(|_| Ok(()))?;
+        store
+            .retry_with_reopen(|_| Ok(()))
+            .map_err(|it| OpenError::from_io("write to", dir, it))?;
         Ok(store)
     }
 
@@ -75,9 +77,11 @@ impl SledDb {
         self.db.as_ref().ok_or_else(closed)
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<sled::IVec>, OpenError> {
-        let db = self.handle()?;
-        catch_sled_panic(|| db.get(key)).map_err(|error| read_error(error, &self.dir, &self.name))
+    /// Even a read may write: sled splits and merges pages, and evicts them from its cache.
+    pub(super) fn get(&mut self, key: &[u8]) -> Result<Option<sled::IVec>, OpenError> {
+        self.retry_with_reopen(|db| db.get(key)).map_err(|error| {
+            error.downcast().unwrap_or_else(|error| read_error(error, &self.dir, &self.name))
+        })
     }
 
     /// Runs `write`, and makes its changes durable. On a full disk, `write` is repeated, and may
@@ -86,7 +90,8 @@ impl SledDb {
         &mut self,
         mut write: impl FnMut(&sled::Db) -> sled::Result<()>,
     ) -> Result<(), OpenError> {
-        self.retry_with_reopen(|db| write(db).and_then(|()| db.flush()))?;
+        self.retry_with_reopen(|db| write(db).and_then(|()| db.flush()))
+            .map_err(|error| OpenError::from_io("write to", &self.dir, error))?;
         check_no_blobs(&self.dir)
     }
 
@@ -99,7 +104,7 @@ impl SledDb {
     fn retry_with_reopen<T>(
         &mut self,
         mut work: impl FnMut(&sled::Db) -> sled::Result<T>,
-    ) -> Result<T, OpenError> {
+    ) -> io::Result<T> {
         let mut attempt = || -> io::Result<T> {
             let db = match self.db.take() {
                 Some(db) => db,
@@ -119,8 +124,7 @@ impl SledDb {
                 }
             })
         };
-        let result = retry_on_disk_full(|| retry_on_fd_limit(&mut attempt));
-        result.map_err(|error| OpenError::from_io("write to", &self.dir, error))
+        retry_on_disk_full(|| retry_on_fd_limit(&mut attempt))
     }
 
     /// Flushes all of sled's files, their directory and its name. sled itself never flushes the
@@ -138,11 +142,13 @@ impl SledDb {
     }
 }
 
-/// An error without a code of the system shows that sled does not understand its files.
+/// Tells damage from errors of the system, of which sled keeps the kind, but not always the code.
 pub(super) fn read_error(error: io::Error, dir: &Path, name: &str) -> OpenError {
-    match error.raw_os_error() {
-        Some(_) => OpenError::io("read", dir)(error),
-        None => Corruption::new(error.to_string(), name).into(),
+    match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+            Corruption::new(error.to_string(), name).into()
+        }
+        _ => OpenError::io("read", dir)(error),
     }
 }
 
@@ -255,6 +261,13 @@ pub(crate) fn failed_flush_count() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn full_disk_is_no_damage_although_sled_drops_its_code() {
+        let copy = sled::Error::Io(io::Error::from_raw_os_error(libc::ENOSPC)).clone();
+        let error = catch_sled_panic::<()>(|| Err(copy)).unwrap_err();
+        assert!(matches!(read_error(error, Path::new("dir"), "dir"), OpenError::Io { .. }));
+    }
 
     #[test]
     fn unreadable_blob_directory_is_an_error() {

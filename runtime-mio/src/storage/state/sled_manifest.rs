@@ -20,7 +20,7 @@ impl ManifestStore {
     /// Opens the store of an existing generation, and reads its manifest.
     pub(super) fn open(parent: &Path, generation: u64) -> Result<(Self, Vec<u8>), OpenError> {
         let name = generation_name(generation);
-        let db = SledDb::open(&parent.join(&name), &name, SIZES)?;
+        let mut db = SledDb::open(&parent.join(&name), &name, SIZES)?;
         let missing = || Corruption::new("the state's position is missing", &name);
         let manifest = db.get(MANIFEST_KEY)?.ok_or_else(missing)?.to_vec();
         Ok((Self(db), manifest))

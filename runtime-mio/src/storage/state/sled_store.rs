@@ -101,7 +101,7 @@ impl SledStore {
     ) -> Result<Self, OpenError> {
         let dir = parent.join(generation_name(generation));
         let name = format!("{}/{KEYS_DIR}", generation_name(generation));
-        let keys = SledDb::open(&dir.join(KEYS_DIR), &name, SIZES)?;
+        let mut keys = SledDb::open(&dir.join(KEYS_DIR), &name, SIZES)?;
         let record = keys.get(RECORD_KEY)?.and_then(|bytes| CommitRecord::decode(&bytes));
         let record = record.filter(|record| record.meta.generation == generation);
         let record =
@@ -126,7 +126,11 @@ impl SledStore {
     }
 
     /// Leaves out the entries that have their new value already.
-    fn stage(&self, staged: &mut StagedCheckpoint, change: &ItemChange) -> Result<(), OpenError> {
+    fn stage(
+        &mut self,
+        staged: &mut StagedCheckpoint,
+        change: &ItemChange,
+    ) -> Result<(), OpenError> {
         let element = SplitElement::new(&change.key, change.value.as_deref());
         let mut may_have_old = true;
         for index in 0.. {
