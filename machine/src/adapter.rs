@@ -116,7 +116,9 @@ impl<M: Machine> StateMachine for MachineState<M> {
         }
         let head = take_number(&mut bytes).zip(RecentResponses::decode(&mut bytes));
         let (digest, responses) = head.ok_or(LoadError::Malformed(DESCRIPTION))?;
-        let machine = ciborium::from_reader(bytes).map_err(|error| {
+        // The encoder has no limit either, and the log before a checkpoint may be gone.
+        let decoded = ciborium::de::from_reader_with_recursion_limit(bytes, usize::MAX);
+        let machine = decoded.map_err(|error| {
             let reason = match error {
                 ciborium::de::Error::Semantic(_, text) => text,
                 error => error.to_string(),

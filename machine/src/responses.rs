@@ -2,11 +2,12 @@
 
 use crate::proposal::{ProposalId, take_number};
 use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 use zabkeeper_core::types::Revision;
 
 pub(crate) const MAX_RESPONSES: usize = 10_000;
-/// Beyond this total, only the id of a command is kept. Ids are never forgotten because of sizes,
-/// which may differ between two versions of a machine.
+/// Beyond this total, the oldest commands keep only their ids. Ids are never forgotten because of
+/// sizes, which may differ between two versions of a machine.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug, Default)]
@@ -16,6 +17,8 @@ pub(crate) struct RecentResponses {
     /// The ids, each with the revision of its command, oldest first.
     order: VecDeque<([u64; 2], Revision)>,
     total_bytes: usize,
+    /// The number of ids at the front of `order` whose responses were dropped.
+    dropped_count: usize,
     /// The revision of the newest command that was forgotten.
     forgotten: Revision,
 }
@@ -37,11 +40,17 @@ impl RecentResponses {
             && let Some((oldest, revision)) = self.order.pop_front()
         {
             self.total_bytes -= self.by_id.remove(&oldest).map_or(0, |bytes| bytes.len());
+            self.dropped_count = self.dropped_count.saturating_sub(1);
             self.forgotten = revision;
         }
-        let fits = self.total_bytes + response.len() <= MAX_RESPONSE_BYTES;
-        let response = if fits { response } else { &[] };
+        let response = if response.len() <= MAX_RESPONSE_BYTES { response } else { &[] };
         self.total_bytes += response.len();
+        while self.total_bytes > MAX_RESPONSE_BYTES
+            && let Some((oldest, _)) = self.order.get(self.dropped_count)
+        {
+            self.total_bytes -= self.by_id.get_mut(oldest).map_or(0, |it| mem::take(it).len());
+            self.dropped_count += 1;
+        }
         self.by_id.insert(key, response.to_vec());
         self.order.push_back((key, revision));
     }

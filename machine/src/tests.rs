@@ -104,6 +104,36 @@ fn response_that_is_too_large_to_keep_is_not_produced_again() {
 }
 
 #[test]
+fn large_responses_displace_the_oldest() {
+    let mut state = MachineState::<Filler>::default();
+    for number in 1..=5 {
+        apply(&mut state, number, id(number, 0), 3 << 20).unwrap();
+    }
+    let kept: Vec<_> = (1..=5).map(|it| apply(&mut state, 6, id(it, 0), 0).is_some()).collect();
+    assert_eq!((kept, state.get().applied), (vec![false, false, false, true, true], 5));
+}
+
+#[test]
+fn deeply_nested_state_is_restored() {
+    #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+    struct Nested(Vec<Self>);
+
+    impl Machine for Nested {
+        const NAME: &'static str = "nested";
+        type Command = ();
+        type Response = ();
+
+        fn apply(&mut self, _: EntryMeta, (): ()) {
+            *self = Self(vec![std::mem::take(self)]);
+        }
+    }
+
+    let mut state = MachineState::<Nested>::default();
+    (1..300).for_each(|revision| apply(&mut state, revision, None, ()).unwrap());
+    assert_eq!(copy(&state).get(), state.get());
+}
+
+#[test]
 fn ids_from_before_a_restore_are_not_applied() {
     let mut state = MachineState::restored(Filler::default(), Revision::new(100));
     assert_eq!(apply(&mut state, 101, id(1, 99), 1), None);

@@ -6,7 +6,7 @@ use zabkeeper_core::types::{RefuseReason, ReplicaResult};
 /// The reason why a proposal or a read has no result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CallError {
-    /// The command was not applied, and never will be.
+    /// This call has not applied the command, and never will.
     Refused(Refusal),
     /// The command may have been applied, or may still be. A read never has this error.
     Unknown,

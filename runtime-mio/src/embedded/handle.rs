@@ -29,6 +29,7 @@ impl<M: Machine> NodeHandle<M> {
 
     /// Like [`Self::propose`], but you can repeat the call after [`CallError::Unknown`], with the
     /// same id and on any node. The command is applied once, and each call gets that response.
+    /// [`CallError::Refused`] concerns only this attempt: an earlier one may have been applied.
     ///
     /// The ensemble remembers the last 10,000 of these commands. A call whose id is older than all
     /// of them is not applied, and always fails with [`CallError::Unknown`].

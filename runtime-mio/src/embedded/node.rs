@@ -6,6 +6,7 @@ use crate::backup::{self, EnsembleRecovery, RecoveryError, RestoreFailure};
 use crate::config::ServerOptions;
 use crate::engine::exit_reason::ExitReason;
 use crate::engine::start_error::StartError;
+use zabkeeper_core::StateMachine;
 use zabkeeper_core::types::Revision;
 use zabkeeper_machine::Machine;
 use zabkeeper_machine::adapter::{MachineApp, MachineState, take_thread_report};
@@ -35,7 +36,11 @@ impl<M: Machine> Node<M> {
     /// The node is the only member of a new ensemble, which others can join.
     pub fn restore(options: &ServerOptions, machine: M) -> Result<(), RestoreFailure> {
         let state = MachineState::restored(machine, backup::first_revision(Revision::ZERO));
-        state.try_snapshot().map_err(RestoreFailure::Unencodable)?;
+        let bytes = state.try_snapshot().map_err(RestoreFailure::Unencodable)?;
+        if MachineState::<M>::restore(&bytes).is_err() {
+            let reason = take_thread_report().decode_error.unwrap_or_default();
+            return Err(RestoreFailure::Unencodable(format!("it does not read back: {reason}")));
+        }
         ApplicationNode::restore(M::NAME, options, MachineApp::from(state))
     }
 

@@ -74,8 +74,10 @@ impl<M: Simulated> ReferenceMachine for Reference<M> {
             |reason: &str| Violation::new(COMMAND_CHECK, format!("{} {reason}", show(&command)));
         let bytes = encode_command(None, &command)
             .map_err(|reason| failure(&format!("cannot be serialized: {reason}")))?;
-        if !MachineState::<M>::supports(&bytes) {
-            return Err(failure("cannot be deserialized again"));
+        let (_, decoded) = decode_command::<M::Command>(&bytes)
+            .ok_or_else(|| failure("cannot be deserialized again"))?;
+        if sorted_debug_text(&decoded) != sorted_debug_text(&command) {
+            return Err(failure(&format!("is deserialized as {}", show(&decoded))));
         } else if bytes.len() > Limits::default().command_bytes {
             return Err(failure("is too large"));
         }
@@ -155,4 +157,11 @@ impl<M: Simulated> fmt::Debug for Reference<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reference").field("state", &self.state).finish_non_exhaustive()
     }
+}
+
+/// Lets commands be compared without `PartialEq`, and whatever the order of their hash maps is.
+fn sorted_debug_text(value: &impl fmt::Debug) -> Vec<u8> {
+    let mut text = format!("{value:?}").into_bytes();
+    text.sort_unstable();
+    text
 }

@@ -131,3 +131,20 @@ fn nan_equals_itself_and_an_oversized_command_is_reported() {
     let oversized = Simulation::<Ratio>::new(|_, _| "x".repeat(2 << 20)).try_run([1]);
     assert_finds(oversized, "commands can be stored", "is too large");
 }
+
+#[test]
+fn command_that_changes_in_the_log_is_reported() {
+    #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+    struct Patched;
+
+    impl Machine for Patched {
+        const NAME: &'static str = "patched";
+        type Command = Option<Option<u8>>;
+        type Response = ();
+
+        fn apply(&mut self, _: EntryMeta, _: Self::Command) {}
+    }
+
+    let result = Simulation::<Patched>::new(|_, _| Some(None)).try_run([1]);
+    assert_finds(result, "commands can be stored", "Some(None) is deserialized as None");
+}
