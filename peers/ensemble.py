@@ -133,9 +133,10 @@ class Zabkeeper(Ensemble):
     # Each node has a port for clients, one for messages, and one for elections.
     ports_each = 3
 
-    def __init__(self, root, program):
+    def __init__(self, root, program, storage=None):
         super().__init__(root)
         self.program = program
+        self.storage = {"Storage": storage} if storage else {}
 
     def command(self, node):
         address = [[f"{self.host}:{port}" for port in ports] for ports in self.ports]
@@ -145,7 +146,7 @@ class Zabkeeper(Ensemble):
         host = {"RequestAddr": address[node][0], **peers[node]}
         config = {"DataDir": os.path.join(self.directory(node), "data"), "Host": host, "Peer": peers}
         file = os.path.join(self.directory(node), "config.json")
-        write(file, json.dumps(config | self.settings(node)))
+        write(file, json.dumps(config | self.storage | self.settings(node)))
         return [self.program, "server", f"--config={file}"]
 
     def settings(self, node):

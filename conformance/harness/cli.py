@@ -43,6 +43,11 @@ def parse_arguments() -> argparse.Namespace:
         "--reference", action="store_true", help="test Apache ZooKeeper instead"
     )
     parser.add_argument(
+        "--storage",
+        choices=["tables", "sled"],
+        help="the storage engine of the nodes that do not run from zoo.cfg",
+    )
+    parser.add_argument(
         "--cache",
         type=Path,
         default=FOLDER.parent / "target/conformance",
@@ -141,7 +146,9 @@ def execute(arguments: argparse.Namespace) -> int:
     if not selected:
         return Outcome.PASSED.value
     program = program_under_test(arguments)
-    runner = Runner(program, cache, arguments.keep, threading.Event())
+    runner = Runner(
+        program, cache, arguments.keep, threading.Event(), arguments.storage
+    )
     results = install_all(runner, selected)
     if not arguments.install_only:
         not_installed = [result.suite for result in results]

@@ -164,9 +164,17 @@ class Ensemble(ABC):
 
 
 class Zabkeeper(Ensemble):
-    def __init__(self, directory: Path, ports: range, size: int, program: Path) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        ports: range,
+        size: int,
+        program: Path,
+        storage: str | None = None,
+    ) -> None:
         super().__init__(directory, ports, size)
         self.program = program
+        self.storage = {"Storage": storage} if storage else {}
 
     def peer(self, node: int) -> dict[str, str]:
         return {
@@ -183,6 +191,7 @@ class Zabkeeper(Ensemble):
             "Host": {**self.peer(node), "RequestAddr": self.address(node, "request")},
             "Peer": [self.peer(other) for other in self.nodes if other != node],
             "DataDir": "data",
+            **self.storage,
             "ZooKeeperAddr": self.address(node),
             "ZooKeeper": {
                 "MinSessionMs": MIN_SESSION_MILLIS,

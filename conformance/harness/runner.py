@@ -59,6 +59,7 @@ class Runner:
     cache: Path
     keep_files: bool
     cancelled: threading.Event
+    storage: str | None = None
 
     def install(self, suite: Suite) -> None:
         debian = suite.debian_packages
@@ -128,7 +129,7 @@ class Runner:
         size = ENSEMBLE_SIZE if self.zabkeeper else suite.reference_size
         program = None if suite.moves else self.zabkeeper
         subject = start_ensemble(
-            stack, directory / "subject", size, program, suite.security
+            stack, directory / "subject", size, program, suite.security, self.storage
         )
         servers.subjects.append(subject)
         servers.arguments["{endpoints}"] = subject.endpoints()
@@ -173,11 +174,12 @@ def start_ensemble(
     size: int,
     zabkeeper: Path | None,
     security: tuple[NodeSecurity, ...] = (),
+    storage: str | None = None,
 ) -> Ensemble:
     ports = stack.enter_context(reserve_ports())
     ensemble: Ensemble
     if zabkeeper:
-        ensemble = Zabkeeper(directory, ports, size, zabkeeper)
+        ensemble = Zabkeeper(directory, ports, size, zabkeeper, storage)
     else:
         ensemble = ZooKeeper(directory, ports, size)
     ensemble.security.update(enumerate(security, 1))

@@ -6,6 +6,8 @@ use crate::releases::{PREVIOUS_RELEASE, built_releases, released};
 use crate::support::{Port, TestEnsemble, TestNode};
 use crate::takeovers::{self, Step};
 use crate::tls_client::TlsClient;
+use serde_json::json;
+use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use zabkeeper_core::store;
@@ -130,6 +132,32 @@ fn ensemble_that_runs_from_zoo_cfg_changes_its_release_node_by_node() {
         takeovers::check(&ensemble);
     }
     ensemble.stop_all();
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn release_0_4_0_refuses_sled_and_opens_the_same_data_in_tables() {
+    let (old, new) = (&released("0.4.0"), Path::new(BUILT));
+    let mut ensemble = TestEnsemble::builder().nodes(1).program(old).build();
+    let node = &mut ensemble.nodes_mut()[0];
+    let old_config = fs::read(&node.config_file).unwrap();
+    for engine in ["sled", "tables"] {
+        node.program = new.into();
+        node.configure(json!({"Storage": engine, "Limits": {"CheckpointEntries": 1}}));
+        node.restart();
+        node.succeed(&["set", engine, "written"]);
+        node.stop();
+        node.program = old.into();
+        fs::write(&node.config_file, &old_config).unwrap();
+        if engine == "sled" {
+            let output = node.run_until_exit();
+            assert_eq!(output.exit_code, 7, "{output:#?}");
+        }
+    }
+    node.restart();
+    for key in ["sled", "tables"] {
+        assert!(node.succeed(&["get", key]).contains("written"));
+    }
 }
 
 fn upgrade_with_tls(old: &Path, new: &Path) {
