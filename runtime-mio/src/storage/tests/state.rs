@@ -168,8 +168,8 @@ fn other_state_format_is_rejected_with_its_version() {
     assert!(message.contains("start the release that wrote it"), "{message}");
     let message = load_with(128 << 10, &[1, 0, 0, 0, 0, 0]);
     assert!(message.contains("has format 1, and this release reads format 3 only"), "{message}");
-    let message = load_with(128 << 10, &[4, 0, 0, 0, 0, 0]);
-    assert!(message.contains("has format 4"), "{message}");
+    let message = load_with(128 << 10, &[5, 0, 0, 0, 0, 0]);
+    assert!(message.contains("has format 5"), "{message}");
 }
 
 #[test]
