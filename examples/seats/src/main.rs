@@ -1,7 +1,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::error::Error;
-use std::{env, io};
+use std::{env, io, process};
 use zabkeeper_machine::{EntryMeta, Machine};
 use zabkeeper_runtime_mio::Node;
 use zabkeeper_runtime_mio::config::ServerOptions;
@@ -31,11 +31,17 @@ impl Machine for Seats {
     }
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
+fn main() {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("info"));
+    if let Err(error) = serve() {
+        eprintln!("{error}");
+        process::exit(1);
+    }
+}
+
+fn serve() -> Result<(), Box<dyn Error>> {
     let path = env::args().nth(1).ok_or("usage: seats CONFIG")?;
-    let options = ServerOptions::load(path.as_ref()).map_err(|error| error.to_string())?;
-    let node = Node::<Seats>::start(options).map_err(|error| error.to_string())?;
+    let node = Node::<Seats>::start(ServerOptions::load(path.as_ref())?)?;
     let seats = node.handle();
     for line in io::stdin().lines() {
         let line = line?;

@@ -55,7 +55,9 @@ where
             Ok(joining) => {
                 let addr = joining.request_addr();
                 log::info!(
-                    "waiting to be added to the ensemble: run `zabkeeper member add {addr}`"
+                    "waiting to be added to the ensemble: run `zabkeeper member add {addr} \
+                     --endpoints {}`",
+                    endpoints.join(",")
                 );
                 joining.with_options(&options)?.wait()?
             }

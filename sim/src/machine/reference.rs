@@ -1,6 +1,9 @@
 //! Applies the committed commands to a user's machine, and checks the machine at each of them.
 
-use super::replica::{Guarded, History, Simulated, SimulatedReplica, is_same, show};
+use super::replica::{
+    DETERMINISM_ADVICE, DETERMINISM_CHECK, Guarded, History, Simulated, SimulatedReplica, is_same,
+    show,
+};
 use crate::model::disk::StoredState;
 use crate::model::machine::{MachineReplica, ReferenceMachine};
 use crate::violation::{CheckResult, Violation, ensure};
@@ -16,9 +19,6 @@ use zabkeeper_machine::adapter::{
     MachineApp, MachineState, decode_command, encode_command, take_thread_report,
 };
 
-pub(super) const DETERMINISM_CHECK: &str = "apply is deterministic";
-pub(super) const DETERMINISM_ADVICE: &str =
-    "Look for the order of a HashMap, statics, clocks and random numbers";
 const SNAPSHOT_CHECK: &str = "a restored snapshot equals the state";
 const COMMAND_CHECK: &str = "commands can be stored";
 const MAX_SHOWN_COMMANDS: usize = 10;

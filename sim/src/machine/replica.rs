@@ -17,6 +17,10 @@ use zabkeeper_core::zab::{Action, Node, ProbeResult, Status};
 use zabkeeper_machine::Machine;
 use zabkeeper_machine::adapter::MachineApp;
 
+pub(super) const DETERMINISM_CHECK: &str = "apply is deterministic";
+pub(super) const DETERMINISM_ADVICE: &str =
+    "Look for the order of a HashMap, statics, clocks and random numbers";
+
 /// The longest value that a report shows.
 const MAX_SHOWN_CHARS: usize = 600;
 
@@ -129,8 +133,8 @@ impl<M: Simulated> SimulatedReplica<M> {
             let expected = history.get(&revision).and_then(|(_, response)| response.clone());
             ensure!(
                 is_same(&answer, &expected),
-                "results match the committed history",
-                "{node} responds {} at {revision}, but that command gives {}",
+                DETERMINISM_CHECK,
+                "{node} responds {} at {revision}, but that command gives {}. {DETERMINISM_ADVICE}",
                 show(&answer),
                 show(&expected)
             );
@@ -140,8 +144,8 @@ impl<M: Simulated> SimulatedReplica<M> {
         let (_, (expected, _)) = history.range(..=at).next_back().expect("the initial state");
         ensure!(
             is_same(found, expected),
-            "results match the committed history",
-            "a read on {node} sees {} at {at}, but the commands give {}",
+            DETERMINISM_CHECK,
+            "a read on {node} sees {} at {at}, but the commands give {}. {DETERMINISM_ADVICE}",
             show(found),
             show(expected)
         );

@@ -1,6 +1,7 @@
 //! The interface with which users test their machines.
 
-use super::reference::{DETERMINISM_ADVICE, DETERMINISM_CHECK, Generator, Invariant, Reference};
+use super::reference::{Generator, Invariant, Reference};
+use super::replica::{DETERMINISM_ADVICE, DETERMINISM_CHECK};
 use crate::check::global_log::DIGEST_CHECK;
 use crate::panics::suppress_panic_output;
 use crate::plan::Plan;

@@ -15,7 +15,7 @@ mod seats {
     include!("../../../../examples/seats/src/main.rs");
 
     pub(super) fn run() {
-        main().unwrap();
+        main();
     }
 }
 
