@@ -29,7 +29,7 @@ impl fmt::Display for StorageEngine {
 }
 
 /// One generation of the stored state. It must not be used after an error.
-pub(crate) trait KeyStore: Send {
+pub(crate) trait KeyStore: Send + Sync {
     fn engine(&self) -> StorageEngine;
 
     fn meta(&self) -> StateMeta;
