@@ -330,16 +330,19 @@ fn read_requests(
 ) -> CheckResult {
     let before = service.txn_steps_in_flight();
     transport.memory_was_short |= service.used_bytes() > service.limits().memory_bytes / 2;
+    let was_within_limit = before <= 2 * service.limits().work_per_iteration;
+    let count_closing = |service: &Service, transport: &SimTransport<'_>| {
+        transport.connections.keys().filter(|conn| service.is_closing(**conn)).count()
+    };
+    let closing_before = (!was_within_limit).then(|| count_closing(service, transport));
     service.read_requests(now, backlog, transport);
     let after = service.txn_steps_in_flight();
-    // A closed connection makes room for others.
-    let has_closed =
-        transport.changes.iter().any(|change| matches!(change, ConnChange::Closed(..)));
+    // A closed connection makes room for others. One of ZooKeeper's protocol drops its requests as
+    // soon as it begins to close.
+    let has_closed = transport.changes.iter().any(|it| matches!(it, ConnChange::Closed(..)))
+        || closing_before.is_some_and(|count| count_closing(service, transport) > count);
     ensure!(
-        before <= 2 * service.limits().work_per_iteration
-            || after <= before
-            || transport.memory_was_short
-            || has_closed,
+        was_within_limit || after <= before || transport.memory_was_short || has_closed,
         "the transactions in progress are limited",
         "{before} steps were in progress, and now {after} are"
     );
