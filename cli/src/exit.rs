@@ -95,14 +95,20 @@ impl From<ClientError> for Failure {
             ClientError::Invalid(_) | ClientError::MixedEnsembles(_) | _ => INCOMPATIBLE,
         };
         if let ClientError::Unreachable(_) = error {
-            let hint = "with --endpoints; `zabkeeper dev` starts nodes for a trial";
+            let hint = "with --endpoints, --config or ZABKEEPER_CONFIG; `zabkeeper dev` starts nodes for a trial";
             let mut message = format!("{error} {hint}");
             if message.contains(FIRST_DEV_ENDPOINT) {
                 message += ", and the node of the Debian package listens on 127.0.0.1:5003";
             }
             return Self::new(code, message);
         }
-        Self::new(code, error)
+        let message = error.to_string();
+        if code == NOT_EXECUTED && message.contains(":2181:") {
+            let hint = "2181 is the port for ZooKeeper's clients; this program uses the native port, \
+                        usually 5003";
+            return Self::new(code, format_args!("{message}. {hint}"));
+        }
+        Self::new(code, message)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Options that all client commands share: endpoints, TLS, timeout and output format.
 
-use crate::config::drop_in::{load_client_config, load_tls_dir};
+use crate::config::drop_in::{load_client_config, load_data_dir, load_tls_dir};
+use crate::config::own_ensemble::OwnEnsemble;
 use crate::exit::Failure;
 use crate::output::{self, OutputFormat};
 use crate::tls_options::{TlsArgs, TlsSettings};
@@ -12,9 +13,12 @@ use std::path::PathBuf;
 use std::sync::Once;
 use std::time::Duration;
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
+use zabkeeper_runtime_mio::admin_port::read_undelete_token;
+use zabkeeper_runtime_mio::client::parts::Connector;
 use zabkeeper_runtime_mio::client::{Client, Options, Tls, endpoint_list};
 
 pub(crate) const ENDPOINTS_ENV_VAR: &str = "ZABKEEPER_ENDPOINTS";
+pub(crate) const CONFIG_ENV_VAR: &str = "ZABKEEPER_CONFIG";
 pub(crate) const TIMEOUT_ENV_VAR: &str = "ZABKEEPER_TIMEOUT";
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A call that takes longer is reported on stderr.
@@ -44,7 +48,7 @@ struct ConnectArgs {
     #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_endpoints, conflicts_with = "config")]
     endpoints: Option<Endpoints>,
     /// A JSON file with the endpoints: {"Peer": [{"RequestAddr": "host:port"}, ...]}, or the
-    /// configuration file of a node, which may be a zoo.cfg
+    /// configuration file of a node, which may be a zoo.cfg [default: the variable ZABKEEPER_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -65,6 +69,28 @@ fn parse_endpoints(text: &str) -> Result<Endpoints, String> {
     endpoint_list(text).map(Endpoints).map_err(|error| error.to_string())
 }
 
+/// The file in `ZABKEEPER_CONFIG`, for a command line that names no ensemble.
+pub(crate) fn config_from_env() -> Result<Option<PathBuf>, Failure> {
+    let invalid = |reason: &str| Failure::usage(env::var_error(CONFIG_ENV_VAR, reason));
+    let Some(file) = env::read_var(CONFIG_ENV_VAR).map_err(Failure::usage)? else {
+        return Ok(None);
+    };
+    // Falling back to the default could reach the wrong ensemble.
+    if file.is_empty() {
+        return Err(invalid("it is empty; name a configuration file, or unset it"));
+    }
+    let file = PathBuf::from(file);
+    let endpoints = load_client_config(&file).map_err(|it| invalid(&it.message))?.endpoints;
+    if let Some(list) = env::read_var(ENDPOINTS_ENV_VAR).map_err(Failure::usage)?
+        && !endpoint_list(&list).unwrap_or_default().iter().any(|it| endpoints.contains(it))
+    {
+        return Err(invalid(&format!(
+            "it has none of the nodes in {ENDPOINTS_ENV_VAR}; unset one"
+        )));
+    }
+    Ok(Some(file))
+}
+
 impl FromArgMatches for ConnectOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let ConnectArgs { endpoints, config, tls, timeout, output } =
@@ -75,6 +101,12 @@ impl FromArgMatches for ConnectOptions {
             Some(timeout) => Some(timeout),
             None => env::parse_var(TIMEOUT_ENV_VAR, duration::parse_timeout)
                 .map_err(|reason| Error::raw(ErrorKind::ValueValidation, reason))?,
+        };
+        let config = match (config, &endpoints) {
+            (None, None) => config_from_env().map_err(|failure| {
+                Error::raw(ErrorKind::ValueValidation, failure.message + "\n")
+            })?,
+            (config, _) => config,
         };
         let has_explicit_timeout = timeout.is_some();
         let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
@@ -129,10 +161,15 @@ impl ConnectOptions {
             .map_err(|error| Failure::usage(env::var_error(ENDPOINTS_ENV_VAR, &error.to_string())))
     }
 
-    /// True if the environment variable is set, and the command line names none of its endpoints.
-    pub(super) fn overrides_endpoints_var(&self) -> bool {
-        let Ok(Some(list)) = env::read_var(ENDPOINTS_ENV_VAR) else { return false };
-        let in_variable = endpoint_list(&list).unwrap_or_default();
+    /// True if a variable names an ensemble, and the command line names none of its endpoints.
+    pub(super) fn overrides_variables(&self) -> bool {
+        let in_variable = match (env::read_var(ENDPOINTS_ENV_VAR), env::read_var(CONFIG_ENV_VAR)) {
+            (Ok(Some(list)), _) => endpoint_list(&list).unwrap_or_default(),
+            (_, Ok(Some(file))) => {
+                load_client_config(file.as_ref()).map_or(Vec::new(), |it| it.endpoints)
+            }
+            _ => return false,
+        };
         let used = match (&self.endpoints, &self.config) {
             (Some(endpoints), _) => endpoints.0.clone(),
             (None, Some(file)) => load_client_config(file).map_or(Vec::new(), |it| it.endpoints),
@@ -173,9 +210,23 @@ impl ConnectOptions {
         // The order of the endpoints is kept, because the user may have put the preferred one
         // first.
         let options = Options::from_endpoints(endpoints).in_order().timeout(self.timeout);
-        Ok(match self.tls()? {
-            Some(tls) => options.tls(tls),
-            None => options,
+        Ok(options.connector(self.connector()?))
+    }
+
+    pub(super) fn connector(&self) -> Result<Connector, Failure> {
+        let connector = self.tls()?.map(Connector::from).unwrap_or_default();
+        // A pipe cannot be read twice.
+        let Some(file) = self.config.as_deref().filter(|file| file.is_file()) else {
+            return Ok(connector);
+        };
+        let connector = match OwnEnsemble::of(file)? {
+            Some(ensemble) => ensemble.restrict(connector),
+            None => connector,
+        };
+        // A client's configuration has no data directory. The token changes with each start.
+        Ok(match load_data_dir(file) {
+            Ok(dir) => connector.with_local_token(move || read_undelete_token(&dir)),
+            Err(_) => connector,
         })
     }
 

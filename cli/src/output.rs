@@ -85,6 +85,15 @@ pub(crate) fn print_table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Res
     Ok(())
 }
 
+/// Quotes the name in `SCHEME:NAME` if it could pass for further names. Clients choose it.
+pub(crate) fn quote_login(login: &str) -> String {
+    let is_plain = |it: char| it.is_alphanumeric() || "-_.@/=?:".contains(it);
+    match login.split_once(':') {
+        Some((scheme, name)) if !name.chars().all(is_plain) => format!("{scheme}:{name:?}"),
+        _ => login.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

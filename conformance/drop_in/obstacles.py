@@ -9,7 +9,7 @@ from connection import Connection, ConnectionClosed, Session
 
 from drop_in import scenario
 from harness import wire
-from harness.deployment import FENCE, VOTERS, Deployment
+from harness.deployment import VOTERS, Deployment
 from migration import disk
 from migration.checks import (
     DEADLINE_SECONDS,
@@ -84,7 +84,7 @@ def expect_zookeeper_exits(deployment: Deployment) -> None:
         deployment.zookeeper.start(node)
     for node, process in deployment.zookeeper.processes.items():
         expect_equal("ZooKeeper fails", process.wait(DEADLINE_SECONDS) != 0, True)
-        expect_equal("it names the fence", FENCE in deployment.log(node), True)
+        expect_equal("it names the remedy", "zabkeeper zookeeper revert" in deployment.log(node), True)
 
 
 def main(stack: ExitStack, arguments: Namespace) -> str:

@@ -7,7 +7,7 @@ use crate::convert::{
 };
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::OperatorRequest;
+use zabkeeper_core::api::{LoadRequest, OperatorRequest};
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, ChangeStatus, ChangeStep,
@@ -19,6 +19,12 @@ impl From<&OperatorRequest> for wire::admin_request::Request {
         match request {
             OperatorRequest::Identify => Self::Identify(wire::Empty {}),
             OperatorRequest::Diagnose(request) => Self::Diagnostic(request.into()),
+            OperatorRequest::SampleLoad(request) => Self::SampleLoad(wire::SampleLoad {
+                id: request.id,
+                incarnation: request.incarnation.get(),
+                seconds: request.seconds.into(),
+                depth: request.depth.into(),
+            }),
             OperatorRequest::Execute(request) => match request {
                 AdminRequest::MoveLeader(to) => Self::MoveLeader(to.map_or(0, NodeId::get)),
                 AdminRequest::Change(change) => Self::Change(wire::ChangeMembers {
@@ -42,6 +48,11 @@ impl TryFrom<wire::AdminRequest> for OperatorRequest {
         let request = match wire.request.ok_or(DecodeError::Missing("admin.request"))? {
             Wire::Identify(wire::Empty {}) => return Ok(Self::Identify),
             Wire::Diagnostic(request) => return Ok(Self::Diagnose(request.try_into()?)),
+            Wire::SampleLoad(wire::SampleLoad { id, incarnation, seconds, depth }) => {
+                let [seconds, depth] = [seconds, depth].map(|it| it.try_into().unwrap_or(u8::MAX));
+                let request = LoadRequest::new(id, Incarnation::new(incarnation), seconds, depth);
+                return Ok(Self::SampleLoad(request));
+            }
             Wire::MoveLeader(to) => AdminRequest::MoveLeader((to != 0).then_some(NodeId::new(to))),
             Wire::Change(change) => AdminRequest::Change(ChangeRequest {
                 id: ChangeId::new(change.id),

@@ -66,7 +66,8 @@ impl ServerLogin {
     fn from_modules(modules: &[LoginModule]) -> Result<Self, Diagnostic> {
         if let Some(module) = modules.iter().find(|it| it.class.ends_with(KERBEROS_MODULE_SUFFIX)) {
             let keytab = module.required_option("keyTab")?;
-            let keytab = keytab.strip_prefix("file:").unwrap_or(keytab).to_owned();
+            let typed = keytab.split_once(':').filter(|(it, _)| it.eq_ignore_ascii_case("file"));
+            let keytab = typed.map_or(keytab, |(_, path)| path).to_owned();
             let principal = module.required_option("principal")?.to_owned();
             let kerberos = Some(KerberosLogin { keytab, principal });
             return Ok(Self { users: Vec::new(), kerberos });

@@ -1,9 +1,12 @@
 //! The options and the HTTP client of the commands that use the admin port.
 
 use super::https::TlsConnector;
-use crate::config::drop_in::{load_admin_config, load_data_dir};
+use crate::config::drop_in::{load_admin_config, load_client_config, load_data_dir};
+use crate::config::own_ensemble::OwnEnsemble;
 use crate::exit::{Failure, NOT_EXECUTED};
-use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
+use crate::options::{
+    DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR, config_from_env,
+};
 use crate::output::excerpt;
 use crate::tls_options::TlsArgs;
 use crate::{duration, env};
@@ -16,9 +19,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use ureq::http::{HeaderValue, Response, StatusCode};
 use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector, TcpConnector};
+use ureq::unversioned::transport::{self, TcpConnector};
 use ureq::{Agent, Body, BodyReader, RequestBuilder};
 use zabkeeper_runtime_mio::admin_port::UNDELETE_TOKEN_FILE;
+use zabkeeper_runtime_mio::client::parts::Connector;
 use zabkeeper_runtime_mio::client::parts::tls::{
     DialConfig, TOKEN_PREFIX, TlsFailure, format_token,
 };
@@ -42,8 +46,9 @@ pub(crate) struct AdminPortArgs {
     #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_address_list)]
     admin: Option<AddressList>,
     /// The configuration file of a node, from which AdminAddr, AdminTokenFile and Tls are read
+    /// [default: the variable ZABKEEPER_CONFIG]
     #[arg(long, value_name = "FILE", conflicts_with = "admin")]
-    pub(crate) config: Option<PathBuf>,
+    config: Option<PathBuf>,
     /// The file with the token of the admin port
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
@@ -53,6 +58,15 @@ pub(crate) struct AdminPortArgs {
     timeout: Option<Duration>,
     #[command(flatten)]
     tls: TlsArgs,
+}
+
+impl AdminPortArgs {
+    pub(crate) fn config(&self) -> Result<Option<PathBuf>, Failure> {
+        match (&self.config, &self.admin) {
+            (None, None) => config_from_env(),
+            (config, _) => Ok(config.clone()),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -96,7 +110,8 @@ impl AdminPorts {
     pub(crate) fn new(args: &AdminPortArgs) -> Result<Self, Failure> {
         let mut token_file = args.token_file.clone();
         let mut node_tls = None;
-        let addresses = match (&args.admin, &args.config) {
+        let config_file = args.config()?;
+        let addresses = match (&args.admin, &config_file) {
             (Some(list), _) => list.addresses.clone(),
             (None, Some(file)) => {
                 let config = load_admin_config(file)?.ok_or_else(|| {
@@ -114,7 +129,7 @@ impl AdminPorts {
             && node_tls.as_ref().is_none_or(|tls| !tls.mode().requires_client_tls())
             && addresses.iter().all(|address| is_loopback(address));
         // A pipe cannot be read twice.
-        let local_config = args.config.as_deref().filter(|it| may_use_local_token && it.is_file());
+        let local_config = config_file.as_deref().filter(|it| may_use_local_token && it.is_file());
         let mut token_problem = None;
         let tls = match own_tls {
             Some(settings) => Some(settings.load()?.dial_config()),
@@ -132,6 +147,9 @@ impl AdminPorts {
                 read_local_token(config).map_err(|error| token_problem = Some(error.message)).ok()
             }),
         };
+        if let Some(file) = &config_file {
+            check_own_node(file, tls.clone())?;
+        }
         let scheme = if tls.is_some() { "https" } else { "http" };
         Ok(Self {
             addresses,
@@ -145,7 +163,7 @@ impl AdminPorts {
     /// Like [`Self::new`], but the default includes all nodes of `zabkeeper dev`.
     pub(crate) fn of_all_nodes(args: &AdminPortArgs) -> Result<Self, Failure> {
         let mut ports = Self::new(args)?;
-        if args.admin.is_none() && args.config.is_none() {
+        if args.admin.is_none() && args.config()?.is_none() {
             ports.addresses = DEV_ADMIN_ADDRS.map(String::from).to_vec();
         }
         Ok(ports)
@@ -241,6 +259,21 @@ impl AdminPorts {
     }
 }
 
+/// The admin port of a `zoo.cfg` follows the native port, so both belong to the same node.
+fn check_own_node(config: &Path, tls: Option<DialConfig>) -> Result<(), Failure> {
+    let Some(ensemble) = OwnEnsemble::of(config)? else { return Ok(()) };
+    let Some(endpoint) = load_client_config(config)?.endpoints.into_iter().next() else {
+        return Ok(());
+    };
+    let connector = tls.map(|tls| Connector::from_fn(move |_| tls.clone())).unwrap_or_default();
+    // If the node does not answer, the request itself has the better error.
+    let Ok((status, details)) = connector.request_status(&endpoint, DEFAULT_TIMEOUT) else {
+        return Ok(());
+    };
+    let checked = ensemble.check(&status, &details.takeover_report);
+    checked.map_err(|reason| Failure::usage(format_args!("{endpoint}: {reason}")))
+}
+
 fn create_agent(timeout: Option<Duration>, tls: Option<DialConfig>) -> Result<Agent, Failure> {
     let timeout = match timeout {
         Some(timeout) => Some(timeout),
@@ -262,7 +295,7 @@ fn create_agent(timeout: Option<Duration>, tls: Option<DialConfig>) -> Result<Ag
         .timeout_per_read(read_timeout)
         .build();
     let Some(tls) = tls else { return Ok(config.into()) };
-    let connector = Connector::<()>::chain(TcpConnector::default(), TlsConnector(tls));
+    let connector = transport::Connector::<()>::chain(TcpConnector::default(), TlsConnector(tls));
     Ok(Agent::with_parts(config, connector, DefaultResolver::default()))
 }
 
@@ -333,7 +366,8 @@ fn default_address() -> Result<String, Failure> {
         Ok(DEV_ADMIN_ADDRS[0].to_owned())
     } else {
         Err(Failure::usage(
-            "name the admin port of a node, such as --admin 10.0.0.1:5004, or its file with --config",
+            "name the admin port of a node, such as --admin 10.0.0.1:5004, or its file with --config \
+             or the variable ZABKEEPER_CONFIG",
         ))
     }
 }

@@ -11,11 +11,7 @@ use zabkeeper_runtime_mio::admin_client::{AdminClient, AdminError};
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn admin_client(connect: &ConnectOptions) -> Result<AdminClient, Failure> {
-    let admin = AdminClient::new(connect.endpoints()?, connect.timeout);
-    Ok(match connect.tls()? {
-        Some(tls) => admin.with_tls(tls),
-        None => admin,
-    })
+    Ok(AdminClient::new(connect.endpoints()?, connect.timeout).with_connector(connect.connector()?))
 }
 
 /// Treats the error `already_done` as success, because it means that the goal is already reached.

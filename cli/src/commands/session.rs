@@ -187,7 +187,7 @@ fn json_with_client(info: &SessionInfo, clients: &SessionClients) -> Value {
 }
 
 fn table_header() -> Vec<String> {
-    ["id", "timeout", "keys", "commands", "age", "client", "node", "user"]
+    ["id", "timeout", "keys", "commands", "age", "client", "node", "user", "hex"]
         .map(str::to_owned)
         .to_vec()
 }
@@ -201,13 +201,15 @@ fn table_row(info: &SessionInfo, clients: &SessionClients) -> Vec<String> {
         format_age(info.opened_at),
     ];
     row.extend(client_cells(clients.get(info.attachment.session)));
+    row.push(format!("{:#x}", info.attachment.session.get()));
     row
 }
 
 fn client_cells(client: Option<&SessionClient>) -> [String; 3] {
     let Some(client) = client else { return ["-"; 3].map(str::to_owned) };
     let user = client.user.iter().map(ToString::to_string);
-    let names: Vec<_> = user.chain(client.logins.iter().cloned()).collect();
+    let names: Vec<_> =
+        user.chain(client.logins.iter().map(|it| output::quote_login(it))).collect();
     let names = if names.is_empty() { "-".to_owned() } else { names.join(",") };
     [client.address.to_string(), client.node.to_string(), names]
 }

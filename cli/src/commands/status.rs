@@ -43,6 +43,10 @@ pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
     if let Some(problem) = cluster.split_brain_warning() {
         return Err(Failure::new(NOT_EXECUTED, problem));
     }
+    if let Some(text) = cluster.degradation().filter(|_| args.connect.output == OutputFormat::Text)
+    {
+        output::print_stderr(format_args!("zabkeeper: {text}"));
+    }
     match cluster.leader() {
         Some(_) => Ok(()),
         None => Err(Failure::new(NOT_EXECUTED, cluster.describe_missing_leader())),

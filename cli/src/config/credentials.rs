@@ -1,11 +1,15 @@
 //! The files that a node needs for ZooKeeper's TLS port and for SASL, and how to create them.
 
-use super::server_config::{ZkServerConfig, absolute_path, file_error, read_file};
+use super::file::{file_error, read_file};
+use super::realm::default_realm;
+use super::server_config::{ZkServerConfig, absolute_path};
 use serde::Serialize;
 use std::ops::Not;
 use std::path::{Path, PathBuf};
 use zabkeeper_zookeeper::jaas::ServerLogin;
-use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JAAS_FLAG, JavaStore, StoreFormat, TlsPort};
+use zabkeeper_zookeeper::zoo_cfg::{
+    Diagnostic, JAAS_FLAG, JavaStore, LoginSettings, StoreFormat, TlsPort,
+};
 
 // These names are relative to the node's configuration file.
 const SASL_USERS_FILE: &str = "sasl-users";
@@ -71,6 +75,8 @@ struct KerberosFields {
     principal: String,
     remove_host: bool,
     remove_realm: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    local_realm: Option<String>,
 }
 
 impl LoginFields {
@@ -127,11 +133,21 @@ impl LoginFields {
                 if std::env::var_os("KRB5_CONFIG").is_none() {
                     remarks.extend(server.flags.kerberos_remark());
                 }
+                let LoginSettings { removes_host, removes_realm, .. } = &server.config.logins;
+                let line = removes_host.as_ref().or(removes_realm.as_ref());
+                let local_realm = line.and_then(|_| default_realm(&server.flags));
+                if let Some(line) = line.filter(|_| local_realm.is_none()) {
+                    remarks.push(line.diagnostic(
+                        "krb5.conf has no default_realm, so as in ZooKeeper, no name is shortened; \
+                         name the file or the realm with -Djava.security.krb5.conf or .realm",
+                    ));
+                }
                 self.kerberos = Some(KerberosFields {
                     keytab: std::path::absolute(kerberos.keytab).map_err(unusable)?,
                     principal: kerberos.principal,
-                    remove_host: server.config.logins.removes_host.is_some(),
-                    remove_realm: server.config.logins.removes_realm.is_some(),
+                    remove_host: removes_host.is_some() && local_realm.is_some(),
+                    remove_realm: removes_realm.is_some() && local_realm.is_some(),
+                    local_realm,
                 });
             }
             None => self.jaas_file = Some(std::path::absolute(path).map_err(unusable)?),

@@ -11,13 +11,14 @@ use zabkeeper_runtime_mio::config::{
     ServerOptions,
 };
 use zabkeeper_runtime_mio::server::takeover::{ServerList, founder_config};
-use zabkeeper_zookeeper::zoo_cfg::Diagnostic;
+use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaFlags};
 
 /// The ZooKeeper server that a node replaces.
 pub(crate) struct ReplacedServer {
     pub(crate) servers: ServerList,
     pub(crate) layout: ZkLayout,
     pub(crate) zoo_cfg: PathBuf,
+    pub(crate) origin: String,
 }
 
 /// The result of translating a `zoo.cfg` as far as possible.
@@ -30,9 +31,14 @@ pub(crate) struct Translation {
 }
 
 impl Translation {
-    pub(crate) fn of(path: &Path, overrides: &ConfigOverrides) -> Self {
+    /// `running` has the flags of the ZooKeeper that runs with this file.
+    pub(crate) fn of(
+        path: &Path,
+        overrides: &ConfigOverrides,
+        running: Option<&JavaFlags>,
+    ) -> Self {
         let mut translation = Self::default();
-        match translation.translate(path, overrides) {
+        match translation.translate(path, overrides, running) {
             Ok(node) => translation.node = Some(node),
             Err(error) => translation.errors.push(error.to_string()),
         }
@@ -43,8 +49,9 @@ impl Translation {
         &mut self,
         path: &Path,
         overrides: &ConfigOverrides,
+        running: Option<&JavaFlags>,
     ) -> Result<(ServerOptions, ReplacedServer), Box<dyn std::error::Error>> {
-        let server = ZkServerConfig::read(path)?;
+        let server = ZkServerConfig::read_beside(path, running)?;
         let config = &server.config;
         self.remarks.clone_from(&config.remarks);
         let errors = config.unsupported.iter().chain(&config.lost_restrictions);
@@ -56,13 +63,28 @@ impl Translation {
             ServerOptions::load_translated(path, &json, server.settings.as_deref(), overrides)?;
         if options.tls().is_none_or(|tls| !tls.mode().requires_node_tls()) {
             self.errors.extend(config.quorum_security.iter().map(ToString::to_string));
+            if node.requires_login() {
+                self.remarks.push(server.file.diagnostic(
+                    "clients must log in, but as in ZooKeeper, a user of a server's machine can join \
+                     as a node, and copy all data. To prevent that, require TLS between the nodes",
+                ));
+            }
         }
+        let origin = origin_of(&server, &members);
         let (layout, zoo_cfg) = (server.layout()?, std::path::absolute(path)?);
-        Ok((options, ReplacedServer { servers: members.list, layout, zoo_cfg }))
+        Ok((options, ReplacedServer { servers: members.list, layout, zoo_cfg, origin }))
     }
 }
 
-fn read_members(server: &ZkServerConfig) -> Result<Members, Diagnostic> {
+/// Tells the servers of one machine apart, and does not depend on flags or the working directory.
+pub(super) fn origin_of(server: &ZkServerConfig, members: &Members) -> String {
+    let (config, own) = (&server.config, &members.own.server);
+    let port =
+        own.client_port.or(config.client_port).map_or("none".to_owned(), |it| it.to_string());
+    format!("client port {port} and dataDir {}", config.data_dir.value)
+}
+
+pub(super) fn read_members(server: &ZkServerConfig) -> Result<Members, Diagnostic> {
     let own_id = server.own_id()?;
     Members::new(&server.config, own_id, OwnHost::FromOthers, &server.file, &mut Vec::new())
 }
@@ -81,7 +103,7 @@ pub(crate) fn load_server_options(
             "with zoo.cfg, write :observer in server.N instead of --learner",
         ));
     }
-    let Translation { node, errors, remarks } = Translation::of(path, overrides);
+    let Translation { node, errors, remarks } = Translation::of(path, overrides, None);
     for remark in remarks {
         log::warn!("{}", crate::output::escape_controls(&remark.to_string()));
     }
@@ -118,7 +140,7 @@ pub(crate) fn load_client_config(path: &Path) -> Result<ClientConfig, Failure> {
 
 pub(crate) fn load_tls_dir(path: &Path) -> Result<Option<PathBuf>, Failure> {
     let json = if is_zoo_cfg(path) { read_addresses(path)?.1 } else { Some(path.to_owned()) };
-    json.map_or(Ok(None), |json| ClientConfig::load_tls_dir(&json).map_err(Failure::usage))
+    json.map_or(Ok(None), |json| ClientConfig::find_tls_dir(&json, true).map_err(Failure::usage))
 }
 
 pub(crate) fn load_admin_config(path: &Path) -> Result<Option<AdminConfig>, Failure> {

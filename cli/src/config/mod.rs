@@ -3,6 +3,10 @@
 
 mod credentials;
 pub(crate) mod drop_in;
+pub(crate) mod file;
+mod flags;
 pub(crate) mod members;
 pub(crate) mod node_config;
+pub(crate) mod own_ensemble;
+mod realm;
 pub(crate) mod server_config;

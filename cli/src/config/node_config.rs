@@ -11,7 +11,7 @@ use zabkeeper_core::service::Limits;
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_zookeeper::words::Whitelist;
 use zabkeeper_zookeeper::zoo_cfg::{
-    Diagnostic, Host, HttpPort, Location, Property, Server, ZooConfig,
+    Diagnostic, Host, HttpPort, Location, Property, Server, TlsPort, ZooConfig,
 };
 
 const DEFAULT_CLIENT_PORT: u16 = 2181;
@@ -146,8 +146,10 @@ impl NodeConfig {
         };
         let zoo_keeper_addr = client_address(config, &own.server, file, remarks)?;
         let is_open_to_all = zoo_keeper_addr.as_ref().is_some_and(|addr| addr.starts_with("[::]"));
-        let needs_certificate = config.tls.as_ref().is_some_and(|tls| tls.client_auth == "need");
+        let tls = config.tls_of(own.server.id);
+        let needs_certificate = tls.as_ref().is_some_and(|tls| tls.client_auth == "need");
         let needs_login = !config.logins.required_schemes.is_empty()
+            || !config.quorum_security.is_empty()
             || is_run && needs_certificate && !is_open_to_all;
         let hosts = members.list.lines.values().filter_map(|line| line.host.clone());
         Ok(Self {
@@ -158,10 +160,14 @@ impl NodeConfig {
             anonymous_access: needs_login.then_some(false),
             admin_addr: own.admin_addr(),
             zoo_keeper_addr,
-            zoo_keeper: ZooKeeperFields::new(server, is_run, remarks)?,
+            zoo_keeper: ZooKeeperFields::new(server, tls.as_ref(), is_run, remarks)?,
             limits: LimitFields::new(server, remarks)?,
             history: HistoryFields { hours: 24 },
         })
+    }
+
+    pub(super) const fn requires_login(&self) -> bool {
+        self.anonymous_access.is_some()
     }
 }
 
@@ -225,6 +231,7 @@ impl LimitFields {
 impl ZooKeeperFields {
     fn new(
         server: &ZkServerConfig,
+        tls_port: Option<&TlsPort>,
         is_run: bool,
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
@@ -242,7 +249,17 @@ impl ZooKeeperFields {
                  ZooKeeper's HTTP ports too, set ZooKeeper.AdminServerAddr and MetricsAddr",
             ));
         }
-        let tls = config.tls.as_ref().map(|tls| {
+        if let Some(HttpPort { host, port, .. }) =
+            config.http.admin_server.as_ref().filter(|_| is_run)
+        {
+            remarks.push(server.file.diagnostic(format!(
+                "the AdminServer listens on {}, without TLS or logins. It has only the commands ruok \
+                 and monitor, not stat, srvr, leader or snapshot. To close it, set \
+                 admin.enableServer=false",
+                listen_addr(host, *port)
+            )));
+        }
+        let tls = tls_port.map(|tls| {
             TlsFields::new(tls, (tls.port > 0).then(|| listen_addr(&tls.host, tls.port)), remarks)
         });
         let http_addr = |port: &Option<HttpPort>| {
@@ -255,10 +272,7 @@ impl ZooKeeperFields {
             session_passwords: is_run.then_some("zookeeper"),
             logins: LoginFields::new(server, !is_run, remarks)?,
             tls: tls.transpose()?,
-            port_unification: config
-                .tls
-                .as_ref()
-                .and_then(|it| it.has_port_unification.then_some(true)),
+            port_unification: tls_port.and_then(|it| it.has_port_unification.then_some(true)),
             admin_server_addr: http_addr(&config.http.admin_server),
             admin_server_path: config.http.command_path.clone().filter(|_| is_run),
             metrics_addr: http_addr(&config.http.metrics),
@@ -320,7 +334,7 @@ fn client_address(
         return Err(own.location.diagnostic(text));
     }
     let Some(port) = own.client_port.or(config.client_port) else {
-        if config.tls.is_some() {
+        if config.tls_of(own.id).is_some() {
             return Ok(None);
         }
         let address = format!("{}:{DEFAULT_CLIENT_PORT}", Ipv4Addr::LOCALHOST);

@@ -1,26 +1,16 @@
 //! Reads the configuration of a ZooKeeper server: `zoo.cfg`, the files that it names, and Java's
 //! flags.
 
+use super::file::{file_error, location_of, read_file};
+use super::flags::read_flags;
 use crate::exit::Failure;
 use serde_json::Value;
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::{env, fmt};
+use std::{env, fs};
 use zabkeeper_zookeeper::zoo_cfg::{
     DYNAMIC_FILE_KEY, Diagnostic, JavaFlags, Location, Properties, Property, Server, ZooConfig,
     parse_myid,
 };
-
-/// Prevents an endless read if a path is wrong, such as `/dev/zero`.
-const MAX_FILE_BYTES: u64 = 1 << 20;
-
-/// In the order in which `zkServer.sh` passes them to Java.
-const FLAG_VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
-/// Where the start scripts of Apache, Debian and Kafka, and Java itself, find further flags.
-const FLAG_SCRIPTS: [&str; 3] = ["java.env", "zookeeper-env.sh", "environment"];
-const OTHER_FLAG_VARIABLES: [&str; 5] =
-    ["JAVA_OPTS", "KAFKA_OPTS", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"];
 
 /// The node's directory lies in `dataDir`, so that it uses the same disk but none of the files.
 pub(super) const NODE_DIR: &str = "zabkeeper";
@@ -29,7 +19,7 @@ pub(crate) struct ZkServerConfig {
     pub(crate) file: Location,
     pub(crate) config: ZooConfig,
     pub(super) flags: JavaFlags,
-    /// Flags that ZooKeeper probably gets, but that [`Self::flags`] lacks.
+    /// Flags that ZooKeeper gets, or probably gets, but that a node would lack.
     pub(crate) unseen_flags: Vec<Diagnostic>,
     /// The file of `zabkeeper.settings`.
     pub(super) settings: Option<PathBuf>,
@@ -46,21 +36,35 @@ pub(crate) struct ZkLayout {
     pub(crate) servers: Vec<Server>,
     pub(crate) max_buffer_bytes: Option<u64>,
     pub(crate) has_extended_types: bool,
+    /// The file of `zabkeeper.settings`.
+    pub(crate) settings: Option<PathBuf>,
+    /// `dataDir` and `dataLogDir` as they are written in the file.
+    pub(crate) configured_dirs: [PathBuf; 2],
 }
 
 impl ZkServerConfig {
     /// Fails only if a value is invalid. The caller judges the unsupported keys.
     pub(crate) fn read(path: &Path) -> Result<Self, Diagnostic> {
+        Self::read_beside(path, None)
+    }
+
+    /// Like [`Self::read`], as if the flags of a running ZooKeeper were given.
+    pub(crate) fn read_beside(
+        path: &Path,
+        running: Option<&JavaFlags>,
+    ) -> Result<Self, Diagnostic> {
         let mut main = read_properties(path)?;
         let mut remarks = Vec::new();
         let key = main.get(DYNAMIC_FILE_KEY).filter(|property| !property.value.is_empty());
         let dynamic = key.map(|key| read_dynamic_file(key, path, &mut remarks)).transpose()?;
-        let mut flags = JavaFlags::default();
-        for name in FLAG_VARIABLES {
-            flags.add(name, &env::var_os(name).unwrap_or_default().to_string_lossy());
+        let (mut flags, mut unseen_flags) = read_flags(path, &main);
+        if let Some(running) = running {
+            flags.resolve_paths(&env::current_dir().unwrap_or_default());
+            unseen_flags.extend(flags.compare_with_running(running, &main));
+            flags.extend(running);
         }
         flags.apply_to(&mut main);
-        let unseen_flags = find_unseen_flags(&flags, &main, path);
+        remarks.extend(flags.remarks());
         let mut config = ZooConfig::with_unsupported_keys(main, dynamic)?;
         config.remarks.splice(..0, remarks);
         let settings = config.settings_file.as_ref().map(|it| path.with_file_name("").join(it));
@@ -83,8 +87,11 @@ impl ZkServerConfig {
         let config = &self.config;
         let data_dir = absolute_path(&config.data_dir)?;
         let node_dir = self.settings.as_deref().map(read_data_dir_setting).transpose()?.flatten();
+        let log_dir = config.log_dir.as_ref().unwrap_or(&config.data_dir);
         Ok(ZkLayout {
-            log_dir: absolute_path(config.log_dir.as_ref().unwrap_or(&config.data_dir))?,
+            settings: self.settings.clone(),
+            configured_dirs: [&config.data_dir, log_dir].map(|dir| PathBuf::from(&dir.value)),
+            log_dir: absolute_path(log_dir)?,
             node_dir: node_dir.unwrap_or_else(|| data_dir.join(NODE_DIR)),
             data_dir,
             server_id: self.own_id()?,
@@ -95,39 +102,47 @@ impl ZkServerConfig {
     }
 }
 
+impl ZkLayout {
+    /// Fails if a node would begin empty only because it finds another `dataDir` than ZooKeeper. The
+    /// servers of an ensemble need no such check, because they would miss their `myid`.
+    pub(crate) fn check_data_dir_is_visible(&self) -> Result<(), String> {
+        let [configured, _] = &self.configured_dirs;
+        let dir = self.data_dir.display();
+        let as_latin_1: String = configured.to_string_lossy().bytes().map(char::from).collect();
+        let has_private_tmp = || {
+            let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+            mounts.contains("/systemd-private-")
+        };
+        if !as_latin_1.is_ascii() && Path::new(&as_latin_1).join("version-2").is_dir() {
+            Err(format!(
+                "ZooKeeper reads dataDir as Latin-1, so its data is in {as_latin_1}, not in {dir}; \
+                 stop it, and move that directory to a path with only ASCII"
+            ))
+        } else if self.data_dir.exists() {
+            Ok(())
+        } else if configured.is_relative() {
+            Err(format!(
+                "dataDir is relative, and {dir} does not exist; use ZooKeeper's working directory, \
+                 or make the path absolute. To begin empty, create the directory"
+            ))
+        } else if ["/tmp", "/var/tmp"].iter().any(|it| configured.starts_with(it))
+            && has_private_tmp()
+        {
+            Err(format!("the unit hides {dir}; add PrivateTmp=no and ReadWritePaths={dir} to it"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
 /// True if `--config` names ZooKeeper's configuration instead of JSON.
 pub(crate) fn is_zoo_cfg(path: &Path) -> bool {
     let is_json = |bytes: Vec<u8>| bytes.into_iter().find(u8::is_ascii_graphic) == Some(b'{');
-    // A pipe can be read only once.
-    path.extension().is_some_and(|it| it == "cfg" || it == "conf" || it == "properties")
+    let extension = path.extension().unwrap_or_default();
+    ["cfg", "conf", "properties"].iter().any(|it| extension.eq_ignore_ascii_case(it))
+        // A pipe can be read only once.
         && path.is_file()
         && read_file(path).is_ok_and(|bytes| !is_json(bytes))
-}
-
-fn find_unseen_flags(flags: &JavaFlags, main: &Properties, zoo_cfg: &Path) -> Vec<Diagnostic> {
-    let mut unseen = Vec::new();
-    for name in OTHER_FLAG_VARIABLES {
-        let text = env::var_os(name).unwrap_or_default();
-        unseen.extend(flags.find_unseen(main, name, text.as_encoded_bytes()));
-    }
-    let variables: Vec<_> = FLAG_VARIABLES.iter().filter_map(env::var_os).collect();
-    // An empty variable states that ZooKeeper runs without flags.
-    if !variables.is_empty() && variables.iter().all(|text| text.is_empty()) {
-        return unseen;
-    }
-    for script in FLAG_SCRIPTS.map(|name| zoo_cfg.with_file_name(name)) {
-        match read_file(&script) {
-            Ok(text) => unseen.extend(flags.find_unseen(main, &script.to_string_lossy(), &text)),
-            Err(_) if !script.is_file() => {}
-            // systemd reads such a file as root, and passes the variables on.
-            Err(_) if !variables.is_empty() => {}
-            Err(error) => unseen.push(file_error(
-                &script,
-                format_args!("{error}; pass its flags in the variable SERVER_JVMFLAGS"),
-            )),
-        }
-    }
-    unseen
 }
 
 /// The other fields are checked when the node's options are loaded.
@@ -145,10 +160,6 @@ fn read_data_dir_setting(path: &Path) -> Result<Option<PathBuf>, Diagnostic> {
 pub(super) fn absolute_path(property: &Property) -> Result<PathBuf, Diagnostic> {
     std::path::absolute(&property.value)
         .map_err(|error| property.location.diagnostic(format!("{error}; make the path absolute")))
-}
-
-pub(super) fn file_error(path: &Path, error: impl fmt::Display) -> Diagnostic {
-    location_of(path).diagnostic(error.to_string())
 }
 
 pub(crate) fn read_properties(path: &Path) -> Result<Properties, Diagnostic> {
@@ -189,16 +200,4 @@ fn read_myid(data_dir: &Property) -> Result<u32, Diagnostic> {
         data_dir.location.diagnostic(text)
     })?;
     parse_myid(&path.display().to_string(), &bytes)
-}
-
-pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
-        return Err(io::Error::other(format!("it has more than {MAX_FILE_BYTES} bytes")));
-    }
-    Ok(bytes)
-}
-
-fn location_of(path: &Path) -> Location {
-    Location::file(&path.display().to_string())
 }

@@ -72,7 +72,7 @@ pub(crate) fn write_file(
 
 pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
     tolerate(ErrorKind::NotFound, fs::remove_file(path)).map_err(path_error("remove", path))?;
-    sync_dir(parent_dir(path))
+    tolerate(ErrorKind::NotFound, sync_dir(parent_dir(path)))
 }
 
 /// Both paths must have the same parent.

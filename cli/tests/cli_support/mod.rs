@@ -48,6 +48,7 @@ pub(crate) fn program_command(program: &Path, args: &[&str]) -> Command {
     command
         .args(args)
         .env_remove("ZABKEEPER_ENDPOINTS")
+        .env_remove("ZABKEEPER_CONFIG")
         .env_remove("ZABKEEPER_TIMEOUT")
         .env_remove("ZABKEEPER_TLS")
         .env_remove("ZABKEEPER_TLS_SERVER_NAME")

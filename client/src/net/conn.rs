@@ -168,6 +168,13 @@ impl Conn {
         self.peer
     }
 
+    /// True if the other side is on this machine.
+    pub fn is_local(&self) -> bool {
+        let peer = self.peer.ip().to_canonical();
+        peer.is_loopback()
+            || self.stream.local_addr().is_ok_and(|it| it.ip().to_canonical() == peer)
+    }
+
     /// The result of an attempt to connect. `None` while the attempt is in progress.
     pub fn poll_connect(&self) -> io::Result<Option<()>> {
         if let Some(error) = self.stream.take_error()? {

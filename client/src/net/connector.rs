@@ -10,21 +10,26 @@ use super::tls::{
 };
 use mio::{Registry, Token as PollToken};
 use std::net::SocketAddr;
-#[cfg(feature = "tls")]
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 use zabkeeper_core::api::Token;
+use zabkeeper_core::zab::Status;
 
 /// Returns the settings for a connection to a `host:port`.
 #[cfg(feature = "tls")]
 type DialConfigFn = dyn Fn(&str) -> DialConfig + Send + Sync;
+
+type NodeFilterFn = dyn Fn(&Status, &str) -> Result<(), String> + Send + Sync;
+type TokenFn = dyn Fn() -> Option<Token> + Send + Sync;
 
 /// Opens connections to nodes. The default uses plain text.
 #[derive(Clone, Default)]
 pub struct Connector {
     #[cfg(feature = "tls")]
     dial_config: Option<Arc<DialConfigFn>>,
+    local_token: Option<Arc<TokenFn>>,
+    pub(crate) node_filter: Option<Arc<NodeFilterFn>>,
 }
 
 /// A connection that is being opened.
@@ -32,7 +37,7 @@ pub struct Connector {
 pub struct DialedConn {
     /// Holds its output until the node has been verified.
     pub conn: Conn,
-    /// The token to send on it. `None` for a connection in plain text.
+    /// The token to send on it. That of a user is never sent in plain text.
     pub token: Option<Token>,
     #[cfg(feature = "tls")]
     allows_plain_text: bool,
@@ -43,7 +48,30 @@ impl Connector {
     /// the `host:port` that is dialled.
     #[cfg(feature = "tls")]
     pub fn from_fn(dial_config: impl Fn(&str) -> DialConfig + Send + Sync + 'static) -> Self {
-        Self { dial_config: Some(Arc::new(dial_config)) }
+        Self { dial_config: Some(Arc::new(dial_config)), ..Self::default() }
+    }
+
+    /// Sends the result of `token` on connections in plain text that stay within this machine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_local_token(
+        mut self,
+        token: impl Fn() -> Option<Token> + Send + Sync + 'static,
+    ) -> Self {
+        self.local_token = Some(Arc::new(token));
+        self
+    }
+
+    /// Makes clients use only the nodes that `filter` accepts. It gets a node's status, and the report
+    /// on its `zoo.cfg`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_node_filter(
+        mut self,
+        filter: impl Fn(&Status, &str) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        self.node_filter = Some(Arc::new(filter));
+        self
     }
 
     pub(crate) const fn has_tls(&self) -> bool {
@@ -81,9 +109,10 @@ impl Connector {
             let allows_plain_text = allows_plain_text && token.is_none();
             return Ok(DialedConn { conn, token, allows_plain_text });
         }
+        let conn = Conn::dial(addr, poll_token, registry)?;
         Ok(DialedConn {
-            conn: Conn::dial(addr, poll_token, registry)?,
-            token: None,
+            token: self.local_token.as_ref().filter(|_| conn.is_local()).and_then(|read| read()),
+            conn,
             #[cfg(feature = "tls")]
             allows_plain_text: false,
         })

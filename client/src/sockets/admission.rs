@@ -50,7 +50,7 @@ pub(super) enum AdmissionVerdict {
 #[derive(Debug)]
 pub(super) struct NodeAdmission {
     cache: MemberCache,
-    connector: Connector,
+    pub(super) connector: Connector,
     probe_timeout: Duration,
     /// The comparison in progress. It continues if the connection that has begun it is closed, so
     /// that the next connection need not wait as long.

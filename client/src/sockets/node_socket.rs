@@ -40,7 +40,7 @@ const MAX_KERNEL_DRAIN_TIME: Duration = Duration::from_secs(4);
 pub(crate) struct NodeSocket {
     pub(crate) endpoint_index: usize,
     pub(crate) conn: Conn,
-    /// The token for `conn`. Only a connection with TLS has one.
+    /// The token for `conn`.
     token: Option<Token>,
     /// The state of the protocol with the node. `None` until TCP is connected.
     pub(crate) protocol: Option<ClientConnection>,

@@ -47,6 +47,13 @@ impl SocketSet {
         {
             self.status_details = decode_details(&frame);
         }
+        if let Some(filter) = &self.admission.connector.node_filter
+            && let RequestResult::Done { response: Response::Status(status), .. } = &result
+            && !socket.is_open()
+        {
+            filter(status, &decode_details(&frame).takeover_report)
+                .map_err(EndpointFailure::Invalid)?;
+        }
         let size = frame.encoded_len();
         socket.conn.consume(size);
         self.tracer.counters.bytes_received.add(size);

@@ -35,7 +35,7 @@ pub(crate) use effects::EffectAcls;
 pub use effects::{Effect, common_ancestor, total_effect_bytes};
 pub use error::{CommandError, WriteResult};
 pub(crate) use key::{Key, SEPARATOR};
-pub use operator::{DiagnosticRequest, DiagnosticTarget, OperatorRequest};
+pub use operator::{DiagnosticRequest, DiagnosticTarget, LoadRequest, OperatorRequest};
 pub use path::{MAX_PATH_BYTES, Path, PathError};
 pub(crate) use path::{check_key, common_ancestor_key, end_of_subtree, is_below, parent_key};
 pub use reject_reason::RejectReason;

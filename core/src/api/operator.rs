@@ -1,6 +1,6 @@
 //! Requests of operators, which concern the ensemble or a node instead of keys.
 
-use crate::types::NodeId;
+use crate::types::{Incarnation, NodeId};
 use crate::zab::{Addresses, AdminRequest};
 
 /// A request of an operator to one node. If the node accepts it, the response is the node's status.
@@ -14,6 +14,32 @@ pub enum OperatorRequest {
     Execute(AdminRequest),
     /// Asks a node to run a test.
     Diagnose(DiagnosticRequest),
+    /// Asks a node to measure the load of its clients. The response is
+    /// [`Response::LoadSample`](super::Response::LoadSample).
+    #[doc(hidden)]
+    SampleLoad(LoadRequest),
+}
+
+/// The sender repeats this request while the node refuses it as busy.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct LoadRequest {
+    /// A random number that identifies the measurement.
+    pub id: u64,
+    /// The data directory of the node that is meant.
+    pub incarnation: Incarnation,
+    /// The duration.
+    pub seconds: u8,
+    /// The number of levels in a prefix.
+    pub depth: u8,
+}
+
+impl LoadRequest {
+    /// Creates a request from its fields.
+    pub const fn new(id: u64, incarnation: Incarnation, seconds: u8, depth: u8) -> Self {
+        Self { id, incarnation, seconds, depth }
+    }
 }
 
 /// Asks a node to run a test. The client repeats the request until the node has the result.

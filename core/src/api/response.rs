@@ -68,6 +68,9 @@ pub enum Response {
     /// Response to [`Query::Acl`](super::Query::Acl), always with masked digests. `None` if the key
     /// does not exist.
     Acl(Option<Acl>),
+    /// Response to [`OperatorRequest::SampleLoad`](super::OperatorRequest::SampleLoad), in JSON.
+    #[doc(hidden)]
+    LoadSample(crate::types::Payload),
 }
 
 impl Response {
@@ -103,6 +106,7 @@ impl Response {
                 let logins = clients.iter().flat_map(|client| &client.logins);
                 clients.len() * element_bytes + logins.map(String::len).sum::<usize>()
             }
+            Self::LoadSample(json) => json.len(),
             Self::Acl(Some(acl)) => acl.memory_bytes(),
             Self::ZooKeeper(response) => response.memory_bytes(element_bytes),
             Self::Access(response) => response.memory_bytes(element_bytes),

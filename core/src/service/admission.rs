@@ -430,6 +430,10 @@ impl Service {
                         self.audit_change(conn_id, pending.request_id, change, transport.access());
                 } else if let Some(path) = deleted_subtree(&command) {
                     self.audit_recursive_delete(conn_id, path);
+                } else if let Command::Session(crate::api::SessionCommand::End(attachment)) =
+                    &command
+                {
+                    self.audit_if_kill(conn_id, *attachment, transport.store());
                 }
             }
             Ok(Op::Read { query, level }) => {
@@ -452,11 +456,17 @@ impl Service {
             }
             Ok(Op::Status) => pending.result = Some(self.status_for(caller, transport)),
             Ok(Op::Operator(operator_request)) => {
-                pending.result =
-                    Some(match transport.execute_operator_request(*operator_request) {
+                let sender = self.audit_actor(conn_id);
+                pending.result = Some(
+                    match transport.execute_operator_request_from(
+                        conn_id,
+                        &sender,
+                        *operator_request,
+                    ) {
                         Ok(()) => self.status_for(caller, transport),
                         Err(rejection) => *rejection,
-                    });
+                    },
+                );
             }
             Ok(Op::Authenticate(_)) => {
                 pending.result = Some(self.authentication_result(conn_id, transport.access()));

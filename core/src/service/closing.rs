@@ -1,6 +1,7 @@
 //! Decides which connections are closed.
 
 use super::Service;
+use super::conn::ServiceLevel;
 use super::transport::{ClientFault, Transport};
 use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::BTreeSet;
@@ -87,6 +88,21 @@ impl Service {
             self.close_with_fault(conn_id, ClientFault::MemoryPressure, transport);
         }
         self.grant_reservations();
+    }
+
+    /// Tells the service that the node could not look at its sockets for `delay`, until `now`. That
+    /// time does not count towards any limit for a client.
+    pub fn postpone_deadlines(&mut self, now: Instant, delay: Micros) {
+        let postpone = |at: &mut Instant| *at = at.after(delay).min(now);
+        self.access.unauthenticated_conns.clear();
+        for (conn_id, conn) in self.conns.iter_mut() {
+            conn.postpone_timers(postpone);
+            if let ServiceLevel::Unauthenticated(rank) = conn.level {
+                self.access.unauthenticated_conns.insert((rank, conn_id));
+            }
+        }
+        self.memory_waiters.postpone_timer(postpone);
+        postpone(&mut self.sweep_schedule.last_io_at);
     }
 
     /// Data that the node has not handled yet may contain a keepalive. So the node treats the data

@@ -52,6 +52,10 @@ impl MemoryWaiters {
         now.since(*self.pressure_since.get_or_insert(now))
     }
 
+    pub(super) fn postpone_timer(&mut self, postpone: impl Fn(&mut Instant)) {
+        self.pressure_since.iter_mut().for_each(postpone);
+    }
+
     pub(super) const fn reset_pressure(&mut self) {
         self.pressure_since = None;
     }

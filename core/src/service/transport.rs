@@ -1,6 +1,7 @@
 //! Interface through which the [`Service`](super::Service) reads and writes its connections. The
 //! runtime and the simulator implement it.
 
+use super::access::audit_queue::AuditActor;
 use crate::api::{
     Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response, SessionClient, Token,
     TokenDigest, ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts,
@@ -55,6 +56,16 @@ pub trait Transport {
         _request: OperatorRequest,
     ) -> Result<(), Box<RequestResult<Response>>> {
         Err(Box::new(RequestResult::Refused(Refusal::Unsupported)))
+    }
+
+    /// Like [`Self::execute_operator_request`], for a transport that needs the sender.
+    fn execute_operator_request_from(
+        &mut self,
+        _conn: ConnId,
+        _sender: &AuditActor,
+        request: OperatorRequest,
+    ) -> Result<(), Box<RequestResult<Response>>> {
+        self.execute_operator_request(request)
     }
 
     /// This node's replica. The methods that describe the node's state are derived from it.

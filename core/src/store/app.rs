@@ -106,6 +106,7 @@ impl Application for Store {
             | Response::KeyValue(_)
             | Response::List(None)
             | Response::Status(_)
+            | Response::LoadSample(_)
             | Response::Session(_) => 1,
             Response::ZooKeeper(response) => zookeeper::cost::response_cost(response),
             Response::Audited(audited) => Self::response_cost(&audited.1),

@@ -112,6 +112,7 @@ impl From<api::Response> for Answer {
             | api::Response::Undeleted(_)
             | api::Response::PermissionDenied
             | api::Response::SessionClients(_)
+            | api::Response::LoadSample(_)
             | api::Response::Acl(_)
             | api::Response::Access(_) => Self::Written(Err(RejectReason::Other)),
             api::Response::List(page) => Self::List(page),

@@ -71,6 +71,10 @@ pub(super) fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::
                     revision: revision.get(),
                     clients: clients.iter().map(wire::SessionClient::from).collect(),
                 }),
+                Response::LoadSample(json) => Wire::LoadSample(wire::LoadSample {
+                    revision: revision.get(),
+                    json: json.to_vec().into(),
+                }),
                 Response::Acl(acl) => Wire::Read(read_result_to_wire(*revision, acl_to_wire(acl))),
                 Response::PermissionDenied => {
                     Wire::Invalid(CommandError::PermissionDenied.to_string())
@@ -129,6 +133,10 @@ impl TryFrom<wire::ClientReply> for ClientReply {
                     sessions: decode_repeated(sessions)?,
                     has_more: more,
                 },
+            },
+            Wire::LoadSample(sample) => RequestResult::Done {
+                revision: Revision::new(sample.revision),
+                response: Response::LoadSample(sample.json[..].into()),
             },
             Wire::SessionClients(found) => RequestResult::Done {
                 revision: Revision::new(found.revision),

@@ -1313,7 +1313,7 @@ pub mod client_request {
 /// An operator's request. Only the leader executes it, except `identify`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AdminRequest {
-    #[prost(oneof = "admin_request::Request", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "admin_request::Request", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub request: ::core::option::Option<admin_request::Request>,
 }
 /// Nested message and enum types in `AdminRequest`.
@@ -1337,6 +1337,8 @@ pub mod admin_request {
         Identify(super::Empty),
         #[prost(message, tag = "6")]
         Diagnostic(super::Diagnostic),
+        #[prost(message, tag = "7")]
+        SampleLoad(super::SampleLoad),
     }
 }
 /// Asks a node to test the ports of a member, or its own disk. Until the test has ended, the node
@@ -1775,7 +1777,7 @@ pub struct ClientReply {
     /// A later release may add results only for new kinds of requests.
     #[prost(
         oneof = "client_reply::Result",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     pub result: ::core::option::Option<client_reply::Result>,
 }
@@ -1811,6 +1813,8 @@ pub mod client_reply {
         Access(super::AccessResult),
         #[prost(message, tag = "21")]
         SessionClients(super::SessionClients),
+        #[prost(message, tag = "22")]
+        LoadSample(super::LoadSample),
     }
 }
 /// All replies to a watch have the same id, and can report changes. The first one confirms the
@@ -1899,6 +1903,30 @@ pub struct FindSessionClients {
     /// At most 1,000.
     #[prost(fixed64, repeated, tag = "1")]
     pub sessions: ::prost::alloc::vec::Vec<u64>,
+}
+/// Asks a node to measure the load of its clients. It refuses as busy until it can reply with
+/// `load_sample`, so the sender repeats the request. Nodes before release 0.5.0 reply with `invalid`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SampleLoad {
+    /// A random number that identifies the measurement.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The data directory of the node that is meant.
+    #[prost(fixed64, tag = "2")]
+    pub incarnation: u64,
+    #[prost(uint32, tag = "3")]
+    pub seconds: u32,
+    /// The number of levels in a prefix.
+    #[prost(uint32, tag = "4")]
+    pub depth: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadSample {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// As in the response to `GET /v1/top`.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionClients {

@@ -75,7 +75,8 @@ impl AdminClient {
 
     /// Opens all connections with `connector`, such as that of a node.
     #[must_use]
-    pub(crate) fn with_connector(self, connector: Connector) -> Self {
+    #[doc(hidden)]
+    pub fn with_connector(self, connector: Connector) -> Self {
         Self { connector, ..self }
     }
 

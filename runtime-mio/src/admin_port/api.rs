@@ -4,12 +4,10 @@ use super::access::{Operation, Permit};
 use super::health::{self, require_status};
 use super::leader;
 use super::node::NodeState;
-use super::response::{self, HttpError, HttpResponse};
+use super::response::HttpError;
 use super::state::AdminPortState;
 use crate::cluster_status::{self, ClusterStatus};
-use crate::formats::escape::escape_json;
-use crate::formats::top::{self, LoadSample};
-use crate::server::{LogLine, SampleResult};
+use crate::server::LogLine;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -19,15 +17,13 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use zabkeeper_core::types::{Micros, NodeId};
+use zabkeeper_core::types::NodeId;
 
 /// Maximum time in seconds for which a request may wait for a change.
 const MAX_LONG_POLL_SECS: u64 = 30;
 /// Interval at which a waiting request checks for a change.
 const LONG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LOCAL_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time by which an overloaded node may exceed the duration of a sample.
-const SAMPLE_GRACE_PERIOD: Duration = Duration::from_secs(20);
 /// Maximum number of changes and backups that wait for other nodes at the same time.
 pub(super) const MAX_WAITING_REQUESTS: usize = 8;
 /// Maximum time for which a request waits for its turn in [`run_blocking`].
@@ -124,51 +120,6 @@ pub(super) async fn get_history(
     Ok(
         json!({"node": observation.status.node.to_string(), "samples": state.history.to_json(), "log": log}),
     )
-}
-
-/// Measures the load that each client of this node causes.
-pub(super) async fn get_top(
-    state: &Arc<AdminPortState>,
-    permit: &Permit<'_>,
-    query: &QueryParams,
-) -> Result<HttpResponse, HttpError> {
-    let seconds = parse_count(query, "seconds", top::DEFAULT_SECONDS, top::MAX_SECONDS)?;
-    let depth = parse_count(query, "depth", top::DEFAULT_DEPTH, top::MAX_DEPTH)?;
-    let sample = sample_load(state, seconds.into(), depth.into()).await?;
-    permit.confirm_with_leader().await?;
-    // A sample can have megabytes, whose encoding must not delay the probes.
-    let text = run_blocking(move || {
-        let text = serde_json::to_string(&sample).map(escape_json);
-        text.map_err(|error| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, error))
-    });
-    Ok(response::with_full_body(StatusCode::OK, "application/json", text.await? + "\n"))
-}
-
-async fn sample_load(
-    state: &AdminPortState,
-    seconds: u64,
-    depth: usize,
-) -> Result<LoadSample, HttpError> {
-    let unavailable = |text: &str| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text);
-    let running = state.node.attached_node().ok_or_else(|| {
-        unavailable("the node is starting, or is not a member of an ensemble yet")
-    })?;
-    let reply = running.handle.sample_load(Micros::millis(seconds * 1000), depth);
-    match timeout(Duration::from_secs(seconds) + SAMPLE_GRACE_PERIOD, reply).await {
-        Ok(Ok(SampleResult::Done(sample))) => Ok(sample),
-        Ok(Ok(SampleResult::Busy { remaining })) => {
-            let seconds = remaining.get() / 1_000_000 + 1;
-            Err(unavailable(&format!("another measurement is running; try again in {seconds} s")))
-        }
-        _ => Err(unavailable("the node is stopping or blocked")),
-    }
-}
-
-fn parse_count(query: &QueryParams, name: &str, default: u8, max: u8) -> Result<u8, HttpError> {
-    let Some(text) = query.get(name) else { return Ok(default) };
-    let count = text.parse().ok().filter(|count| (1..=max).contains(count));
-    count
-        .ok_or_else(|| HttpError::invalid(format!("{name}={text}: write a number from 1 to {max}")))
 }
 
 /// The membership and its version (`rev`). If no leader answers, the membership may be out of date,

@@ -1,6 +1,7 @@
 //! Serves one HTTP or HTTPS connection, and limits its duration.
 
 use super::access::HttpClient;
+use super::client_timer::{ClientTimer, wait_for_client};
 use super::handshake::starts_with_handshake;
 use super::response::{self, HttpError, HttpResponse, StreamSlot};
 use super::socket::HttpSocket;
@@ -12,7 +13,7 @@ use hyper::header::{HOST, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -108,8 +109,8 @@ pub(super) async fn serve(
     let Some(handshakes) = state.handshakes.get() else {
         return connection.serve_requests(socket).await;
     };
-    match timeout(HEADER_TIMEOUT, starts_with_handshake(&stream)).await {
-        Ok(true) => match handshakes.accept(socket).await {
+    match wait_for_client(HEADER_TIMEOUT, starts_with_handshake(&stream)).await {
+        Some(true) => match handshakes.accept(socket).await {
             Ok(socket) => {
                 let chain = socket.get_ref().1.peer_certificates().unwrap_or_default();
                 connection.client.certificates = Some(chain.to_vec());
@@ -122,16 +123,14 @@ pub(super) async fn serve(
                 }
             }
         },
-        Ok(false) => connection.serve_requests(socket).await,
-        Err(_) => {}
+        Some(false) => connection.serve_requests(socket).await,
+        None => {}
     }
 }
 
 pub(super) fn http_builder() -> http1::Builder {
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
-        .max_buf_size(MAX_HEADER_BYTES);
+    http.timer(ClientTimer).header_read_timeout(HEADER_TIMEOUT).max_buf_size(MAX_HEADER_BYTES);
     // Tools such as `nc -N` close their sending side after the request.
     http.half_close(true);
     http

@@ -1,6 +1,7 @@
 //! Sends a backup to an HTTP client.
 
 use super::access::Permit;
+use super::client_timer::wait_for_client;
 use super::health::{check_readiness, require_status};
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
@@ -15,7 +16,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use zabkeeper_core::api::{Op, Path, Query, RequestResult};
 use zabkeeper_core::types::ReadLevel;
 
@@ -82,8 +82,8 @@ fn stream_backup(mut copy: StateCopy, header: &BackupHeader, mut sender: Sender<
     let mut writer = BackupWriter::default();
     let runtime = Handle::current();
     let mut send_part = |part: Vec<u8>| {
-        let sent = runtime.block_on(timeout(SEND_TIMEOUT, sender.send_data(part.into())));
-        matches!(sent, Ok(Ok(())))
+        let sent = runtime.block_on(wait_for_client(SEND_TIMEOUT, sender.send_data(part.into())));
+        matches!(sent, Some(Ok(())))
     };
     let mut is_connected = send_part(writer.encode_header(header));
     while is_connected {

@@ -4,6 +4,7 @@
 //! plain HTTP must not wait for those of all other connections. Each handshake belongs to a
 //! connection, so the listener limits their number, and ends one when it replaces the connection.
 
+use super::client_timer::wait_for_client;
 use super::socket::HttpSocket;
 use crate::tls::NodeTls;
 use std::io;
@@ -13,7 +14,6 @@ use tokio::net::TcpStream;
 use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -43,7 +43,10 @@ impl HandshakeThread {
         // Unlike a `JoinHandle`, a set aborts its task when it is dropped.
         let mut task = JoinSet::new();
         task.spawn_on(acceptor.accept(socket), &self.runtime);
-        match timeout(HANDSHAKE_TIMEOUT, task.join_next()).await? {
+        match wait_for_client(HANDSHAKE_TIMEOUT, task.join_next())
+            .await
+            .ok_or(io::ErrorKind::TimedOut)?
+        {
             Some(Ok(result)) => result,
             _ => Err(io::ErrorKind::ConnectionAborted.into()),
         }

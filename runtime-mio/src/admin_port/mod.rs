@@ -20,6 +20,7 @@ mod access;
 mod api;
 mod budget;
 mod changes;
+mod client_timer;
 mod connection;
 mod console;
 mod download;
@@ -38,10 +39,11 @@ mod safe_to_stop;
 mod socket;
 mod state;
 mod streams;
+mod top;
 mod undelete;
 mod zookeeper;
 
-pub use access::UNDELETE_TOKEN_FILE;
+pub use crate::server::undelete_token::{UNDELETE_TOKEN_FILE, read_undelete_token};
 #[doc(hidden)]
 pub(crate) use prometheus::render_metrics;
 pub use zookeeper::ZooKeeperHttp;
@@ -129,7 +131,7 @@ impl AdminPort {
     ///
     /// Without [`AdminConfig::token_file`], this writes `undelete-token` into the data directory.
     pub fn attach(&self, node: Handle, endpoint: String) {
-        self.state.access.issue_undelete_token(node.data_dir());
+        self.state.access.issue_undelete_token(&node);
         self.state.node.attach(node, endpoint);
         if let (None, Some(tls)) = (self.state.handshakes.get(), self.state.node.tls()) {
             match HandshakeThread::start(tls.clone()) {

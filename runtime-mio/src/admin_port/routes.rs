@@ -2,10 +2,11 @@
 
 use super::access::{HttpClient, Operation, Permit};
 use super::api::{self, QueryParams};
+use super::client_timer::wait_for_client;
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
 use super::undelete::{UNDELETE_PATH, post_undelete};
-use super::{changes, console, download, health, keys, prometheus, safe_to_stop};
+use super::{changes, console, download, health, keys, prometheus, safe_to_stop, top};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
@@ -13,7 +14,6 @@ use hyper::{Method, StatusCode};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
 
 const MAX_BODY_BYTES: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -118,7 +118,7 @@ pub(super) async fn route_request(
         "/v1/health" => response::json(Ok(api::get_health(&node.current_state().await))),
         "/v1/history" => response::json(api::get_history(state, permit).await),
         TOP_PATH => {
-            let result = api::get_top(state, permit, &query).await;
+            let result = top::get_top(state, permit, &query).await;
             result.unwrap_or_else(|error| response::json(Err(error)))
         }
         "/v1/topology" => response::json(api::get_topology(state, &query).await),
@@ -155,11 +155,17 @@ async fn execute_change(
 ) -> Result<Value, HttpError> {
     if let Some(id) = task_id {
         permit.confirm_with_leader().await?;
-        return changes::cancel_change(state, id).await;
+        return changes::cancel_change(state, id).await.inspect(|_| audit_change(permit));
     }
     let body = read_body(body).await?;
     permit.confirm_with_leader().await?;
-    changes::begin_change(state, &body).await
+    changes::begin_change(state, &body).await.inspect(|_| audit_change(permit))
+}
+
+/// The leader's line names only the node that has passed the request on.
+fn audit_change(permit: &Permit<'_>) {
+    let (name, addr) = (permit.sender_name(), permit.client().addr.ip());
+    log::info!("audit: {name} from {addr} has changed the members through the admin port");
 }
 
 fn health_response(health: &health::HealthCheck, permit: &Permit<'_>) -> HttpResponse {
@@ -181,11 +187,11 @@ async fn read_body(body: &mut Incoming) -> Result<Vec<u8>, HttpError> {
     if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
         return Err(too_large());
     }
-    match timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await {
-        Ok(Ok(body)) => Ok(body.to_bytes().to_vec()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        Ok(Err(error)) => Err(HttpError::invalid(format!("cannot read the request: {error}"))),
-        Err(_) => Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete")),
+    match wait_for_client(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await {
+        Some(Ok(body)) => Ok(body.to_bytes().to_vec()),
+        Some(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
+        Some(Err(error)) => Err(HttpError::invalid(format!("cannot read the request: {error}"))),
+        None => Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete")),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The socket of an HTTP connection. It adds a write timeout, which hyper lacks.
 
+use super::client_timer::ClientSleep;
 use socket2::SockRef;
 use std::future::poll_fn;
 use std::io;
@@ -9,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::timeout;
 
 const MAX_DISCARDED_BYTES: usize = 16 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +21,7 @@ pub(super) struct HttpSocket {
     stream: Arc<TcpStream>,
     write_timeout: Duration,
     /// Runs while writes make no progress.
-    stall_timer: Option<Pin<Box<Sleep>>>,
+    stall_timer: Option<ClientSleep>,
 }
 
 impl HttpSocket {
@@ -95,8 +96,8 @@ impl AsyncWrite for HttpSocket {
             }
         }
         let write_timeout = self.write_timeout;
-        let timer = self.stall_timer.get_or_insert_with(|| Box::pin(sleep(write_timeout)));
-        ready!(timer.as_mut().poll(cx));
+        let timer = self.stall_timer.get_or_insert_with(|| ClientSleep::new(write_timeout));
+        ready!(Pin::new(timer).poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
@@ -114,6 +115,7 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
     use tokio::runtime;
+    use tokio::time::sleep;
 
     #[test]
     fn a_close_is_noticed_behind_unread_data() {

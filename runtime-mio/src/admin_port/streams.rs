@@ -93,17 +93,21 @@ impl StreamOutput {
         let _reservation =
             self.buffer_bytes.acquire_many(reserved_bytes).await.map_err(|_| OutputClosed)?;
         on_reserved();
-        let reserved_at = Instant::now();
+        // Each wait counts for at most its limit, because more is a delay of the node.
+        let mut waited = Duration::ZERO;
         for chunk in text.as_bytes().chunks(CHUNK_BYTES) {
             let slot = loop {
                 // The semaphore gives all free permits to the first waiter.
                 let is_contended = reserved_bytes > 0 && self.buffer_bytes.available_permits() == 0;
-                if is_contended && reserved_at.elapsed() > MAX_CONTENDED_BUFFER_AGE {
+                if is_contended && waited > MAX_CONTENDED_BUFFER_AGE {
                     return Err(OutputClosed);
                 }
+                let started_at = Instant::now();
                 if let Ok(slot) = timeout(CONTENTION_CHECK_INTERVAL, self.sender.reserve()).await {
+                    waited += started_at.elapsed().min(CONTENTION_CHECK_INTERVAL);
                     break slot.map_err(|_| OutputClosed)?;
                 }
+                waited += CONTENTION_CHECK_INTERVAL;
             };
             slot.send(Bytes::copy_from_slice(chunk));
         }

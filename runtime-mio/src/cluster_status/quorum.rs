@@ -7,6 +7,22 @@ use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{RoleStatus, Status};
 
 impl ClusterStatus {
+    /// A sentence if a leader lacks some of its voters.
+    pub fn degradation(&self) -> Option<String> {
+        let leader = self.leader()?;
+        let members = &leader.membership;
+        let available = members.voters().filter(|node| self.is_available(leader, *node)).count();
+        let voters = members.voters().count();
+        let tolerance = match available.saturating_sub(members.quorum_size()) {
+            0 => "no more nodes".to_owned(),
+            1 => "1 more node".to_owned(),
+            count => format!("{count} more nodes"),
+        };
+        (available < voters).then(|| {
+            format!("degraded: {available} of {voters} voters are available; {tolerance} may fail")
+        })
+    }
+
     /// `None` if no node has replied.
     pub(super) fn quorum_json(&self) -> Option<Value> {
         let reference = self.leader().or_else(|| newest_status(&self.reports))?;

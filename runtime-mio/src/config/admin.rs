@@ -31,6 +31,8 @@ pub struct AdminConfig {
     /// the names in the node's certificate.
     pub host_names: Vec<String>,
     pub(crate) allows_anonymous: bool,
+    /// False if even the users of the node's machine need a token for a backup.
+    pub(crate) trusts_local_users: bool,
 }
 
 impl AdminConfig {
@@ -43,6 +45,7 @@ impl AdminConfig {
             has_key_api: false,
             host_names: Vec::new(),
             allows_anonymous: true,
+            trusts_local_users: true,
         }
     }
 
@@ -118,7 +121,14 @@ impl AdminConfig {
             };
             return Err(root.error("AdminAddr", ConfigErrorKind::Missing(reason)));
         };
-        Ok(Some(Self { addr, token_file, tls, has_key_api, host_names, allows_anonymous }))
+        Ok(Some(Self {
+            token_file,
+            tls,
+            has_key_api,
+            host_names,
+            allows_anonymous,
+            ..Self::new(addr)
+        }))
     }
 }
 

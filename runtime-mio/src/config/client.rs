@@ -6,6 +6,7 @@ use super::fields::HOST_FIELDS;
 use super::file::{parse_root, read_config, resolve_path_field};
 use super::json::{JsonValue, ObjectFields};
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// The configuration of a client: the addresses of the nodes, in the order of the file.
@@ -28,6 +29,13 @@ impl ClientConfig {
     /// The directory with the certificate of the node whose configuration file is at `path`, if
     /// that node requires its clients to use TLS. A client on its machine can then act as a node.
     pub fn load_tls_dir(path: &Path) -> Result<Option<PathBuf>, ConfigError> {
+        Self::find_tls_dir(path, false)
+    }
+
+    /// Like [`Self::load_tls_dir`]. With `prefers_tls`, it also returns the directory of a node that
+    /// requires TLS only between nodes, if this user can read it.
+    #[doc(hidden)]
+    pub fn find_tls_dir(path: &Path, prefers_tls: bool) -> Result<Option<PathBuf>, ConfigError> {
         let file = path.display().to_string();
         let mut root = parse_root(&file, &read_config(path)?)?;
         let Some(JsonValue::Object(fields)) = root.take("Tls") else { return Ok(None) };
@@ -35,13 +43,19 @@ impl ClientConfig {
             Some((_, JsonValue::Text(text))) => Some(text.as_str()),
             _ => None,
         };
-        if text("Mode").is_some_and(|mode| !mode.eq_ignore_ascii_case("require")) {
-            return Ok(None);
-        }
+        let mode = text("Mode").unwrap_or("require").to_ascii_lowercase();
         let [ca, cert, key] = ["Ca", "Cert", "Key"].map(|it| Path::new(text(it).unwrap_or("")));
         let has_usual_names = ca.ends_with("ca.crt")
             && ["node.crt", "tls.crt"].iter().any(|name| cert == ca.with_file_name(name))
             && (key == cert || key == cert.with_extension("key"));
+        // Here, plain text works too, but the other nodes may show less to an anonymous client.
+        let is_optional = prefers_tls
+            && mode == "require-internode"
+            && has_usual_names
+            && resolve_path_field(path, "Tls.Key", key).is_ok_and(|key| File::open(key).is_ok());
+        if mode != "require" && !is_optional {
+            return Ok(None);
+        }
         if !has_usual_names {
             let message = "a client can use these files only as ca.crt, node.crt and node.key in \
                            one directory; name a client's directory with --tls";

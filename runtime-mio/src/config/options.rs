@@ -105,7 +105,12 @@ impl ServerOptions {
         let file = path.display().to_string();
         let patch = settings.map_or_else(|| Ok("{}".to_owned()), read_config)?;
         let root = parse_patched_root(&file, json, &patch)?;
+        let is_open_on_purpose = root.clone().take_bool("AnonymousAccess")? == Some(true);
         let mut options = Self::load_fields(root, path, overrides)?;
+        if let Some(admin) = &mut options.admin {
+            // A backup ignores ACLs, and ZooKeeper gives local users no such way around them.
+            admin.trusts_local_users = is_open_on_purpose;
+        }
         if let Some(hosts) = &mut options.request_hosts {
             hosts.extend(take_request_hosts(&mut parse_root(&file, json)?)?.unwrap_or_default());
         }

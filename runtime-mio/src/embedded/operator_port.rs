@@ -14,7 +14,7 @@ use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use zabkeeper_core::api::{Op, RequestResult, Response, VerifiedIdentity};
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::replica::application::Application;
@@ -29,6 +29,7 @@ pub(super) struct OperatorPort {
 
 struct Client {
     id: ConnId,
+    from: IpAddr,
     conn: OperatorConn,
     is_readable: bool,
     /// The generation of the credentials that have verified its certificate, and its expiry.
@@ -49,27 +50,36 @@ impl OperatorPort {
         Some(id)
     }
 
-    fn add(&mut self, id: ConnId, conn: OperatorConn, certificate: Option<(u64, u64)>) {
-        add_connection(&mut self.clients, Client { id, conn, is_readable: true, certificate });
+    fn add(
+        &mut self,
+        id: ConnId,
+        from: SocketAddr,
+        conn: OperatorConn,
+        certificate: Option<(u64, u64)>,
+    ) {
+        add_connection(
+            &mut self.clients,
+            Client { id, from: from.ip(), conn, is_readable: true, certificate },
+        );
     }
 }
 
 impl<A: Application + 'static> PortHandler<Replica<A>> for OperatorPort {
-    fn accept(&mut self, cx: &mut AppContext<A>, _: Port, mut stream: TcpStream, _: SocketAddr) {
+    fn accept(&mut self, cx: &mut AppContext<A>, _: Port, mut stream: TcpStream, from: SocketAddr) {
         if let Some(id) = self.register(cx, &mut stream) {
-            self.add(id, OperatorConn::plain(stream), None);
+            self.add(id, from, OperatorConn::plain(stream), None);
         }
     }
 
     fn accept_tls(&mut self, cx: &mut AppContext<A>, mut established: Established) {
-        let session = &established.session;
+        let (session, from) = (&established.session, established.addr);
         let certificate = session.expires_at.map(|expires_at| (session.generation, expires_at));
         let is_allowed =
             |it: &VerifiedIdentity| matches!(it, VerifiedIdentity::Node | VerifiedIdentity::Admin);
         if let Some(id) = self.register(cx, &mut established.stream)
             && let Some(conn) = OperatorConn::with_tls(established, is_allowed)
         {
-            self.add(id, conn, certificate);
+            self.add(id, from, conn, certificate);
         }
     }
 
@@ -96,8 +106,9 @@ impl<A: Application + 'static> PortHandler<Replica<A>> for OperatorPort {
                 return true;
             }
             let details = || status_details(*cx.borrow());
-            let served =
-                client.conn.serve(tls.as_ref(), details, |op| execute(*cx.borrow_mut(), op));
+            let served = client
+                .conn
+                .serve(tls.as_ref(), details, |op| execute(*cx.borrow_mut(), client.from, op));
             served.map(|has_read| client.is_readable = has_read).is_ok()
         });
         false
@@ -118,13 +129,13 @@ impl<A: Application + 'static> PortHandler<Replica<A>> for OperatorPort {
     }
 }
 
-fn execute(cx: &mut Context, op: Op) -> RequestResult<Response> {
+fn execute(cx: &mut Context, from: IpAddr, op: Op) -> RequestResult<Response> {
     match op {
         Op::Status => {}
         Op::Operator(request) => match operator::check(cx, *request) {
             Ok(None) => {}
             Ok(Some(request)) => {
-                operator::log_request(cx, &request);
+                operator::log_request(&format!("a client from {from}"), &request);
                 cx.pending_events.push_back(Event::Administer(request));
             }
             Err(result) => return *result,

@@ -52,6 +52,8 @@ const MAX_IDLE_EFFECT_CAPACITY: usize = 16 << 10;
 
 /// Interval at which connections are checked for missed deadlines.
 const CONNECTION_SWEEP_INTERVAL: Micros = Micros::millis(100);
+/// A longer delay of a sweep shows that the node has not looked at its sockets.
+const MAX_ORDINARY_SWEEP_DELAY: Micros = Micros::millis(20);
 /// Maximum number of attempts to send the last replies to clients. Each attempt takes a few
 /// milliseconds at most.
 const MAX_FINAL_WRITE_ATTEMPTS: usize = 200;
@@ -332,10 +334,12 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
     /// If a check is due, closes connections that are too slow. Then schedules the next check.
     fn sweep_slow_connections_if_due(&mut self) {
         let now = self.cx.now.at;
-        if self.next_sweep_at.is_some_and(|at| at <= now) {
-            self.next_sweep_at = None;
+        if let Some(due_at) = self.next_sweep_at.take_if(|at| *at <= now) {
             self.listeners.resume();
             for spec in handler_specs() {
+                if now.since(due_at) > MAX_ORDINARY_SWEEP_DELAY {
+                    self.handlers.for_port(spec.port).postpone_deadlines(now, now.since(due_at));
+                }
                 self.handlers.for_port(spec.port).sweep_timeouts(&mut self.cx);
                 self.drain_events();
             }

@@ -57,8 +57,8 @@ fn check_application(members: &Membership, steps: &[ChangeStep]) -> Result<(), R
     Ok(())
 }
 
-pub(crate) fn log_request(cx: &Context, request: &AdminRequest) {
-    log::info!("{}: an operator {}", cx.shared.node, event_log::describe_admin_request(request));
+pub(crate) fn log_request(sender: &str, request: &AdminRequest) {
+    log::info!("audit: {sender} {}", event_log::describe_admin_request(request));
 }
 
 /// While the probes are running, the node is busy, and the client repeats the request.

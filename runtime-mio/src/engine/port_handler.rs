@@ -6,7 +6,7 @@ use crate::tls::{DialError, Established};
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
-use zabkeeper_core::types::{ConnId, Instant};
+use zabkeeper_core::types::{ConnId, Instant, Micros};
 
 /// The handler of a port, which owns the port's connections and their buffers. It adds events for
 /// the node to [`Context::pending_events`], and the event loop passes them to the node after each
@@ -40,6 +40,9 @@ pub(crate) trait PortHandler<R> {
 
     /// True if the next loop iteration has work to do even if no event arrives.
     fn has_pending_work(&self, cx: &Context<R>) -> bool;
+
+    /// Called before a sweep that is late by `delay`, because the node could not run.
+    fn postpone_deadlines(&mut self, _now: Instant, _delay: Micros) {}
 
     /// Closes connections that are idle or too slow.
     fn sweep_timeouts(&mut self, cx: &mut Context<R>);

@@ -25,6 +25,7 @@ pub(crate) struct PublishedState {
     pub(crate) readiness: Readiness,
     /// JSON for the status. Empty unless the node runs from `zoo.cfg`.
     pub(crate) report: String,
+    pub(crate) origin: Option<String>,
     pub(crate) server_id: Option<u32>,
     pub(crate) warning_count: usize,
     pub(crate) pending_line_count: usize,

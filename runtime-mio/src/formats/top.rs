@@ -22,6 +22,19 @@ pub struct LoadSample {
     pub clients: Vec<ClientLoad>,
 }
 
+/// The sample of a node, and with `nodes=all` those of the other members.
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EnsembleLoad {
+    #[serde(flatten)]
+    pub own: LoadSample,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<LoadSample>,
+    /// The members that were not measured, each with the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
 /// One connection, or several. The optional fields are set only if all of them agree.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClientLoad {

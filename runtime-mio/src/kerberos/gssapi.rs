@@ -110,6 +110,17 @@ struct Functions {
         usage: *mut c_int,
         mechanisms: *mut c_void,
     ) -> u32,
+    inquire_context: unsafe extern "C" fn(
+        minor: &mut u32,
+        context: RawHandle,
+        client: *mut RawHandle,
+        service: &mut RawHandle,
+        seconds: *mut u32,
+        mechanism: *mut c_void,
+        flags: *mut u32,
+        is_initiator: *mut c_int,
+        is_open: *mut c_int,
+    ) -> u32,
     accept_sec_context: unsafe extern "C" fn(
         minor: &mut u32,
         context: &mut RawHandle,
@@ -179,6 +190,7 @@ impl Functions {
                 display_name: *library.get(b"gss_display_name")?,
                 acquire_cred_from: *library.get(b"gss_acquire_cred_from")?,
                 inquire_cred: *library.get(b"gss_inquire_cred")?,
+                inquire_context: *library.get(b"gss_inquire_context")?,
                 accept_sec_context: *library.get(b"gss_accept_sec_context")?,
                 wrap: *library.get(b"gss_wrap")?,
                 unwrap: *library.get(b"gss_unwrap")?,
@@ -290,20 +302,24 @@ pub(super) struct AcceptedTicket {
 }
 
 impl Credential {
-    /// Without `principal`, the library would accept tickets for all services in the keytab.
-    pub(super) fn acquire(keytab: &CStr, principal: &str) -> Result<Self, String> {
+    /// Without `principal`, the credential accepts tickets for all services in the keytab.
+    pub(super) fn acquire(keytab: &CStr, principal: Option<&str>) -> Result<Self, String> {
         let gss = Functions::get()?;
-        let text = Buffer::new(principal.as_bytes());
-        let name_type = Oid::new(KRB5_PRINCIPAL_NAME);
         let mut name = OwnedHandle::new(gss.release_name);
-        // SAFETY: All pointers are valid during the call.
-        gss.call(|minor| unsafe { (gss.import_name)(minor, &text, &name_type, &mut name.raw) })?;
+        if let Some(principal) = principal {
+            let (text, name_type) =
+                (Buffer::new(principal.as_bytes()), Oid::new(KRB5_PRINCIPAL_NAME));
+            // SAFETY: All pointers are valid during the call.
+            gss.call(|minor| unsafe {
+                (gss.import_name)(minor, &text, &name_type, &mut name.raw)
+            })?;
+        }
 
         let mechanisms = OidSet { count: 1, elements: &Oid::new(KRB5_MECHANISM) };
         let entry = KeyValue { key: c"keytab".as_ptr(), value: keytab.as_ptr() };
         let store = KeyValueSet { count: 1, elements: &entry };
         let mut handle = OwnedHandle::new(gss.release_cred);
-        // SAFETY: The name is live, each set has one element, and the strings end with NUL.
+        // SAFETY: The name is live or null, each set has one element, and the strings end with NUL.
         gss.call(|minor| unsafe {
             (gss.acquire_cred_from)(
                 minor,
@@ -368,6 +384,27 @@ pub(super) struct SecurityContext {
 unsafe impl Send for SecurityContext {}
 
 impl SecurityContext {
+    /// The principal whose key has decrypted the ticket.
+    pub(super) fn service_principal(&self) -> Result<String, String> {
+        let gss = self.gss;
+        let mut name = OwnedHandle::new(gss.release_name);
+        // SAFETY: The context is established.
+        gss.call(|minor| unsafe {
+            (gss.inquire_context)(
+                minor,
+                self.raw,
+                null_mut(),
+                &mut name.raw,
+                null_mut(),
+                null_mut(),
+                null_mut(),
+                null_mut(),
+                null_mut(),
+            )
+        })?;
+        gss.name_to_string(&name)
+    }
+
     /// Signs a message, without encrypting it.
     pub(super) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
         let input = Buffer::new(message);

@@ -4,7 +4,7 @@
 
 mod gssapi;
 
-use gssapi::{Credential, SecurityContext};
+use gssapi::{AcceptedTicket, Credential, SecurityContext};
 use rustix::fs::{Access, access};
 use std::env;
 use std::ffi::CString;
@@ -24,6 +24,8 @@ pub(crate) struct KerberosConfig {
     pub(crate) principal: String,
     pub(crate) removes_host: bool,
     pub(crate) removes_realm: bool,
+    /// `None` stands for the realm of the service.
+    pub(crate) local_realm: Option<String>,
 }
 
 impl KerberosConfig {
@@ -38,17 +40,30 @@ impl KerberosConfig {
     }
 
     fn credential(&self) -> Result<Credential, String> {
-        // Without the type, a colon in the path would end one.
-        let name = CString::new([b"FILE:", self.keytab.as_os_str().as_bytes()].concat());
-        Credential::acquire(&name.map_err(|error| error.to_string())?, &self.principal)
+        Credential::acquire(&self.keytab_name()?, Some(&self.principal))
     }
 
-    /// Only names of the service's realm are shortened, so that no other realm can claim them.
+    fn keytab_name(&self) -> Result<CString, String> {
+        // Kerberos reads "TYPE:path". Without "FILE:", it would split the path at its first colon.
+        let name = CString::new([b"FILE:", self.keytab.as_os_str().as_bytes()].concat());
+        name.map_err(|error| error.to_string())
+    }
+
+    /// Like Java, accepts a ticket for `service` whatever the version number of its key. The library
+    /// does that only if the credential names no principal.
+    fn accept_any_key_version(&self, token: &[u8], service: &str) -> Option<AcceptedTicket> {
+        let ticket =
+            Credential::acquire(&self.keytab_name().ok()?, None).ok()?.accept(token).ok()?;
+        (ticket.context.service_principal().ok()? == service).then_some(ticket)
+    }
+
+    /// Only names of the local realm are shortened, so that no other realm can claim them.
     fn sasl_id(&self, client: &str, service: &str) -> Result<String, String> {
         if client.starts_with(ANONYMOUS_PREFIX) {
             return Err("the ticket is anonymous; use the ticket of a user".into());
         }
-        let local_realm = service.rsplit_once('@').map(|(_, realm)| realm);
+        let service_realm = service.rsplit_once('@').map(|(_, realm)| realm);
+        let local_realm = self.local_realm.as_deref().or(service_realm);
         let is_simple = !client.contains('\\') && client.matches('/').count() <= 1;
         let parts = client.split_once('@');
         let Some((mut name, realm)) = parts.filter(|(_, it)| is_simple && Some(*it) == local_realm)
@@ -107,8 +122,11 @@ impl Exchange {
 
     fn accept_ticket(&mut self, config: &KerberosConfig, token: &[u8]) -> Result<SaslStep, String> {
         let credential = config.credential()?;
-        let ticket = credential.accept(token)?;
-        let id = config.sasl_id(&ticket.client_principal, &credential.principal()?)?;
+        let service = credential.principal()?;
+        let ticket = credential
+            .accept(token)
+            .or_else(|error| config.accept_any_key_version(token, &service).ok_or(error))?;
+        let id = config.sasl_id(&ticket.client_principal, &service)?;
         let client = self.0.insert(VerifiedClient {
             context: ticket.context,
             id,
@@ -149,8 +167,9 @@ mod tests {
             principal: "zk/a".into(),
             removes_host,
             removes_realm,
+            local_realm: Some("MAIN".into()),
         };
-        config.sasl_id(client, "zk/a@MAIN")
+        config.sasl_id(client, "zk/a@OTHER")
     }
 
     #[test]

@@ -4,6 +4,7 @@ use super::backup::{CopyPurpose, CopyRequest};
 use super::client::load_sampler::{SampleRequest, SampleResult};
 use super::client::sockets::InProcessClient;
 use super::shared::{HistoryGauges, ServerShared};
+use super::undelete_token::UndeleteToken;
 use crate::engine::exit_reason::ExitReason;
 use crate::engine::handle::{EngineHandle, NotRunningError};
 use crate::engine::monitoring::observation::Observation;
@@ -84,6 +85,16 @@ impl Handle {
 
     pub(crate) fn data_dir(&self) -> &std::path::Path {
         &self.engine.shared.data_dir
+    }
+
+    pub(crate) fn undelete_token(&self) -> &UndeleteToken {
+        &self.shared.undelete_token
+    }
+
+    /// True if the node shows nothing but its health to callers without credentials.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.tls().is_some_and(|tls| tls.mode().requires_client_tls())
+            || !matches!(self.access_mode(), Some(AccessMode::Off | AccessMode::LogOnly))
     }
 
     pub(super) fn published(&self) -> &Published {

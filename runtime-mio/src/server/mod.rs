@@ -15,6 +15,7 @@ mod start;
 pub(crate) mod state_copy;
 #[doc(hidden)]
 pub mod takeover;
+pub(crate) mod undelete_token;
 
 pub use crate::engine::exit_reason::ExitReason;
 pub use crate::engine::handle::NotRunningError;

@@ -48,6 +48,9 @@ fn build_frontend(
 ) -> Result<(TreeFrontend, Handle), StartError> {
     replica.audit_refusals();
     let shared = ServerShared::new(config, sockets).map_err(StartError::socket_setup_failed)?;
+    if !shared.allows_anonymous {
+        shared.undelete_token.issue(&handle.shared.data_dir);
+    }
     let shared = Arc::new(shared);
     let mut clients = build_client_handler(config, sockets, codec_config, Arc::clone(&shared), now)
         .map_err(StartError::socket_setup_failed)?;

@@ -8,6 +8,7 @@ use crate::jute::{MalformedRecord, Reader};
 use crate::records::MIN_ACL_ENTRY_BYTES;
 use std::collections::BTreeSet;
 use zabkeeper_core::api::{Acl, AclEntry, AclScheme, Permissions, ZkError, ZkId};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 
 /// An entry as the client has sent it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +108,11 @@ impl<'a> AclParser<'a> {
                 entries.push(AclEntry { permissions: raw.permissions, id });
             }
         }
-        Ok(Acl::new(entries))
+        // The store needs less than the wire, so an ordinary ACL need not be encoded twice.
+        let is_small =
+            entries.iter().map(|it| acl_entry_bytes(&it.id)).sum::<usize>() <= MAX_VALUE_BYTES;
+        let acl = Acl::new(entries);
+        if is_small || acl.is_storable() { Ok(acl) } else { Err(ZkError::InvalidAcl) }
     }
 
     fn expand_auth(

@@ -18,6 +18,8 @@ pub(super) struct Identity {
     ids: ZkIds,
     sasl: SaslServer,
     pub(super) gssapi: GssapiExchange,
+    /// The users of DIGEST-MD5 among the ids, and the passwords that they had at their login.
+    sasl_logins: Vec<(String, [Secret; 2])>,
     last_failure: Option<AuthFailure>,
 }
 
@@ -75,6 +77,7 @@ impl Identity {
         Self {
             ids: ids.into(),
             sasl: SaslServer::new(nonce_seed),
+            sasl_logins: Vec::new(),
             gssapi: GssapiExchange::Unused,
             last_failure: None,
         }
@@ -141,7 +144,15 @@ impl Identity {
         config: &CodecConfig,
     ) -> (AuthResult, Option<Vec<u8>>) {
         let users = config.sasl_users.as_ref().map(SharedSaslUsers::current);
-        match self.gssapi.take_result().unwrap_or_else(|| self.sasl.step(token, users.as_deref())) {
+        let step = self.gssapi.take_result().unwrap_or_else(|| {
+            let step = self.sasl.step(token, users.as_deref())?;
+            if let Some((name, users)) = step.user.as_ref().zip(users.as_ref()) {
+                self.sasl_logins.retain(|(earlier, _)| earlier != name);
+                self.sasl_logins.extend(users.password_hashes(name).map(|it| (name.clone(), it)));
+            }
+            Ok(step)
+        });
+        match step {
             Ok(SaslStep { reply_token, user: None }) => (AuthResult::Unchanged, reply_token),
             Ok(SaslStep { reply_token, user: Some(id) }) => {
                 (self.add_id(ZkId { scheme: AclScheme::Sasl, id }, config), reply_token)
@@ -153,6 +164,13 @@ impl Identity {
             }
             Err(failure) => (self.fail(AuthFailure::Sasl(failure)), None),
         }
+    }
+
+    pub(super) fn has_revoked_login(&self, config: &CodecConfig) -> bool {
+        let Some(users) = config.sasl_users.as_ref().map(SharedSaslUsers::current) else {
+            return false;
+        };
+        self.sasl_logins.iter().any(|(name, hashes)| users.password_hashes(name) != Some(*hashes))
     }
 
     pub(super) fn add_id(&mut self, id: ZkId, config: &CodecConfig) -> AuthResult {

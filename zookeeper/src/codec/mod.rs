@@ -261,6 +261,12 @@ impl Codec {
         self.identity.authenticated_ids().filter_map(login_name)
     }
 
+    /// True if the client has logged in as a SASL user who has since been removed, or has got
+    /// another password.
+    pub fn has_revoked_login(&self) -> bool {
+        self.identity.has_revoked_login(&self.config)
+    }
+
     /// The reason of the connection's last failed authentication, for the server's log.
     pub const fn auth_failure(&self) -> Option<&AuthFailure> {
         self.identity.last_failure()

@@ -15,6 +15,7 @@ mod owner;
 mod replay;
 mod report;
 mod snapshot;
+mod system_nodes;
 mod tree_digest;
 mod txn;
 pub mod writer;
@@ -25,9 +26,10 @@ pub use error::{FileError, Location, OversizedValue, Problem};
 pub use input::FileOpener;
 use log::{LogItem, LogReader};
 use names::{DataFile, Directory};
-pub use names::{FENCE_NAME, has_log_prefix, has_snapshot_prefix, is_log, is_snapshot};
+pub use names::{FENCE_NAME, has_log_prefix, has_snapshot_prefix, is_fence, is_log, is_snapshot};
 use replay::Replay;
 pub use report::{LoadReport, Note, Progress};
+pub use system_nodes::{SystemNode, load_system_nodes};
 
 /// Loads the state of a stopped server. `names` are the paths of the files in the `version-2`
 /// directories of its `dataDir` and `dataLogDir`, in any order.

@@ -75,12 +75,18 @@ pub fn is_log(name: &str) -> bool {
 
 /// Like [`is_snapshot`], but also true for a renamed or compressed snapshot.
 pub fn has_snapshot_prefix(name: &str) -> bool {
-    base_name(name).starts_with("snapshot.")
+    base_name(name).starts_with("snapshot.") && !is_fence(name)
 }
 
 /// Like [`is_log`], but also true for a renamed or compressed log.
 pub fn has_log_prefix(name: &str) -> bool {
-    base_name(name).starts_with("log.") && base_name(name) != FENCE_NAME
+    base_name(name).starts_with("log.") && !is_fence(name)
+}
+
+/// True for [`FENCE_NAME`], and for the other files of the fence, which have one of the two highest
+/// zxids too.
+pub fn is_fence(name: &str) -> bool {
+    lookalike_zxid(name) >= Some(i64::MAX - 1)
 }
 
 fn lookalike_zxid(name: &str) -> Option<i64> {
@@ -95,7 +101,7 @@ pub(super) fn parse_snapshot(name: &str) -> Option<DataFile<'_>> {
         Some((hex, "snappy")) => (hex, Compression::Snappy),
         Some(_) => return None,
     };
-    Some(DataFile { name, zxid: parse_zxid(hex)?, compression })
+    (!is_fence(name)).then_some(DataFile { name, zxid: parse_zxid(hex)?, compression })
 }
 
 fn parse_log(name: &str) -> Option<DataFile<'_>> {

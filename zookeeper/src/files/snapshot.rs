@@ -43,6 +43,17 @@ pub(super) fn read_snapshot(
     max_value_bytes: usize,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Snapshot, FileError> {
+    read_nodes(opener, file, max_value_bytes, |_| true, progress)
+}
+
+/// Like [`read_snapshot`], but keeps only some nodes. These must include their parents.
+pub(super) fn read_nodes(
+    opener: &dyn FileOpener,
+    file: DataFile<'_>,
+    max_value_bytes: usize,
+    is_wanted: fn(&str) -> bool,
+    progress: &mut dyn FnMut(Progress<'_>),
+) -> Result<Snapshot, FileError> {
     let input = Input::open(opener, file)?.with_checksum();
     let snapshot = Snapshot {
         tree: FuzzyTree::new(max_value_bytes),
@@ -60,7 +71,7 @@ pub(super) fn read_snapshot(
         if (nodes as u64).is_multiple_of(PROGRESS_INTERVAL_RECORDS) {
             progress(Progress { file: file.name, nodes, transactions: 0 });
         }
-        reader.read_node(&mut buffers)?;
+        reader.read_node(&mut buffers, is_wanted)?;
     }
     reader.read_seal()?;
     reader.read_trailer()?;
@@ -108,7 +119,11 @@ impl SnapshotReader<'_> {
         Ok(())
     }
 
-    fn read_node(&mut self, buffers: &mut NodeBuffers) -> Result<(), FileError> {
+    fn read_node(
+        &mut self,
+        buffers: &mut NodeBuffers,
+        is_wanted: fn(&str) -> bool,
+    ) -> Result<(), FileError> {
         let location = self.input.location();
         let NodeBuffers { path, data, known_parent } = buffers;
         parse_path(self.read_text()?).map_err(|it| location.error(it))?.clone_into(path);
@@ -116,6 +131,9 @@ impl SnapshotReader<'_> {
         let acl = self.acls.get(&self.input.long()?).copied();
         let stat = self.read_stat()?;
 
+        if !is_wanted(path) {
+            return Ok(());
+        }
         let tree = &mut self.snapshot.tree;
         let parent = parent_of(path);
         if path != "/" && parent != known_parent {

@@ -64,7 +64,7 @@ impl SaslUsers {
         self.0.len()
     }
 
-    pub(super) fn password_hashes(&self, name: &str) -> Option<[Secret; 2]> {
+    pub(crate) fn password_hashes(&self, name: &str) -> Option<[Secret; 2]> {
         self.0.get(name).copied()
     }
 }

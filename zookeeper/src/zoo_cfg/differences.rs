@@ -24,7 +24,7 @@ const DIFFERENCES: [(&[&str], &str); 15] = [
         "only the port of PrometheusMetricsProvider carries over; further metrics are at /metrics \
          of AdminAddr",
     ),
-    (&["admin."], "the AdminServer has only the commands ruok and monitor, in plain HTTP"),
+    (&["observerMasterPort"], "observers get the writes from the leader, at its quorum port"),
     (
         &["syncLimit"],
         "by default, a silent node counts as failed after 800 ms; on a slow network, raise \

@@ -3,12 +3,21 @@
 use super::diagnostic::{Diagnostic, Location};
 use super::encoding::decode_text;
 use super::properties::{Properties, Property};
+use super::script::{ScriptVariables, UNKNOWN};
 use super::unsupported::is_security_key;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// The property that names the JAAS file.
 pub const JAAS_FLAG: &str = "java.security.auth.login.config";
 const MAX_BUFFER_FLAG: &str = "jute.maxbuffer";
+const KERBEROS_FILE_FLAG: &str = "java.security.krb5.conf";
+const KERBEROS_REALM_FLAG: &str = "java.security.krb5.realm";
+const AGENT_PREFIX: &str = "-javaagent:";
+/// The beginnings of ZooKeeper's settings that have no prefix, and work only as flags.
+const UNPREFIXED_KEYS: [&str; 2] = ["readonlymode.", "znode.container."];
+/// The beginnings of the flags with which the start scripts configure the log.
+const LOG_FLAGS: [&str; 3] = ["zookeeper.log.", "zookeeper.root.logger", "zookeeper.jmx.log4j."];
 
 /// The beginnings of the keys that ZooKeeper reads only from the file.
 const FILE_ONLY_KEYS: [&str; 12] = [
@@ -34,15 +43,122 @@ const EFFECTIVE_KEYS: [&str; 5] =
 #[derive(Clone, Debug, Default)]
 pub struct JavaFlags {
     by_name: BTreeMap<String, Property>,
+    /// The options `-javaagent:JAR`, with the jar as their key.
+    agents: BTreeMap<String, Location>,
 }
 
 impl JavaFlags {
     /// Adds the flags of an environment variable. Like `zkServer.sh`, it splits at all spaces.
     pub fn add(&mut self, variable: &str, text: &str) {
-        let location = Location::file(variable);
-        for flag in text.split_whitespace().filter_map(|word| parse_flag(word, &location)) {
-            self.by_name.insert(flag.key.clone(), flag);
+        for word in text.split_whitespace() {
+            self.add_argument(variable, &word.replace(['"', '\''], ""));
         }
+    }
+
+    /// Adds one argument of a Java process.
+    pub fn add_argument(&mut self, source: &str, argument: &str) {
+        self.insert(argument, &Location::file(source));
+    }
+
+    /// Adds those flags of a script's variable whose values are known.
+    pub fn add_from_script(&mut self, variables: &ScriptVariables, name: &str) {
+        let Some((text, location)) = variables.get(name) else { return };
+        for word in text.split_whitespace().filter(|word| !word.contains(UNKNOWN)) {
+            self.insert(word, location);
+        }
+    }
+
+    fn insert(&mut self, argument: &str, location: &Location) {
+        if let Some(flag) = parse_flag(argument, location) {
+            self.by_name.insert(flag.key.clone(), flag);
+        } else if let Some(agent) = argument.strip_prefix(AGENT_PREFIX) {
+            let jar = agent.split('=').next().unwrap_or(agent);
+            self.agents.insert(jar.to_owned(), location.clone());
+        }
+    }
+
+    /// Adds the flags of `other`, which win.
+    pub fn extend(&mut self, other: &Self) {
+        self.by_name.extend(other.by_name.clone());
+        self.agents.extend(other.agents.clone());
+    }
+
+    /// Makes the paths in the flags independent of the working directory, which was `dir`.
+    pub fn resolve_paths(&mut self, dir: &Path) {
+        for flag in self.by_name.values_mut() {
+            let path = match flag.key.as_str() {
+                JAAS_FLAG => jaas_path(&flag.value),
+                key if key == KERBEROS_FILE_FLAG || key.ends_with("Store.location") => &flag.value,
+                _ => continue,
+            };
+            flag.value = dir.join(path).display().to_string();
+        }
+    }
+
+    /// The value of `-Dname`.
+    pub fn value(&self, name: &str) -> Option<&str> {
+        self.by_name.get(name).map(|flag| flag.value.as_str())
+    }
+
+    /// The flags that a node reads, for `SERVER_JVMFLAGS`. It cannot hold a value with a space.
+    pub fn to_variable(&self) -> String {
+        let flags = self.by_name.values().filter(|it| is_read(&it.key) && fits_variable(it));
+        flags.map(|it| format!("-D{}={}", it.key, it.value)).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Returns an error for each difference from the flags of a running ZooKeeper that changes what
+    /// clients may do.
+    pub fn compare_with_running(&self, running: &Self, main: &Properties) -> Vec<Diagnostic> {
+        let matters = |flag: &&Property| {
+            matters(flag, main) || [KERBEROS_FILE_FLAG, KERBEROS_REALM_FLAG].contains(&&*flag.key)
+        };
+        let missing = running.by_name.values().filter(matters);
+        let missing =
+            missing.filter(|flag| self.value(&flag.key) != Some(&flag.value)).map(|flag| {
+                let remedy = match key_in_file(&flag.key) {
+                    _ if fits_variable(flag) => "set SERVER_JVMFLAGS as shown".to_owned(),
+                    Some(key) => format!("write it into the configuration file as {key}=VALUE"),
+                    None => "use a path without spaces and quotes".to_owned(),
+                };
+                let text = format!("the node would lack ZooKeeper's -D{}; {remedy}", flag.key);
+                flag.location.diagnostic(text)
+            });
+        let extra = self.by_name.values().filter(|flag| running.value(&flag.key).is_none());
+        let extra =
+            extra.filter(matters).filter(|it| key_in_file(&it.key).is_some_and(is_security_key));
+        let extra = extra.map(|flag| {
+            flag.location.diagnostic(format!(
+                "ZooKeeper runs without -D{}; remove it, or write it into the configuration file",
+                flag.key
+            ))
+        });
+        missing.chain(extra).collect()
+    }
+
+    /// Remarks on all flags that a node does not read.
+    pub fn remarks(&self) -> Vec<Diagnostic> {
+        const METRICS: &str = "monitoring needs the word mntr, or /metrics of AdminAddr";
+        let agents = self.agents.iter();
+        let mut remarks: Vec<_> = agents
+            .map(|(jar, at)| at.diagnostic(format!("the agent {jar} does not run; {METRICS}")))
+            .collect();
+        if let Some(Property { value, location, .. }) =
+            self.by_name.get("com.sun.management.jmxremote.port")
+        {
+            remarks
+                .push(location.diagnostic(format!("there is no JMX on port {value}; {METRICS}")));
+        }
+        if let Some(flag) = self.by_name.get(MAX_BUFFER_FLAG)
+            && self.max_buffer_bytes() == Ok(None)
+        {
+            let text = "-Djute.maxbuffer exceeds 2147483647, so as in Java, the default applies";
+            remarks.push(flag.location.diagnostic(text));
+        }
+        let ignored: Vec<_> = self.by_name.values().filter(|flag| !is_read(&flag.key)).collect();
+        let names: Vec<_> = ignored.iter().map(|flag| format!("-D{}", flag.key)).collect();
+        let text = format!("ignored flags: {}", names.join(", "));
+        remarks.extend(ignored.first().map(|flag| flag.location.diagnostic(text)));
+        remarks
     }
 
     /// Adds each `-Dzookeeper.KEY` to `main` as `KEY`, unless that has the key.
@@ -56,14 +172,12 @@ impl JavaFlags {
 
     /// The path of the JAAS file.
     pub fn jaas_file(&self) -> Option<&str> {
-        // Java also accepts a URL, and a second `=` that turns its default files off.
-        let path = self.by_name.get(JAAS_FLAG)?.value.trim_start_matches('=');
-        Some(path.strip_prefix("file://").or(path.strip_prefix("file:")).unwrap_or(path))
+        self.value(JAAS_FLAG).map(jaas_path)
     }
 
     /// A remark if Java has its own configuration of Kerberos.
     pub fn kerberos_remark(&self) -> Option<Diagnostic> {
-        let Property { key, value, location } = self.by_name.get("java.security.krb5.conf")?;
+        let Property { key, value, location } = self.by_name.get(KERBEROS_FILE_FLAG)?;
         Some(location.diagnostic(format!("-D{key} has no effect; set KRB5_CONFIG={value}")))
     }
 
@@ -75,29 +189,25 @@ impl JavaFlags {
             Some(u64::from_str_radix(flag.value.strip_prefix(prefix)?, radix))
         });
         let invalid = || flag.invalid("it must be a number of bytes, such as 4194304 or 0x400000");
-        bytes.and_then(Result::ok).map(Some).ok_or_else(invalid)
+        let bytes = bytes.and_then(Result::ok).ok_or_else(invalid)?;
+        Ok(i32::try_from(bytes).is_ok().then_some(bytes))
     }
 
     /// Finds the flags in a shell script that matter, but that neither these nor `main` have.
     pub fn find_unseen(&self, main: &Properties, name: &str, script: &[u8]) -> Vec<Diagnostic> {
-        let matters = |flag: &Property| match key_in_file(&flag.key) {
-            Some(key) if main.get(key).is_some() => false,
-            Some(key) => {
-                is_security_key(key) || EFFECTIVE_KEYS.iter().any(|it| key.starts_with(it))
-            }
-            None => [JAAS_FLAG, MAX_BUFFER_FLAG].contains(&flag.key.as_str()),
-        };
         let mut unseen = Vec::new();
         for (number, line) in (1..).zip(decode_text(script).lines()) {
             let location = Location::file(name).at_line(number);
             let words = line
                 .split_whitespace()
                 .take_while(|word| !word.starts_with('#') && !word.starts_with("CLIENT_JVMFLAGS="));
+            let words = words.map(|word| word.replace(['"', '\''], ""));
             let flags = words.filter_map(|word| parse_flag(&word[word.find("-D")?..], &location));
-            for flag in flags.filter(|it| matters(it) && !self.by_name.contains_key(&it.key)) {
+            for flag in flags.filter(|it| matters(it, main) && !self.by_name.contains_key(&it.key))
+            {
                 unseen.push(location.diagnostic(format!(
-                    "-D{} is not read from here; pass it in the variable SERVER_JVMFLAGS, or remove \
-                     it if ZooKeeper runs without it",
+                    "only a shell can tell whether and how -D{} applies; pass it in the variable \
+                     SERVER_JVMFLAGS, or remove it if ZooKeeper runs without it",
                     flag.key
                 )));
             }
@@ -107,14 +217,42 @@ impl JavaFlags {
 }
 
 fn parse_flag(word: &str, location: &Location) -> Option<Property> {
-    let unquoted = word.replace(['"', '\''], "");
-    let (key, value) = unquoted.strip_prefix("-D")?.split_once('=')?;
+    let flag = word.strip_prefix("-D")?;
+    let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
     Some(Property { key: key.to_owned(), value: value.to_owned(), location: location.clone() })
 }
 
+/// Java also accepts a URL, and a second `=` that turns its default files off.
+fn jaas_path(value: &str) -> &str {
+    let path = value.trim_start_matches('=');
+    path.strip_prefix("file://").or(path.strip_prefix("file:")).unwrap_or(path)
+}
+
+fn fits_variable(flag: &Property) -> bool {
+    !flag.value.contains(|it: char| it.is_whitespace() || it == '"' || it == '\'')
+}
+
 fn key_in_file(flag: &str) -> Option<&str> {
+    let starts_with_any = |text: &str, list: &[&str]| list.iter().any(|it| text.starts_with(it));
+    if starts_with_any(flag, &UNPREFIXED_KEYS) {
+        return Some(flag);
+    }
     let key = flag.strip_prefix("zookeeper.")?;
-    FILE_ONLY_KEYS.iter().all(|prefix| !key.starts_with(prefix)).then_some(key)
+    (!starts_with_any(key, &FILE_ONLY_KEYS) && !starts_with_any(flag, &LOG_FLAGS)).then_some(key)
+}
+
+fn is_read(flag: &str) -> bool {
+    key_in_file(flag).is_some()
+        || [JAAS_FLAG, MAX_BUFFER_FLAG, KERBEROS_FILE_FLAG, KERBEROS_REALM_FLAG].contains(&flag)
+}
+
+/// True if a node that lacks this flag treats its clients differently.
+fn matters(flag: &Property, main: &Properties) -> bool {
+    match key_in_file(&flag.key) {
+        Some(key) if main.get(key).is_some() => false,
+        Some(key) => is_security_key(key) || EFFECTIVE_KEYS.iter().any(|it| key.starts_with(it)),
+        None => [JAAS_FLAG, MAX_BUFFER_FLAG].contains(&flag.key.as_str()),
+    }
 }
 
 #[cfg(test)]
@@ -143,6 +281,7 @@ mod tests {
         for value in ["4194304", "0x400000", "#400000", "020000000"] {
             assert_eq!(bytes(value), Ok(Some(4 << 20)));
         }
+        assert_eq!(bytes("0xffffffff"), Ok(None));
         assert!(["4M", "", "-1"].into_iter().all(|value| bytes(value).is_err()));
     }
 
@@ -153,6 +292,35 @@ mod tests {
         let main = Properties::parse("f", b"maxCnxns=2").unwrap();
         let unseen = flags("-Djute.maxbuffer=5").find_unseen(&main, "env", script.as_bytes());
         let [only] = &unseen[..] else { panic!("{unseen:?}") };
-        assert!(only.to_string().starts_with("env:3: -Dzookeeper.superUser is not"), "{only}");
+        assert!(only.to_string().starts_with("env:3: only a shell can tell"), "{only}");
+    }
+
+    #[test]
+    fn every_flag_is_read_or_listed() {
+        let flags = flags(
+            "-Dreadonlymode.enabled=true -Dzookeeper.log.dir=/l -Dzookeeper.tickTime=1 -Dother \
+             -javaagent:/e.jar=7071:e.yml -Dcom.sun.management.jmxremote.port=9999 -Dzookeeper.new=1",
+        );
+        assert_eq!(flags.to_variable(), "-Dreadonlymode.enabled=true -Dzookeeper.new=1");
+        let remarks = format!("{:?}", flags.remarks());
+        for part in
+            ["agent /e.jar", "JMX on port 9999", "-Dother, -Dzookeeper.log.dir, -Dzookeeper.t"]
+        {
+            assert!(remarks.contains(part), "{remarks}");
+        }
+    }
+
+    #[test]
+    fn differences_from_a_running_server_count_if_clients_notice_them() {
+        let mut running =
+            flags("-Djute.maxbuffer=5 -Dzookeeper.maxCnxns=1 -Dzookeeper.snapCount=9");
+        running.add_argument("p", "-Dzookeeper.superUser=CN=a, O=b");
+        let main = Properties::parse("f", b"maxCnxns=2").unwrap();
+        let own = flags("-Djute.maxbuffer=6 -Dzookeeper.skipACL=yes");
+        let errors = own.compare_with_running(&running, &main);
+        let expected =
+            ["-Djute.maxbuffer; set", "as superUser=VALUE", "without -Dzookeeper.skipACL"];
+        assert_eq!(errors.len(), expected.len(), "{errors:?}");
+        assert!(errors.iter().zip(expected).all(|(it, part)| it.to_string().contains(part)));
     }
 }

@@ -92,7 +92,9 @@ impl Server {
             return Err(location.diagnostic(text));
         };
         let invalid = || property.invalid(SERVER_SYNTAX_HINT);
-        let (addresses, client) = value.split_once(';').unwrap_or((value, ""));
+        let (addresses, clients) = value.split_once(';').unwrap_or((value, ""));
+        let (client, tls) = clients.split_once(';').unwrap_or((clients, ""));
+        parse_client_address(tls.trim()).ok_or_else(invalid)?;
         let addresses: Vec<QuorumAddress> = addresses
             .split('|')
             .map(parse_quorum_address)
@@ -119,6 +121,13 @@ impl Server {
             location,
         })
     }
+}
+
+/// The third part of a line `server.N`, in which ZooKeeper 3.10 accepts the TLS port.
+pub(super) fn parse_tls_address(line: &Property) -> Option<(Option<Host>, u16)> {
+    let text = line.value.split(';').nth(2).filter(|_| line.key.starts_with(SERVER_KEY_PREFIX))?;
+    let (host, port) = parse_client_address(text.trim())?;
+    Some((host, port?))
 }
 
 struct QuorumAddress {
@@ -212,7 +221,7 @@ mod tests {
             "a:1:2:observer:3",
             "a:1:2:2181",
             "a:1:2;x",
-            "a:1:2;3;4",
+            "a:1:2;3;4;5",
             "a:1:2|",
             "::1:1:2",
             "[::1:1:2",

@@ -6,14 +6,15 @@ use super::encoding::decode_text;
 use super::http::HttpSettings;
 use super::logins::LoginSettings;
 use super::properties::{Properties, Property};
-use super::server::{Host, SERVER_KEY_PREFIX, Server};
+use super::server::{Host, SERVER_KEY_PREFIX, Server, parse_tls_address};
 use super::tls::TlsPort;
 use super::unsupported::{
-    AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, lost_restriction_error,
-    quorum_security_error, unsupported_key_error,
+    AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, keys_in_effect,
+    lost_restriction_error, quorum_security_error, unsupported_key_error,
 };
 use crate::codec::FOUR_LETTER_WORDS;
 use crate::words::{ALTERNATIVES, is_implemented};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
 
@@ -74,15 +75,17 @@ pub struct ZooConfig {
     pub quorum_security: Vec<Diagnostic>,
     /// Errors for further keys that a node cannot enforce. [`Self::new`] accepts these.
     pub lost_restrictions: Vec<Diagnostic>,
+    /// The TLS ports in the lines `server.N`, by their keys.
+    tls_addresses: BTreeMap<String, (Option<Host>, u16)>,
 }
 
 impl ZooConfig {
     /// Interprets `zoo.cfg`, and the file that its [`DYNAMIC_FILE_KEY`] names. Reports all
     /// unsupported keys at once.
     pub fn new(main: Properties, dynamic: Option<Properties>) -> Result<Self, Vec<Diagnostic>> {
-        let all = main.iter().chain(dynamic.iter().flat_map(Properties::iter));
-        let error_for = |it| quorum_security_error(it).or_else(|| unsupported_key_error(it));
-        let errors: Vec<_> = all.filter_map(error_for).collect();
+        let keys = keys_in_effect(&main, dynamic.as_ref());
+        let unsupported = keys.iter().copied().filter_map(unsupported_key_error);
+        let errors: Vec<_> = quorum_security_error(&keys).into_iter().chain(unsupported).collect();
         if !errors.is_empty() {
             return Err(errors);
         }
@@ -94,10 +97,14 @@ impl ZooConfig {
         mut main: Properties,
         dynamic: Option<Properties>,
     ) -> Result<Self, Diagnostic> {
-        let all = || main.iter().chain(dynamic.iter().flat_map(Properties::iter));
-        let [unsupported, quorum_security, lost_restrictions] =
-            [unsupported_key_error, quorum_security_error, lost_restriction_error]
-                .map(|error_for| all().filter_map(error_for).collect());
+        let keys = keys_in_effect(&main, dynamic.as_ref());
+        let quorum_security = Vec::from_iter(quorum_security_error(&keys));
+        let [unsupported, lost_restrictions] = [unsupported_key_error, lost_restriction_error]
+            .map(|error_for| keys.iter().copied().filter_map(error_for).collect());
+        let lines = || dynamic.as_ref().unwrap_or(&main).iter();
+        let tls_addresses =
+            lines().filter_map(|it| Some((it.key.clone(), parse_tls_address(it)?))).collect();
+        let tls_line = lines().find_map(|it| parse_tls_address(it).map(|_| it.location.clone()));
         let mut remarks = main.take_remarks();
         let data_dir = main.take("dataDir").ok_or_else(|| missing_data_dir_error(&main))?;
         let servers = match dynamic {
@@ -111,8 +118,11 @@ impl ZooConfig {
         let client_port = take_number(&mut main, "clientPort", 0..=u16::MAX.into())?;
         let max_clients_per_address = take_connection_limit(&mut main, "maxClientCnxns")?;
         let max_clients = take_connection_limit(&mut main, "maxCnxns")?;
-        let tls = TlsPort::take(&mut main)?;
+        let tls = TlsPort::take(&mut main, tls_line)?;
         let sasl_provider = take_auth_providers(&mut main, tls.is_some(), &mut remarks);
+        // Unlike other keys, this one has an effect if it is empty.
+        let whitelist = main.get("4lw.commands.whitelist").cloned();
+        main.take("4lw.commands.whitelist");
         let mut config = Self {
             data_dir,
             client_host: client_host.transpose()?,
@@ -120,7 +130,7 @@ impl ZooConfig {
             tls,
             sasl_provider,
             session_millis: take_session_millis(&mut main, &mut remarks)?,
-            words: main.take("4lw.commands.whitelist").map(|it| parse_words(&it, &mut remarks)),
+            words: whitelist.map(|it| parse_words(&it, &mut remarks)),
             max_clients_per_address,
             max_clients,
             listens_on_all_ips: main
@@ -140,6 +150,7 @@ impl ZooConfig {
             unsupported,
             quorum_security,
             lost_restrictions,
+            tls_addresses,
         };
         // A mistyped `zabkeeper.settings` could leave TLS off.
         config.lost_restrictions.extend(main.take_with_prefix("zabkeeper.").iter().map(|it| {
@@ -149,6 +160,18 @@ impl ZooConfig {
         config.remarks.extend(take_differences(&mut main));
         config.remarks.extend(ignored_keys_remark(&main));
         Ok(config)
+    }
+
+    /// [`Self::tls`] for the server with this number, whose line may have the port.
+    pub fn tls_of(&self, server_id: u32) -> Option<TlsPort> {
+        let mut tls = self.tls.clone()?;
+        if let Some((host, port)) =
+            self.tls_addresses.get(&format!("{SERVER_KEY_PREFIX}{server_id}"))
+        {
+            tls.host = host.clone().filter(|host| !host.is_wildcard()).or(tls.host);
+            tls.port = *port;
+        }
+        (tls.port > 0 || tls.has_port_unification).then_some(tls)
     }
 }
 
@@ -181,7 +204,8 @@ fn take_number(
 }
 
 fn take_connection_limit(main: &mut Properties, key: &str) -> Result<Option<u64>, Diagnostic> {
-    Ok(take_number(main, key, 0..=MAX_JAVA_INT)?.map(i64::cast_unsigned).filter(|it| *it > 0))
+    let limit = take_number(main, key, -MAX_JAVA_INT..=MAX_JAVA_INT)?;
+    Ok(limit.filter(|it| *it > 0).map(i64::cast_unsigned))
 }
 
 fn dynamic_servers(
@@ -322,6 +346,7 @@ mod tests {
     fn whitelist_always_has_srvr() {
         let words = |list| parse(&format!("4lw.commands.whitelist={list}"), None).unwrap().words;
         assert_eq!(words("ruok , mntr,ruok,reqs,").unwrap(), ["mntr", "ruok", "srvr"]);
+        assert_eq!(words("").unwrap(), ["srvr"]);
         assert_eq!(words("stat, *").unwrap(), ["*"]);
     }
 
@@ -338,10 +363,34 @@ mod tests {
     fn all_unsupported_keys_are_errors_without_their_values() {
         let main = "authProvider.1=secret\nsslQuorum=False\nSASLAuthenticationProvider.superPassword=secret\n\
                     zookeeper.DigestAuthenticationProvider.superDigest=secret";
-        let errors = parse(main, Some("weight.1=2")).unwrap_err();
+        let errors = parse(main, Some("weight.1=2\nserver.1=a:1:2\nserver.2=b:1:2")).unwrap_err();
         let places: Vec<_> = errors.iter().map(|it| it.split_once(": ").unwrap().0).collect();
         assert_eq!(places, ["f:3", "f:1", "f:4", "dynamic:1"]);
         assert!(!errors.concat().contains("secret"));
+    }
+
+    #[test]
+    fn keys_without_an_effect_are_accepted() {
+        for text in [
+            "quorum.auth.enableSasl=false\nquorum.auth.kerberos.servicePrincipal=zk/_HOST",
+            "sslQuorumReloadCertFiles=true\nssl.crl=true\nmetricsProvider.httpsPort=7001",
+            "admin.enableServer=false\nadmin.forceHttps=true",
+            "maxClientCnxns=-1\nmaxCnxns=-1\ngroup.1=1\nweight.1=10",
+        ] {
+            let config = parse(text, None).unwrap();
+            assert_eq!((config.lost_restrictions, config.max_clients_per_address), (vec![], None));
+        }
+        let errors = parse("quorum.auth.enableSasl=true\nquorum.auth.serverRequireSasl=true", None);
+        assert_eq!(errors.unwrap_err().len(), 1);
+    }
+
+    #[test]
+    fn line_of_a_server_can_have_its_tls_port() {
+        let lines = "server.1=a:1:2;2181;2281\nserver.2=b:1:2;;b:2282\nserver.3=c:1:2;2181";
+        let config = parse("ssl.clientAuth=want", Some(lines)).unwrap();
+        let ports = [1, 2, 3].map(|id| config.tls_of(id).map(|it| (it.port, it.client_auth)));
+        assert_eq!(ports, [Some((2281, "want")), Some((2282, "want")), None]);
+        assert!(parse("ssl.crl=true", Some(lines)).is_err());
     }
 
     #[test]
@@ -349,6 +398,7 @@ mod tests {
         for (line, expected) in [
             ("sessionRequireClientSASLAuth=yes", "true or false"),
             ("enforce.auth.enabled=true", "enforce.auth.schemes is missing"),
+            ("kerberos.removeRealmFromPrincipal=True", "in lower case"),
             ("sslQuorum=true", "add the section Tls"),
             ("quorum.auth.enableSasl=true", "add the section Tls"),
             ("ssl.crl=true", "checks only the issuer"),

@@ -53,14 +53,17 @@ pub enum StoreFormat {
 
 impl TlsPort {
     /// Takes the keys of the port from `main`. Without a port, it leaves the `ssl.` keys, which
-    /// then have no effect.
-    pub(super) fn take(main: &mut Properties) -> Result<Option<Self>, Diagnostic> {
+    /// then have no effect. `server_line` is a line `server.N` that has such a port.
+    pub(super) fn take(
+        main: &mut Properties,
+        server_line: Option<Location>,
+    ) -> Result<Option<Self>, Diagnostic> {
         let unification = main.take_if_true("client.portUnification")?;
         let has_port_unification = unification.is_some();
         let property = main.take("secureClientPort");
         let port = property.as_ref().map_or(Ok(0), |it| it.number(0..=u16::MAX.into()))? as u16;
         let location = property.filter(|_| port > 0).map(|property| property.location);
-        let Some(location) = location.or(unification) else { return Ok(None) };
+        let Some(location) = location.or(unification).or(server_line) else { return Ok(None) };
         check_protocols(main)?;
         let host = main
             .take("secureClientPortAddress")

@@ -2,7 +2,9 @@
 //! believes, or would count its majorities differently.
 
 use super::diagnostic::Diagnostic;
-use super::properties::Property;
+use super::groups::is_simple_majority;
+use super::properties::{Properties, Property};
+use super::server::parse_tls_address;
 
 pub(super) const AUTH_PROVIDER_KEY_PREFIX: &str = "authProvider.";
 const AUTH_PROVIDER_PACKAGE: &str = "org.apache.zookeeper.server.auth.";
@@ -39,7 +41,14 @@ const SUPPORTED_KEYS: [&str; 19] = [
     "ssl.trustStore.",
 ];
 
-const QUORUM_SECURITY_KEYS: [&str; 3] = ["sslQuorum", "portUnification", "quorum.auth"];
+/// The other keys `quorum.auth.*` have no effect without these.
+const QUORUM_SECURITY_KEYS: [&str; 5] = [
+    "sslQuorum",
+    "portUnification",
+    "quorum.auth.enableSasl",
+    "quorum.auth.learnerRequireSasl",
+    "quorum.auth.serverRequireSasl",
+];
 
 /// The beginnings of keys, and what to say about them. The first match applies.
 const UNSUPPORTED_FEATURES: [(&[&str], &str); 4] = [
@@ -59,7 +68,7 @@ const UNSUPPORTED_FEATURES: [(&[&str], &str); 4] = [
     ),
     (
         &["group.", "weight.", "oraclePath"],
-        "every voter has one vote; remove the key if a simple majority is enough",
+        "every voter has one vote; remove the key on all servers if a simple majority is enough",
     ),
 ];
 
@@ -102,17 +111,39 @@ pub(super) fn lost_restriction_error(property: &Property) -> Option<Diagnostic> 
     differs.then(|| location.diagnostic(format!("{key}: {advice}")))
 }
 
-pub(super) fn quorum_security_error(property: &Property) -> Option<Diagnostic> {
-    let is_match = QUORUM_SECURITY_KEYS.iter().any(|prefix| property.name().starts_with(prefix));
-    (is_match && !property.is_off()).then(|| {
-        property.location.diagnostic(format!(
-            "{}: nodes need their own kind of certificates to authenticate each other. Create them \
-             with `zabkeeper certs`, and add the section Tls, with the Mode require-internode, to \
-             a JSON file that zabkeeper.settings names. For `zookeeper config`, remove the key, \
-             and add the section to the result",
-            property.key
-        ))
-    })
+/// The keys of both files, except those that belong to something that is not in use.
+pub(super) fn keys_in_effect<'a>(
+    main: &'a Properties,
+    dynamic: Option<&'a Properties>,
+) -> Vec<&'a Property> {
+    let all = || main.iter().chain(dynamic.into_iter().flat_map(Properties::iter));
+    let is_on = |key| main.get(key).is_some_and(|it| !it.is_off());
+    let has_tls_port = is_on("secureClientPort")
+        || is_on("client.portUnification")
+        || all().any(|it| parse_tls_address(it).is_some());
+    let has_admin_server = main.get("admin.enableServer").is_none_or(|it| it.value != "false");
+    let has_hierarchy = |file: &Properties| !is_simple_majority(file);
+    let is_in_effect = |property: &&Property| match property.key.split('.').next() {
+        Some("ssl") => has_tls_port,
+        Some("admin") => has_admin_server,
+        Some("metricsProvider") => is_on("metricsProvider.className"),
+        Some("group" | "weight") => has_hierarchy(dynamic.unwrap_or(main)),
+        _ => true,
+    };
+    all().filter(is_in_effect).collect()
+}
+
+/// One error for all of these keys.
+pub(super) fn quorum_security_error(properties: &[&Property]) -> Option<Diagnostic> {
+    let is_match = |it: &&&Property| QUORUM_SECURITY_KEYS.contains(&it.name()) && !it.is_off();
+    let keys: Vec<_> = properties.iter().filter(is_match).map(|it| it.key.as_str()).collect();
+    Some(properties.iter().find(is_match)?.location.diagnostic(format!(
+        "{}: nodes need their own kind of certificates to authenticate each other. Create them with \
+         `zabkeeper certs`, and add the section Tls, with the Mode require-internode, to a JSON file \
+         that zabkeeper.settings names. For `zookeeper config`, remove the keys, and add the section \
+         and \"AnonymousAccess\": false to the result",
+        keys.join(", ")
+    )))
 }
 
 /// The error for a key that turns on a feature which Zabkeeper lacks. It never quotes the value,

@@ -95,8 +95,10 @@ impl<R: Read, W: Write> Read for TeeReader<'_, R, W> {
 }
 
 pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
+    let config;
     let source = if args.past.is_given() {
-        Source::Past(&args.past, args.source.config.as_deref())
+        config = if args.past.from.is_some() { None } else { args.source.config()? };
+        Source::Past(&args.past, config.as_deref())
     } else {
         Source::Node(AdminPorts::new(&args.source)?)
     };

@@ -3,6 +3,7 @@
 use super::files::{is_stream, open_backup};
 use crate::config::drop_in::load_founder_config;
 use crate::exit::{Failure, OTHER_FAILURE, unreadable_file_error};
+use crate::options::CONFIG_ENV_VAR;
 use crate::output::{self, pluralize};
 use clap::Args;
 use std::path::{Path, PathBuf};
@@ -21,7 +22,7 @@ pub(crate) struct RestoreArgs {
     /// The backup
     file: PathBuf,
     /// The configuration file of the node that receives the data
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = CONFIG_ENV_VAR)]
     config: PathBuf,
     /// The directory for the node's data. Overrides DataDir in the file
     #[arg(long, value_name = "DIR")]

@@ -148,6 +148,10 @@ impl DevOutput {
         if let Some(spec) = layout.specs.first() {
             let config = quoted_path(&spec.config_file);
             self.print_text(&format!("  {program} history answer --values --config {config}"));
+            self.print_text(&format!(
+                "\nFor all commands without options, including history and undelete:\n  export \
+                 ZABKEEPER_CONFIG={config}"
+            ));
         }
         if !layout.uses_default_ports() {
             self.print_text(&format!(

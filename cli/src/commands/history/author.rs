@@ -1,8 +1,9 @@
 //! The author of a logged command.
 
+use crate::output::quote_login;
 use serde_json::{Value, json};
 use std::fmt;
-use zabkeeper_core::api::{AclScheme, Command, SessionCommand, ZkCommand};
+use zabkeeper_core::api::{AclScheme, CallerId, Command, SessionCommand, ZkCommand};
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::SessionId;
 use zabkeeper_zookeeper::login_name;
@@ -11,6 +12,8 @@ use zabkeeper_zookeeper::login_name;
 pub(super) struct Author {
     /// Present unless a client has asked for the change.
     cause: Option<&'static str>,
+    /// True if the leader has ended the session. Otherwise, a client has closed or killed it.
+    has_timed_out: bool,
     session: Option<SessionId>,
     /// Only the commands of ZooKeeper's clients contain an address and logins.
     address: Option<String>,
@@ -20,7 +23,9 @@ pub(super) struct Author {
 
 impl Author {
     pub(super) fn of(command: &Command, store: &Store) -> Self {
-        let user = store.access().name_of(command.split_caller().0).map(|name| name.to_string());
+        // The node proposes some commands itself, with all permissions.
+        let caller = Some(command.split_caller().0).filter(|caller| *caller != CallerId::Process);
+        let user = caller.and_then(|it| store.access().name_of(it)).map(|name| name.to_string());
         let (session, command) = split_session(command);
         let mut author = Self { session, user, ..Self::default() };
         match command {
@@ -31,6 +36,7 @@ impl Author {
             }
             Command::Session(SessionCommand::End(attachment)) => {
                 author.cause = Some("session ended");
+                author.has_timed_out = caller.is_none();
                 author.session = Some(attachment.session);
             }
             Command::Expiry(_) | Command::DeleteExpired { .. } => author.cause = Some("expired"),
@@ -43,6 +49,7 @@ impl Author {
     pub(super) fn to_json(&self) -> Value {
         json!({
             "cause": self.cause,
+            "timed_out": self.has_timed_out,
             "session": self.session.map(SessionId::get),
             "address": self.address,
             "logins": self.logins,
@@ -53,9 +60,11 @@ impl Author {
 
 impl fmt::Display for Author {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut parts: Vec<_> = self.cause.map(str::to_owned).into_iter().collect();
+        let cause = if self.has_timed_out { Some("session expired") } else { self.cause };
+        let mut parts: Vec<_> = cause.map(str::to_owned).into_iter().collect();
         parts.extend(self.session.map(|session| format!("session {:#x}", session.get())));
-        parts.extend(self.address.iter().chain(&self.logins).cloned());
+        parts.extend(self.address.clone());
+        parts.extend(self.logins.iter().map(|login| quote_login(login)));
         parts.extend(self.user.as_ref().map(|name| format!("user {name}")));
         if parts.is_empty() { f.write_str("anonymous") } else { f.write_str(&parts.join(", ")) }
     }

@@ -1,7 +1,8 @@
 //! Derives the changes of a subtree from replayed entries.
 
 use super::author::{Author, split_session};
-use std::collections::HashMap;
+use super::progress::{BYTES_BETWEEN_CHECKS, check_memory};
+use std::collections::{BTreeMap, HashSet};
 use zabkeeper_core::api::{
     Acl, Command, Effect, Path, Response, UndeleteAction, ZkCommand, ZkOp, ZkResponse,
 };
@@ -9,7 +10,7 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::Payload;
 use zabkeeper_core::zab::{Entry, EntryBody};
-use zabkeeper_runtime_mio::backup::{get_key, keys_below};
+use zabkeeper_runtime_mio::backup::get_key;
 use zabkeeper_runtime_mio::recorder::{HistoryError, Replay};
 
 pub(super) struct Change {
@@ -28,14 +29,28 @@ pub(super) enum Content {
 pub(super) struct ChangeTracker<'a> {
     subtree: &'a Path,
     /// The current values, because an effect has only the new one. `None` without `--values`.
-    values: Option<HashMap<Path, Payload>>,
+    values: Option<BTreeMap<Path, Payload>>,
 }
 
 impl<'a> ChangeTracker<'a> {
-    pub(super) fn new(subtree: &'a Path, store: &Store, with_values: bool) -> Self {
-        let keys = get_key(store, subtree).into_iter().chain(keys_below(store, subtree));
-        let values = keys.filter_map(|key| Some((key.path, key.value?)));
-        Self { subtree, values: with_values.then(|| values.collect()) }
+    /// `changed_keys` are those whose old values are needed. `None` without `--values`.
+    pub(super) fn new(
+        subtree: &'a Path,
+        store: &Store,
+        changed_keys: Option<HashSet<Path>>,
+    ) -> Result<Self, HistoryError> {
+        let Some(changed_keys) = changed_keys else { return Ok(Self { subtree, values: None }) };
+        let (mut values, mut unchecked_bytes) = (BTreeMap::new(), 0);
+        for key in changed_keys.iter().filter_map(|path| get_key(store, path)) {
+            let Some(value) = key.value else { continue };
+            unchecked_bytes += key.path.as_str().len() + value.len();
+            if unchecked_bytes as u64 > BYTES_BETWEEN_CHECKS {
+                unchecked_bytes = 0;
+                check_memory()?;
+            }
+            values.insert(key.path, value);
+        }
+        Ok(Self { subtree, values: Some(values) })
     }
 
     /// Applies an entry. Returns `None` unless it changes the subtree.

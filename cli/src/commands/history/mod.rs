@@ -2,19 +2,22 @@
 
 mod author;
 mod changes;
+pub(crate) mod deletions;
 pub(crate) mod past;
 pub(crate) mod point;
 mod printer;
 mod progress;
-mod source;
+pub(crate) mod source;
 
 use crate::exit::{Failure, REFUSED};
 use crate::keys::{parse_list_path, parse_path, printable_path};
+use crate::options::config_from_env;
 use crate::output::{self, OutputFormat};
 use changes::ChangeTracker;
 use clap::Args;
 use point::{describe_point, earlier_by, just_before, now, parse_point};
 use printer::ChangePrinter;
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 use zabkeeper_core::api::Path;
@@ -47,7 +50,8 @@ pub(crate) struct HistoryArgs {
     /// Also print the old and the new value or ACL
     #[arg(long)]
     values: bool,
-    /// The configuration file of a node on this machine, which may be a zoo.cfg
+    /// The configuration file of a node on this machine, which may be a zoo.cfg [default: the
+    /// variable ZABKEEPER_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// A history directory [default: that of the node in --config]
@@ -69,9 +73,16 @@ struct Selection {
 pub(crate) fn run(args: &HistoryArgs) -> Result<(), Failure> {
     let selection = Selection::new(args)?;
     let Selection { since, until, .. } = selection;
-    let dir = source::find_dir(args.from.as_deref(), args.config.as_deref())?;
-    let history = source::open_history(&dir, args.until.unwrap_or_else(|| Point::Time(now())))?;
+    let config = if args.config.is_none() && args.from.is_none() {
+        config_from_env()?
+    } else {
+        args.config.clone()
+    };
+    let dir = source::find_dir(args.from.as_deref(), config.as_deref())?;
+    let wanted_end = args.until.unwrap_or_else(|| Point::Time(now()));
+    let history = source::open_history(&dir, wanted_end)?;
     let damage = history.damage_between(since, until).map(Failure::from);
+    let early_end = source::early_end(&history, wanted_end);
     let end = args.until.map_or_else(|| "now".to_owned(), describe_point);
     let period = format!("from {} to {end}", describe_point(since));
     let overlaps =
@@ -87,14 +98,29 @@ pub(crate) fn run(args: &HistoryArgs) -> Result<(), Failure> {
     printer.flush()?;
     let has_existed = result?;
     damage.map_or(Ok(()), Err)?;
+    let period = match early_end {
+        Some(end) => format!("from {} to {}", describe_point(since), describe_point(end)),
+        None => period,
+    };
+    let warning = early_end.map(|end| {
+        format!(
+            "this history ends at {}, as when its node is stopped or cut off; for later changes, \
+             use another node",
+            describe_point(end)
+        )
+    });
     if printer.is_empty() {
         let key = printable_path(&selection.subtree);
         if !has_existed {
             let message =
                 format!("{key}: the history has no such key {period}; try an earlier --since");
-            return Err(Failure::new(REFUSED, message));
+            let warning = warning.map_or(String::new(), |warning| format!(". Also, {warning}"));
+            return Err(Failure::new(REFUSED, message + &warning));
         }
         output::print_stderr(format_args!("zabkeeper: {key}: no change was recorded {period}"));
+    }
+    if let Some(warning) = warning {
+        output::print_stderr(format_args!("zabkeeper: {warning}"));
     }
     Ok(())
 }
@@ -130,9 +156,10 @@ impl Selection {
         let mut progress = progress::monitor_replay();
         let mut has_existed = false;
         for range in ranges {
+            let changed = self.with_values.then(|| self.changed_keys(range)).transpose()?;
             let mut replay = Replay::start(range, just_before(self.since), &mut progress)?;
             has_existed |= get_key(replay.store(), &self.subtree).is_some();
-            let mut tracker = ChangeTracker::new(&self.subtree, replay.store(), self.with_values);
+            let mut tracker = ChangeTracker::new(&self.subtree, replay.store(), changed)?;
             while let Some(entry) = replay.next_entry(self.until)? {
                 if let Some((author, changes)) = tracker.apply(&mut replay, &entry)? {
                     changes.iter().try_for_each(|change| printer.print(&entry, &author, change))?;
@@ -140,5 +167,22 @@ impl Selection {
             }
         }
         Ok(has_existed)
+    }
+
+    /// The existing keys that change or disappear. A replay of its own finds them, because a copy of
+    /// all old values could need more memory than the state.
+    fn changed_keys(&self, range: &RecordedRange) -> Result<HashSet<Path>, Failure> {
+        let mut progress = progress::monitor_replay();
+        let mut replay = Replay::start(range, just_before(self.since), &mut progress)?;
+        let mut keys = HashSet::new();
+        // The second replay reports damage, after it has printed the changes before it.
+        while let Some(entry) = replay.next_entry(self.until).ok().flatten()
+            && replay.apply(&entry).is_ok()
+        {
+            let changed = replay.drain_effects().filter(|effect| effect.before.is_some());
+            keys.extend(changed.map(|it| it.path()).filter(|it| it.starts_with(&self.subtree)));
+        }
+        progress::check_memory()?;
+        Ok(keys)
     }
 }

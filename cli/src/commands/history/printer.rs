@@ -109,7 +109,7 @@ fn acl_entries(acl: &Acl) -> Vec<String> {
         let (scheme, name) = id.scheme_and_id();
         // The id of an unknown scheme may be a secret.
         let name = if id.scheme == AclScheme::Other { "?" } else { name };
-        let id = login_name(id).unwrap_or_else(|| format!("{scheme}:{name}"));
+        let id = output::quote_login(&login_name(id).unwrap_or_else(|| format!("{scheme}:{name}")));
         format!("{id}:{}", permission_letters(*permissions))
     };
     entries.iter().map(describe).collect()

@@ -3,6 +3,7 @@
 use super::point::{earlier_by, format_time, now};
 use crate::config::drop_in::load_history_dir;
 use crate::exit::{Failure, REFUSED, unreadable_file_error};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -24,7 +25,7 @@ impl From<HistoryError> for Failure {
     }
 }
 
-pub(super) fn find_dir(from: Option<&Path>, config: Option<&Path>) -> Result<PathBuf, Failure> {
+pub(crate) fn find_dir(from: Option<&Path>, config: Option<&Path>) -> Result<PathBuf, Failure> {
     match (from, config) {
         (Some(dir), _) => match dir.metadata() {
             Ok(metadata) if metadata.is_dir() => Ok(dir.to_owned()),
@@ -36,8 +37,8 @@ pub(super) fn find_dir(from: Option<&Path>, config: Option<&Path>) -> Result<Pat
         },
         (None, Some(config)) => load_history_dir(config),
         (None, None) => Err(Failure::usage(
-            "no port serves history: on a node's machine, name its configuration with --config; or \
-             name a copy of its history directory with --from",
+            "no port serves history: on a node's machine, name its configuration with --config or \
+             the variable ZABKEEPER_CONFIG; or name a copy of its history directory with --from",
         )),
     }
 }
@@ -61,7 +62,38 @@ pub(super) fn open_history(dir: &Path, until: Point) -> Result<History, Failure>
     }
 }
 
+/// The end of the history, if that is clearly before `until`.
+pub(super) fn early_end(history: &History, until: Point) -> Option<Point> {
+    let end = history.ranges().last()?.end;
+    let until = match until {
+        Point::Time(time) => Point::Time(earlier_by(time.min(now()), MAX_RECORDER_DELAY)),
+        revision => revision,
+    };
+    let is_current = end.time > earlier_by(now(), MAX_RECORDER_DELAY);
+    (until.is_after(end) && !is_current).then_some(Point::Time(end.time))
+}
+
+/// The newest history that `zookeeper revert` or a replacement has moved aside.
+fn find_moved_history(dir: &Path) -> Option<PathBuf> {
+    let entries = fs::read_dir(dir.parent()?).ok()?.flatten().filter(|entry| {
+        ["reverted-", "replaced-"]
+            .iter()
+            .any(|it| entry.file_name().to_string_lossy().starts_with(it))
+    });
+    let moved = entries.filter_map(|entry| Some(entry.path().join(dir.file_name()?)));
+    moved
+        .filter_map(|path| Some((path.metadata().ok()?.modified().ok()?, path)))
+        .max()
+        .map(|it| it.1)
+}
+
 fn no_history(dir: &Path) -> Failure {
+    if let Some(moved) = find_moved_history(dir) {
+        let (dir, moved) = (dir.display(), moved.display());
+        let message =
+            format!("{dir} has no history; for that of the earlier node, use --from {moved}");
+        return Failure::new(REFUSED, message);
+    }
     let message = format!(
         "{} has no history. A node records it with \"History\": {{\"Hours\": 24}} in its \
          configuration, and logs a warning if it cannot. If the node runs with --data-dir DIR, use \

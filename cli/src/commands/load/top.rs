@@ -15,7 +15,7 @@ use ureq::http::StatusCode;
 use zabkeeper_core::types::SessionId;
 use zabkeeper_runtime_mio::formats::session_id::parse_session_id;
 use zabkeeper_runtime_mio::formats::top::{
-    DEFAULT_DEPTH, DEFAULT_SECONDS, LoadSample, MAX_DEPTH, MAX_SECONDS, OTHER,
+    DEFAULT_DEPTH, DEFAULT_SECONDS, EnsembleLoad, LoadSample, MAX_DEPTH, MAX_SECONDS, OTHER,
 };
 
 /// Enough for a node with 200,000 clients.
@@ -25,15 +25,15 @@ const MAX_SAMPLE_BYTES: u64 = 64 << 20;
 #[command(after_help = "\
 Examples:
   zabkeeper top --config zabkeeper.json
-  zabkeeper top --admin 10.0.0.1:5004,10.0.0.2:5004,10.0.0.3:5004 --token-file token
+  zabkeeper top --admin 10.0.0.1:5004 --token-file token
   zabkeeper top --by prefix --depth 3 --seconds 10
 
-A node counts only its own clients, so name all nodes. Connections that end during the measurement,
-and HTTP requests, share a row if they have the same address, protocol and user. The command needs
-the same credentials as `zabkeeper backup`. A node measures for one caller at a time.")]
+One node is enough: it asks the others. Connections that end during the measurement, and HTTP
+requests, share a row if they have the same address, protocol and user. The command needs the same
+credentials as `zabkeeper backup`. A node measures for one caller at a time.")]
 #[command(mut_arg("admin", |arg| arg.help(
-    "The admin ports of the nodes to measure (see AdminAddr): HOST:PORT, a URL, or a port of this \
-     machine [default: those of `zabkeeper dev`]"
+    "The admin port of any node (see AdminAddr): HOST:PORT, a URL, or a port of this machine. If you \
+     list several, only these nodes are measured [default: those of `zabkeeper dev`]"
 )))]
 #[command(mut_arg("timeout", |arg| arg.help(
     "Give up on a node that is silent for this time, in addition to --seconds [default: the \
@@ -97,7 +97,10 @@ fn measure_all(ports: &AdminPorts, args: &TopArgs) -> Result<Vec<LoadSample>, Fa
         let threads: Vec<_> = ports.addresses().iter().map(String::as_str).map(spawn).collect();
         for (address, thread) in threads {
             match thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload)) {
-                Ok(sample) => samples.push(sample),
+                Ok(load) => {
+                    samples.extend([load.own].into_iter().chain(load.others));
+                    reasons.extend(load.warnings);
+                }
                 Err(reason) => reasons.push(format!("{address}: {reason}")),
             }
         }
@@ -114,14 +117,15 @@ fn measure_all(ports: &AdminPorts, args: &TopArgs) -> Result<Vec<LoadSample>, Fa
             failure.report_code();
         }
         output::print_stderr(format_args!(
-            "zabkeeper: the clients of {unmeasured} were not measured; --admin takes a list of nodes"
+            "zabkeeper: the clients of {unmeasured} were not measured; run this on their machines too"
         ));
     }
     Ok(samples)
 }
 
-fn measure(ports: &AdminPorts, address: &str, args: &TopArgs) -> Result<LoadSample, String> {
-    let target = format!("/v1/top?seconds={}&depth={}", args.seconds, args.depth);
+fn measure(ports: &AdminPorts, address: &str, args: &TopArgs) -> Result<EnsembleLoad, String> {
+    let nodes = if ports.addresses().len() == 1 { "&nodes=all" } else { "" };
+    let target = format!("/v1/top?seconds={}&depth={}{nodes}", args.seconds, args.depth);
     let duration = Duration::from_secs(args.seconds.into());
     let body = ports.get(address, &target, duration).map_err(|error| match error.status {
         Some(StatusCode::NOT_FOUND) => {
@@ -187,6 +191,13 @@ impl Column {
         Self { title, text: name.unwrap_or("-").to_owned(), field, value: json!(name) }
     }
 
+    fn user(name: Option<&str>) -> Self {
+        Self {
+            text: name.map_or("-".to_owned(), output::quote_login),
+            ..Self::name("user", "user", name)
+        }
+    }
+
     fn session(session: Option<u64>) -> Self {
         let text = session.map_or_else(|| "-".to_owned(), |id| format!("{id:#x}"));
         Self { title: "session", text, field: "session", value: json!(session) }
@@ -216,7 +227,7 @@ fn columns(row: &Row<'_>, grouping: Grouping) -> Vec<Column> {
             Column::name("client", "client", Some(&row.name)),
             Column::name("protocol", "protocol", client.and_then(|it| it.protocol.as_deref())),
             Column::session(client.and_then(|it| it.session)),
-            Column::name("user", "user", client.and_then(|it| it.user.as_deref())),
+            Column::user(client.and_then(|it| it.user.as_deref())),
         ],
         Grouping::Address => vec![Column::name("address", "address", Some(&row.name))],
         Grouping::Prefix => {

@@ -41,6 +41,8 @@ pub(super) struct Job {
     command: Vec<OsString>,
     keep_background: bool,
     tls_variables: Vec<(&'static str, String)>,
+    /// True if the environment names another ensemble than that of the lock.
+    is_other_ensemble: bool,
     /// True if the command gets its own process group.
     has_own_group: bool,
     /// The latest run of the command.
@@ -133,12 +135,13 @@ impl Job {
         signals::spawn_forwarder(&[], handle).map_err(setup_failure)?;
         // The credentials are passed on only with the endpoints of their ensemble.
         let connect = &args.connect;
-        let tls_variables =
-            if connect.overrides_endpoints_var() { Vec::new() } else { connect.tls_variables()? };
+        let is_other_ensemble = connect.overrides_variables();
+        let tls_variables = if is_other_ensemble { Vec::new() } else { connect.tls_variables()? };
         Ok(Self {
             command: args.command.clone(),
             keep_background: args.keep_background,
             tls_variables,
+            is_other_ensemble,
             has_own_group,
             current_run: run,
         })
@@ -155,7 +158,7 @@ impl Job {
         let mut variables = vec![("ZABKEEPER_KEY", path.to_string())];
         // If the variable is already set, keep its value, because the command may use another
         // ensemble.
-        if std::env::var_os(ENDPOINTS_ENV_VAR).is_none() {
+        if std::env::var_os(ENDPOINTS_ENV_VAR).is_none() && !self.is_other_ensemble {
             variables.push((ENDPOINTS_ENV_VAR, endpoints.join(",")));
         }
         variables.extend(self.tls_variables.clone());

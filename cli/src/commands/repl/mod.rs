@@ -9,7 +9,7 @@ use super::kv::{get, list};
 use super::status;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
 use crate::keys;
-use crate::options::{ConnectOptions, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
+use crate::options::{CONFIG_ENV_VAR, ConnectOptions, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
 use crate::output::{self, OutputFormat, print_stderr, printable};
 use clap::Args;
 use completion::ReplHelper;
@@ -285,6 +285,10 @@ impl Repl {
             OutputFormat::Json => command.args(self.syntax.with_json_output(name, words)),
         };
         command.env(ENDPOINTS_ENV_VAR, self.endpoints.join(","));
+        match self.connect.config.as_ref().filter(|file| file.is_file()) {
+            Some(file) => command.env(CONFIG_ENV_VAR, file),
+            None => command.env_remove(CONFIG_ENV_VAR),
+        };
         command.envs(self.connect.tls_variables()?);
         command.env(TIMEOUT_ENV_VAR, format!("{}ms", self.connect.timeout.as_millis()));
         // In a script, stdin contains the next commands, which the subcommand must not read.

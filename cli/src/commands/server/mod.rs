@@ -4,6 +4,7 @@ mod address;
 pub(crate) mod args;
 pub(crate) mod check;
 mod config;
+mod fence_watch;
 mod listeners;
 mod logging;
 mod retry;
@@ -18,7 +19,9 @@ use config::{admin_config, load_config};
 use log::{info, warn};
 use logging::init_logging;
 use retry::{BIND_TIMEOUT, StartupRetry};
-use start::{StartedNode, start_in_place_of, start_server, start_zookeeper_http};
+use start::{
+    SHARED_MACHINE_ADVICE, StartedNode, start_in_place_of, start_server, start_zookeeper_http,
+};
 use std::net::ToSocketAddrs;
 use std::os::unix::process::CommandExt;
 use std::process::{self, Command, ExitCode};
@@ -28,6 +31,7 @@ use std::{env, io, mem};
 use systemd::{notify, start_watchdog};
 use zabkeeper_runtime_mio::admin_port::AdminPort;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, TlsConfig};
+use zabkeeper_runtime_mio::exit_code::HALTED;
 use zabkeeper_runtime_mio::server::Handle;
 
 /// Time limit for writing the remaining log lines before the process ends.
@@ -111,18 +115,24 @@ fn run_node(
     options.tls().map(TlsConfig::open).transpose().map_err(Failure::usage)?;
     options.check_zookeeper_tls().map_err(Failure::usage)?;
     options.zookeeper().map_or(Ok(()), |port| port.check_logins()).map_err(Failure::usage)?;
-    let admin_port = start_admin_port(args, &options)?;
+    let admin_port = start_admin_port(args, &options, replaced.is_some())?;
     let mut addresses = String::new();
     if let Some(port) = &admin_port {
         let scheme = if options.tls().is_some() { "https" } else { "http" };
         info!("admin port: {scheme}://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
-    let StartedNode { server, config, zookeeper_http, reconciler } = match replaced {
+    let StartedNode { server, config, zookeeper_http, reconciler, fence_breach } = match replaced {
         Some(replaced) => start_in_place_of(replaced, options)?,
         None => {
             let (config, zookeeper_http) = (config.clone(), start_zookeeper_http(&options, None)?);
-            StartedNode { server: start_server(options)?, config, zookeeper_http, reconciler: None }
+            StartedNode {
+                server: start_server(options)?,
+                config,
+                zookeeper_http,
+                reconciler: None,
+                fence_breach: None,
+            }
         }
     };
     addresses.insert_str(0, &format_addresses(&config));
@@ -146,6 +156,9 @@ fn run_node(
     notify("READY=1\nSTATUS=running");
 
     let reason = server.wait();
+    if let Some(error) = fence_breach.and_then(|breach| breach.try_recv().ok()) {
+        return Err(Failure::new(HALTED, error));
+    }
     if let Some(reconciler) = reconciler
         && reconciler.prepare_rejoin(&reason)?
     {
@@ -183,6 +196,7 @@ fn restart(streams: &OutputStreams) -> Failure {
 fn start_admin_port(
     args: &ServerArgs,
     options: &ServerOptions,
+    is_from_zoo_cfg: bool,
 ) -> Result<Option<AdminPort>, Failure> {
     let config = admin_config(args, options).map_err(Failure::usage)?;
     let Some(config) = config else { return Ok(None) };
@@ -192,7 +206,10 @@ fn start_admin_port(
             Ok(port) => return Ok(Some(port)),
             Err(error) => error,
         };
-        let text = format!("cannot listen on {} (AdminAddr): {error}", config.addr);
+        let mut text = format!("cannot listen on {} (AdminAddr): {error}", config.addr);
+        if is_from_zoo_cfg && error.kind() == io::ErrorKind::AddrInUse {
+            text += &format!(". {SHARED_MACHINE_ADVICE}");
+        }
         // Only try again if the address is not available or its host name does not resolve. Both
         // can happen right after a boot.
         let is_transient = error.kind() == io::ErrorKind::AddrNotAvailable

@@ -1,5 +1,6 @@
 //! Binds the ports of a node, and starts it once it belongs to an ensemble.
 
+use super::fence_watch;
 use super::retry::{BIND_TIMEOUT, StartupRetry};
 use super::systemd::notify;
 use crate::commands::zookeeper::convert::local::LocalFiles;
@@ -7,6 +8,7 @@ use crate::config::drop_in::ReplacedServer;
 use crate::exit::{Failure, OTHER_FAILURE};
 use log::{info, warn};
 use std::io::ErrorKind;
+use std::sync::mpsc::Receiver;
 use zabkeeper_runtime_mio::admin_port::ZooKeeperHttp;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
 use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread, ServerPaths};
@@ -46,29 +48,44 @@ pub(super) struct StartedNode {
     pub(super) config: ServerConfig,
     pub(super) zookeeper_http: Option<ZooKeeperHttp>,
     pub(super) reconciler: Option<ReconcilerThread>,
+    /// Has the error if the node has stopped because ZooKeeper writes behind the fence.
+    pub(super) fence_breach: Option<Receiver<String>>,
 }
+
+/// For a port that is in use, although `zoo.cfg` does not name it.
+pub(super) const SHARED_MACHINE_ADVICE: &str = "If a node of another ensemble runs on this machine, \
+    choose other ports with a line such as zabkeeper.requestPort=5103 on all servers of this one";
 
 pub(super) fn start_in_place_of(
     mut replaced: ReplacedServer,
     mut options: ServerOptions,
 ) -> Result<StartedNode, Failure> {
     let sockets = bind(&options).map_err(|failure| match &failure {
-        StartError::Bind { error, .. } if error.kind() == ErrorKind::AddrInUse => {
-            Failure::new(OTHER_FAILURE, format_args!("{failure}. If ZooKeeper runs, stop it first"))
-        }
+        StartError::Bind { error, .. } if error.kind() == ErrorKind::AddrInUse => Failure::new(
+            OTHER_FAILURE,
+            format_args!("{failure}. If ZooKeeper runs, stop it first. {SHARED_MACHINE_ADVICE}"),
+        ),
         _ => failure.into(),
     })?;
     let zookeeper_http = start_zookeeper_http(&options, Some(&sockets))?;
     let mut files = LocalFiles::of(&replaced);
     let node_dir = options.node().data_dir.clone();
-    let paths = ServerPaths { zoo_cfg: replaced.zoo_cfg, node_dir, fences: files.fences() };
+    let fence = files.fence();
+    if !takeover::has_finished_data(&node_dir) {
+        replaced.layout.check_data_dir_is_visible().map_err(Failure::usage)?;
+    } else if let Some(error) = fence.log_changed_at().and_then(|_| fence.find_later_writes()) {
+        return Err(Failure::usage(error));
+    }
+    let (zoo_cfg, origin) = (replaced.zoo_cfg, replaced.origin);
+    let paths = ServerPaths { zoo_cfg, node_dir, fences: fence.files(), origin };
     let on_wait = || notify("READY=1\nSTATUS=taking over from ZooKeeper");
     let servers = &mut replaced.servers;
     let sockets = takeover::prepare(&mut options, sockets, servers, &mut files, &paths, on_wait)?;
     let config = options.node().clone();
     let server = Server::start_bound(options, sockets)?;
     let reconciler = Some(ReconcilerThread::spawn(server.handle(), replaced.servers, paths)?);
-    Ok(StartedNode { server, config, zookeeper_http, reconciler })
+    let fence_breach = Some(fence_watch::spawn(fence, server.handle())?);
+    Ok(StartedNode { server, config, zookeeper_http, reconciler, fence_breach })
 }
 
 /// `sockets` are those of a node that runs from `zoo.cfg`. Its AdminServer is optional:

@@ -5,24 +5,31 @@ mod writer;
 
 use crate::admin_http::admin_port::{AdminPortArgs, AdminPorts};
 use crate::admin_http::download::BackupStream;
+use crate::commands::history::deletions::{DeletionRun, find_run};
 use crate::commands::history::past::PastArgs;
 use crate::commands::history::point::format_time;
+use crate::commands::history::source::find_dir;
 use crate::exit::{Failure, INCOMPATIBLE, REFUSED, ignore_broken_pipe};
-use crate::keys::{parse_path, printable_path};
+use crate::keys::{parse_path, partial_failure_code, printable_path};
 use crate::output::{self, OutputFormat};
 use clap::Args;
 use report::{Outcome, Report};
 use writer::BatchWriter;
 use zabkeeper_core::api::{Path, UNDELETE_FEATURE_LEVEL};
 use zabkeeper_core::store::{UndeletePlan, UndeleteStep};
+use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::backup::BackupHeader;
+use zabkeeper_runtime_mio::recorder::Point;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  zabkeeper undelete app --at 1h --config zabkeeper.json          # only a preview
+  zabkeeper undelete app --config zabkeeper.json                  # only a preview
+  zabkeeper undelete app --at 1h --config zabkeeper.json
   zabkeeper undelete app --at 8229 --config zabkeeper.json --yes
   zabkeeper undelete app --from yesterday.zkb --admin 5004 --token-file token --yes
+
+Without --at and a backup, it chooses the state before the latest run of deletions in the subtree.
 
 Missing keys return with their values, ACLs, versions and sequence counters, and so do their missing
 ancestors. Nothing is deleted, and ephemeral keys never return. Keys that were deleted on purpose
@@ -33,6 +40,10 @@ It exits with 1 if it has left out keys that are too large, or that a client has
 
 It needs an admin's credentials. Unless the node requires TLS or has access control on, --config is
 enough for a user who can read the data directory.")]
+#[command(mut_arg("admin", |arg| arg.help(
+    "The admin port of any node (see AdminAddr): HOST:PORT, a URL, or a port of this machine. If you \
+     list several, the first one that answers is used [default: that of `zabkeeper dev`]"
+)))]
 pub(crate) struct UndeleteArgs {
     /// The top of the subtree to bring back; / for all keys
     key: String,
@@ -54,16 +65,18 @@ pub(crate) struct UndeleteArgs {
 pub(crate) fn run(args: &UndeleteArgs) -> Result<(), Failure> {
     let top = parse_path(&args.key)?;
     let ports = AdminPorts::new(&args.ports)?;
-    let past = args.past.load(args.ports.config.as_deref())?;
+    let config = args.ports.config()?;
+    let (source, deletions) = choose_source(&args.past, &top, config.as_deref())?;
+    let past = source.load(config.as_deref())?;
     let mut plan = UndeletePlan::new(&past.store, &top, args.overwrite)
-        .ok_or_else(|| absent_key(&top, &past.header))?;
+        .ok_or_else(|| absent_key(&top, &past.header, deletions))?;
     // Only the ensemble that was compared may get the writes.
     let (address, mut current) = BackupStream::download_with_address(&ports)?;
     check_feature_level(current.header())?;
     compare(&mut plan, &mut current)?;
 
     // An age selects a later state in each run, so the next run must name the revision.
-    let at_revision = args.past.at.map(|_| past.header.revision);
+    let at_revision = source.at.map(|_| past.header.revision);
     if let (true, Some(revision)) = (args.yes, at_revision) {
         output::print_stderr(format_args!(
             "zabkeeper: if interrupted, repeat with --at {revision}"
@@ -71,15 +84,59 @@ pub(crate) fn run(args: &UndeleteArgs) -> Result<(), Failure> {
     }
     let mut report = Report::new(args.output, !args.yes, at_revision);
     let writer = args.yes.then(|| BatchWriter::new(&ports, &address));
-    execute(&plan, writer, &mut report)?;
+    execute(&plan, writer, &mut report).map_err(|failure| Failure {
+        code: partial_failure_code(report.written_count() as usize, failure.code),
+        ..failure
+    })?;
     let is_other_ensemble = past.header.cluster != current.header().cluster;
     ignore_broken_pipe(report.finish(&past.header, is_other_ensemble).map_err(Failure::from))?;
+    if let Some(run) = deletions.filter(|run| run.contains(past.header.revision)) {
+        output::print_stderr(format_args!(
+            "zabkeeper: warning: revision {} lies inside a run of deletions, so it has only a part \
+             of the keys. Clients deleted {run}; for all of them, use --at {}",
+            past.header.revision,
+            run.revision_before()
+        ));
+    }
     report.check_complete()
 }
 
-fn absent_key(top: &Path, source: &BackupHeader) -> Failure {
+/// Also returns the run of deletions that has begun last, at or before the chosen point.
+fn choose_source(
+    args: &PastArgs,
+    top: &Path,
+    config: Option<&std::path::Path>,
+) -> Result<(PastArgs, Option<DeletionRun>), Failure> {
+    let from = args.from.clone();
+    if args.at.is_none() && from.as_ref().is_some_and(|path| !path.is_dir()) {
+        return Ok((PastArgs { at: None, from }, None));
+    }
+    let dir = find_dir(from.as_deref(), config)?;
+    if args.at.is_some() {
+        // The search only serves a warning, so damage after the point must not stop the command.
+        return Ok((PastArgs { at: args.at, from }, find_run(&dir, top, args.at).ok().flatten()));
+    }
+    let ask_for_source = |cause: &dyn std::fmt::Display| {
+        Failure::usage(format_args!("choose a point with --at, or a backup with --from: {cause}"))
+    };
+    let run = find_run(&dir, top, None).map_err(|failure| ask_for_source(&failure.message))?;
+    let run = run.ok_or_else(|| {
+        ask_for_source(&format_args!("the history has no deletion in {}", printable_path(top)))
+    })?;
+    let revision = run.revision_before();
+    output::print_stderr(format_args!(
+        "zabkeeper: clients last deleted {run}; using --at {revision}"
+    ));
+    Ok((PastArgs { at: Some(Point::Revision(Revision::new(revision))), from }, Some(run)))
+}
+
+fn absent_key(top: &Path, source: &BackupHeader, deletions: Option<DeletionRun>) -> Failure {
+    let remedy = match deletions.filter(|run| run.revision_before() < source.revision) {
+        Some(run) => format!("clients had deleted {run}, so use --at {}", run.revision_before()),
+        None => "without --at, the command finds the latest deletion".to_owned(),
+    };
     let text = format!(
-        "{} did not exist at revision {} ({}); `zabkeeper history` shows when it was deleted",
+        "{} did not exist at revision {} ({}); {remedy}",
         printable_path(top),
         source.revision,
         format_time(source.time_ms)
@@ -94,7 +151,7 @@ fn check_feature_level(current: &BackupHeader) -> Result<(), Failure> {
     }
     let text = format!(
         "undelete needs feature level {needed}, and the ensemble has level {level}; raise it with \
-         `zabkeeper upgrade`"
+         `zabkeeper upgrade --raise`"
     );
     Err(Failure::new(REFUSED, text))
 }

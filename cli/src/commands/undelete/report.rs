@@ -80,6 +80,14 @@ impl Report {
         self.counts.get(&outcome).copied().unwrap_or_default()
     }
 
+    /// The keys that were changed so far.
+    pub(super) fn written_count(&self) -> u64 {
+        [Outcome::Create, Outcome::Overwrite, Outcome::RaiseCounter]
+            .map(|it| self.count(it))
+            .iter()
+            .sum()
+    }
+
     fn print_key(&mut self, path: &Path, outcome: Outcome, reason: Option<&str>) -> io::Result<()> {
         let has_failed = matches!(outcome, Outcome::Conflict | Outcome::TooLarge);
         match self.format {

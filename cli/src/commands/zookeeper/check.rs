@@ -1,6 +1,8 @@
 //! `zookeeper check`: finds everything that would prevent a takeover, and changes nothing.
 
-use super::convert::local::LocalFiles;
+use super::comparison::{self, port_of};
+use super::convert::local::{LocalFiles, OUTDATED_COPIES};
+use super::running::{Process, Srvr};
 use crate::commands::server::check::check_options;
 use crate::config::drop_in::{ReplacedServer, Translation};
 use crate::config::server_config::is_zoo_cfg;
@@ -16,7 +18,7 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
 use zabkeeper_runtime_mio::server::StartError;
 use zabkeeper_runtime_mio::server::takeover::{
-    StoredData, ZooKeeperFiles, check_servers, has_finished_data,
+    DataSize, StoredData, ZooKeeperFiles, check_room, check_servers, has_finished_data,
 };
 
 /// A file that ZooKeeper is writing can look damaged.
@@ -32,8 +34,9 @@ const MIN_STOP: Duration = Duration::from_secs(2);
 Example, on all machines at about the same time, while ZooKeeper runs:
   zabkeeper zookeeper check /etc/zookeeper/conf/zoo.cfg
 
-Run it as ZooKeeper's user, with Java's flags in SERVER_JVMFLAGS or JVMFLAGS. It converts the data
-in memory, and needs about 400 bytes for each small znode.
+Run it as ZooKeeper's user. It reads the flags and directories of the running process, and prints the
+SERVER_JVMFLAGS that the node needs. It converts the data in memory, and needs about 400 bytes for
+each small znode.
 
 Exit codes: 0 no obstacle   1 obstacles   2 wrong command line")]
 pub(super) struct CheckArgs {
@@ -53,6 +56,9 @@ pub(super) struct CheckArgs {
 struct CheckReport {
     obstacles: Vec<String>,
     remarks: Vec<String>,
+    /// The process of ZooKeeper, unless it was not found.
+    pid: Option<u32>,
+    server_jvmflags: Option<String>,
     data: Option<String>,
     expected_stop_ms: Option<u128>,
     shortest_session_ms: Option<u128>,
@@ -62,15 +68,42 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
     // The warnings name the addresses of refused servers.
     let mut logger = env_logger::Builder::new();
     let _ = logger.filter_level(log::LevelFilter::Warn).format_target(false).try_init();
-    let Translation { node, errors, remarks } =
-        Translation::of(&args.file, &ConfigOverrides::default());
-    let remarks = remarks.iter().map(ToString::to_string).collect();
-    let mut report = CheckReport { obstacles: errors, remarks, ..CheckReport::default() };
+    let translate = |flags| Translation::of(&args.file, &ConfigOverrides::default(), flags);
+    let process = Process::with_config(&args.file).or_else(|| {
+        let (options, _) = translate(None).node?;
+        Process::on_port(port_of(options.zookeeper()?.addr.as_deref()?)?)
+    });
+    let flags = process.as_ref().map(Process::flags);
+    let Translation { node, errors, remarks } = translate(flags.as_ref().map(|(flags, _)| flags));
+    let mut report = CheckReport {
+        obstacles: errors,
+        remarks: remarks.iter().map(ToString::to_string).collect(),
+        pid: process.as_ref().map(|process| process.pid),
+        server_jvmflags: flags.as_ref().map(|(flags, _)| flags.to_variable()),
+        ..CheckReport::default()
+    };
+    match flags {
+        None => report.remarks.push(
+            "no running ZooKeeper was found in /proc, so its flags and directories were not compared; \
+             run this beside it, in a container with its process namespace"
+                .to_owned(),
+        ),
+        Some((_, Some(error))) => report.remarks.push(format!(
+            "ZooKeeper's environment or a file of its flags cannot be read ({error}), so flags and \
+             directories may differ unnoticed; run this as its user"
+        )),
+        Some(_) => {}
+    }
     if let Some((options, server)) = &node {
         if !is_zoo_cfg(&args.file) {
             let text = "`server --config` needs a file named *.cfg, *.conf or *.properties";
             report.obstacles.push(text.to_owned());
         }
+        if let Some(process) = &process {
+            report.obstacles.extend(comparison::compare_dirs(process, server));
+            report.remarks.extend(comparison::compare_ports(process, options, server));
+        }
+        report.remarks.extend(comparison::unit_remarks(server));
         report.check_node(options, server, args.wait);
     }
     ignore_broken_pipe(report.print(args.output).map_err(Failure::from))?;
@@ -89,14 +122,23 @@ impl CheckReport {
             }
             Err(error) => self.obstacles.push(error),
         }
+        self.obstacles.extend(server.layout.check_data_dir_is_visible().err());
+        let srvr = self.request_srvr(options);
         let mut files = LocalFiles::of(server);
-        let mut result = self.check_files(&mut files, options);
+        let mut result = self.check_files(&mut files, options, server);
         for _ in 1..MAX_READ_ATTEMPTS {
             if result.is_err() && files.check_unchanged().is_err() {
-                result = self.check_files(&mut files, options);
+                result = self.check_files(&mut files, options, server);
             }
         }
         let data = result.map_err(|error| self.add_obstacle(&error)).ok();
+        if let Some((srvr, data)) = srvr.zip(data) {
+            self.obstacles.extend(comparison::compare_position(
+                &srvr,
+                data,
+                &server.layout.data_dir,
+            ));
+        }
         if server.servers.lines.len() > 1 {
             let text = format!("waiting up to {wait:?} for the checks on the other servers");
             output::print_stderr(format_args!("zabkeeper: {text}"));
@@ -107,10 +149,28 @@ impl CheckReport {
         }
     }
 
+    fn request_srvr(&mut self, options: &ServerOptions) -> Option<Srvr> {
+        let addr = options.zookeeper().and_then(|port| port.addr.as_deref());
+        let result = addr.map_or(Err(io::Error::other("it has only a TLS port")), Srvr::request);
+        let srvr = result.map_err(|error| {
+            let text = "so the files were not compared with the data that it serves";
+            self.remarks.push(format!("ZooKeeper does not answer srvr ({error}), {text}"));
+        });
+        let (srvr, limit) = (srvr.ok()?, options.node().net.clients as u64);
+        if srvr.connections > limit {
+            self.obstacles.push(format!(
+                "ZooKeeper has {} connections, but the node accepts {limit}; raise Limits.Clients",
+                srvr.connections
+            ));
+        }
+        Some(srvr)
+    }
+
     fn check_files(
         &mut self,
         files: &mut LocalFiles,
         options: &ServerOptions,
+        server: &ReplacedServer,
     ) -> Result<StoredData, StartError> {
         let dir = &options.node().data_dir;
         if files.has_fence()? {
@@ -132,6 +192,7 @@ impl CheckReport {
         let conversion = files.read_tree()?;
         let stop = MIN_STOP + started_at.elapsed() * STOP_PER_CONVERSION_TIME;
         self.remarks.extend(conversion.warnings);
+        self.remarks.push(OUTDATED_COPIES.to_owned());
         if conversion.shortest_session.is_some_and(|timeout| stop > timeout / 2) {
             let text = "the stop exceeds half of the shortest session timeout, so some clients may \
                         give up their sessions; raise their timeout first";
@@ -140,8 +201,11 @@ impl CheckReport {
         self.data = Some(conversion.description);
         self.expected_stop_ms = Some(stop.as_millis());
         self.shortest_session_ms = conversion.shortest_session.map(|timeout| timeout.as_millis());
-        let needed =
-            conversion.tree.store.memory_bytes() as u64 + options.node().storage.free_bytes;
+        let store = &conversion.tree.store;
+        let (memory_bytes, keys) = (store.memory_bytes() as u64, store.element_count() as u64);
+        let size = DataSize { disk_bytes: 0, memory_bytes, keys };
+        self.obstacles.extend(check_room(server.servers.own_id, options.node(), size).err());
+        let needed = memory_bytes + options.node().storage.free_bytes;
         if let Some(free) = free_bytes(dir).filter(|free| *free < needed) {
             let dir = dir.display();
             self.obstacles
@@ -170,11 +234,14 @@ impl CheckReport {
         let stop =
             self.expected_stop_ms.map(|millis| format!("about {}; {session}", seconds(millis)));
         let result = match self.obstacles.len() {
-            0 => "no obstacles on this server".to_owned(),
+            0 if self.pid.is_some() => "no obstacles on this server".to_owned(),
+            0 => "no obstacles on this server, as far as its files show".to_owned(),
             count => pluralize(count, "obstacle"),
         };
+        let flags = self.server_jvmflags.as_ref().map(|flags| format!("SERVER_JVMFLAGS='{flags}'"));
         for (label, texts) in [
             ("remark", self.remarks.as_slice()),
+            ("flags", flags.as_slice()),
             ("data", self.data.as_slice()),
             ("stop", stop.as_slice()),
             ("obstacle", &self.obstacles),

@@ -2,11 +2,12 @@
 
 mod check;
 mod compare;
+mod comparison;
 mod config;
 pub(crate) mod convert;
-mod fence;
 mod remote;
 mod revert;
+mod running;
 
 use crate::exit::Failure;
 use check::CheckArgs;

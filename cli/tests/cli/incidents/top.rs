@@ -255,6 +255,8 @@ fn top_needs_the_token_of_a_node_that_has_one() {
 #[test]
 fn top_accepts_zoo_cfg_and_explains_bad_input() {
     let node = zoo_cfg_node();
+    let token = fs::read_to_string(node.path("zabkeeper/undelete-token")).unwrap();
+    let owner = || node.http().with_token(token.trim());
     let top = |args: &[&str]| run(&[&["top", "--config", &node.config_file], args].concat());
     expect_failure(
         &top(&["--seconds", "1", "--session", "123456"]),
@@ -265,11 +267,11 @@ fn top_accepts_zoo_cfg_and_explains_bad_input() {
         [("seconds", "0"), ("seconds", "31"), ("seconds", "x"), ("depth", "0"), ("depth", "17")]
     {
         expect_failure(&top(&[&format!("--{name}"), value]), 2, name);
-        node.http().get(&format!("/v1/top?{name}={value}")).expect_error(400, "invalid");
+        owner().get(&format!("/v1/top?{name}={value}")).expect_error(400, "invalid");
     }
-    node.http().request("POST", "/v1/top", b"").expect(405);
-    node.http().with("X-Forwarded-For", "192.0.2.1").get("/v1/top").expect(403);
-    let foreign_page = node.http().with("Sec-Fetch-Site", "cross-site");
+    owner().request("POST", "/v1/top", b"").expect(405);
+    owner().with("X-Forwarded-For", "192.0.2.1").get("/v1/top").expect(403);
+    let foreign_page = owner().with("Sec-Fetch-Site", "cross-site");
     foreign_page.get("/v1/top").expect_error(403, "cross_origin");
 }
 

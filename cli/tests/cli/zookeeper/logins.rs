@@ -15,7 +15,7 @@ fn write_jaas(node: &TestNode, users: &str) {
 }
 
 /// Starts a node on which only the SASL user `app` may read `/secret`.
-fn start_node(settings: Value) -> (TestNode, String) {
+pub(super) fn start_node(settings: Value) -> (TestNode, String) {
     let node = TestNode::new().with_port(Port::ZooKeeper).with(json!({"ZooKeeper": settings}));
     write_jaas(&node, r#"user_app="a" user_ann="b" user_bob="c""#);
     let node = node.with(json!({"ZooKeeper": {"JaasFile": "jaas.conf"}})).start();

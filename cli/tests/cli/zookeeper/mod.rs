@@ -7,6 +7,7 @@ mod config;
 mod convert;
 mod large_values;
 mod logins;
+mod pauses;
 mod port;
 mod probes;
 mod revert;

@@ -27,7 +27,7 @@ fn probes_answer_without_a_quorum_and_figures_follow_with_one() {
     let mut ensemble = TestEnsemble::builder().build();
     let [commands, metrics] = open_ports(&mut ensemble[0], &spare);
     ensemble[0].restart();
-    assert_eq!(commands.get("/commands/ruok").expect(200).text(), RUOK);
+    assert!(commands.get("/commands/ruok").expect(200).text().contains("not currently serving"));
     assert!(commands.get("/commands/monitor").text().contains("not currently serving"));
     assert_eq!(metric(&metrics, "election_time_count"), Some(0.0));
     assert_eq!(metric(&metrics, "znode_count"), None);
@@ -35,6 +35,7 @@ fn probes_answer_without_a_quorum_and_figures_follow_with_one() {
     ensemble[1].restart();
     ensemble[2].restart();
     wait_until("the node serves", || metric(&metrics, "znode_count") == Some(4.0));
+    assert_eq!(commands.get("/commands/ruok").expect(200).text(), RUOK);
     let monitor = commands.get("/commands/mntr").expect(200);
     assert!(monitor.text().contains("\n  \"quorum_size\" : 3,\n"), "{}", monitor.text());
     assert!(monitor.json()["server_state"].is_string() && monitor.json()["error"].is_null());

@@ -73,10 +73,14 @@ fn users_of_the_file_pass_their_acls_and_the_file_is_reloaded() {
     assert!(log_in(&addr, "kafka", "hunter2").is_none());
     node.wait_for_log(&["its password for the SASL user kafka is wrong"]);
 
+    let mut with_old_password = log_in(&addr, "kafka", "a:b").unwrap();
+    let mut removed_user = log_in(&addr, "solr", "c").unwrap();
     let older_connection = ZkClient::connect(&addr);
     node.write("users", "kafka:hunter2\n");
     node.wait_for_log(&["reloaded the SASL users"]);
     assert!(may_read(&mut log_in(&addr, "kafka", "hunter2").unwrap()));
+    with_old_password.expect_close();
+    removed_user.expect_close();
     assert!(log_in(&addr, "solr", "c").is_none());
     assert!(authenticate(older_connection, "solr", "c").is_none());
 }

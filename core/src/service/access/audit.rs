@@ -3,15 +3,15 @@
 use super::audit_queue::{AuditActor, AuditEvent, AuditKind, PendingChange};
 use super::change_text::describe_change;
 use crate::api::{
-    AccessCommand, AccessMode, CallerId, Grant, Path, Refusal, RequestResult, Response,
+    AccessCommand, AccessMode, Attachment, CallerId, Grant, Path, Refusal, RequestResult, Response,
     VerifiedIdentity,
 };
 use crate::service::Service;
-use crate::store::AccessTable;
+use crate::store::{AccessTable, Store};
 use crate::types::{ConnId, RequestId, Revision};
 
 impl Service {
-    fn audit_actor(&self, conn_id: ConnId) -> AuditActor {
+    pub(in crate::service) fn audit_actor(&self, conn_id: ConnId) -> AuditActor {
         self.conns.get(conn_id).map_or_else(AuditActor::default, |conn| AuditActor {
             caller: conn.access.caller(),
             name: conn.access.name().cloned(),
@@ -134,6 +134,23 @@ impl Service {
     #[cold]
     pub(in crate::service) fn audit_recursive_delete(&mut self, conn_id: ConnId, path: &Path) {
         self.audit(conn_id, AuditKind::RecursiveDelete { path: path.clone() });
+    }
+
+    #[cold]
+    pub(in crate::service) fn audit_if_kill(
+        &mut self,
+        conn_id: ConnId,
+        attachment: Attachment,
+        store: Option<&Store>,
+    ) {
+        let session = attachment.session;
+        let is_own = self.conns.get(conn_id).is_some_and(|it| it.session == Some(session));
+        let describe =
+            |store: &Store| Some(store.session_info(session, &store.get_session(session)?));
+        let info = store.filter(|_| !is_own).and_then(describe);
+        if info.is_some_and(|info| info.attachment == attachment && info.keys > 0) {
+            self.audit(conn_id, AuditKind::SessionKill { session });
+        }
     }
 
     /// Remembers a change until its result arrives. Returns the memory for this in bytes.

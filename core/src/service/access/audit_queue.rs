@@ -67,6 +67,9 @@ pub enum AuditKind {
     DeniedByAcl { operation: &'static str, denial: AclDenial },
     /// A client has asked to delete a subtree. The log entry lacks the client's address.
     RecursiveDelete { path: Path },
+    /// A client has asked to end a session that has ephemeral keys, and that it does not use. The log
+    /// entry does not tell this from a client that closes its own session.
+    SessionKill { session: crate::types::SessionId },
 }
 
 /// A change of users, roles or the mode that has no result yet.

@@ -151,6 +151,10 @@ impl ConnInput {
         }
     }
 
+    pub(crate) fn postpone_receive_timer(&mut self, postpone: impl Fn(&mut Instant)) {
+        self.partial_request_since.iter_mut().for_each(postpone);
+    }
+
     pub(crate) const fn stop_receive_timer(&mut self) {
         self.partial_request_since = None;
     }

@@ -277,6 +277,20 @@ impl Conn {
         now.after(MAX_REQUEST_TIMEOUT)
     }
 
+    /// Passes the start of each time limit for the client to `postpone`.
+    pub(super) fn postpone_timers(&mut self, postpone: impl Fn(&mut Instant) + Copy) {
+        postpone(&mut self.last_progress_at);
+        postpone(&mut self.last_keepalive);
+        self.input.postpone_receive_timer(postpone);
+        self.output.postpone_window(postpone);
+        if let ServiceLevel::Unauthenticated(rank) = &mut self.level {
+            postpone(&mut rank.since);
+        }
+        if let Some(ZkStage::Accepted(at)) = self.protocol.zookeeper_mut().map(|it| &mut it.stage) {
+            postpone(at);
+        }
+    }
+
     /// Returns the reason to close the connection, if there is one. The next call may not report
     /// the same fault again.
     pub(super) fn detect_fault(&mut self, now: Instant, limits: &Limits) -> Option<ClientFault> {

@@ -83,6 +83,12 @@ impl ConnOutput {
         }
     }
 
+    pub(crate) fn postpone_window(&mut self, postpone: impl Fn(&mut Instant)) {
+        if let SendState::Measuring(window) | SendState::Probing(window) = &mut self.state {
+            postpone(&mut window.started_at);
+        }
+    }
+
     /// True if data waits because the client does not read it.
     pub(crate) const fn waits_for_client(&self) -> bool {
         self.window_if_waiting_for_client().is_some()

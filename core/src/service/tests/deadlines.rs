@@ -94,3 +94,20 @@ fn write_that_resumes_exactly_at_its_deadline_keeps_that_deadline() {
     harness.backlog = NO_BACKLOG;
     assert_eq!(harness.read_requests()[0].deadline, at_millis(5_000));
 }
+
+#[test]
+fn delay_of_the_node_counts_towards_no_deadline() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let (partial, stalled, silent) = (harness.connect(), harness.connect(), harness.connect());
+    harness.service.mark_zookeeper(silent);
+    harness.begin_upload(partial, 50);
+    harness.send(stalled, 1, get());
+    let requests = harness.read_requests();
+    harness.client(stalled).bytes_per_write = Some(0);
+    harness.deliver_result(&requests[0], value_reply(1000));
+    harness.flush_replies();
+    harness.now_millis += 60_000;
+    harness.service.postpone_deadlines(at_millis(harness.now_millis), Micros::millis(60_000));
+    assert_eq!(harness.advance_and_sweep(9_000), []);
+    assert_eq!(harness.advance_and_sweep(22_000).len(), 3);
+}

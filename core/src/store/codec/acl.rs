@@ -1,7 +1,9 @@
 //! Encoding of ACLs and of the ids of a connection. An ACL has the same bytes in a command and as
 //! the value of its element, so storing it needs no conversion.
 
-use super::primitives::{DecodeError, Reader, put_bytes, put_varint, read_text, read_value};
+use super::primitives::{
+    DecodeError, MAX_VALUE_BYTES, Reader, put_bytes, put_varint, read_text, read_value,
+};
 use crate::api::{Acl, AclEntry, AclScheme, Permissions, ZkId, ZkIds};
 use alloc::vec::Vec;
 
@@ -104,6 +106,13 @@ impl<'a> EncodedIds<'a> {
 /// Appends the length of an encoded ACL, and its bytes.
 pub(super) fn put_acl(out: &mut Vec<u8>, acl: &Acl) {
     put_bytes(out, &encode_acl(acl));
+}
+
+impl Acl {
+    /// False if the ACL is too large for a command, whatever the limit for values is.
+    pub fn is_storable(&self) -> bool {
+        encode_acl(self).len() <= MAX_VALUE_BYTES
+    }
 }
 
 pub(crate) fn encode_acl(acl: &Acl) -> Vec<u8> {

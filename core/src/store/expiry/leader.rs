@@ -284,12 +284,13 @@ impl Store {
         }
     }
 
-    /// The leader's commands name no caller until users, roles or a mode exist. The first command
-    /// that sets these may have turned access on, and made earlier proposals fail. So this function
-    /// then returns, once, the sessions that these should have ended.
+    /// The leader's commands name their caller as soon as all nodes can read that, so the history
+    /// shows which sessions have expired. By then, access may be on, and may have made earlier
+    /// proposals fail. So this function returns, once, the sessions that these should have ended.
     fn ends_to_repeat_with_caller(&self, expiry: &mut ExpiryState) -> Vec<Attachment> {
-        let has_access_settings = self.access().version() != Revision::ZERO;
-        if !has_access_settings || expiry.caller_of_session_ends == CallerId::Process {
+        let has_callers = self.access().version() != Revision::ZERO
+            || self.feature_level() >= crate::api::ACCESS_FEATURE_LEVEL;
+        if !has_callers || expiry.caller_of_session_ends == CallerId::Process {
             return Vec::new();
         }
         expiry.caller_of_session_ends = CallerId::Process;

@@ -5,16 +5,16 @@ use super::headers::{bearer_token, is_local, strip_port};
 use super::origin::{OriginGuard, is_same_name};
 use super::policy::{CredentialProblem, Denial, Operation, Policy};
 use super::sender::{Authenticator, HttpClient, Sender};
-use super::undelete_token::{UNDELETE_TOKEN_FILE, UndeleteToken};
 use crate::admin_port::node::NodeMonitor;
 use crate::admin_port::response::HttpError;
 use crate::config::AdminConfig;
 use crate::metrics::Counter;
+use crate::server::Handle;
+use crate::server::undelete_token::UNDELETE_TOKEN_FILE;
 use crate::tls::{NodeTls, describe_refusal_with_tls12};
 use hyper::http::request::Parts;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
 use zabkeeper_core::api::{AccessMode, VerifiedIdentity};
 
 #[derive(Debug)]
@@ -22,8 +22,8 @@ pub(in crate::admin_port) struct AccessControl {
     authenticator: Authenticator,
     origin_guard: OriginGuard,
     audit_log: AuditLog,
-    undelete_token: UndeleteToken,
     allows_anonymous: bool,
+    trusts_local_users: bool,
 }
 
 /// A request that has passed the check.
@@ -47,14 +47,14 @@ impl AccessControl {
             authenticator: Authenticator::new(config, tls),
             origin_guard: OriginGuard::new(config),
             audit_log: AuditLog::default(),
-            undelete_token: UndeleteToken::default(),
+            trusts_local_users: config.trusts_local_users,
             allows_anonymous: config.allows_anonymous,
         }
     }
 
-    pub(in crate::admin_port) fn issue_undelete_token(&self, data_dir: &Path) {
+    pub(in crate::admin_port) fn issue_undelete_token(&self, node: &Handle) {
         if self.authenticator.token_file.is_none() {
-            self.undelete_token.issue(data_dir);
+            node.undelete_token().issue(node.data_dir());
         }
     }
 
@@ -138,7 +138,10 @@ impl AccessRequest<'_> {
         matches!(self.operation, Operation::Undelete | Operation::Backup | Operation::Top)
             && policy.is_local
             && !policy.is_restricted()
-            && bearer_token(self.head).is_some_and(|it| self.control.undelete_token.matches(it))
+            && !policy.has_token_file
+            && bearer_token(self.head)
+                .zip(self.node.attached_node())
+                .is_some_and(|(token, node)| node.handle.undelete_token().matches(token))
     }
 
     fn check_origin(&self, policy: Policy) -> Result<(), Denial> {
@@ -186,6 +189,7 @@ impl AccessRequest<'_> {
             is_mode_assumed: mode.is_none(),
             has_token_file: token_file.is_some(),
             allows_anonymous: self.control.allows_anonymous,
+            trusts_local_users: self.control.trusts_local_users,
             is_encrypted: self.client.certificates.is_some(),
             is_local: is_local(self.client.addr, self.head),
         }

@@ -87,6 +87,7 @@ pub(super) struct Policy {
     pub(super) is_mode_assumed: bool,
     pub(super) has_token_file: bool,
     pub(super) allows_anonymous: bool,
+    pub(super) trusts_local_users: bool,
     pub(super) is_encrypted: bool,
     /// True if the request comes directly from this machine.
     pub(super) is_local: bool,
@@ -116,7 +117,8 @@ impl Policy {
             }
             Operation::Backup | Operation::Top | Operation::Keys if !self.allows_anonymous => false,
             Operation::Backup | Operation::Top => {
-                !self.is_restricted() && self.is_local && !self.has_token_file
+                let is_trusted = self.is_local && self.trusts_local_users;
+                is_trusted && !self.is_restricted() && !self.has_token_file
             }
             Operation::Change | Operation::Undelete => false,
             // As on the client port, invalid credentials are refused even if none are needed.
@@ -214,7 +216,9 @@ impl Policy {
                 "send the header `Authorization: Bearer TOKEN` with the token of this node",
             ),
             _ => forbidden(
-                "set AdminTokenFile in the configuration of this node to allow this request",
+                "set AdminTokenFile in the configuration of this node to allow this request. On its \
+                 machine, a backup, `top` and `undelete` also accept the file undelete-token of its \
+                 data directory, which --config finds",
             ),
         }
     }
@@ -255,6 +259,7 @@ mod tests {
 
     const OPEN: Policy = Policy {
         allows_anonymous: true,
+        trusts_local_users: true,
         requires_tls: false,
         mode: AccessMode::Off,
         is_mode_assumed: false,

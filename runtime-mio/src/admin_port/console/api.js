@@ -124,7 +124,8 @@ function readFailureNotice(error, subject) {
   if (error.isApiOff) {
     const setting = html("code", { class: "mono" }, '"AdminKeyApi": true');
     return notice("neutral", "The key API is off", "To see keys and sessions here, set ", setting,
-      " in the configuration of this node, and restart it.");
+      " in the configuration of this node, and restart it. Unless TLS is required or access control is on, anybody who ",
+      "reaches this port can then read, change and delete all keys that no ACL protects.");
   }
   if (error.isDenied) return notice("warn", `No permission to read ${subject}`, sentence(error.message));
   return notice("bad", `Cannot read ${subject}`, sentence(error.message), " The console keeps trying.");

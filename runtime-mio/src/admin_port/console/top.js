@@ -3,10 +3,14 @@
 const TOP_ROWS = 20;
 
 let loadSample = null;
+/** The token of the admin port. It is sent only with measurements, because keys need a user's token. */
+let loadToken = "";
 
 // oxlint-disable-next-line no-unused-vars -- main.js calls it
 function clearLoad() {
   loadSample = null;
+  loadToken = "";
+  byId("load-login").hidden = true;
   byId("measure-load").ariaDisabled = null;
   render(byId("load-notice"));
   showLoad();
@@ -20,10 +24,12 @@ async function measureLoad() {
   button.ariaDisabled = "true";
   render(byId("load-time"), "Measuring …");
   const depth = byId("load-depth").value;
-  const { value, error } = await attempt(`v1/top?depth=${depth}`);
+  const headers = loadToken ? { Authorization: `Bearer ${loadToken}` } : {};
+  const { value, error } = await attempt(`v1/top?depth=${depth}&nodes=all`, { headers });
   if (signal.aborted) return;
   button.ariaDisabled = null;
   loadSample = value ? { ...value, endedAt: Date.now() } : null;
+  byId("load-login").hidden = !error?.isDenied;
   render(byId("load-notice"), error && loadFailureNotice(error));
   showLoad();
   if (depth !== byId("load-depth").value) measureLoad();
@@ -32,7 +38,8 @@ async function measureLoad() {
 function loadFailureNotice(error) {
   if (!error.isDenied) return notice("bad", "Cannot measure the load", sentence(error.message));
   return notice("warn", "No permission to measure the load", "This needs the same credentials as a backup. Run ",
-    html("code", { class: "mono" }, "zabkeeper top --config FILE"), " on the node's machine, or sign in as an admin.");
+    html("code", { class: "mono" }, "zabkeeper top --config FILE"), " on the node's machine, or enter a token: that ",
+    "of an admin, that in AdminTokenFile, or on the node's machine that in the file undelete-token of its data directory.");
 }
 
 const addressName = client => client.address ?? "(other)";
@@ -103,8 +110,10 @@ function showLoad() {
     render(byId("load-time"));
     return;
   }
-  const { node, members, duration_ms, clients, endedAt } = loadSample;
-  const others = members.filter(member => member !== node);
+  const { members, duration_ms, endedAt } = loadSample;
+  const samples = [loadSample, ...loadSample.others ?? []];
+  const clients = samples.flatMap(sample => sample.clients);
+  const others = members.filter(member => !samples.some(sample => sample.node === member));
   render(byId("load-time"), `Measured for ${formatDuration(duration_ms)} at ${formatClock(endedAt)}`,
     others.length > 0 && `, without the clients of ${others.join(", ")}`);
   const grouping = byId("load-grouping").value;
@@ -115,6 +124,13 @@ function showLoad() {
     rows.length > TOP_ROWS && html("div", { class: "pager" }, hint(formatCount(rows.length - TOP_ROWS, "more row"))));
 }
 
+byId("load-login").onsubmit = event => {
+  event.preventDefault();
+  // A header cannot contain other characters, and no token does.
+  loadToken = byId("load-token").value.trim().replace(/[^ -~]/g, "?");
+  byId("load-token").value = "";
+  measureLoad();
+};
 byId("load-grouping").onchange = showLoad;
 byId("load-depth").onchange = measureLoad;
 byId("measure-load").onclick = measureLoad;

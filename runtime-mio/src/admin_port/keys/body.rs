@@ -1,6 +1,7 @@
 //! Bodies of requests and responses, within the memory budget.
 
 use crate::admin_port::budget::{MAX_UNRESERVED_BYTES, MemoryPool, MemoryReservation};
+use crate::admin_port::client_timer::wait_for_client;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use http_body_util::BodyExt;
 use hyper::StatusCode;
@@ -9,8 +10,7 @@ use serde_json::Value;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
-use tokio::time::timeout;
+use std::time::Duration;
 use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 
@@ -44,18 +44,14 @@ pub(in crate::admin_port) async fn read(
         return Err(too_large(limit));
     }
     let mut bytes = Vec::new();
-    let started_at = Instant::now();
     // A small body in chunks must not wait for the memory that the largest one would need.
-    if declared_bytes.is_none()
-        && read_up_to(body, MAX_UNRESERVED_BYTES, &mut bytes, BODY_TIMEOUT).await?
-    {
+    if declared_bytes.is_none() && read_up_to(body, MAX_UNRESERVED_BYTES, &mut bytes).await? {
         let reservation = pool.reserve(bytes.len() * limit.memory_factor).await?;
         return Ok((bytes, reservation));
     }
-    let time_left = BODY_TIMEOUT.saturating_sub(started_at.elapsed());
     let mut reservation = pool.reserve(max_bytes * limit.memory_factor).await?;
     bytes.reserve_exact(declared_bytes.unwrap_or(0));
-    if !read_up_to(body, max_bytes, &mut bytes, time_left).await? {
+    if !read_up_to(body, max_bytes, &mut bytes).await? {
         return Err(too_large(limit));
     }
     reservation.shrink_to(bytes.len() * limit.memory_factor);
@@ -68,7 +64,6 @@ async fn read_up_to(
     body: &mut Incoming,
     max_bytes: usize,
     bytes: &mut Vec<u8>,
-    time_limit: Duration,
 ) -> Result<bool, HttpError> {
     let read = async {
         while bytes.len() <= max_bytes {
@@ -79,8 +74,8 @@ async fn read_up_to(
         }
         Ok(false)
     };
-    let incomplete = |_| HttpError::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete");
-    timeout(time_limit, read).await.map_err(incomplete)?
+    let incomplete = || HttpError::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete");
+    wait_for_client(BODY_TIMEOUT, read).await.ok_or_else(incomplete)?
 }
 
 fn too_large(limit: BodyLimit) -> HttpError {

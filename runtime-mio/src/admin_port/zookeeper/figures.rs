@@ -27,6 +27,11 @@ impl FigureCache {
         self.node.get().map(Handle::metrics).unwrap_or_default()
     }
 
+    /// These ports have neither TLS nor logins, so such a node must not show its figures there.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.node.get().is_some_and(Handle::is_restricted)
+    }
+
     /// `None` if the node does not serve, or does not answer.
     pub(super) async fn current(&self) -> Option<Figures> {
         let node = self.node.get()?;

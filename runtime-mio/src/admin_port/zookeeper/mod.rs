@@ -35,8 +35,8 @@ pub struct ZooKeeperHttp {
 }
 
 impl ZooKeeperHttp {
-    /// Opens the ports that are configured. Until [`Self::attach`] is called, they answer `ruok`,
-    /// and report that the node does not serve.
+    /// Opens the ports that are configured. Until [`Self::attach`] is called, they report that
+    /// the node does not serve.
     pub fn start(config: &ZooKeeperConfig) -> io::Result<Self> {
         Self::start_with(config, Published::default())
     }

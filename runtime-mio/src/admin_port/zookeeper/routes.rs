@@ -12,6 +12,8 @@ use zabkeeper_zookeeper::words::{Figures, NOT_SERVING};
 
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+const RESTRICTED: &str = "the node requires TLS or has access control on; use its admin port";
+
 #[derive(Clone)]
 pub(super) enum Routes {
     Commands { prefix: String, published: Published },
@@ -25,6 +27,9 @@ impl Routes {
         }
         let path = head.uri.path().trim_end_matches('/');
         match self {
+            Self::Metrics if cache.is_restricted() => {
+                response::plain_text(StatusCode::FORBIDDEN, format!("{RESTRICTED}\n"))
+            }
             Self::Metrics if path == "/metrics" => {
                 let figures = cache.current().await.unwrap_or_default();
                 response::metrics(render_metrics(&figures, &cache.metrics()))
@@ -58,7 +63,11 @@ async fn is_ready(published: &Published) -> bool {
 
 async fn run_command(name: &str, cache: &FigureCache) -> String {
     match name {
-        "ruok" => render_command(name, Ok(Figures::new())),
+        "ruok" => {
+            let result = cache.current().await.map(|_| Figures::new());
+            render_command(name, result.ok_or(NOT_SERVING.trim_end()))
+        }
+        "monitor" | "mntr" if cache.is_restricted() => render_command("monitor", Err(RESTRICTED)),
         "monitor" | "mntr" => {
             render_command("monitor", cache.current().await.ok_or(NOT_SERVING.trim_end()))
         }

@@ -6,7 +6,8 @@ use crate::kerberos::KerberosConfig;
 use std::{fmt, io};
 use zabkeeper_core::api::{AclScheme, ZkId};
 
-const KERBEROS_FIELDS: [&str; 4] = ["Keytab", "Principal", "RemoveHost", "RemoveRealm"];
+const KERBEROS_FIELDS: [&str; 5] =
+    ["Keytab", "Principal", "RemoveHost", "RemoveRealm", "LocalRealm"];
 const LOGIN_SCHEMES: [AclScheme; 3] = [AclScheme::Sasl, AclScheme::X509, AclScheme::Digest];
 /// Length of a SHA-1 hash in Base64, without the final `=`.
 const DIGEST_CHARACTER_COUNT: usize = 27;
@@ -63,6 +64,7 @@ pub(super) fn take_kerberos(
         principal: take_required("Principal", "name the service, as in zookeeper/HOST@REALM")?,
         removes_host: fields.take_bool("RemoveHost")?.unwrap_or(false),
         removes_realm: fields.take_bool("RemoveRealm")?.unwrap_or(false),
+        local_realm: fields.take_string("LocalRealm")?,
     }))
 }
 

@@ -80,7 +80,13 @@ impl Telemetry {
         self.log_rate_limited(counter, Level::Warn, now, text);
     }
 
-    fn log_rate_limited(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
+    pub(crate) fn log_rate_limited(
+        &mut self,
+        counter: Counter,
+        level: Level,
+        now: Now,
+        text: &str,
+    ) {
         if self.rate_limiter.log(counter, level, now.at, text) {
             self.remember_line(now, level, text);
         } else {

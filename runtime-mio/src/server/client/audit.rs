@@ -1,5 +1,5 @@
-//! Writes the audit log: refused requests, recursive deletes, and changes of users, roles and the
-//! access mode.
+//! Writes the audit log: refused requests, recursive deletes, killed sessions, and changes of
+//! users, roles and the access mode.
 //!
 //! The lines name keys, so they go only to the log, and never to the console.
 
@@ -57,6 +57,12 @@ impl AuditLog {
         event: AuditEvent,
         metrics: &Metrics,
     ) -> Option<AuditLine> {
+        if matches!(event.kind, AuditKind::SessionKill { .. }) {
+            return Some(AuditLine {
+                level: Level::Info,
+                text: format!("audit: {}", describe(&event)),
+            });
+        }
         let counter = counter_for(&event.kind);
         let count = if let AuditKind::Dropped { count } = event.kind { count } else { 1 };
         metrics.add(counter, count);
@@ -210,6 +216,10 @@ fn describe(event: &AuditEvent) -> String {
             "recursive delete of {:?} requested by {actor} after revision {revision}",
             format!("/{}", path.as_str())
         ),
+        AuditKind::SessionKill { session } => {
+            let id = session.get();
+            format!("kill of session {id} ({id:#x}) requested by {actor} after revision {revision}")
+        }
         AuditKind::Dropped { count } => format!("{count} events came too fast to be logged"),
         kind => format!("{kind:?} of {actor}"),
     }
@@ -237,7 +247,7 @@ fn describe_permissions(permissions: Permissions) -> String {
     needed.map(|(_, name)| name).collect::<Vec<_>>().join(" or ")
 }
 
-fn describe_actor(actor: &AuditActor) -> String {
+pub(super) fn describe_actor(actor: &AuditActor) -> String {
     let Some(addr) = actor.addr else { return "this process".to_owned() };
     match (&actor.name, actor.caller) {
         (Some(name), _) => format!("user {name} from {addr}"),

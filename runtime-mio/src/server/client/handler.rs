@@ -3,7 +3,7 @@
 
 use super::audit::{AuditLine, AuditLog};
 use super::credentials::CertificateChecker;
-use super::load_sampler::{LoadSampler, SampleRequest, SampleResult};
+use super::load_sampler::SampleRequest;
 use super::local_requests::LocalRequests;
 use super::native_codec::NativeCodec;
 use super::protocol::Protocol;
@@ -132,12 +132,17 @@ impl PortHandler<Replica<Store>> for ClientHandler {
         self.service.has_work(current_backlog(cx))
     }
 
+    fn postpone_deadlines(&mut self, now: Instant, delay: Micros) {
+        self.service.postpone_deadlines(now, delay);
+    }
+
     fn sweep_timeouts(&mut self, cx: &mut Context) {
         let now = cx.now.at;
         self.service.sweep(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.report_overload(cx);
         self.finish_load_sample_if_due(cx);
         self.check_certificates(cx);
+        self.check_sasl_users(cx);
         self.write_audit_events(cx);
         self.audit_log.take_summaries(now).iter().for_each(write_audit_line);
         if let Some(port) = &mut self.sockets.zookeeper_port {
@@ -207,12 +212,7 @@ impl ClientHandler {
     }
 
     pub(crate) fn begin_load_sample(&mut self, now: Instant, request: SampleRequest) {
-        if let Some(running) = self.sockets.load_sampler.as_ref().filter(|it| !it.is_abandoned()) {
-            let remaining = running.ends_at().since(now);
-            let _ = request.reply_sender.send(SampleResult::Busy { remaining });
-        } else {
-            self.sockets.load_sampler = Some(Box::new(LoadSampler::new(request, now)));
-        }
+        self.sockets.begin_load_sample(now, request);
     }
 
     fn finish_load_sample_if_due(&mut self, cx: &Context) {
@@ -328,6 +328,28 @@ impl ClientHandler {
                 self.sockets.remove(id);
                 self.service.on_closed(id);
             }
+        }
+    }
+
+    /// Closes the connections of SASL users who were removed, or have got another password.
+    fn check_sasl_users(&mut self, cx: &mut Context) {
+        if !self.sockets.zookeeper_port.as_mut().is_some_and(ZooKeeperPort::has_new_sasl_users) {
+            return;
+        }
+        let is_revoked = |socket: &&ClientSocket| match &socket.protocol {
+            Protocol::ZooKeeper { codec, .. } => codec.has_revoked_login(),
+            Protocol::Native(_) => false,
+        };
+        let revoked: Vec<_> = self.sockets.iter().filter(is_revoked).map(|it| it.id).collect();
+        for id in revoked {
+            let Some(mut socket) = self.sockets.remove(id) else { continue };
+            let text = format!(
+                "audit: disconnected the client {}: its SASL user was removed, or has another password",
+                socket.conn.peer()
+            );
+            cx.telemetry.log_and_count(Counter::ZooKeeperCloseRefused, Level::Warn, cx.now, &text);
+            socket.conn.deregister(cx.registry());
+            self.service.on_closed(id);
         }
     }
 
@@ -454,7 +476,8 @@ impl ClientHandler {
     }
 
     fn write_audit_events(&mut self, cx: &Context) {
-        for event in self.service.take_audit_events() {
+        let events = self.service.take_audit_events().into_iter();
+        for event in events.chain(self.sockets.audit_events.drain(..)) {
             if let Some(line) = self.audit_log.record(cx.now.at, event, cx.telemetry.metrics()) {
                 write_audit_line(&line);
             }

@@ -34,6 +34,18 @@ pub(crate) enum SampleResult {
     },
 }
 
+impl SampleResult {
+    pub(crate) fn into_sample(self) -> Result<LoadSample, String> {
+        match self {
+            Self::Done(sample) => Ok(sample),
+            Self::Busy { remaining } => {
+                let seconds = remaining.get() / 1_000_000 + 1;
+                Err(format!("another measurement is running; try again in {seconds} s"))
+            }
+        }
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct SampledConn {
     pub(super) id: ConnId,
@@ -43,6 +55,12 @@ pub(super) struct SampledConn {
 
 /// The address, protocol and user.
 type ClientGroup = (Option<IpAddr>, &'static str, Option<String>);
+
+/// A sample that another node has asked for, and will fetch.
+pub(super) struct RemoteSample {
+    pub(super) id: u64,
+    pub(super) result: oneshot::Receiver<SampleResult>,
+}
 
 pub(super) struct LoadSampler {
     request: SampleRequest,
@@ -54,6 +72,8 @@ pub(super) struct LoadSampler {
     prefix_count: usize,
     /// The connections with requests since the last [`Self::identify_senders`].
     senders: Vec<ConnId>,
+    /// The connection of the node that has asked for this sample.
+    pub(super) ignored_conn: Option<ConnId>,
 }
 
 impl LoadSampler {
@@ -65,6 +85,7 @@ impl LoadSampler {
             closed: BTreeMap::new(),
             prefix_count: 0,
             senders: Vec::new(),
+            ignored_conn: None,
         }
     }
 
@@ -116,6 +137,9 @@ impl LoadSampler {
     #[cold]
     pub(super) fn on_closed(&mut self, conn: SampledConn) {
         let mut client = ClientLoad { watches: 0, ..self.take_client(conn) };
+        if self.ignored_conn == Some(conn.id) {
+            return;
+        }
         let mut key = (client.address, conn.protocol, client.user.clone());
         if self.closed.len() >= MAX_ROWS && !self.closed.contains_key(&key) {
             key = ClientGroup::default();

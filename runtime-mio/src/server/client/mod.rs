@@ -4,6 +4,7 @@
 //! service reaches the sockets through `transport`. Each socket has its own instance of a `codec`,
 //! so clients with different protocols can share the service, its limits and its memory budget.
 
+mod anonymous;
 mod audit;
 mod codec;
 mod credentials;
@@ -14,6 +15,7 @@ mod local_requests;
 mod native_codec;
 mod operator;
 mod protocol;
+mod remote_sample;
 mod request_prefix;
 pub(super) mod sockets;
 mod transport;

@@ -4,9 +4,7 @@ use super::codec::{DecodedRequest, EncodingCache, InvalidInput, RequestProgress}
 use crate::engine::protocol_error::ProtocolError;
 use crate::metrics::Counter;
 use crate::tls::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
-use zabkeeper_core::api::{
-    AccessResponse, CallerId, Op, OperatorRequest, Refusal, RequestResult, Response,
-};
+use zabkeeper_core::api::{AccessResponse, CallerId, Op, Refusal, RequestResult, Response};
 use zabkeeper_core::service::{InboundRequest, Reply};
 use zabkeeper_core::store::request_cost;
 use zabkeeper_core::types::Micros;
@@ -37,8 +35,7 @@ pub(super) struct NativeCodec {
     /// The id for notifications, if the client has subscribed to the membership.
     members_subscription_id: Option<u64>,
     /// True while `AnonymousAccess` forbids reads and writes.
-    awaits_login: bool,
-    allows_anonymous_operators: bool,
+    pub(super) awaits_login: bool,
     accepts_large_replies: bool,
 }
 
@@ -49,20 +46,12 @@ impl NativeCodec {
             bytes_to_skip: 0,
             members_subscription_id: None,
             awaits_login: false,
-            allows_anonymous_operators: true,
             accepts_large_replies: false,
         }
     }
 
     pub(super) const fn with_large_replies(self) -> Self {
         Self { accepts_large_replies: true, ..self }
-    }
-
-    /// The client keeps the status. Unless all nodes have certificates, it also keeps operators'
-    /// requests, because nodes send them too.
-    pub(super) const fn require_login(&mut self, requires_node_tls: bool) {
-        self.awaits_login = true;
-        self.allows_anonymous_operators = !requires_node_tls;
     }
 
     /// Only the reply proves a login: a token can time out before the service has checked it.
@@ -73,15 +62,6 @@ impl NativeCodec {
             && found.caller != CallerId::Anonymous
         {
             self.awaits_login = false;
-        }
-    }
-
-    fn needs_login(&self, op: &Op) -> bool {
-        match op {
-            Op::Status | Op::Authenticate(_) => false,
-            Op::Operator(request) if matches!(**request, OperatorRequest::Identify) => false,
-            Op::Operator(_) => !self.allows_anonymous_operators,
-            _ => true,
         }
     }
 
@@ -183,12 +163,6 @@ impl NativeCodec {
         }
         match client::decode_request(frame) {
             Ok(ClientRequest { id, timeout_ms, op }) => {
-                if self.awaits_login && self.needs_login(&op) {
-                    // After `AuthenticationRequired`, a client would connect again and again.
-                    let refusal = Refusal::PermissionDenied;
-                    let refused = rejected_request(id, RequestResult::Refused(refusal));
-                    return Ok(InboundRequest { bytes: cost, ..refused });
-                }
                 if matches!(op, Op::Status) {
                     self.members_subscription_id =
                         client::subscription_id(frame).or(self.members_subscription_id);
@@ -246,11 +220,8 @@ fn invalid_input(error: &ProtocolError, input: &[u8]) -> InvalidInput {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{
-        Authentication, Check, Command, ExpectedState, Path, Step, Token, Txn,
-    };
+    use zabkeeper_core::api::{Authentication, Check, Command, ExpectedState, Path, Step, Txn};
     use zabkeeper_core::types::Revision;
-    use zabkeeper_core::zab::AdminRequest;
 
     const REQUEST_ID: u64 = 7;
     /// With this limit for commands, a request may cost 64 KiB, which is 1,024 checks and steps.
@@ -284,11 +255,6 @@ mod tests {
         (inbound, bytes.len())
     }
 
-    fn passes(codec: &mut NativeCodec, op: Op) -> bool {
-        let progress = codec.decode_request(&encode(op)).unwrap().progress;
-        matches!(progress, RequestProgress::Complete(InboundRequest { op: Ok(_), .. }))
-    }
-
     #[test]
     fn required_login_ends_only_with_a_reply_that_names_a_caller() {
         let authenticated = |caller| {
@@ -298,25 +264,14 @@ mod tests {
             RequestResult::Done { revision: Revision::ZERO, response }
         };
         let mut codec = NativeCodec::new(MAX_COMMAND_BYTES);
-        codec.require_login(true);
+        codec.awaits_login = true;
         for (result, expected) in [
             (RequestResult::Refused(Refusal::TimedOut), false),
             (authenticated(CallerId::Anonymous), false),
             (authenticated(CallerId::Admin), true),
         ] {
-            assert!(passes(&mut codec, Op::Authenticate(Some(Token::new([7; 32])))));
             codec.on_reply(&result);
-            assert_eq!(passes(&mut codec, Op::Write(txn_of_tiny_elements(0, 1, 0))), expected);
-        }
-    }
-
-    #[test]
-    fn operators_need_a_login_only_if_nodes_have_certificates() {
-        for requires_node_tls in [false, true] {
-            let mut codec = NativeCodec::new(MAX_COMMAND_BYTES);
-            codec.require_login(requires_node_tls);
-            let request = Box::new(OperatorRequest::Execute(AdminRequest::MoveLeader(None)));
-            assert_eq!(passes(&mut codec, Op::Operator(request)), !requires_node_tls);
+            assert_eq!(!codec.awaits_login, expected);
         }
     }
 

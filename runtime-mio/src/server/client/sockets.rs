@@ -3,7 +3,7 @@
 use super::codec::{EncodingCache, InvalidInput, RequestProgress};
 use super::credentials::{ClientCertificate, PlainTextClients};
 use super::latency::LatencyTracker;
-use super::load_sampler::{LoadSampler, SampledConn};
+use super::load_sampler::{LoadSampler, RemoteSample, SampleRequest, SampleResult, SampledConn};
 use super::protocol::Protocol;
 use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
@@ -21,8 +21,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use zabkeeper_core::api::{RequestResult, Response, VerifiedIdentity};
-use zabkeeper_core::service::{Reply, Service};
-use zabkeeper_core::types::{ConnId, Txid, slot_index};
+use zabkeeper_core::service::{AuditEvent, Reply, Service};
+use zabkeeper_core::types::{ConnId, Instant, Txid, slot_index};
 use zabkeeper_proto::StatusDetails;
 
 /// Size in bytes up to which a reply needs no memory reservation.
@@ -52,6 +52,9 @@ pub(super) struct ClientSockets {
     pub(super) zookeeper_stats: PortStats,
     pub(super) kerberos_logins: Option<KerberosLogins>,
     pub(super) load_sampler: Option<Box<LoadSampler>>,
+    pub(super) remote_sample: Option<RemoteSample>,
+    /// The refusals that the service does not know of.
+    pub(super) audit_events: Vec<AuditEvent>,
     /// Stays empty on a node without TLS.
     plain_text_clients: PlainTextClients,
 }
@@ -106,6 +109,8 @@ impl ClientSockets {
             zookeeper_stats: PortStats::default(),
             kerberos_logins: None,
             load_sampler: None,
+            remote_sample: None,
+            audit_events: Vec::new(),
             plain_text_clients: PlainTextClients::default(),
         }
     }
@@ -135,12 +140,8 @@ impl ClientSockets {
         let is_plain_text = conn.tls().is_none();
         let is_anonymous =
             certificate.as_ref().is_none_or(|it| it.identity == VerifiedIdentity::Anonymous);
-        if let Protocol::Native(codec) = &mut protocol
-            && is_anonymous
-            && !self.shared.allows_anonymous
-        {
-            let requires_node_tls = cx.tls.iter().any(|tls| tls.mode().requires_node_tls());
-            codec.require_login(requires_node_tls);
+        if let Protocol::Native(codec) = &mut protocol {
+            codec.awaits_login = is_anonymous && !self.shared.allows_anonymous;
         }
         self.insert(cx, id, conn, protocol, certificate, is_plain_text);
         Ok(())
@@ -197,6 +198,15 @@ impl ClientSockets {
                 self.zookeeper_stats.connections += 1;
                 port.identities.add(socket.identity());
             }
+        }
+    }
+
+    pub(super) fn begin_load_sample(&mut self, now: Instant, request: SampleRequest) {
+        if let Some(running) = self.load_sampler.as_ref().filter(|it| !it.is_abandoned()) {
+            let remaining = running.ends_at().since(now);
+            let _ = request.reply_sender.send(SampleResult::Busy { remaining });
+        } else {
+            self.load_sampler = Some(Box::new(LoadSampler::new(request, now)));
         }
     }
 

@@ -4,7 +4,7 @@ use super::codec::{InvalidInput, RequestProgress};
 use super::protocol::Protocol;
 use super::sockets::{ClientSocket, ClientSockets};
 use super::zookeeper::{faults, words};
-use super::{latency, operator};
+use super::{anonymous, latency, operator, remote_sample};
 use crate::formats::escape::shorten;
 use crate::metrics::{Counter, Timer};
 use crate::net::ReadStatus;
@@ -15,11 +15,11 @@ use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_client::parts::tls::digest_token;
 use zabkeeper_core::api::{
-    OperatorRequest, RequestResult, Response, SessionClient, Token, TokenDigest, ZkWatchCounts,
+    Op, OperatorRequest, RequestResult, Response, SessionClient, Token, TokenDigest, ZkWatchCounts,
 };
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::{
-    ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+    AuditActor, ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
 };
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Payload, SessionId};
@@ -104,7 +104,7 @@ impl Transport for ClientTransport<'_> {
         let Some((socket, port_stats)) = self.sockets.get_with_stats(id) else {
             return NextRequest::Invalid;
         };
-        let request = match socket.decode_request() {
+        let mut request = match socket.decode_request() {
             Ok(RequestProgress::Complete(request)) => request,
             Ok(RequestProgress::Partial { .. }) if socket.protocol.is_paused() => {
                 return self.submit_kerberos_token(id);
@@ -124,8 +124,13 @@ impl Transport for ClientTransport<'_> {
         }
         let timer = request.op.as_ref().map_or(Timer::ClientRead, latency::timer_for);
         socket.latency.on_request(self.cx.now.at, timer);
-        if let Protocol::ZooKeeper { stats, .. } = &mut socket.protocol {
-            port_stats.on_request(stats, &request, metrics);
+        match &mut socket.protocol {
+            Protocol::ZooKeeper { stats, .. } => port_stats.on_request(stats, &request, metrics),
+            Protocol::Native(codec) => {
+                if codec.awaits_login || matches!(request.op, Ok(Op::Authenticate(_))) {
+                    anonymous::check(self.cx, self.sockets, id, &mut request);
+                }
+            }
         }
         if let Some(sampler) = &mut self.sockets.load_sampler
             && let Ok(op) = &request.op
@@ -156,11 +161,17 @@ impl Transport for ClientTransport<'_> {
         socket.conn.unsent_len()
     }
 
-    fn execute_operator_request(
+    fn execute_operator_request_from(
         &mut self,
+        id: ConnId,
+        sender: &AuditActor,
         request: OperatorRequest,
     ) -> Result<(), Box<RequestResult<Response>>> {
-        let outcome = operator::execute(self.cx, request);
+        if let OperatorRequest::SampleLoad(request) = &request {
+            // Only the status can be the reply to an accepted request.
+            return Err(Box::new(remote_sample::poll(self.cx, self.sockets, id, sender, request)));
+        }
+        let outcome = operator::execute(self.cx, sender, request);
         if let Err(result) = &outcome
             && matches!(**result, RequestResult::Invalid(_))
         {

@@ -16,6 +16,8 @@ pub struct ServerPaths {
     pub zoo_cfg: PathBuf,
     pub node_dir: PathBuf,
     pub fences: Vec<PathBuf>,
+    /// Tells the servers of one machine apart.
+    pub origin: String,
 }
 
 impl ServerPaths {
@@ -24,7 +26,7 @@ impl ServerPaths {
     }
 
     fn remove_fences(&self) -> String {
-        format!("rm {}", self.fences.iter().map(|it| quote(it)).collect::<Vec<_>>().join(" "))
+        format!("rm -f {}", self.fences.iter().map(|it| quote(it)).collect::<Vec<_>>().join(" "))
     }
 }
 

@@ -117,7 +117,7 @@ impl Takeover {
             Some(promise) if promise != ballot && promise.rank() >= ballot.rank() => Err(format!(
                 "server.{} began the takeover, and may have accepted writes, but no longer has \
                  that data. Give it its directories back. If they are lost for good, stop all \
-                 nodes, and delete each version-2/log.7fffffffffffffff on every machine",
+                 nodes, and delete version-2/*.7fffffffffffff* on every machine",
                 promise.server_id
             )),
             _ => Ok(ballot),
@@ -182,7 +182,7 @@ pub(super) fn compare_servers(own: &ServerList, id: u32, other: &ServerList) -> 
         };
         return Err(format!(
             "server.{number} is {here} here, but {there} on server.{id}; give all servers the same \
-             lines server.N, apart from 0.0.0.0 in their own"
+             lines server.N, apart from 0.0.0.0 in their own, and the same zabkeeper.requestPort"
         ));
     }
     Ok(())

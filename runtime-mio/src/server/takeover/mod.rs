@@ -29,7 +29,8 @@ pub use planner::{is_planned_change, is_planned_role_change, is_planner_active};
 pub use reconciler::ReconcilerThread;
 pub use record::founder_config;
 pub(crate) use record::keep_lines;
-pub use report::{DataSize, Position, ServerLine, ServerList, StoredData};
+pub use report::{DataSize, Position, ServerLine, ServerList, StoredData, origin_in};
+pub use room::check_room;
 pub use start::{has_finished_data, prepare};
 pub use waiting::ZooKeeperFiles;
 

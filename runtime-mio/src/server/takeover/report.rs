@@ -60,9 +60,11 @@ impl ServerLine {
     }
 
     pub(super) fn matches(&self, other: &Self) -> bool {
-        let ports = |line: &Self| [line.quorum_port, line.election_port, line.request_port];
-        let hosts = self.host.as_ref().zip(other.host.as_ref());
-        ports(self) == ports(other) && hosts.is_none_or(|(own, other)| own == other)
+        // A line with `0.0.0.0` has the ports on which its server listens, and others may reach
+        // them under other numbers.
+        let is_local = self.host.is_none() || other.host.is_none();
+        let place = |line: &Self| (line.host.clone(), line.quorum_port, line.election_port);
+        self.request_port == other.request_port && (is_local || place(self) == place(other))
     }
 }
 
@@ -195,17 +197,33 @@ pub(super) struct Report {
     /// For `zabkeeper status`.
     #[serde(default)]
     pub(super) warnings: Vec<String>,
+    /// Lets a command tell whether the node runs from its `zoo.cfg`.
+    #[serde(default)]
+    pub(super) origin: Option<String>,
+}
+
+/// The origin in the JSON of a node's report.
+pub fn origin_in(report: &str) -> Option<String> {
+    serde_json::from_str::<Report>(report).ok()?.origin
 }
 
 impl Report {
     pub(super) fn new(servers: &ServerList, stage: Stage) -> Self {
         let (servers, warnings) = (servers.clone(), Vec::new());
-        Self { servers, stage, follows_lines: true, has_zookeeper_data: false, warnings }
+        Self {
+            servers,
+            stage,
+            follows_lines: true,
+            has_zookeeper_data: false,
+            warnings,
+            origin: None,
+        }
     }
 
     pub(super) fn publish(&self, published: &Published) {
         let mut report = self.clone();
         report.warnings.truncate(MAX_WARNINGS);
+        report.origin.clone_from(&published.lock().origin);
         // Numbers and texts can always be serialised.
         let json = serde_json::to_string(&report).unwrap_or_default();
         let mut state = published.lock();

@@ -25,6 +25,11 @@ pub(super) fn measure(config: &ServerConfig) -> DataSize {
     DataSize { disk_bytes, memory_bytes: memory_bytes as u64, keys: limits.state_elements as u64 }
 }
 
+/// Fails if the node with this configuration, which replaces the server `id`, cannot hold `data`.
+pub fn check_room(id: u32, config: &ServerConfig, data: DataSize) -> Result<(), String> {
+    check(id, measure(config), data)
+}
+
 /// Fails if the server `id`, which has `room`, cannot hold `data`.
 pub(super) fn check(id: u32, room: DataSize, data: DataSize) -> Result<(), String> {
     let sizes = [
@@ -36,7 +41,7 @@ pub(super) fn check(id: u32, room: DataSize, data: DataSize) -> Result<(), Strin
         None => Ok(()),
         Some((needed, available, unit, remedy)) => Err(format!(
             "the data needs {needed} {unit}, but server.{id} has room for {available}; {remedy} \
-             there, and start this node again"
+             there, and try again"
         )),
     }
 }

@@ -3,8 +3,8 @@
 use super::advice::ServerPaths;
 use super::decision::{Action, Directories, Takeover};
 use super::record::config_with_members;
-use super::report::{Report, ServerList, Stage};
-use super::stored::{self, HOST_FILE, PROMISE_FILE, VOTERS_FILE};
+use super::report::{Report, ServerLine, ServerList, Stage};
+use super::stored::{self, HOST_FILE, PORTS_FILE, PROMISE_FILE, VOTERS_FILE};
 use super::waiting::{Watcher, ZooKeeperFiles};
 use super::{old_directory, room};
 use crate::config::{ServerConfig, ServerOptions};
@@ -33,6 +33,7 @@ pub fn prepare(
     paths: &ServerPaths,
     on_wait: impl Fn(),
 ) -> Result<Sockets, StartError> {
+    sockets.published.lock().origin = Some(paths.origin.clone());
     let dir = options.node().data_dir.clone();
     storage::create_private_dir(&dir).map_err(OpenError::io("create", &dir))?;
     old_directory::finish_if_begun(&dir)?;
@@ -46,7 +47,7 @@ pub fn prepare(
     }
     // A node without data asks again, because a wrong line may have been corrected.
     if has_data && let Some(host) = stored::read(&dir, HOST_FILE)? {
-        fill_in_host(options.node_mut(), servers, host);
+        fill_in_host(options.node_mut(), servers, host, stored::read(&dir, PORTS_FILE)?);
     }
     let has_host = servers.own_line().is_some_and(|line| line.host.is_some());
     if !has_data || !has_host {
@@ -55,9 +56,11 @@ pub fn prepare(
         let mut watcher = Watcher::new(servers, files, &sockets, is_outdated)?;
         if !has_host {
             let listener = JoinListener::without_identity(&sockets, options.node())?;
-            let host = listener.serve_during(|| ask_for_own_host(&mut watcher))?;
+            let (host, published) = listener.serve_during(|| ask_for_own_host(&mut watcher))?;
+            let ports = servers.own_line().map(|own| [ports_of(own), published]);
+            stored::write(&dir, PORTS_FILE, &ports.unwrap_or_default())?;
             stored::write(&dir, HOST_FILE, &host)?;
-            fill_in_host(options.node_mut(), servers, host);
+            fill_in_host(options.node_mut(), servers, host, ports);
             watcher.servers.clone_from(servers);
         }
         if !has_data {
@@ -198,18 +201,33 @@ fn discard_conversion(dir: &Path) -> Result<(), OpenError> {
     if storage::has_node_data(dir) { Ok(()) } else { stored::remove(dir, VOTERS_FILE) }
 }
 
-/// Replaces `0.0.0.0` in the node's own line with the host that another server has for it.
-fn fill_in_host(config: &mut ServerConfig, servers: &mut ServerList, host: String) {
+type Ports = [u16; 2];
+
+const fn ports_of(line: &ServerLine) -> Ports {
+    [line.quorum_port, line.election_port]
+}
+
+/// Replaces `0.0.0.0` in the node's own line with the host that another server has for it. `ports`
+/// are those of the two lines. The sockets are bound already, so they keep the former ones.
+fn fill_in_host(
+    config: &mut ServerConfig,
+    servers: &mut ServerList,
+    host: String,
+    ports: Option<[Ports; 2]>,
+) {
     let own = servers.lines.get_mut(&servers.own_id);
     let Some(own) = own.filter(|line| line.host.is_none()) else { return };
     own.host = Some(host);
+    if let Some([_, published]) = ports.filter(|[local, _]| *local == ports_of(own)) {
+        [own.quorum_port, own.election_port] = published;
+    }
     let member = Member::initial(own.addr(own.election_port), own.addr(own.quorum_port));
     config.membership = Arc::new(Membership::initial([(config.node, member)].into()));
     config.request_addr = own.request_addr();
     config.core.client_addr.clone_from(&config.request_addr);
 }
 
-fn ask_for_own_host(watcher: &mut Watcher<'_>) -> Result<String, StartError> {
+fn ask_for_own_host(watcher: &mut Watcher<'_>) -> Result<(String, Ports), StartError> {
     let own_id = watcher.servers.own_id;
     loop {
         watcher.update(&[])?;
@@ -219,11 +237,12 @@ fn ask_for_own_host(watcher: &mut Watcher<'_>) -> Result<String, StartError> {
                 missing.push(format!("server.{id} ({})", peer.failures.join(", ")));
                 continue;
             };
-            let host = report.servers.lines.get(&own_id).and_then(|it| it.host.clone());
+            let line = report.servers.lines.get(&own_id);
+            let host = line.and_then(|it| it.host.clone());
             let is_valid =
                 |host: &String| ServerConfig::normalize_node_address(&format!("{host}:1")).is_ok();
-            if let Some(host) = host.filter(is_valid) {
-                return Ok(host);
+            if let Some(found) = host.filter(is_valid).zip(line.map(ports_of)) {
+                return Ok(found);
             }
             missing.push(format!(
                 "server.{id} (it has no host for server.{own_id}; check myid, or replace 0.0.0.0 \

@@ -8,6 +8,8 @@ use std::{fs, io};
 
 /// The host that the other servers have in place of `0.0.0.0`.
 pub(super) const HOST_FILE: &str = "takeover-host";
+/// The quorum and election port in the own line, and those under which the others reach them.
+pub(super) const PORTS_FILE: &str = "takeover-ports";
 /// The ballot for which the node has created the fence. It exists until the node has data.
 pub(super) const PROMISE_FILE: &str = "takeover-promise";
 /// The directories of the other voters. It exists from the conversion until they have the data.

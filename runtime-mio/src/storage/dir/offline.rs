@@ -73,9 +73,11 @@ impl OfflineDir {
         check_application(&self.dir, &self.initial_membership, application)?;
         let generation = self.journal_state.installed.unwrap_or(0);
         let from = self.dir.join(generation_name(generation));
-        let temp_dir = tempfile::tempdir();
+        // A hardened container can write only to its volumes.
         let temp_dir =
-            temp_dir.map_err(OpenError::io("create a directory in", std::env::temp_dir()))?;
+            tempfile::tempdir().or_else(|it| tempfile::tempdir_in(&self.dir).or(Err(it)));
+        let action = "create a directory in TMPDIR, which is";
+        let temp_dir = temp_dir.map_err(OpenError::io(action, std::env::temp_dir()))?;
         let to = temp_dir.path().join(generation_name(generation));
         copy_for_reading(&from, &to).map_err(OpenError::io("copy the catalogue of", &from))?;
         let store = open_store(temp_dir.path(), generation)?;

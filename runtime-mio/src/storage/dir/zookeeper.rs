@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
-use zabkeeper_zookeeper::files::{FENCE_NAME, is_log, is_snapshot};
+use zabkeeper_zookeeper::files::{is_fence, is_log, is_snapshot};
 
 /// ZooKeeper's `version-2` in `dir`, or in its parent, since `zookeeper config` chooses a directory
 /// within ZooKeeper's.
@@ -12,7 +12,7 @@ pub(crate) fn find_zookeeper_data(dir: &Path) -> Option<PathBuf> {
             entry
                 .file_name()
                 .to_str()
-                .is_some_and(|name| is_snapshot(name) || is_log(name) || name == FENCE_NAME)
+                .is_some_and(|name| is_snapshot(name) || is_log(name) || is_fence(name))
         }),
         Err(error) => error.kind() == io::ErrorKind::PermissionDenied && candidate.is_dir(),
     };

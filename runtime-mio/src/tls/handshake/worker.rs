@@ -95,8 +95,9 @@ impl Worker {
     pub(super) fn run(mut self, notify: impl Fn()) {
         let mut events = Events::with_capacity(1024);
         while !self.queues.is_stopped() {
+            let (started_at, timeout) = (Instant::now(), self.poll_timeout());
             // With valid arguments, only a signal makes this fail.
-            let _ = self.poll.poll(&mut events, self.poll_timeout());
+            let _ = self.poll.poll(&mut events, timeout);
             for event in &events {
                 self.on_event(event.token().0, event.is_read_closed());
             }
@@ -109,6 +110,11 @@ impl Worker {
                     let Some(id) = self.ready.get_mut(class).pop_front() else { break };
                     self.advance(id);
                 }
+            }
+            if let Some(delay) = timeout.map(|timeout| started_at.elapsed().saturating_sub(timeout))
+                && delay > STALL_TIME
+            {
+                self.postpone_deadlines(delay);
             }
             self.expire();
             self.start_queued(PortClass::Nodes);
@@ -126,7 +132,7 @@ impl Worker {
         let (deadline, _) = self.deadlines.first()?;
         let timeout = deadline.saturating_duration_since(Instant::now());
         let may_evict = self.admission.nodes.has_queued() || self.admission.clients.has_queued();
-        Some(if may_evict { timeout.min(STALL_TIME / 4) } else { timeout })
+        Some(if may_evict { timeout.min(STALL_TIME / 4) } else { timeout.min(STALL_TIME) })
     }
 
     fn begin_job(&mut self, class: PortClass, job: Job) {
@@ -354,6 +360,12 @@ impl Worker {
         }
     }
 
+    /// The time for which this thread could not run does not count against the other side.
+    fn postpone_deadlines(&mut self, delay: Duration) {
+        self.connections.values_mut().for_each(|connection| connection.deadline += delay);
+        self.deadlines = self.connections.iter().map(|(id, it)| (it.deadline, *id)).collect();
+    }
+
     fn expire(&mut self) {
         let now = Instant::now();
         while let Some(&(_, id)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
@@ -362,6 +374,12 @@ impl Worker {
             };
             if self.connections.get(&id).is_some_and(may_be_plain) {
                 self.sniff(id, true);
+            } else if let Some(connection) = self.connections.get_mut(&id).filter(|it| it.is_ready)
+            {
+                // The other side has done its part, and waits for this thread.
+                self.deadlines.remove(&(connection.deadline, id));
+                connection.deadline = now + STALL_TIME;
+                self.deadlines.insert((connection.deadline, id));
             } else {
                 self.abort(id, "it took too long");
             }

@@ -14,12 +14,12 @@ use zabkeeper_core::store::{
     ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder,
 };
 use zabkeeper_core::types::WallTime;
-use zabkeeper_zookeeper::data_tree::{Owner, PersistedStat, session_password};
+use zabkeeper_zookeeper::data_tree::{Owner, PersistedStat, RawAclEntry, session_password};
+use zabkeeper_zookeeper::files::SystemNode;
 
 /// Maximum number of paths in an error or a warning.
 const MAX_LISTED_PATHS: usize = 20;
 
-const BUILT_IN_PATHS: [&str; 3] = ["/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
 const QUOTA_ROOT: &str = "/zookeeper/quota";
 const QUOTA_LIMITS_SUFFIX: &str = "/zookeeper_limits";
 
@@ -52,11 +52,15 @@ impl BoundedList {
 struct DroppedNodes {
     quotas: BoundedList,
     others: BoundedList,
+    with_own_acl: BoundedList,
 }
 
 impl DroppedNodes {
-    fn add(&mut self, path: &str) {
-        if BUILT_IN_PATHS.contains(&path) {
+    fn add(&mut self, path: &str, acl: &[RawAclEntry]) {
+        if let Some(node) = SystemNode::defaults().iter().find(|node| node.path == path) {
+            if node.acl != acl {
+                self.with_own_acl.push(|| path.to_owned());
+            }
             return;
         }
         match path.strip_prefix(QUOTA_ROOT).filter(|rest| rest.starts_with('/')) {
@@ -75,6 +79,13 @@ impl DroppedNodes {
         if self.quotas.count > 0 {
             let paths = self.quotas.join(", ");
             summary.warnings.push(format!("Zabkeeper has no quotas; they were set on {paths}"));
+        }
+        if self.with_own_acl.count > 0 {
+            summary.warnings.push(format!(
+                "/zookeeper is read-only, so it needs no ACL. `revert` takes those of {} from \
+                 ZooKeeper's old files; on a machine without these, set them again",
+                self.with_own_acl.join(", ")
+            ));
         }
         if self.others.count > 0 {
             let paths = self.others.join(", ");
@@ -109,11 +120,11 @@ pub(super) fn build_tree(
         if let Some(data) = node.data.as_ref().filter(|it| it.len() > limits.max_value_bytes) {
             large_values.push(|| format!("{} ({} bytes)", excerpt(&path), data.len()));
         }
-        let acl = acls.convert(&path, node.acl);
+        let acl = acls.convert(&path, node.acl.clone());
         let stat = to_imported_stat(&node.stat);
         match builder.add_node(&path, node.data.as_deref(), acl, &stat) {
             Ok(()) => count_node(&mut summary.kept, &stat, acl.entries().is_some()),
-            Err(ImportError::Reserved) => dropped.add(&path),
+            Err(ImportError::Reserved) => dropped.add(&path, &node.acl),
             Err(error) => refused.push(|| format!("{}: {error}", excerpt(&path))),
         }
     }

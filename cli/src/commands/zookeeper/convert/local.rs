@@ -5,14 +5,14 @@ use super::progress::Progress;
 use super::server_files::ServerFiles;
 use super::source::{self, SourceState};
 use super::summary::Summary;
-use crate::commands::zookeeper::fence;
 use crate::config::drop_in::ReplacedServer;
 use crate::exit::Failure;
 use crate::files::durable;
+use crate::files::fence::{self, Fence};
 use crate::output::escape_controls;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::ImportedTree;
 use zabkeeper_runtime_mio::backup::stage_imported_tree;
@@ -24,6 +24,10 @@ use zabkeeper_zookeeper::files::{self, FileError, Problem, has_log_prefix, is_lo
 
 const DAMAGE_ADVICE: &str = "nothing was changed. If the other servers are a majority and intact, \
                              move this server's version-2 away, and it gets their data";
+
+pub(in crate::commands::zookeeper) const OUTDATED_COPIES: &str = "after the switch, version-2 stays \
+    as it is, so a copy of it is no backup; replace such jobs with `zabkeeper backup`, and remove \
+    those with zkCleanup.sh";
 
 pub(crate) struct LocalFiles {
     data_dir: PathBuf,
@@ -65,13 +69,10 @@ impl LocalFiles {
         ServerFiles::in_configured_dirs(&self.data_dir, &self.log_dir).map_err(refused)
     }
 
-    pub(crate) fn fences(&self) -> Vec<PathBuf> {
-        let mut fences = self.dirs().map(fence::path).to_vec();
-        fences.dedup();
-        fences
+    pub(crate) fn fence(&self) -> Fence {
+        Fence::new(&self.data_dir, &self.log_dir)
     }
 
-    /// Both get the fence, because the node does not need the volume of the logs.
     fn dirs(&self) -> [&Path; 2] {
         [&self.log_dir, &self.data_dir]
     }
@@ -79,8 +80,7 @@ impl LocalFiles {
 
 impl ZooKeeperFiles for LocalFiles {
     fn has_fence(&self) -> Result<bool, StartError> {
-        let found =
-            self.dirs().into_iter().try_fold(false, |any, dir| Ok(any || fence::exists(dir)?));
+        let found = self.fence().exists();
         found.map_err(|error| StartError::System { what: "check the fence", error })
     }
 
@@ -96,8 +96,8 @@ impl ZooKeeperFiles for LocalFiles {
         *data = stored_data(server).map_err(damaged)?;
         let data = *data;
         // Otherwise, this server would fail only after the others have created their fences.
-        for fence in self.dirs().map(fence::path) {
-            let Some(dir) = fence.ancestors().skip(1).find(|dir| dir.exists()) else { continue };
+        for version_dir in self.dirs().map(|dir| dir.join(fence::VERSION_DIR)) {
+            let Some(dir) = version_dir.ancestors().find(|dir| dir.exists()) else { continue };
             rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).map_err(|error| {
                 let dir = dir.display();
                 StartError::Takeover(format!("{dir}: {error}; run this as ZooKeeper's user"))
@@ -131,6 +131,7 @@ impl ZooKeeperFiles for LocalFiles {
             log::warn!("{}", escape_controls(&warning));
         }
         log::info!("writing {description}");
+        log::warn!("{OUTDATED_COPIES}");
         let (memory_bytes, keys) =
             (tree.store.memory_bytes() as u64, tree.store.element_count() as u64);
         stage_imported_tree(tree, config).map_err(|error| StartError::System {
@@ -152,7 +153,7 @@ impl ZooKeeperFiles for LocalFiles {
         if !self.list()?.names().iter().any(|name| is_log(name)) {
             return Ok(());
         }
-        let fence = fence::path(&self.log_dir);
+        let fence = self.fence().main_file();
         Err(StartError::Takeover(format!(
             "both ZooKeeper and {0} have data, and no fence shows which is newer. To keep \
              ZooKeeper's, move {0} away on all machines. To keep the node's, write any sentence \
@@ -163,7 +164,11 @@ impl ZooKeeperFiles for LocalFiles {
     }
 
     fn ensure_fence(&self) -> Result<(), StartError> {
-        let created = self.dirs().into_iter().try_for_each(fence::ensure);
+        let last_zxid = match self.scanned {
+            Some((_, StoredData::Complete(position))) => Some(position.zxid),
+            _ => None,
+        };
+        let created = self.fence().ensure(last_zxid);
         created.map_err(|error| StartError::System { what: "create the fence", error })
     }
 }
@@ -189,7 +194,9 @@ fn stored_data(server: &ServerFiles) -> Result<StoredData, FileError> {
                 Ok(StoredData::Empty)
             }
             // ZooKeeper creates its log directory at once, so a missing one is a missing volume.
-            Problem::NoLogs { next_zxid: 1 } if server.canonical_dirs().is_ok() => {
+            Problem::NoLogs { .. }
+                if server.canonical_dirs().is_ok() && has_only_initial_trees(server) =>
+            {
                 Ok(StoredData::Empty)
             }
             Problem::NoLogs { next_zxid } if is_epoch_start(next_zxid - 1) => {
@@ -199,6 +206,26 @@ fn stored_data(server: &ServerFiles) -> Result<StoredData, FileError> {
             _ => Err(error),
         },
     }
+}
+
+/// True for a server of an ensemble that has never had a client. Each election leaves a snapshot.
+fn has_only_initial_trees(server: &ServerFiles) -> bool {
+    const MAX_INITIAL_SNAPSHOT_BYTES: u64 = 16 << 10;
+    let is_initial = |name: &String| {
+        let is_small = fs::metadata(name).is_ok_and(|it| it.len() <= MAX_INITIAL_SNAPSHOT_BYTES);
+        let tree = is_small.then(|| files::load_snapshot(name, server, &mut |_| {}).ok()).flatten();
+        tree.is_some_and(|tree| {
+            // The start of an epoch is no transaction, and the root of a new tree has none.
+            tree.last_zxid() as u32 == 0
+                && tree.sessions().len() == 0
+                && tree.into_iter().all(|(path, node)| {
+                    let stat = node.stat;
+                    path == "/zookeeper/config"
+                        || (stat.mzxid, stat.pzxid, stat.aversion) == (0, 0, 0)
+                })
+        })
+    };
+    server.names().iter().filter(|name| files::is_snapshot(name)).all(is_initial)
 }
 
 fn empty_state() -> SourceState {

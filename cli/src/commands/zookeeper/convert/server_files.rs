@@ -1,8 +1,9 @@
 //! Finds the snapshots and logs of one ZooKeeper server, and notices if they change.
 
-use crate::commands::zookeeper::fence;
-use crate::config::server_config::{read_file, read_properties};
+use crate::config::file::read_file;
+use crate::config::server_config::read_properties;
 use crate::exit::{Failure, unreadable_file_error};
+use crate::files::fence;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};

@@ -1,6 +1,6 @@
 //! The command line of `zookeeper revert`.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
 /// The arguments of `zookeeper revert`.
@@ -41,4 +41,16 @@ pub(crate) struct RevertArgs {
     /// Continue although access is on. ZooKeeper has no roles, so only ACLs then protect the keys
     #[arg(long)]
     pub(super) drop_roles: bool,
+    /// How to write containers and znodes with a TTL, which ZooKeeper 3.4 would delete [default:
+    /// keep, unless the old files are those of 3.4]
+    #[arg(long, value_enum, value_name = "HOW")]
+    pub(super) containers: Option<Containers>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub(super) enum Containers {
+    /// As they are, for ZooKeeper 3.5 and later
+    Keep,
+    /// As persistent znodes, for ZooKeeper 3.4
+    Persistent,
 }

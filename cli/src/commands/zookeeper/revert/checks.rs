@@ -1,11 +1,12 @@
 //! The obstacles and warnings, which are all reported before anything is changed.
 
-use super::args::RevertArgs;
+use super::args::{Containers, RevertArgs};
 use super::export::Inventory;
-use super::{version_dir, voters};
-use crate::commands::zookeeper::fence::{self, VERSION_DIR};
+use super::system_nodes::is_from_release_3_4;
+use super::voters;
 use crate::config::server_config::ZkLayout;
 use crate::exit::Failure;
+use crate::files::fence::{self, Fence, VERSION_DIR};
 use crate::output::{self, excerpt, pluralize, printable};
 use rustix::fs::{Access, access};
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use std::io;
 use std::path::Path;
 use zabkeeper_core::api::AccessMode;
 use zabkeeper_runtime_mio::backup::{EnsembleRecovery, StoppedNode};
-use zabkeeper_zookeeper::files::{is_log, is_snapshot};
+use zabkeeper_zookeeper::files::{SystemNode, is_snapshot};
 
 const DEFAULT_MAX_BUFFER_BYTES: u64 = 0xf_ffff;
 /// Room for the path and the Stat, which share a packet with the value.
@@ -23,8 +24,8 @@ pub(super) const LATE_SERVER_ADVICE: &str = "But if a majority is reverted alrea
     ZooKeeper there; once it serves, move away this machine's node directory and each version-2, \
     and start ZooKeeper here";
 
-pub(super) fn is_fenced(layout: &ZkLayout) -> io::Result<bool> {
-    Ok(fence::exists(&layout.log_dir)? || fence::exists(&layout.data_dir)?)
+pub(super) fn fence_of(layout: &ZkLayout) -> Fence {
+    Fence::new(&layout.data_dir, &layout.log_dir)
 }
 
 #[derive(Default)]
@@ -41,20 +42,34 @@ impl Findings {
         if let Some(text) = voters::find_obstacle(&membership, node.node(), servers, *server_id) {
             self.obstacles.push(format!("{text}. {LATE_SERVER_ADVICE}"));
         }
-        let logged_zxid = version_dir::highest_zxid(log_dir, is_log)?;
-        let snapshot_zxid = version_dir::highest_zxid(data_dir, is_snapshot)?;
-        if logged_zxid > node.last_position().revision.get().cast_signed() {
+        let fence = fence_of(layout);
+        let logged_zxid = fence.last_logged_zxid()?;
+        let snapshot_zxid = fence::highest_zxid(&data_dir.join(VERSION_DIR), is_snapshot)?;
+        if let Some(error) = fence.find_later_writes() {
+            self.obstacles.push(error);
+        } else if logged_zxid > node.last_position().revision.get().cast_signed() {
             self.obstacles.push(format!(
                 "ZooKeeper has written up to zxid {logged_zxid:#x}, which the node lacks; to give \
                  up these writes, stop ZooKeeper, and move its logs out of {}",
                 log_dir.join(VERSION_DIR).display()
             ));
-        } else if logged_zxid.max(snapshot_zxid) > 0 && !is_fenced(layout)? {
+        } else if logged_zxid.max(snapshot_zxid) > 0 && !fence.exists()? {
             // Revisions begin far above the zxids of a first move, so these prove nothing.
             self.obstacles.push(format!(
                 "there is no fence, so ZooKeeper may have run since the move; if it is stopped, \
                  and has no writes that you need, create the file {}",
-                fence::path(log_dir).display()
+                fence.main_file().display()
+            ));
+        } else if logged_zxid > 0 && fence.log_changed_at().is_some() {
+            // The fence of release 0.4.0 has no position.
+            let text = "ZooKeeper's last log is newer than the fence. If ZooKeeper has run since the \
+                        takeover, its writes remain only in version-2.before-TIME";
+            self.warnings.push(text.to_owned());
+        }
+        if let Some(file) = &layout.settings {
+            self.warnings.push(format!(
+                "ZooKeeper ignores {}, so any TLS, logins or limits that only this file sets end",
+                file.display()
             ));
         }
         let node_dir = node.dir().canonicalize()?;
@@ -111,6 +126,34 @@ impl Findings {
         }
     }
 
+    /// `system_nodes` are those in ZooKeeper's old files.
+    pub(super) fn check_old_release(
+        &mut self,
+        system_nodes: Option<&[SystemNode]>,
+        found: &Inventory,
+        args: &RevertArgs,
+    ) {
+        if system_nodes.is_none() {
+            let text = "there are no readable files of ZooKeeper here, so /zookeeper and its children \
+                        get their default ACLs; if you had protected them, do that again";
+            self.warnings.push(text.to_owned());
+        }
+        let example = found.container_example.as_ref().or(found.ttl_example.as_ref());
+        let Some(path) = example.filter(|_| args.containers.is_none()) else { return };
+        let text = format!(
+            "ZooKeeper 3.4 would delete containers and znodes with a TTL, such as {}, and all below \
+             them. For that release, use --containers persistent",
+            excerpt(&path.to_string())
+        );
+        match system_nodes.map(is_from_release_3_4) {
+            Some(true) => {
+                self.obstacles.push(format!("{text}; for a later one, --containers keep"))
+            }
+            Some(false) => {}
+            None => self.warnings.push(text),
+        }
+    }
+
     pub(super) fn check_znodes(&mut self, found: &Inventory, layout: &ZkLayout, args: &RevertArgs) {
         for path in &found.invalid_paths {
             let path = printable(path.to_string().as_bytes());
@@ -122,7 +165,9 @@ impl Findings {
                 ));
             }
         }
-        if let Some(path) = found.ttl_example.as_ref().filter(|_| !layout.has_extended_types) {
+        let accepts_ttl =
+            layout.has_extended_types || args.containers == Some(Containers::Persistent);
+        if let Some(path) = found.ttl_example.as_ref().filter(|_| !accepts_ttl) {
             self.obstacles.push(format!(
                 "ZooKeeper would delete the znodes with a TTL, such as {}; add \
                  extendedTypesEnabled=true to the configuration of all servers",

@@ -3,25 +3,17 @@
 use crate::commands::zookeeper::convert::progress::Progress;
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
-use zabkeeper_core::api::{AclEntry, Path, Permissions, Secret};
+use zabkeeper_core::api::{AclEntry, Path, Secret};
 use zabkeeper_core::store::{ExportedNode, ImportedLifetime, ImportedStat, Store};
 use zabkeeper_core::types::ClusterId;
 use zabkeeper_zookeeper::data_tree::{
     Owner, PersistedStat, RawAcl, RawAclEntry, Session, session_password,
 };
+use zabkeeper_zookeeper::files::SystemNode;
 use zabkeeper_zookeeper::files::writer::{OPEN_ACL_KEY, SnapshotWriter};
 
 /// About 35 years. Native keys can have a longer TTL.
 const MAX_TTL_MILLIS: u64 = (1 << 40) - 1;
-
-const READ_ONLY_ACL_KEY: i64 = 1;
-
-/// The path, ACL and aversion of the nodes that ZooKeeper creates only in an empty tree.
-const SYSTEM_NODES: [(&str, i64, i32); 3] = [
-    ("/zookeeper", OPEN_ACL_KEY, 0),
-    ("/zookeeper/config", READ_ONLY_ACL_KEY, -1),
-    ("/zookeeper/quota", OPEN_ACL_KEY, 0),
-];
 
 /// What the snapshot contains and omits.
 #[derive(Default)]
@@ -36,6 +28,7 @@ pub(super) struct Inventory {
     /// They are omitted with their descendants.
     pub(super) invalid_paths: Vec<Path>,
     pub(super) ttl_example: Option<Path>,
+    pub(super) container_example: Option<Path>,
     pub(super) sequence_overflow_example: Option<Path>,
     /// Its size in bytes, and its node.
     pub(super) largest_value: Option<(usize, Path)>,
@@ -46,6 +39,9 @@ impl Inventory {
         self.znodes += 1;
         if matches!(node.stat.lifetime, ImportedLifetime::TimeToLive(_)) {
             self.ttl_example.get_or_insert_with(|| node.path.clone());
+        }
+        if matches!(node.stat.lifetime, ImportedLifetime::Container) {
+            self.container_example.get_or_insert_with(|| node.path.clone());
         }
         if node.has_sequence_overflow {
             self.sequence_overflow_example.get_or_insert_with(|| node.path.clone());
@@ -70,11 +66,20 @@ pub(super) struct Export {
     acls: Vec<RawAcl>,
     acl_keys_by_id: HashMap<u32, i64>,
     parents_of_omitted: HashSet<Path>,
+    /// Each with the key of its ACL.
+    system_nodes: Vec<(SystemNode, i64)>,
+    /// True if containers and nodes with a TTL become persistent.
+    pub(super) makes_persistent: bool,
 }
 
 impl Export {
-    pub(super) fn new(store: Store, cluster: Option<ClusterId>, progress: &mut Progress) -> Self {
-        let mut inventory = Inventory { znodes: SYSTEM_NODES.len(), ..Inventory::default() };
+    pub(super) fn new(
+        store: Store,
+        cluster: Option<ClusterId>,
+        system_nodes: Vec<SystemNode>,
+        progress: &mut Progress,
+    ) -> Self {
+        let mut inventory = Inventory { znodes: system_nodes.len(), ..Inventory::default() };
         for session in store.export_sessions() {
             let id = session.id;
             if session.cluster.is_some() && session.cluster != cluster {
@@ -85,8 +90,22 @@ impl Export {
             inventory.unresumable_sessions += usize::from(!is_resumable);
             inventory.sessions.push(Session { id, timeout_ms: session.timeout_millis });
         }
-        let permissions = Permissions::READ.0.cast_signed();
-        let mut acls = vec![RawAcl::from([RawAclEntry { permissions, ..RawAclEntry::open() }])];
+        let mut acls: Vec<RawAcl> = Vec::new();
+        // ZooKeeper also finds keys by their lists, so it expects each list only once. The tree's
+        // lists differ from each other, so only those of the system nodes must be compared.
+        let system_node_count = system_nodes.len();
+        let mut key_of = |acl: RawAcl| {
+            if *acl == [RawAclEntry::open()] {
+                return OPEN_ACL_KEY;
+            }
+            let index = acls.iter().take(system_node_count).position(|known| *known == acl);
+            1 + index.unwrap_or_else(|| {
+                acls.push(acl);
+                acls.len() - 1
+            }) as i64
+        };
+        let with_key = |node: SystemNode| (node.clone(), key_of(node.acl.into()));
+        let system_nodes = system_nodes.into_iter().map(with_key).collect();
         let mut acl_keys_by_id = HashMap::new();
         let mut parents_of_omitted = HashSet::new();
         for (index, node) in reachable_nodes(&store).enumerate() {
@@ -101,16 +120,18 @@ impl Export {
             inventory.count(&node);
             acl_keys_by_id.entry(node.acl_id).or_insert_with(|| {
                 let Some(entries) = node.acl.entries() else { return OPEN_ACL_KEY };
-                let acl: RawAcl = entries.iter().map(to_raw_entry).collect();
-                // ZooKeeper also finds keys by their lists, so it expects each list only once.
-                if acl == acls[0] {
-                    return READ_ONLY_ACL_KEY;
-                }
-                acls.push(acl);
-                acls.len() as i64
+                key_of(entries.iter().map(to_raw_entry).collect())
             });
         }
-        Self { store, inventory, acls, acl_keys_by_id, parents_of_omitted }
+        Self {
+            store,
+            inventory,
+            acls,
+            acl_keys_by_id,
+            parents_of_omitted,
+            system_nodes,
+            makes_persistent: false,
+        }
     }
 
     /// Writes the snapshot with this zxid, and frees the tree.
@@ -129,10 +150,13 @@ impl Export {
                 // As after a deletion, so that watches on the children fire.
                 stat.pzxid = zxid;
             }
+            if self.makes_persistent && matches!(stat.owner, Owner::Container | Owner::Ttl(_)) {
+                stat.owner = Owner::Persistent;
+            }
             let acl_key = self.acl_keys_by_id[&node.acl_id];
             writer.node(&node.path.to_string(), node.data, acl_key, &stat)?;
         }
-        for (path, acl_key, aversion) in SYSTEM_NODES {
+        for (SystemNode { path, aversion, .. }, acl_key) in self.system_nodes {
             let stat = PersistedStat { aversion, ..PersistedStat::default() };
             writer.node(path, Some(&[]), acl_key, &stat)?;
         }

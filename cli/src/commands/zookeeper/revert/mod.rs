@@ -9,17 +9,19 @@ mod checks;
 mod epochs;
 mod export;
 mod node_dir;
+mod system_nodes;
 mod version_dir;
 mod voters;
 
 use super::convert::progress::Progress;
-use super::fence::{self, VERSION_DIR};
 use crate::commands::backup::inspect::stopped_node_failure;
 use crate::config::server_config::{ZkLayout, ZkServerConfig};
 use crate::exit::{Failure, OTHER_FAILURE};
+use crate::files::fence::VERSION_DIR;
 use crate::output::{self, pluralize};
+use args::Containers;
 pub(super) use args::RevertArgs;
-use checks::{Findings, LATE_SERVER_ADVICE, is_fenced};
+use checks::{Findings, LATE_SERVER_ADVICE, fence_of};
 use epochs::Epochs;
 use export::Export;
 use std::io::{self, ErrorKind};
@@ -28,6 +30,7 @@ use zabkeeper_runtime_mio::backup::{
     EnsembleRecovery, RecoveryError, StoppedNode, StoppedNodeError,
 };
 use zabkeeper_runtime_mio::storage::OpenError;
+use zabkeeper_zookeeper::files::SystemNode;
 
 const DRY_RUN_ADVICE: &str = "nothing was changed; run the command without --dry-run";
 
@@ -72,7 +75,7 @@ impl Revert<'_> {
     }
 
     fn replace_files(&mut self, export: Export, epochs: Epochs) -> io::Result<()> {
-        fence::ensure(&self.layout.log_dir)?;
+        fence_of(&self.layout).ensure(None)?;
         let parents = [self.layout.data_dir.clone(), self.layout.log_dir.clone()];
         for parent in &parents {
             if let Some(target) = version_dir::move_old_files(parent)? {
@@ -90,18 +93,25 @@ impl Revert<'_> {
             self.note("next", DRY_RUN_ADVICE);
             return Ok(());
         }
-        let ZkLayout { data_dir, log_dir, .. } = &self.layout;
-        let target = node_dir::retire_and_unfence(dir, [data_dir, log_dir]).map_err(io_failure)?;
+        let target =
+            node_dir::retire_and_unfence(dir, &fence_of(&self.layout)).map_err(io_failure)?;
         self.note("moved", format!("the node's files to {}", target.display()));
-        let others = "do the same on the other machines, and start ZooKeeper";
-        self.note("next", if self.layout.servers.len() > 1 { others } else { "start ZooKeeper" });
+        if self.layout.servers.len() > 1 {
+            self.note("next", "do the same on the other machines, and start ZooKeeper");
+            self.note(
+                "then",
+                "if a server exits with \"No log files found to truncate\", start it again",
+            );
+        } else {
+            self.note("next", "start ZooKeeper");
+        }
         Ok(())
     }
 
     fn explain_missing_data(&mut self, dir: &Path) -> Result<(), Failure> {
         let cause = format!("{} has no data of a node", dir.display());
         let hint = "If the node's data is elsewhere, name it with --data-dir";
-        if is_fenced(&self.layout).map_err(io_failure)? {
+        if fence_of(&self.layout).exists().map_err(io_failure)? {
             return Err(Failure::usage(format_args!(
                 "{cause}, and ZooKeeper's files may be outdated, so the fence stays. Start the \
                  nodes to complete the takeover, or use --output on a machine with data. \
@@ -157,10 +167,19 @@ impl Revert<'_> {
         output::print_stderr(format_args!("zabkeeper: loading {dir}"));
         let store = node.load_tree().map_err(stopped_node_failure)?;
         findings.check_access(store.access().mode(), self.args);
-        let export = Export::new(store, node.membership().cluster(), &mut self.progress);
+        let old_nodes = system_nodes::find(&self.layout, node.dir());
+        let system_nodes = old_nodes.clone().unwrap_or_else(SystemNode::defaults);
+        let cluster = node.membership().cluster();
+        let mut export = Export::new(store, cluster, system_nodes, &mut self.progress);
+        export.makes_persistent = self.args.containers == Some(Containers::Persistent);
+        findings.check_old_release(old_nodes.as_deref(), &export.inventory, self.args);
         findings.check_znodes(&export.inventory, &self.layout, self.args);
         findings.check_sessions(&export.inventory);
         findings.report()?;
+        if let Some(nodes) = old_nodes.filter(|_| !self.args.dry_run && self.args.output.is_none())
+        {
+            system_nodes::save(&nodes, node.dir()).map_err(io_failure)?;
+        }
 
         let znodes = pluralize(export.inventory.znodes, "znode");
         let sessions = pluralize(export.inventory.sessions.len(), "session");

@@ -4,8 +4,8 @@
 //! subdirectory. Its creation is the commit point of the whole command: no node starts while it
 //! has its temporary name, which therefore proves that ZooKeeper's files are complete and current.
 
-use crate::commands::zookeeper::fence;
 use crate::files::durable::{self, path_error};
+use crate::files::fence::Fence;
 use jiff::Timestamp;
 use std::ffi::OsStr;
 use std::fs::{File, TryLockError};
@@ -42,14 +42,12 @@ pub(super) fn has_retired_files(dir: &Path) -> io::Result<bool> {
 }
 
 /// Returns the new place of the node's files.
-pub(super) fn retire_and_unfence(dir: &Path, fenced_dirs: [&Path; 2]) -> io::Result<PathBuf> {
+pub(super) fn retire_and_unfence(dir: &Path, fence: &Fence) -> io::Result<PathBuf> {
     let mut names = durable::list(dir)?;
     names.retain(|name| !is_retired(name) && !UNMOVED_NAMES.iter().any(|unmoved| name == unmoved));
     let reverting = dir.join(REVERTING_DIR);
     durable::move_entries(&names, dir, &reverting)?;
-    for fenced_dir in fenced_dirs {
-        durable::remove_file(&fence::path(fenced_dir))?;
-    }
+    fence.remove()?;
     let retired = unused_path(dir, RETIRED_PREFIX);
     durable::rename(&reverting, &retired)?;
     Ok(retired)

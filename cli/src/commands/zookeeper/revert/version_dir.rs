@@ -4,35 +4,18 @@ use super::epochs::Epochs;
 use super::export::Export;
 use super::node_dir::unused_path;
 use crate::commands::zookeeper::convert::progress::Progress;
-use crate::commands::zookeeper::fence::{REVERTED_PREFIX, VERSION_DIR};
 use crate::files::durable::{self, path_error};
-use std::fs::{self, File, Permissions};
-use std::io::{self, BufWriter, Read};
+use crate::files::fence::{DirOpener, REVERTED_PREFIX, VERSION_DIR};
+use std::fs::{self, Permissions};
+use std::io::{self, BufWriter};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use zabkeeper_zookeeper::files::{self, FileOpener, has_log_prefix, has_snapshot_prefix};
+use zabkeeper_zookeeper::files::{self, has_log_prefix, has_snapshot_prefix};
 
 const CURRENT_EPOCH_FILE: &str = "currentEpoch";
 const ACCEPTED_EPOCH_FILE: &str = "acceptedEpoch";
 const OLD_FILES_PREFIX: &str = "version-2.before-";
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
-
-struct DirOpener<'a>(&'a Path);
-
-impl FileOpener for DirOpener<'_> {
-    fn open(&self, name: &str) -> io::Result<Box<dyn Read + '_>> {
-        Ok(Box::new(File::open(self.0.join(name))?))
-    }
-}
-
-/// The highest zxid in the logs or snapshots of the `version-2` in `parent`. 0 if the newest log is
-/// damaged, which does not matter in files that are about to be replaced.
-pub(super) fn highest_zxid(parent: &Path, is_wanted: fn(&str) -> bool) -> io::Result<i64> {
-    let dir = parent.join(VERSION_DIR);
-    let names = durable::list(&dir)?.into_iter().filter_map(|name| name.into_string().ok());
-    let names: Vec<String> = names.filter(|name| is_wanted(name)).collect();
-    Ok(files::highest_zxid(&names, &DirOpener(&dir)).unwrap_or(0))
-}
 
 /// Moves ZooKeeper's files out of the `version-2` in `parent`, but leaves the fence. Returns their
 /// new place, if there were any.

@@ -5,3 +5,4 @@ mod command;
 mod faults;
 mod fixtures;
 mod round_trips;
+mod runs;

@@ -53,7 +53,7 @@ fn repeated_round_trips_keep_every_field_and_raise_the_zxid() {
         assert_eq!(converted.exit_code, 0, "{converted:#?}");
         node.restore(node.path("backup"));
         fs::write(machine.fence(), "").unwrap();
-        assert!(!machine.revert(&[]).stderr.contains("warning"));
+        assert_warns_only_about_old_files(&machine.revert(&[]).stderr);
         let tree = machine.reverted_tree();
         assert_eq!(ordinary_nodes(&tree), ordinary_nodes(&original));
         assert!(tree.sessions().eq(original.sessions()));
@@ -128,7 +128,7 @@ fn a_session_with_zookeepers_password_survives_unless_it_comes_from_a_backup() {
     node.succeed(&["backup", backup.to_str().unwrap(), "--config", &node.config_file]);
     node.kill();
     let machine = Machine::new(&node);
-    assert!(!machine.revert(&[]).stderr.contains("warning"));
+    assert_warns_only_about_old_files(&machine.revert(&[]).stderr);
     let tree = machine.reverted_tree();
     assert_eq!(tree.node("/lock").unwrap().stat.owner, Owner::Session(id));
     assert!(tree.last_zxid() > holder.last_zxid);
@@ -171,4 +171,12 @@ fn logs_are_replaced_only_behind_a_fence_which_may_be_in_either_directory() {
     fs::write(machine.path(SNAPSHOT_DIR).join(files::FENCE_NAME), "").unwrap();
     machine.revert(&[]);
     assert!(machine.reverted_tree().node("/early").is_some());
+}
+
+/// These machines have no files of ZooKeeper, from which `revert` could learn its ACLs and release.
+fn assert_warns_only_about_old_files(stderr: &str) {
+    let mut warnings = stderr.lines().filter(|line| line.contains("warning"));
+    let is_expected =
+        |line: &str| line.contains("no readable files") || line.contains("ZooKeeper 3.4 would");
+    assert!(warnings.all(is_expected), "{stderr}");
 }

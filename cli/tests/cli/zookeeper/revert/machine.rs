@@ -107,7 +107,7 @@ pub(super) fn read_files(dir: &Path) -> MemoryFiles {
     MemoryFiles(files.map(|file| (name(&file), fs::read(file.path()).unwrap())).collect())
 }
 
-pub(super) fn read_tree(dir: &Path) -> DataTree {
+pub(crate) fn read_tree(dir: &Path) -> DataTree {
     let files = read_files(dir);
     let name = files.names().into_iter().find(|name| is_snapshot(name)).expect("a snapshot");
     load_snapshot(&name, &files, &mut |_| {}).unwrap()

@@ -3,4 +3,4 @@
 mod content;
 mod ensembles;
 mod interruptions;
-mod machine;
+pub(super) mod machine;

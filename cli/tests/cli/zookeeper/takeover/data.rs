@@ -177,6 +177,21 @@ fn first_snapshot_alone_is_no_data_unless_the_log_directory_is_missing() {
     machines[0].spawn();
     machines[0].node.wait_until_ready();
     assert!(machines[0].node.path("logs/version-2").join(FENCE_NAME).exists());
-    assert!(machines[0].has_fence());
+    assert!(machines[0].file("snapshot.7fffffffffffffff").exists());
     assert_eq!(machines[0].node.succeed(&["list", "/"]), "");
+}
+
+#[test]
+fn renamed_snapshot_without_logs_is_not_taken_for_an_empty_tree() {
+    let [machine] = machines();
+    machine.add_data();
+    for entry in fs::read_dir(machine.file("")).unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        if name.starts_with("snapshot.") && !name.starts_with("snapshot.0") {
+            fs::rename(entry.path(), machine.file("snapshot.0.snappy")).unwrap();
+        } else if name.starts_with("log.") {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    machine.assert_start_fails("dataLogDir");
 }

@@ -16,7 +16,7 @@ fn setting_that_cannot_be_honoured_fails_before_anything_is_changed() {
         ("sslQuorum=true", "", "zabkeeper.settings"),
         ("", "-Dzookeeper.quorum.auth.enableSasl=true", "SERVER_JVMFLAGS: quorum.auth"),
         ("enforceQuota=true", "", "no quotas"),
-        ("admin.forceHttps=true", "", "no TLS"),
+        ("admin.enableServer=true\nadmin.forceHttps=true", "", "no TLS"),
         ("security.auth_to_local=RULE:[1:$1]", "", "only DEFAULT"),
         ("DigestAuthenticationProvider.enabled=false", "", "always on"),
         ("zabkeeper.setting=a.json", "", "write zabkeeper.settings"),
@@ -48,15 +48,14 @@ fn check_lists_all_obstacles_at_once() {
 }
 
 #[test]
-fn flags_in_a_script_must_be_passed_and_then_apply() {
+fn flags_in_a_script_apply_unless_only_a_shell_can_evaluate_them() {
     let mut machines = machines::<1>();
-    let flags = "-Djute.maxbuffer=0x300000";
-    machines[0].node.write("java.env", &format!("export SERVER_JVMFLAGS=\"-Xmx1g {flags}\""));
-    for incomplete in [None, Some("-Xmx1g".to_owned())] {
-        machines[0].flags = incomplete;
-        machines[0].assert_start_fails("java.env:1: -Djute.maxbuffer is not read");
+    let line = "export SERVER_JVMFLAGS=\"$SERVER_JVMFLAGS -Xmx1g -Djute.maxbuffer=$SIZE\"";
+    for script in [format!("\n{line}"), format!("SIZE=1; if true; then\n{line}\nfi")] {
+        machines[0].node.write("java.env", &script);
+        machines[0].assert_start_fails("java.env:2: only a shell can tell");
     }
-    machines[0].flags = Some(flags.to_owned());
+    machines[0].node.write("java.env", &format!("SIZE=0x300000\n{line}"));
     run_all(&mut machines, 1);
     let mut client = ZkClient::connect(machines[0].node.addr(Port::ZooKeeper));
     client.create("/large", &vec![1; 2 << 20], CreateFlags::Persistent);

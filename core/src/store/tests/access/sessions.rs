@@ -201,8 +201,8 @@ fn without_a_caller_the_undo_of_an_open_is_readable_by_older_releases() {
 
 #[test]
 fn a_session_expires_although_access_is_turned_on_while_its_end_is_proposed() {
-    let mut fixture = TreeFixture::at_access_level();
-    let session = fixture.open_as(CallerId::Anonymous, open_native(SECRET));
+    let mut fixture = TreeFixture::new();
+    let session = fixture.open_session();
     let mut expiry = ExpiryState::default();
     let mut keepalives = Keepalives::default();
     let mut millis = 0;
@@ -222,6 +222,7 @@ fn a_session_expires_although_access_is_turned_on_while_its_end_is_proposed() {
     };
     let end = Command::Session(SessionCommand::End(session));
     assert_eq!(run_leader(&fixture.tree), core::slice::from_ref(&end));
+    fixture.tree.set_feature_level(crate::api::ACCESS_FEATURE_LEVEL);
     fixture.set_mode(AccessMode::On);
     assert_eq!(split_audit(fixture.apply(&end)).1, DENIED);
     let end = sent_by(CallerId::Process, end);

@@ -5,8 +5,8 @@ use super::fixture::{
     create_protected, create_with, delete, private_acl, set_data, user_ids,
 };
 use crate::api::{
-    Attachment, Command, CommandError, Response, Secret, SessionCommand, SessionError, ZkCommand,
-    ZkError, ZkIds, ZkLifetime, ZkRead, ZkStat,
+    Attachment, CallerId, Command, CommandError, Response, Secret, SessionCommand, SessionError,
+    ZkCommand, ZkError, ZkIds, ZkLifetime, ZkRead, ZkStat,
 };
 use crate::replica::Request;
 use crate::replica::application::Application;
@@ -129,7 +129,10 @@ fn session_expires_one_timeout_after_its_last_read() {
     let mut fixture = ZkFixture::new();
     let native = fixture.base.open_session();
     let mut leader = Leader::default();
-    let end = |attachment| Command::Session(SessionCommand::End(attachment));
+    let end = |attachment| {
+        let command = Command::Session(SessionCommand::End(attachment));
+        Command::AsCaller(CallerId::Process, command.into())
+    };
     let ping = Request::Read {
         query: fixture.query(ZkRead::Nothing, 0),
         level: ReadLevel::Local(Revision::ZERO),

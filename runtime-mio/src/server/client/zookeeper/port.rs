@@ -19,7 +19,7 @@ use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::{Instant, Micros, Version};
 use zabkeeper_core::zab::Limits;
 use zabkeeper_zookeeper::words::{Settings, Whitelist};
-use zabkeeper_zookeeper::{CodecConfig, MAX_PACKET_BYTES};
+use zabkeeper_zookeeper::{CodecConfig, MAX_PACKET_BYTES, SaslUsers};
 
 const LEVEL_CHECK_INTERVAL: Micros = Micros::millis(1_000);
 const LEVEL_REMINDER_INTERVAL: Micros = Micros::millis(60_000);
@@ -39,6 +39,7 @@ pub(crate) struct ZooKeeperPort {
     pub(crate) next_level_check_at: Option<Instant>,
     was_serving_at_last_check: bool,
     was_access_on: bool,
+    checked_sasl_users: Option<Arc<SaslUsers>>,
 }
 
 /// The port numbers and the backlog of a node's sockets.
@@ -96,7 +97,16 @@ impl ZooKeeperPort {
             next_level_check_at: Some(now),
             was_serving_at_last_check: false,
             was_access_on: false,
+            checked_sasl_users: None,
         })
+    }
+
+    /// True once after each reload that has changed the SASL users.
+    pub(crate) fn has_new_sasl_users(&mut self) -> bool {
+        let Some(users) = &self.codec_config.sasl_users else { return false };
+        let current = users.current();
+        let checked = self.checked_sasl_users.replace(Arc::clone(&current));
+        checked.is_none_or(|checked| !Arc::ptr_eq(&checked, &current))
     }
 
     /// Warns whenever access is turned on while session passwords can be computed.

@@ -142,7 +142,7 @@ impl Ensemble {
 
 fn paths() -> ServerPaths {
     let (zoo_cfg, node_dir) = ("/etc/zoo.cfg".into(), "/my data".into());
-    ServerPaths { zoo_cfg, node_dir, fences: vec!["/fence".into()] }
+    ServerPaths { zoo_cfg, node_dir, fences: vec!["/fence".into()], origin: String::new() }
 }
 
 const fn set_role(node: u32, role: TargetRole) -> ChangeStep {

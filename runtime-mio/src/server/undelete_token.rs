@@ -1,26 +1,44 @@
-//! The token with which the owner of a data directory can undelete keys, download a backup and
-//! measure the load. Setting `AdminTokenFile` instead would need a restart during an incident.
+//! The token with which the owner of a data directory can undelete keys, download a backup, measure
+//! the load, and pass `AnonymousAccess`. Setting `AdminTokenFile` instead would need a restart
+//! during an incident.
 
+use rand::distr::{Alphanumeric, SampleString};
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::OnceLock;
 use subtle::ConstantTimeEq;
+use zabkeeper_core::api::Token;
 
 /// The name of the token's file in the data directory.
 pub const UNDELETE_TOKEN_FILE: &str = "undelete-token";
 
+/// Tells this token from those of users, and from that of release 0.4.0, which the native port
+/// would refuse.
+const PREFIX: &str = "owner-";
+/// The size of a token in the native protocol.
+const TOKEN_BYTES: usize = 32;
+
+/// The token for the native port of the node in `data_dir`, if this user can read it.
+#[doc(hidden)]
+pub fn read_undelete_token(data_dir: &Path) -> Option<Token> {
+    let mut bytes = [0; TOKEN_BYTES];
+    File::open(data_dir.join(UNDELETE_TOKEN_FILE)).ok()?.read_exact(&mut bytes).ok()?;
+    UndeleteToken::has_format(&bytes).then(|| Token::new(bytes))
+}
+
 /// Each start has a new token, so a copy of the directory grants nothing for long.
 #[derive(Default)]
-pub(super) struct UndeleteToken(OnceLock<String>);
+pub(crate) struct UndeleteToken(OnceLock<String>);
 
 impl UndeleteToken {
     /// Further calls have no effect.
-    pub(super) fn issue(&self, data_dir: &Path) {
+    pub(crate) fn issue(&self, data_dir: &Path) {
         self.0.get_or_init(|| {
-            let token = format!("{:032x}", rand::random::<u128>());
+            let random = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_BYTES - PREFIX.len());
+            let token = format!("{PREFIX}{random}");
             let file = data_dir.join(UNDELETE_TOKEN_FILE);
             if let Err(error) = write_private_file(&file, &token) {
                 let file = file.display();
@@ -32,7 +50,11 @@ impl UndeleteToken {
         });
     }
 
-    pub(super) fn matches(&self, presented: &[u8]) -> bool {
+    pub(crate) fn has_format(token: &[u8]) -> bool {
+        token.starts_with(PREFIX.as_bytes())
+    }
+
+    pub(crate) fn matches(&self, presented: &[u8]) -> bool {
         self.0.get().is_some_and(|token| token.as_bytes().ct_eq(presented).into())
     }
 }

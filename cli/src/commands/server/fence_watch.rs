@@ -1,0 +1,35 @@
+//! Stops a node if ZooKeeper writes behind its fence, because both systems then serve.
+
+use crate::exit::{Failure, OTHER_FAILURE};
+use crate::files::fence::Fence;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::Duration;
+use zabkeeper_runtime_mio::server::Handle;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The receiver has the error if the node was stopped. The check has its own thread, because
+/// ZooKeeper's disk may hang.
+pub(super) fn spawn(fence: Fence, node: Handle) -> Result<Receiver<String>, Failure> {
+    let (sender, receiver) = mpsc::channel();
+    let watch = move || {
+        let mut checked_at = None;
+        loop {
+            let changed_at = fence.log_changed_at();
+            if changed_at != checked_at
+                && let Some(error) = fence.find_later_writes()
+            {
+                let _ = sender.send(error);
+                return node.stop();
+            }
+            checked_at = changed_at;
+            thread::sleep(CHECK_INTERVAL);
+        }
+    };
+    let spawned = thread::Builder::new().name("fence".to_owned()).spawn(watch);
+    spawned.map_err(|error| {
+        Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
+    })?;
+    Ok(receiver)
+}

@@ -1,0 +1,109 @@
+//! Compares what a node would do with what the running ZooKeeper does, for `zookeeper check`.
+
+use super::running::{Process, Srvr};
+use crate::config::drop_in::ReplacedServer;
+use std::collections::BTreeSet;
+use std::path::Path;
+use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_runtime_mio::server::takeover::StoredData;
+
+/// The kernel chooses higher ports for sockets that nobody has configured, such as that of local JMX.
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
+/// The root, `/zookeeper` and its children. Some releases count the root twice.
+const INITIAL_ZNODES: u64 = 5;
+/// The directories that the systemd unit hides, and the line that shows each.
+const HIDDEN_DIRS: [(&str, &str); 5] = [
+    ("/home", "ProtectHome=read-only"),
+    ("/root", "ProtectHome=read-only"),
+    ("/run/user", "ProtectHome=read-only"),
+    ("/tmp", "PrivateTmp=no"),
+    ("/var/tmp", "PrivateTmp=no"),
+];
+
+pub(super) fn port_of(addr: &str) -> Option<u16> {
+    addr.rsplit(':').next()?.parse().ok()
+}
+
+/// An obstacle for each directory that is not the one which the process uses.
+pub(super) fn compare_dirs(process: &Process, server: &ReplacedServer) -> Vec<String> {
+    let layout = &server.layout;
+    let dirs = layout.configured_dirs.iter().zip([&layout.data_dir, &layout.log_dir]);
+    let different = dirs.filter(|(written, own)| process.is_same_file(written, own) == Some(false));
+    let describe = |(written, own): (&std::path::PathBuf, &std::path::PathBuf)| {
+        let theirs = process.working_dir().unwrap_or_default().join(written);
+        format!(
+            "{} is not the directory that ZooKeeper knows as {}; use its working directory and its \
+             mounts, or an absolute path",
+            own.display(),
+            theirs.display()
+        )
+    };
+    different.map(describe).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// A remark for each port that only one of the two systems opens.
+pub(super) fn compare_ports(
+    process: &Process,
+    options: &ServerOptions,
+    server: &ReplacedServer,
+) -> Vec<String> {
+    let mut ports = process.listening_ports();
+    let Some(node) = options.zookeeper().filter(|_| !ports.is_empty()) else { return Vec::new() };
+    let mut remarks = Vec::new();
+    if let Some(port) =
+        node.admin_server_addr.as_deref().and_then(port_of).filter(|it| !ports.contains(it))
+    {
+        remarks.push(format!(
+            "ZooKeeper has no AdminServer, but the node would open port {port}; to keep it closed, \
+             set admin.enableServer=false"
+        ));
+    }
+    let tls_addr = node.tls.as_ref().map(|tls| &tls.addr);
+    let addrs =
+        node.addr.iter().chain(tls_addr).chain(&node.admin_server_addr).chain(&node.metrics_addr);
+    let mut kept: Vec<_> = addrs.filter_map(|addr| port_of(addr)).collect();
+    kept.extend(server.servers.lines.values().flat_map(|it| [it.quorum_port, it.election_port]));
+    ports.retain(|port| *port < FIRST_EPHEMERAL_PORT && !kept.contains(port));
+    let describe =
+        |port| format!("ZooKeeper's process listens on port {port}, and the node would not");
+    remarks.extend(ports.into_iter().map(describe));
+    remarks
+}
+
+/// An obstacle if the server has data that its files lack. `srvr` must be older than `data`.
+pub(super) fn compare_position(srvr: &Srvr, data: StoredData, dir: &Path) -> Option<String> {
+    let Srvr { zxid, znodes, .. } = *srvr;
+    // No log has the start of an epoch.
+    let is_transaction = zxid as u32 != 0;
+    let is_ahead = match data {
+        StoredData::Empty => is_transaction || znodes > INITIAL_ZNODES,
+        StoredData::Complete(position) => is_transaction && zxid > position.zxid,
+        StoredData::WithoutLogs(_) => false,
+    };
+    is_ahead.then(|| {
+        format!(
+            "ZooKeeper serves {znodes} znodes at zxid {zxid:#x}, which the files in {} lack; check \
+             dataDir, dataLogDir and the working directory",
+            dir.display()
+        )
+    })
+}
+
+/// Remarks on the lines that the systemd unit needs for these paths.
+pub(super) fn unit_remarks(server: &ReplacedServer) -> Vec<String> {
+    let layout = &server.layout;
+    let mut remarks = BTreeSet::new();
+    for path in [&layout.data_dir, &layout.log_dir, &server.zoo_cfg] {
+        let hidden = HIDDEN_DIRS.iter().filter(|(dir, _)| path.starts_with(dir));
+        remarks
+            .extend(hidden.map(|(dir, line)| format!("the systemd unit hides {dir}; add {line}")));
+    }
+    if layout.configured_dirs.iter().any(|dir| dir.is_relative()) {
+        let dir = std::env::current_dir().unwrap_or_default();
+        remarks.insert(format!(
+            "a directory is relative, so the node must start in {0}; in a unit, add WorkingDirectory={0}",
+            dir.display()
+        ));
+    }
+    remarks.into_iter().collect()
+}

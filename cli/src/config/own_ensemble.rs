@@ -1,0 +1,67 @@
+//! Recognises the nodes of the ensemble that a `zoo.cfg` describes.
+//!
+//! That file does not name the native port, so a node of another ensemble may have it.
+
+use super::drop_in::{origin_of, read_members};
+use super::server_config::{ZkServerConfig, is_zoo_cfg};
+use crate::exit::Failure;
+use crate::files::fence::Fence;
+use std::path::Path;
+use zabkeeper_core::zab::Status;
+use zabkeeper_runtime_mio::client::parts::Connector;
+use zabkeeper_runtime_mio::server::takeover;
+
+#[derive(Clone)]
+pub(crate) struct OwnEnsemble {
+    file: String,
+    origin: String,
+    /// Empty for a single server, whose ports for other nodes are not in the file either.
+    quorum_ports: Vec<String>,
+    /// False if this machine's directories show that no node has ever replaced the server.
+    may_be_replaced: bool,
+}
+
+impl OwnEnsemble {
+    /// `None` for JSON, which has the addresses that its author means.
+    pub(crate) fn of(path: &Path) -> Result<Option<Self>, Failure> {
+        if !is_zoo_cfg(path) {
+            return Ok(None);
+        }
+        let server = ZkServerConfig::read(path).map_err(Failure::usage)?;
+        let members = read_members(&server).map_err(Failure::usage)?;
+        let layout = server.layout().map_err(Failure::usage)?;
+        let lines = layout.servers.iter().filter(|_| layout.servers.len() > 1);
+        let fence = Fence::new(&layout.data_dir, &layout.log_dir);
+        Ok(Some(Self {
+            file: path.display().to_string(),
+            origin: origin_of(&server, &members),
+            quorum_ports: lines.map(|line| format!(":{}", line.quorum_port)).collect(),
+            may_be_replaced: fence.exists().unwrap_or(true)
+                || layout.node_dir.try_exists().unwrap_or(true),
+        }))
+    }
+
+    /// Makes the clients of `connector` skip all other nodes.
+    pub(crate) fn restrict(self, connector: Connector) -> Connector {
+        connector.with_node_filter(move |status, report| self.check(status, report))
+    }
+
+    /// `report` is the node's report on its `zoo.cfg`.
+    pub(crate) fn check(&self, status: &Status, report: &str) -> Result<(), String> {
+        let origin = takeover::origin_in(report);
+        let addrs = || status.membership.members().values().map(|member| member.message_addr());
+        let is_own = origin.as_ref() == Some(&self.origin)
+            || self.quorum_ports.iter().any(|port| addrs().any(|addr| addr.ends_with(port)))
+            // A node that runs from JSON, or with release 0.4.0, reports no origin.
+            || origin.is_none() && self.quorum_ports.is_empty() && self.may_be_replaced;
+        if is_own {
+            return Ok(());
+        }
+        Err(format!(
+            "the node there does not run from {}{}. Give each ensemble on a machine its own \
+             zabkeeper.requestPort, or name the node with --endpoints or --admin",
+            self.file,
+            origin.map_or(String::new(), |origin| format!(", but has the {origin}"))
+        ))
+    }
+}

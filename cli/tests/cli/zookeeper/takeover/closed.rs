@@ -1,0 +1,150 @@
+//! What `zoo.cfg` or a stricter setting has closed is closed on all ports, but not for the owner of
+//! the node.
+
+use super::machine::{Machine, machines, run_all};
+use crate::cli_support::wait_until;
+use crate::security::certificates::Certificates;
+use crate::support::{Port, TestEnsemble, http_get, unused_addr};
+use crate::zookeeper_client::ZkClient;
+use serde_json::json;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult};
+use zabkeeper_core::types::ChangeId;
+use zabkeeper_core::zab::AdminRequest;
+use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
+use zabkeeper_proto::frame::{self, Kind};
+use zabkeeper_zookeeper::client::{CreateFlags, Request};
+
+fn hold_lock(machine: &Machine) -> ZkClient {
+    let mut client = ZkClient::connect(machine.node.addr(Port::ZooKeeper));
+    client.call(&Request::Auth { scheme: "digest".into(), credentials: "app:pw".into() });
+    client.create("/lock", b"", CreateFlags::Ephemeral);
+    client
+}
+
+/// The client is on another node than the one whose configuration the commands get.
+fn assert_only_the_owner_can_use_the_tools(machines: &[Machine; 2]) {
+    let (own, holder) = (&machines[0], hold_lock(&machines[1]));
+    let id = holder.session.session_id.to_string();
+    for command in [&["session", "kill", &id][..], &["session", "list"], &["get", "lock"]] {
+        assert_eq!(own.node.run(command).exit_code, 1, "{command:?}");
+    }
+    own.node.wait_for_log(&["audit: refused a request of a client from "]);
+    own.node.http().get("/v1/top?nodes=all").expect(403);
+    for command in [&["session", "list", "--key", "lock"][..], &["top", "--seconds", "1"]] {
+        let output = own.succeed(&[command, &["--config"]].concat());
+        assert!(output.contains("digest:app"), "{output}");
+    }
+    own.succeed(&["session", "kill", &id, "--config"]);
+    own.node.wait_for_log(&[&format!("audit: kill of session {id} (")]);
+    own.succeed(&["leader", "move", "--config"]);
+}
+
+#[test]
+fn owner_of_a_node_keeps_the_tools_if_logins_are_required() {
+    let mut machines = machines::<2>();
+    machines
+        .iter()
+        .for_each(|it| it.append("enforce.auth.enabled=true\nenforce.auth.schemes=digest"));
+    run_all(&mut machines, 2);
+    machines[0].node.wait_for_log(&["a user of a server's machine can join as a node"]);
+    assert_only_the_owner_can_use_the_tools(&machines);
+}
+
+#[test]
+fn quorum_security_closes_the_new_ports_to_local_users() {
+    let certs = Certificates::new();
+    let [ca, cert, key] =
+        ["node/ca.crt", "node/node.crt", "node/node.key"].map(|it| certs.path(it));
+    let mut machines = machines::<2>();
+    for machine in &mut machines {
+        machine.append("sslQuorum=true");
+        machine
+            .set(json!({"Tls": {"Ca": ca, "Cert": cert, "Key": key, "Mode": "require-internode"}}));
+    }
+    run_all(&mut machines, 2);
+    machines[0].node.http().get("/v1/backup").expect(403);
+    let endpoints = format!("{},{}", machines[0].node.endpoint, machines[1].node.endpoint);
+    let removal = machines[0].node.run(&["member", "remove", "n2", "--endpoints", &endpoints]);
+    assert!(removal.exit_code != 0 && removal.stderr.contains("permission"), "{removal:#?}");
+    assert_only_the_owner_can_use_the_tools(&machines);
+}
+
+#[test]
+fn backup_of_a_node_from_zoo_cfg_needs_its_token_unless_the_settings_say_otherwise() {
+    let mut machines = machines::<1>();
+    run_all(&mut machines, 1);
+    machines[0].node.http().get("/v1/backup").expect(403);
+    let file = machines[0].node.path("a.zkb").display().to_string();
+    machines[0].succeed(&["backup", &file, "--config"]);
+    machines[0].node.stop();
+    machines[0].set(json!({"AnonymousAccess": true}));
+    run_all(&mut machines, 1);
+    machines[0].node.http().get("/v1/backup").expect(200);
+}
+
+#[test]
+fn stricter_tls_mode_applies_to_an_open_connection() {
+    let settings = json!({"AnonymousAccess": false, "Tls": {"ReloadMs": 100}});
+    let mut ensemble = TestEnsemble::builder().nodes(1).tls("allow").config(settings).build();
+    ensemble.start_all();
+    ensemble.wait_until_serving();
+    let mut socket = TcpStream::connect(ensemble.endpoint(0)).unwrap();
+    let mut is_refused = || {
+        let op = Op::Operator(Box::new(OperatorRequest::Execute(AdminRequest::Cancel(
+            ChangeId::new(1),
+        ))));
+        let mut bytes = Vec::new();
+        encode_request(&ClientRequest { id: 1, timeout_ms: 10_000, op }, &mut bytes);
+        socket.write_all(&bytes).unwrap();
+        bytes.clear();
+        loop {
+            if let Some(frame) = frame::parse(&bytes, Kind::Reply, 1 << 20).unwrap() {
+                let result = decode_reply(&frame).unwrap().result;
+                return result == RequestResult::Refused(Refusal::PermissionDenied);
+            }
+            let mut byte = [0];
+            socket.read_exact(&mut byte).unwrap();
+            bytes.extend(byte);
+        }
+    };
+    assert!(!is_refused());
+    ensemble.set_tls_mode(0, "require-internode");
+    wait_until("the connection is refused", &mut is_refused);
+}
+
+#[test]
+fn http_ports_of_zookeeper_show_no_figures_once_access_is_on() {
+    let (commands, metrics) = (unused_addr(), unused_addr());
+    let settings = json!({"ZooKeeper": {"AdminServerAddr": commands, "MetricsAddr": metrics}});
+    let builder = TestEnsemble::builder().nodes(1).tls("require-internode").port(Port::ZooKeeper);
+    let ensemble = builder.config(settings).start();
+    let shows_figures = || {
+        [http_get(&commands, "/commands/mntr"), http_get(&metrics, "/metrics")]
+            .map(|(_, text)| text.contains("znode_count"))
+    };
+    wait_until("the ports show figures", || shows_figures() == [true; 2]);
+    ensemble.succeed(&["access", "on", "--tls", ensemble.tls_dir("admin").to_str().unwrap()]);
+    assert_eq!(shows_figures(), [false; 2]);
+    assert!(http_get(&commands, "/commands/ruok").1.contains("\"error\" : null"));
+}
+
+#[test]
+fn command_never_uses_the_node_of_another_zoo_cfg() {
+    let mut first = machines::<1>();
+    run_all(&mut first, 1);
+    first[0].succeed(&["set", "kept", "1", "--config"]);
+    let [second] = machines();
+    let port = first[0].node.addresses.port(Port::Request);
+    second.append(&format!("zabkeeper.requestPort={port}"));
+    let start = second.run(&["server", "--config"]);
+    assert!(start.stderr.contains("zabkeeper.requestPort"), "{start:#?}");
+    for command in ["delete kept", "status", "member list", "session list", "du", "top"] {
+        let args: Vec<_> = command.split(' ').chain(["--timeout", "1s", "--config"]).collect();
+        let output = second.run(&args);
+        let text = format!("{}{}", output.stdout, output.stderr);
+        assert!(output.exit_code != 0 && text.contains("does not run from"), "{output:#?}");
+    }
+    first[0].succeed(&["get", "kept", "--config"]);
+}
