@@ -68,8 +68,8 @@ def expect_fence_without_log_volume(deployment: Deployment) -> None:
     shutil.rmtree(deployment.path(1, "data_log/version-2"))
     command = ("timeout", str(DEADLINE_SECONDS), *deployment.zookeeper.command_line)
     code, output = deployment.execute(1, *command)
-    is_fenced = "Snapshot directory has log files" in output
-    expect_equal(f"ZooKeeper fails ({output!r:.600})", (code, is_fenced), (3, True))
+    is_fenced = "zabkeeper zookeeper revert" in output
+    expect_equal(f"ZooKeeper fails ({output!r:.600})", (code, is_fenced), (1, True))
 
 
 def main(stack: ExitStack, arguments: Namespace) -> str:

@@ -9,19 +9,37 @@ config=$ZOO_CONF_DIR/zoo.cfg
 user_id=1000
 
 # Bitnami's and Confluent's images keep their data elsewhere, and have other names for the ensemble and its logins.
-# With their manifests, this image would start servers that are empty, separate or open.
+# With their manifests, this image would start servers that are empty, separate or open. But manifests for the official
+# image may carry such variables too, so those that ask only for what this image does anyway are harmless.
 refuse_other_images() {
-    local name found=()
+    local name dir found=()
     for name in ALLOW_ANONYMOUS_LOGIN ZOO_{SERVER_ID,PORT_NUMBER,ENABLE_AUTH,ENABLE_QUORUM_AUTH} \
         ZOO_SERVER_{USERS,PASSWORDS} ZOO_TLS_{CLIENT,QUORUM}_ENABLE \
         ZOOKEEPER_{SERVER_ID,SERVERS,CLIENT_PORT,SECURE_CLIENT_PORT,SSL_QUORUM} "${!ZOOKEEPER_AUTH_PROVIDER@}"; do
+        case $name=${!name:-} in
         # Kubernetes sets ZOOKEEPER_CLIENT_PORT=tcp://... if there is a service named zookeeper-client.
-        [[ -z ${!name:-} || ${!name} == tcp://* ]] || found+=("$name")
+        "$name=" | "$name"=tcp://*) ;;
+        ALLOW_ANONYMOUS_LOGIN=yes | ALLOW_ANONYMOUS_LOGIN=true) ;;
+        ZOO_PORT_NUMBER=2181 | ZOOKEEPER_CLIENT_PORT=2181) ;;
+        *_SERVER_ID="${ZOO_MY_ID:-1}") ;;
+        *_AUTH=no | *_AUTH=false | *_ENABLE=no | *_ENABLE=false | *_QUORUM=false) ;;
+        *) found+=("$name") ;;
+        esac
     done
-    [ ${#found[@]} -gt 0 ] || return 0
-    echo "variables of Bitnami's or Confluent's image are not supported: ${found[*]}. Remove them, and either mount" \
-        "the server's configuration at $config, or use ZOO_MY_ID, ZOO_SERVERS, ZOO_DATA_DIR and ZOO_CFG_EXTRA" >&2
-    exit 2
+    if [ ${#found[@]} -gt 0 ]; then
+        echo "variables of Bitnami's or Confluent's image are not supported: ${found[*]}. Remove them, and either" \
+            "mount the server's configuration at $config, or use ZOO_MY_ID, ZOO_SERVERS, ZOO_DATA_DIR and ZOO_CFG_EXTRA" >&2
+        exit 2
+    fi
+    [ ! -e "$config" ] || return 0
+    for dir in /bitnami/zookeeper /var/lib/zookeeper/data; do
+        if grep -qF " $dir " /proc/self/mountinfo || [ -d "$dir/version-2" ] || [ -d "$dir/data/version-2" ]; then
+            [[ $ZOO_DATA_DIR/ != "$dir"/* ]] || continue
+            echo "$dir is the volume of Bitnami's or Confluent's image, but the data would be in $ZOO_DATA_DIR;" \
+                "set ZOO_DATA_DIR and ZOO_DATA_LOG_DIR to ZooKeeper's directories in that volume" >&2
+            exit 2
+        fi
+    done
 }
 
 print_config() {
