@@ -1,6 +1,7 @@
 //! The ZooKeeper port, and the commands that concern it.
 
 pub(crate) mod acls;
+mod advisories;
 mod chaos;
 mod compare;
 mod config;
