@@ -1,7 +1,7 @@
 //! A sample of the load that another node's admin port has asked for.
 
 use super::audit::describe_actor;
-use super::load_sampler::{RemoteSample, SampleRequest, SampleResult};
+use super::load_sampler::{RemoteSample, SampleRequest};
 use super::sockets::ClientSockets;
 use crate::formats::top::{ClientLoad, LoadSample, MAX_DEPTH, MAX_SECONDS};
 use crate::metrics::Counter;
