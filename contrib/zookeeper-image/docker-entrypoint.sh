@@ -32,7 +32,7 @@ refuse_other_images() {
         exit 2
     fi
     [ ! -e "$config" ] || return 0
-    for dir in /bitnami/zookeeper /var/lib/zookeeper/data; do
+    for dir in /bitnami{,/zookeeper{,/data}} /var/lib/zookeeper{,/data}; do
         if grep -qF " $dir " /proc/self/mountinfo || [ -d "$dir/version-2" ] || [ -d "$dir/data/version-2" ]; then
             [[ $ZOO_DATA_DIR/ != "$dir"/* ]] || continue
             echo "$dir is the volume of Bitnami's or Confluent's image, but the data would be in $ZOO_DATA_DIR;" \

@@ -1,7 +1,7 @@
 //! The files that a node needs for ZooKeeper's TLS port and for SASL, and how to create them.
 
 use super::file::{file_error, read_file};
-use super::realm::default_realm;
+use super::realm::{DefaultRealm, default_realm};
 use super::server_config::{ZkServerConfig, absolute_path};
 use serde::Serialize;
 use std::ops::Not;
@@ -135,18 +135,31 @@ impl LoginFields {
                 }
                 let LoginSettings { removes_host, removes_realm, .. } = &server.config.logins;
                 let line = removes_host.as_ref().or(removes_realm.as_ref());
-                let local_realm = line.and_then(|_| default_realm(&server.flags));
-                if let Some(line) = line.filter(|_| local_realm.is_none()) {
-                    remarks.push(line.diagnostic(
-                        "krb5.conf has no default_realm, so as in ZooKeeper, no name is shortened; \
-                         name the file or the realm with -Djava.security.krb5.conf or .realm",
-                    ));
-                }
+                let realm = line.map(|_| default_realm(&server.flags));
+                let is_shortened = realm != Some(DefaultRealm::Unset);
+                let (local_realm, problem) = match realm {
+                    None => (None, None),
+                    Some(DefaultRealm::Known(realm)) => (Some(realm), None),
+                    Some(DefaultRealm::Unset) => (
+                        None,
+                        Some("has no default_realm, so as in ZooKeeper, no name is shortened"),
+                    ),
+                    Some(DefaultRealm::Unknown) => (
+                        None,
+                        Some("cannot be read, so names in the service's realm are shortened"),
+                    ),
+                };
+                remarks.extend(line.zip(problem).map(|(line, problem)| {
+                    line.diagnostic(format!(
+                        "krb5.conf {problem}; name ZooKeeper's file or default realm with \
+                         -Djava.security.krb5.conf or .realm"
+                    ))
+                }));
                 self.kerberos = Some(KerberosFields {
                     keytab: std::path::absolute(kerberos.keytab).map_err(unusable)?,
                     principal: kerberos.principal,
-                    remove_host: removes_host.is_some() && local_realm.is_some(),
-                    remove_realm: removes_realm.is_some() && local_realm.is_some(),
+                    remove_host: removes_host.is_some() && is_shortened,
+                    remove_realm: removes_realm.is_some() && is_shortened,
                     local_realm,
                 });
             }

@@ -16,7 +16,7 @@ pub(crate) struct OwnEnsemble {
     file: String,
     origin: String,
     /// Empty for a single server, whose ports for other nodes are not in the file either.
-    quorum_ports: Vec<String>,
+    quorum_addrs: Vec<String>,
     /// False if this machine's directories show that no node has ever replaced the server.
     may_be_replaced: bool,
 }
@@ -31,11 +31,12 @@ impl OwnEnsemble {
         let members = read_members(&server).map_err(Failure::usage)?;
         let layout = server.layout().map_err(Failure::usage)?;
         let lines = layout.servers.iter().filter(|_| layout.servers.len() > 1);
+        let lines = lines.filter(|line| !line.host.is_wildcard());
         let fence = Fence::new(&layout.data_dir, &layout.log_dir);
         Ok(Some(Self {
             file: path.display().to_string(),
             origin: origin_of(&server, &members),
-            quorum_ports: lines.map(|line| format!(":{}", line.quorum_port)).collect(),
+            quorum_addrs: lines.map(|it| format!("{}:{}", it.host, it.quorum_port)).collect(),
             may_be_replaced: fence.exists().unwrap_or(true)
                 || layout.node_dir.try_exists().unwrap_or(true),
         }))
@@ -51,9 +52,9 @@ impl OwnEnsemble {
         let origin = takeover::origin_in(report);
         let addrs = || status.membership.members().values().map(|member| member.message_addr());
         let is_own = origin.as_ref() == Some(&self.origin)
-            || self.quorum_ports.iter().any(|port| addrs().any(|addr| addr.ends_with(port)))
+            || self.quorum_addrs.iter().any(|own| addrs().any(|it| it.eq_ignore_ascii_case(own)))
             // A node that runs from JSON, or with release 0.4.0, reports no origin.
-            || origin.is_none() && self.quorum_ports.is_empty() && self.may_be_replaced;
+            || origin.is_none() && self.quorum_addrs.is_empty() && self.may_be_replaced;
         if is_own {
             return Ok(());
         }

@@ -8,16 +8,28 @@ use zabkeeper_zookeeper::zoo_cfg::JavaFlags;
 /// Files can include each other.
 const MAX_INCLUDE_DEPTH: usize = 4;
 
-pub(super) fn default_realm(flags: &JavaFlags) -> Option<String> {
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum DefaultRealm {
+    Known(String),
+    Unset,
+    /// ZooKeeper may have had a file that the node cannot read.
+    Unknown,
+}
+
+pub(super) fn default_realm(flags: &JavaFlags) -> DefaultRealm {
     if let Some(realm) = flags.value("java.security.krb5.realm") {
-        return Some(realm.to_owned());
+        return DefaultRealm::Known(realm.to_owned());
     }
     let files: Vec<PathBuf> = match flags.value("java.security.krb5.conf") {
         Some(file) => vec![file.into()],
         None => env::split_paths(&env::var_os("KRB5_CONFIG").unwrap_or("/etc/krb5.conf".into()))
             .collect(),
     };
-    files.iter().find_map(|file| find_in_file(file, MAX_INCLUDE_DEPTH))
+    match files.iter().find_map(|file| find_in_file(file, MAX_INCLUDE_DEPTH)) {
+        Some(realm) => DefaultRealm::Known(realm),
+        None if files.iter().any(|file| read_file(file).is_ok()) => DefaultRealm::Unset,
+        None => DefaultRealm::Unknown,
+    }
 }
 
 /// The first value counts.
@@ -57,12 +69,13 @@ mod tests {
             flags.add("f", &format!("-Djava.security.krb5.conf={} {more}", main.display()));
             default_realm(&flags)
         };
-        assert_eq!(realm(""), None);
+        assert_eq!(realm(""), DefaultRealm::Unset);
+        assert_eq!(realm("-Djava.security.krb5.conf=/missing"), DefaultRealm::Unknown);
         fs::create_dir(&parts).unwrap();
         fs::write(parts.join("a.old"), "[libdefaults]\ndefault_realm = OLD").unwrap();
         fs::write(parts.join("b"), "[libdefaults]\n#default_realm = NO\n default_realm = CORP")
             .unwrap();
-        assert_eq!(realm("").as_deref(), Some("CORP"));
-        assert_eq!(realm("-Djava.security.krb5.realm=FLAG").as_deref(), Some("FLAG"));
+        assert_eq!(realm(""), DefaultRealm::Known("CORP".into()));
+        assert_eq!(realm("-Djava.security.krb5.realm=FLAG"), DefaultRealm::Known("FLAG".into()));
     }
 }

@@ -5,9 +5,10 @@
 use crate::files::durable::{self, path_error};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use zabkeeper_zookeeper::files::writer::unloadable_snapshots;
+use zabkeeper_zookeeper::files::writer::unloadable_snapshot;
 use zabkeeper_zookeeper::files::{self, FENCE_NAME, FileOpener, is_log, is_snapshot};
 
 /// The subdirectory of `dataDir` and `dataLogDir` in which ZooKeeper keeps its files.
@@ -19,8 +20,10 @@ pub(crate) const REVERTED_PREFIX: &str = "reverted.";
 
 /// Since release 3.6, ZooKeeper reads this log before [`FENCE_NAME`], and its error has the name.
 const NAMED_LOG: &str = "log.7ffffffffffffffe.to go back, run zabkeeper zookeeper revert";
-/// ZooKeeper logs the text of the first snapshot, and exits at the second.
-const SNAPSHOTS: [&str; 2] = ["snapshot.7fffffffffffffff", "snapshot.7ffffffffffffffe"];
+/// ZooKeeper exits at this snapshot, but with an exception that has no text.
+const SNAPSHOT: &str = "snapshot.7fffffffffffffff";
+/// A link that leads nowhere. Since release 3.6, ZooKeeper first logs an error with its name.
+const NAMED_LINK: &str = "snapshot.7ffffffffffffffe.to go back, run zabkeeper zookeeper revert.gz";
 
 const TEXT: &str = "Zabkeeper has taken over, so ZooKeeper's files are outdated. Do not delete \
                     this file. To go back, run `zabkeeper zookeeper revert`.\n";
@@ -48,7 +51,7 @@ impl Fence {
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let mut files = vec![self.log_dir.join(NAMED_LOG)];
         if self.snapshot_dir != self.log_dir {
-            let names = SNAPSHOTS.into_iter().chain([FENCE_NAME]);
+            let names = [NAMED_LINK, SNAPSHOT, FENCE_NAME];
             files.extend(names.map(|name| self.snapshot_dir.join(name)));
         }
         files.push(self.main_file());
@@ -57,7 +60,7 @@ impl Fence {
 
     /// True if no release of ZooKeeper can start.
     pub(crate) fn exists(&self) -> io::Result<bool> {
-        let in_snapshot_dir = [FENCE_NAME, SNAPSHOTS[1]].map(|name| self.snapshot_dir.join(name));
+        let in_snapshot_dir = [FENCE_NAME, SNAPSHOT].map(|name| self.snapshot_dir.join(name));
         let mut paths = in_snapshot_dir.into_iter().chain([self.main_file()]);
         paths.try_fold(false, |any, path| {
             Ok(any || path.try_exists().map_err(path_error("look for", &path))?)
@@ -76,7 +79,12 @@ impl Fence {
         ensure_file(&self.main_file(), TEXT.as_bytes())?;
         let add_named_log = || {
             let zxid = last_zxid.map_or_else(|| self.last_logged_zxid(), Ok)?;
-            durable::write_text(&named_log, &format!("{TEXT}{POSITION_LABEL}{zxid:x}\n"))
+            // Logs that cannot be read have no position, and may become readable later.
+            let is_known =
+                zxid > 0 || list(&self.log_dir, is_log)?.is_empty() || last_zxid.is_some();
+            let position =
+                if is_known { format!("{POSITION_LABEL}{zxid:x}\n") } else { String::new() };
+            durable::write_text(&named_log, &format!("{TEXT}{position}"))
         };
         // A node of release 0.4.0 must be able to upgrade, even if ZooKeeper's disk is full.
         // A takeover that begins again may find more than its first attempt.
@@ -100,9 +108,10 @@ impl Fence {
         if has_only_logs {
             return ensure_file(&misplaced_log, TEXT.as_bytes());
         }
-        let contents = unloadable_snapshots(TEXT.trim_end());
-        let mut snapshots = SNAPSHOTS.into_iter().zip(contents).rev();
-        match snapshots.try_for_each(|(name, it)| ensure_file(&self.snapshot_dir.join(name), &it)) {
+        durable::ensure_dir(&self.snapshot_dir)?;
+        // The link only explains, so a file system without links must not stop the node.
+        let _ = symlink("Zabkeeper has taken over", self.snapshot_dir.join(NAMED_LINK));
+        match ensure_file(&self.snapshot_dir.join(SNAPSHOT), &unloadable_snapshot()) {
             // ZooKeeper's error about this file would come first, and names no remedy.
             Ok(()) => durable::remove_file(&misplaced_log),
             Err(_) if misplaced_log.exists() => Ok(()),

@@ -106,18 +106,15 @@ impl<W: Write> SnapshotWriter<W> {
     }
 }
 
-/// Two snapshots that look complete, but that no release of ZooKeeper can load. The first has a
-/// node without a parent, so ZooKeeper logs `text` as that path, and tries the next snapshot. The
-/// second has a node whose path is null, and ZooKeeper does not catch the resulting exception.
-pub fn unloadable_snapshots(text: &str) -> [Vec<u8>; 2] {
+/// A snapshot that looks complete, but that no release of ZooKeeper can load. It has a node whose
+/// path is null, and ZooKeeper does not catch the resulting exception.
+pub fn unloadable_snapshot() -> Vec<u8> {
     const DATA_ACL_AND_STAT: [u8; 72] = [0; 72];
-    [Some(format!("/{text}/")), None].map(|path| {
-        let mut bytes = Vec::new();
-        let mut writer = Writer::new(&mut bytes);
-        writer.raw(&SNAPSHOT_MAGIC).int(FORMAT_VERSION).long(-1).count(0).count(0);
-        writer.buffer(path.as_ref().map(String::as_bytes)).raw(&DATA_ACL_AND_STAT).raw(END_MARK);
-        bytes
-    })
+    let mut bytes = Vec::new();
+    let mut writer = Writer::new(&mut bytes);
+    writer.raw(&SNAPSHOT_MAGIC).int(FORMAT_VERSION).long(-1).count(0).count(0);
+    writer.buffer(None).raw(&DATA_ACL_AND_STAT).raw(END_MARK);
+    bytes
 }
 
 /// A snapshot of exactly this tree.

@@ -41,19 +41,9 @@ impl LoginSettings {
             required_schemes: take_required_schemes(main)?,
             super_users,
             skips_acl: main.take("skipACL").is_some_and(|property| property.value == "yes"),
-            removes_host: take_exact_true(main, "kerberos.removeHostFromPrincipal")?,
-            removes_realm: take_exact_true(main, "kerberos.removeRealmFromPrincipal")?,
+            removes_host: main.take_if_true("kerberos.removeHostFromPrincipal")?,
+            removes_realm: main.take_if_true("kerberos.removeRealmFromPrincipal")?,
         })
-    }
-}
-
-/// Releases of ZooKeeper differ in whether `True` turns these keys on.
-fn take_exact_true(main: &mut Properties, key: &str) -> Result<Option<Location>, Diagnostic> {
-    match main.take(key).filter(|property| !property.is_off()) {
-        Some(it) if it.value != "true" => Err(it.invalid(
-            "it must be true or false, in lower case; choose the one that fits the ids in your ACLs",
-        )),
-        property => Ok(property.map(|property| property.location)),
     }
 }
 

@@ -370,6 +370,12 @@ mod tests {
     }
 
     #[test]
+    fn ambiguous_spelling_for_kerberos_stops_only_a_start() {
+        let config = parse("kerberos.removeHostFromPrincipal=True", None).unwrap();
+        assert_eq!(config.lost_restrictions.len(), 1);
+    }
+
+    #[test]
     fn keys_without_an_effect_are_accepted() {
         for text in [
             "quorum.auth.enableSasl=false\nquorum.auth.kerberos.servicePrincipal=zk/_HOST",
@@ -398,7 +404,6 @@ mod tests {
         for (line, expected) in [
             ("sessionRequireClientSASLAuth=yes", "true or false"),
             ("enforce.auth.enabled=true", "enforce.auth.schemes is missing"),
-            ("kerberos.removeRealmFromPrincipal=True", "in lower case"),
             ("sslQuorum=true", "add the section Tls"),
             ("quorum.auth.enableSasl=true", "add the section Tls"),
             ("ssl.crl=true", "checks only the issuer"),

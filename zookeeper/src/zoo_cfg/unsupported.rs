@@ -106,6 +106,11 @@ pub(super) fn is_security_key(key: &str) -> bool {
 
 pub(super) fn lost_restriction_error(property: &Property) -> Option<Diagnostic> {
     let Property { key, value, location } = property;
+    // Releases of ZooKeeper differ in whether `True` turns these keys on.
+    if key.starts_with("kerberos.remove") && value != "true" && value.eq_ignore_ascii_case("true") {
+        let advice = "write true or false in lower case, whichever fits the ids in your ACLs";
+        return Some(location.diagnostic(format!("{key}: {advice}")));
+    }
     let (_, default, advice) = RESTRICTIONS.iter().find(|(prefix, ..)| key.starts_with(prefix))?;
     let differs = !value.is_empty() && !value.eq_ignore_ascii_case(default);
     differs.then(|| location.diagnostic(format!("{key}: {advice}")))

@@ -10,6 +10,7 @@ mod report;
 mod target;
 mod zookeeper;
 
+use crate::config::server_config::is_zoo_cfg;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN};
 use crate::output::{self, OutputFormat, pluralize, print_stderr};
 use crate::signals::StopSignals;
@@ -119,7 +120,13 @@ fn target_addrs(
         }
         (Some(None), Some(local)) => local.zookeeper_hosts(),
         (None, Some(local)) => return native_addrs(args, local.endpoints(), local.tls.as_ref()),
-        (_, None) => return native_addrs(args, connect.endpoints()?, connect.tls()?.as_ref()),
+        (_, None) => {
+            // The load has its own connections, which do not check to which ensemble they lead.
+            if connect.config.as_deref().is_some_and(is_zoo_cfg) {
+                connect.client()?.status()?;
+            }
+            return native_addrs(args, connect.endpoints()?, connect.tls()?.as_ref());
+        }
     };
     let only_leader = load.target == TargetNodes::Leader;
     Ok((zookeeper::target_addrs(&zookeeper_hosts, only_leader, connect.timeout)?, None))

@@ -197,9 +197,11 @@ fn apply(
     let Ok(command) = Command::decode(bytes) else { return Ok(None) };
     let (session, command) = split_session(&command);
     let mut step = Step { at, session, deleted: 0, created: 0 };
+    let mut has_ephemeral_deletion = false;
     for effect in effects {
         match (effect.before, effect.after) {
-            (_, None) => step.deleted += u64::from(!ephemeral.remove(&effect.path())),
+            (_, None) if ephemeral.remove(&effect.path()) => has_ephemeral_deletion = true,
+            (_, None) => step.deleted += 1,
             (None, _) if is_ephemeral(replay.store(), &effect.path()) => {
                 ephemeral.insert(effect.path());
             }
@@ -208,7 +210,9 @@ fn apply(
         }
     }
     let is_automatic = matches!(command, Command::Expiry(_) | Command::DeleteExpired { .. });
-    Ok((!is_automatic).then_some(step))
+    // A client that deletes a live subtree also meets locks, which must not end its run.
+    let is_ignored = is_automatic || has_ephemeral_deletion && step.deleted == 0;
+    Ok((!is_ignored).then_some(step))
 }
 
 fn is_ephemeral(store: &Store, path: &Path) -> bool {

@@ -9,8 +9,8 @@ use crate::server::context::Context;
 use log::Level;
 use std::cmp::Reverse;
 use tokio::sync::oneshot::{self, error::TryRecvError};
-use zabkeeper_core::api::{LoadRequest, Refusal, RequestResult, Response};
-use zabkeeper_core::service::AuditActor;
+use zabkeeper_core::api::{CallerId, LoadRequest, Refusal, RequestResult, Response};
+use zabkeeper_core::service::{AuditActor, AuditEvent, AuditKind};
 use zabkeeper_core::types::{ConnId, Micros};
 
 /// Further clients share one row, so that the sample fits into a reply.
@@ -24,6 +24,14 @@ pub(super) fn poll(
     sender: &AuditActor,
     request: &LoadRequest,
 ) -> RequestResult<Response> {
+    // The sample has names that ACLs protect. Without certificates, anybody can pass as a node.
+    let requires_node_tls = cx.tls.iter().any(|tls| tls.mode().requires_node_tls());
+    if requires_node_tls && !matches!(sender.caller, CallerId::Node | CallerId::Admin) {
+        let kind = AuditKind::MissingCredentials { operation: "a measurement of the load" };
+        let event = AuditEvent::new(kind, sender.clone(), cx.replica.applied_revision());
+        sockets.audit_events.push(event);
+        return RequestResult::Refused(Refusal::PermissionDenied);
+    }
     if request.incarnation != cx.status().incarnation {
         return RequestResult::Invalid("another node answers at its address".to_owned());
     }

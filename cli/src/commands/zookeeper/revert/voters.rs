@@ -28,11 +28,10 @@ pub(super) fn find_obstacle(
         membership.members().get(&id).map_or(String::new(), |it| it.message_addr().to_lowercase())
     };
     let own_addr = node_addr(node);
-    let server_addr = |server: &Server| match own_addr.rsplit_once(':') {
-        Some((host, _)) if server.id == server_id && server.host.is_wildcard() => {
-            format!("{host}:{}", server.quorum_port)
-        }
-        _ => format!("{}:{}", server.host, server.quorum_port),
+    // The own line then has neither the host nor the port under which the others reach the server.
+    let server_addr = |server: &Server| match server.id == server_id && server.host.is_wildcard() {
+        true => own_addr.clone(),
+        false => format!("{}:{}", server.host, server.quorum_port),
     };
     let mut participants = servers.iter().filter(|server| !server.is_observer);
     let configured: BTreeSet<String> = participants.clone().map(server_addr).collect();
@@ -59,6 +58,22 @@ pub(super) fn find_obstacle(
 mod tests {
     use super::*;
     use zabkeeper_core::zab::{Member, MemberChanges};
+    use zabkeeper_zookeeper::zoo_cfg::{Properties, ZooConfig};
+
+    #[test]
+    fn own_line_with_a_wildcard_may_have_other_ports_than_the_published_ones() {
+        let members = [(1, "a:12888"), (2, "b:12889")]
+            .map(|(id, addr)| (NodeId::new(id), Member::initial("x:1", addr)));
+        let is_obstacle = |other_port| {
+            let text = format!(
+                "dataDir=/d\nclientPort=1\nserver.1=0.0.0.0:2888:3888\nserver.2=b:{other_port}:2"
+            );
+            let config = ZooConfig::new(Properties::parse("f", text.as_bytes()).unwrap(), None);
+            let membership = Membership::initial(members.clone().into());
+            find_obstacle(&membership, NodeId::new(1), &config.unwrap().servers, 1).is_some()
+        };
+        assert!(!is_obstacle(12889) && is_obstacle(2888));
+    }
 
     #[test]
     fn a_running_change_is_an_obstacle_only_if_it_concerns_the_voters() {

@@ -31,8 +31,10 @@ fn state_before_the_latest_run_is_proposed_and_a_point_inside_it_gets_a_warning(
     delete(&mut client, "/app/obsolete");
     let paths = ["/app/a", "/app/b", "/app/c"];
     paths.iter().for_each(|path| client.create(path, b"", CreateFlags::Persistent));
+    client.create("/app/lock", b"", CreateFlags::Ephemeral);
     let before = client.last_zxid.to_string();
     let revisions = paths.map(|path| delete(&mut client, path));
+    delete(&mut client, "/app/lock");
     let last = delete(&mut client, "/app");
     client.create("/app", b"", CreateFlags::Ephemeral);
     delete(&mut client, "/app");

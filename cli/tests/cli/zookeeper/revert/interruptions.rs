@@ -136,7 +136,9 @@ fn a_revert_that_is_killed_or_fails_at_any_step_is_completed_by_the_next_one() {
             machine.revert(&[]);
             assert_reverted(&machine, "first");
             assert!(!machine.path("data/reverting").exists());
-            assert_eq!(file_sizes(&machine.path("data")).len(), node_file_count);
+            let mut files = file_sizes(&machine.path("data"));
+            files.retain(|file, _| !file.ends_with("revert-system-nodes"));
+            assert_eq!(files.len(), node_file_count);
             let trace = fs::read_to_string(machine.path("trace")).unwrap();
             if !trace.contains("INJECTED") && !trace.contains("killed by") {
                 assert!(output.exit_code == 0 && step > 10);

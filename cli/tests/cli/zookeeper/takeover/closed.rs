@@ -2,14 +2,16 @@
 //! the node.
 
 use super::machine::{Machine, machines, run_all};
-use crate::cli_support::wait_until;
+use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::security::certificates::Certificates;
 use crate::support::{Port, TestEnsemble, http_get, unused_addr};
 use crate::zookeeper_client::ZkClient;
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult};
+use zabkeeper_client::Operations;
+use zabkeeper_client::parts::Connector;
+use zabkeeper_core::api::{LoadRequest, Op, OperatorRequest, Refusal, RequestResult};
 use zabkeeper_core::types::ChangeId;
 use zabkeeper_core::zab::AdminRequest;
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
@@ -140,11 +142,28 @@ fn command_never_uses_the_node_of_another_zoo_cfg() {
     second.append(&format!("zabkeeper.requestPort={port}"));
     let start = second.run(&["server", "--config"]);
     assert!(start.stderr.contains("zabkeeper.requestPort"), "{start:#?}");
-    for command in ["delete kept", "status", "member list", "session list", "du", "top"] {
+    for command in ["delete kept", "status", "member list", "session list", "du", "top", "bench"] {
         let args: Vec<_> = command.split(' ').chain(["--timeout", "1s", "--config"]).collect();
         let output = second.run(&args);
         let text = format!("{}{}", output.stdout, output.stderr);
         assert!(output.exit_code != 0 && text.contains("does not run from"), "{output:#?}");
     }
+    // On its other hosts, the second ensemble uses the same quorum port as the first.
+    let port = first[0].node.addresses.port(Port::Message);
+    second.append(&format!("server.2=other.invalid:{port}:1"));
+    assert_ne!(second.run(&["delete", "kept", "--timeout", "1s", "--config"]).exit_code, 0);
     first[0].succeed(&["get", "kept", "--config"]);
+}
+
+#[test]
+fn only_nodes_can_ask_for_the_load_if_they_have_certificates() {
+    let ensemble = TestEnsemble::builder().nodes(1).tls("require-internode").start();
+    let incarnation = ensemble.client().status().unwrap().incarnation;
+    let request = OperatorRequest::SampleLoad(LoadRequest::new(1, incarnation, 1, 2));
+    let ask = |connector: Connector| {
+        let op = Op::Operator(Box::new(request.clone()));
+        connector.request_once(&ensemble[0].endpoint, op, TEST_TIMEOUT).unwrap()
+    };
+    assert_eq!(ask(Connector::default()), RequestResult::Refused(Refusal::PermissionDenied));
+    assert_eq!(ask(ensemble.tls("admin").into()), RequestResult::Refused(Refusal::Busy));
 }
