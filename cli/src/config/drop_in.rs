@@ -19,6 +19,7 @@ pub(crate) struct ReplacedServer {
     pub(crate) layout: ZkLayout,
     pub(crate) zoo_cfg: PathBuf,
     pub(crate) origin: String,
+    pub(crate) reloads_servers: bool,
 }
 
 /// The result of translating a `zoo.cfg` as far as possible.
@@ -72,7 +73,8 @@ impl Translation {
         }
         let origin = origin_of(&server, &members);
         let (layout, zoo_cfg) = (server.layout()?, std::path::absolute(path)?);
-        Ok((options, ReplacedServer { servers: members.list, layout, zoo_cfg, origin }))
+        let (servers, reloads_servers) = (members.list, config.reloads_servers);
+        Ok((options, ReplacedServer { servers, layout, zoo_cfg, origin, reloads_servers }))
     }
 }
 
@@ -87,6 +89,11 @@ pub(super) fn origin_of(server: &ZkServerConfig, members: &Members) -> String {
 pub(super) fn read_members(server: &ZkServerConfig) -> Result<Members, Diagnostic> {
     let own_id = server.own_id()?;
     Members::new(&server.config, own_id, OwnHost::FromOthers, &server.file, &mut Vec::new())
+}
+
+/// The lines `server.N` that a `zoo.cfg` has now.
+pub(crate) fn read_servers(path: &Path) -> Result<ServerList, String> {
+    read_addresses(path).map(|(members, _)| members.list).map_err(|failure| failure.message)
 }
 
 /// Reads a node's configuration in either format, and logs the remarks on a `zoo.cfg`.

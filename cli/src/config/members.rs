@@ -92,7 +92,8 @@ impl Members {
         };
         let asks_others = matches!(own_host, OwnHost::FromOthers);
         // A single ZooKeeper server does not open the ports in its line.
-        let is_private = asks_others && servers.len() == 1;
+        let may_grow = config.reloads_servers && !servers[own_index].host.is_wildcard();
+        let is_private = asks_others && servers.len() == 1 && !may_grow;
         let host = &mut servers[own_index].host;
         let listens_on_all_ips = !is_private && (config.listens_on_all_ips || host.is_wildcard());
         if let OwnHost::Given(given) = own_host {

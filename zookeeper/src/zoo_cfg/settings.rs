@@ -69,6 +69,8 @@ pub struct ZooConfig {
     pub settings_file: Option<String>,
     /// `zabkeeper.requestPort`.
     pub request_port: Option<u16>,
+    /// `zabkeeper.reloadServers`.
+    pub reloads_servers: bool,
     /// Errors for the keys that have no equivalent.
     pub unsupported: Vec<Diagnostic>,
     /// Errors for the keys whose equivalent is TLS between the nodes.
@@ -147,6 +149,7 @@ impl ZooConfig {
             settings_file: main.take("zabkeeper.settings").map(|property| property.value),
             request_port: take_number(&mut main, "zabkeeper.requestPort", REQUEST_PORTS)?
                 .map(|port| port as u16),
+            reloads_servers: main.take_if_true("zabkeeper.reloadServers")?.is_some(),
             unsupported,
             quorum_security,
             lost_restrictions,
@@ -154,7 +157,8 @@ impl ZooConfig {
         };
         // A mistyped `zabkeeper.settings` could leave TLS off.
         config.lost_restrictions.extend(main.take_with_prefix("zabkeeper.").iter().map(|it| {
-            let text = format!("{}: write zabkeeper.settings or zabkeeper.requestPort", it.key);
+            let text =
+                format!("{}: write zabkeeper.settings, .requestPort or .reloadServers", it.key);
             it.location.diagnostic(text)
         }));
         config.remarks.extend(take_differences(&mut main));

@@ -4,14 +4,14 @@ use super::fence_watch;
 use super::retry::{BIND_TIMEOUT, StartupRetry};
 use super::systemd::notify;
 use crate::commands::zookeeper::convert::local::LocalFiles;
-use crate::config::drop_in::ReplacedServer;
+use crate::config::drop_in::{ReplacedServer, read_servers};
 use crate::exit::{Failure, OTHER_FAILURE};
 use log::{info, warn};
 use std::io::ErrorKind;
 use std::sync::mpsc::Receiver;
 use zabkeeper_runtime_mio::admin_port::ZooKeeperHttp;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
-use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread, ServerPaths};
+use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread, Reloader, ServerPaths};
 use zabkeeper_runtime_mio::server::{JoiningNode, Server, Sockets, StartError};
 
 impl From<StartError> for Failure {
@@ -76,6 +76,7 @@ pub(super) fn start_in_place_of(
     } else if let Some(error) = fence.log_changed_at().and_then(|_| fence.find_later_writes()) {
         return Err(Failure::usage(error));
     }
+    let reloader = replaced.reloads_servers.then(|| Reloader::new(&replaced.servers, read_servers));
     let (zoo_cfg, origin) = (replaced.zoo_cfg, replaced.origin);
     let paths = ServerPaths { zoo_cfg, node_dir, fences: fence.files(), origin };
     let on_wait = || notify("READY=1\nSTATUS=taking over from ZooKeeper");
@@ -83,7 +84,8 @@ pub(super) fn start_in_place_of(
     let sockets = takeover::prepare(&mut options, sockets, servers, &mut files, &paths, on_wait)?;
     let config = options.node().clone();
     let server = Server::start_bound(options, sockets)?;
-    let reconciler = Some(ReconcilerThread::spawn(server.handle(), replaced.servers, paths)?);
+    let reconciler =
+        Some(ReconcilerThread::spawn(server.handle(), replaced.servers, paths, reloader)?);
     let fence_breach = Some(fence_watch::spawn(fence, server.handle())?);
     Ok(StartedNode { server, config, zookeeper_http, reconciler, fence_breach })
 }

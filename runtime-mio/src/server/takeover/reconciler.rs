@@ -9,6 +9,7 @@ use super::planner::{Change, Planner, is_planned_change};
 use super::poller::{MIN_POLL_INTERVAL, PollResult, Poller};
 use super::readiness::{is_becoming_voter, is_superseded, may_rejoin};
 use super::record::Record;
+use super::reloader::Reloader;
 use super::report::{Report, ServerLine, ServerList, Stage};
 use super::stored::{self, HOST_FILE, VOTERS_FILE};
 use super::survey::{Answer, Survey};
@@ -55,6 +56,7 @@ impl ReconcilerThread {
         handle: Handle,
         servers: ServerList,
         paths: ServerPaths,
+        reloader: Option<Reloader>,
     ) -> Result<Self, StartError> {
         let reconciler = Reconciler {
             poller: Poller::new(node_connector(handle.tls())),
@@ -62,6 +64,7 @@ impl ReconcilerThread {
             handle,
             servers,
             paths,
+            reloader,
             readiness: Readiness::Undecided,
             settling_since: Instant::now(),
             has_new_lines: None,
@@ -109,6 +112,7 @@ struct Reconciler {
     handle: Handle,
     servers: ServerList,
     paths: ServerPaths,
+    reloader: Option<Reloader>,
     poller: Poller,
     /// True if this node has converted ZooKeeper's data, and some voters may still lack it.
     is_taking_over: bool,
@@ -135,6 +139,9 @@ impl Reconciler {
         let mut survey = Survey::default();
         while let Ok(status) = self.handle.status() {
             self.observe(&status);
+            if let Some(reloader) = &mut self.reloader {
+                reloader.maybe_reload(&self.paths.zoo_cfg, &mut self.servers);
+            }
             let own_addr =
                 self.servers.own_line().map(ServerLine::request_addr).unwrap_or_default();
             let report = Report::new(&self.servers, Stage::Member);

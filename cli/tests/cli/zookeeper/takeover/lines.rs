@@ -159,3 +159,35 @@ fn two_restored_servers_do_not_go_on_as_two_ensembles() {
     let has_halted = |machine: &Machine| machine.node.log().contains("serves another ensemble");
     wait_until("one of them halts", || machines[..2].iter().any(has_halted));
 }
+
+#[test]
+#[ignore = "needs time"]
+fn reloaded_lines_grow_and_shrink_an_ensemble_without_restarts() {
+    let mut machines = machines::<3>();
+    let files = machines.each_ref().map(|it| fs::read_to_string(&it.node.config_file).unwrap());
+    let list = |machines: &[Machine], count: usize| {
+        for (machine, text) in machines.iter().zip(&files) {
+            let lines: Vec<_> = text.lines().collect();
+            let kept = lines[..lines.len() - 3 + count].join("\n");
+            machine.node.write("zoo.cfg", &format!("{kept}\nzabkeeper.reloadServers=true\n"));
+        }
+    };
+    let has_voters = |machine: &Machine, count| {
+        let members = members(machine);
+        members.len() == count && members.iter().all(|it| it.contains(" voter "))
+    };
+    list(&machines, 1);
+    machines[0].spawn();
+    machines[0].succeed(&["set", "a", "1", "--config"]);
+    list(&machines, 3);
+    machines[1..].iter_mut().for_each(Machine::spawn);
+    wait_until("the ensemble has grown", || has_voters(&machines[0], 3));
+    assert_eq!(machines[2].succeed(&["get", "a", "--config"]), "1\n");
+
+    list(&machines, 2);
+    assert_eq!(machines[2].node.wait_for_exit(), Some(8));
+    wait_until("the ensemble has shrunk", || has_voters(&machines[0], 2));
+    list(&machines, 3);
+    machines[2].spawn();
+    wait_until("the server has returned", || has_voters(&machines[0], 3));
+}
