@@ -47,12 +47,18 @@ def run_script(deployment: Deployment, *arguments: str, exit_code: int = 0) -> s
 
 def expect_other_images_refused(deployment: Deployment) -> None:
     for name in ("ZOO_SERVER_ID", "ZOO_ENABLE_AUTH", "ZOOKEEPER_SERVER_ID"):
-        code, output = deployment.execute(1, "env", f"{name}=1", *ZK_SERVER, "version")
+        code, output = deployment.execute(1, "env", f"{name}=2", *ZK_SERVER, "version")
         expect_equal(f"{name} is refused", (code, name in output), (2, True))
     expect_equal("written files", list(deployment.path(1, "conf").iterdir()), [])
-    service_link = "ZOOKEEPER_CLIENT_PORT=tcp://zk1:2181"
-    code, output = deployment.execute(1, "env", service_link, *ZK_SERVER, "version")
-    expect_equal(f"the exit code with a variable of Kubernetes ({output})", code, 0)
+    for harmless in (
+        "ZOOKEEPER_CLIENT_PORT=tcp://zk1:2181",
+        "ZOOKEEPER_CLIENT_PORT=2181",
+        "ALLOW_ANONYMOUS_LOGIN=yes",
+        "ZOO_ENABLE_AUTH=no",
+        "ZOO_SERVER_ID=1",
+    ):
+        code, output = deployment.execute(1, "env", harmless, *ZK_SERVER, "version")
+        expect_equal(f"the exit code with {harmless} ({output})", code, 0)
 
 
 def expect_java_env_counts(deployment: Deployment) -> None:
