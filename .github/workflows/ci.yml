@@ -64,8 +64,7 @@ jobs:
       - run: cargo deny --config .ci/deny.toml check
 
   container:
-    # Builds the images, and starts the Compose file. .ci/debian and the scenarios of .ci/deploy need root, so they run
-    # here too.
+    # Builds the images, and starts the Compose file. .ci/debian needs root, so it runs here too.
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v5
@@ -79,4 +78,3 @@ jobs:
       - run: docker cp "$(docker create zabkeeper):/usr/local/bin/zabkeeper" zabkeeper
       - run: ./zabkeeper set answer 42
       - run: sudo .ci/debian ./zabkeeper
-      - run: sudo .ci/deploy ./zabkeeper

@@ -1,5 +1,5 @@
-# For a tag such as v0.5.0, builds the static binary, the Debian package and the images, and attaches them to a draft
-# release. A manual run only keeps them as an artifact.
+# For a tag such as v0.5.0, builds the static binary, the Debian package, the images and the Helm chart, and attaches them
+# to a draft release. A manual run only keeps them as an artifact.
 name: release
 on:
   push:
@@ -35,10 +35,10 @@ jobs:
       - name: Compare the tag with the version
         if: github.ref_type == 'tag'
         run: ./zabkeeper --version | grep -F "zabkeeper ${GITHUB_REF_NAME#v} "
-      - name: Test the package and the deployments
+      - name: Test the package and the chart
         run: |
           sudo .ci/debian ./zabkeeper
-          sudo .ci/deploy ./zabkeeper
+          .ci/deploy ./zabkeeper validate
       - name: Package
         run: |
           read -r _ version _ < <(./zabkeeper --version)
@@ -50,6 +50,7 @@ jobs:
             docker tag "$image" "$image:$version"
             docker save "$image:$version" | gzip >"dist/$image-$version-image.tar.gz"
           done
+          helm package contrib/helm/zabkeeper --destination dist
           cd dist
           sha256sum zabkeeper* >SHA256SUMS
       - uses: actions/upload-artifact@v6

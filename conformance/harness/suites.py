@@ -185,7 +185,7 @@ MANUAL = Suite(
     "manual",
     (*network.UNSHARE, sys.executable, "-m", "migration.manual", "{zabkeeper}"),
     (packages.KAZOO,),
-    (*ZooKeeper.DEBIAN_PACKAGES, *network.DEBIAN_PACKAGES),
+    (*ZooKeeper.DEBIAN_PACKAGES, *network.DEBIAN_PACKAGES, "netcat-openbsd"),
 )
 
 PROTOCOL_SUITES = [

@@ -108,13 +108,13 @@ class Machines:
 
     def systemctl(self, command: Command, nodes: list[int]) -> None:
         match command.text.split()[1:]:
-            case ["daemon-reload"]:
+            case ["daemon-reload"] | ["enable" | "disable", "zookeeper"]:
                 pass
             case ["enable", "--now", "zabkeeper"]:
                 self.start_zabkeeper(nodes)
-            case ["enable", "--now", "zookeeper"]:
+            case ["start", "zookeeper"]:
                 self.deployment.zookeeper.serve(nodes)
-            case ["disable", "--now", "zabkeeper" | "zookeeper" as unit]:
+            case ["disable", "--now", "zabkeeper" as unit] | ["stop", unit]:
                 for node in nodes:
                     getattr(self.deployment, unit).stop(node)
             case _:

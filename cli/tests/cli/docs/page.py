@@ -34,8 +34,10 @@ OTHER_TESTS = {
     "README.md": ".ci/readme",
     "containers.md": ".ci/deploy",
     "embedding.md": ".ci/embedding",
+    "kubernetes-manifests.md": ".ci/deploy",
     "kubernetes.md": ".ci/deploy",
     "moving-from-zookeeper.md": "conformance/migration/manual.py",
+    "moving-on-kubernetes.md": ".ci/deploy",
 }
 PROMPT = re.compile(r"(\w*)\$ (.*)")
 
