@@ -121,6 +121,7 @@ impl ZooKeeperFiles for LocalFiles {
         let dir = self.data_dir.display();
         if matches!(self.scanned, Some((_, StoredData::Complete(_)))) {
             log::info!("this server has the newest data: converting the files in {dir}");
+            log::warn!("{OUTDATED_COPIES}");
         } else {
             log::warn!(
                 "no voter has ZooKeeper's data, here in {dir}, so the ensemble begins empty"
@@ -131,7 +132,6 @@ impl ZooKeeperFiles for LocalFiles {
             log::warn!("{}", escape_controls(&warning));
         }
         log::info!("writing {description}");
-        log::warn!("{OUTDATED_COPIES}");
         let (memory_bytes, keys) =
             (tree.store.memory_bytes() as u64, tree.store.element_count() as u64);
         stage_imported_tree(tree, config).map_err(|error| StartError::System {
