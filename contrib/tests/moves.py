@@ -28,7 +28,9 @@ def expect_zookeeper(shell: Shell) -> None:
 
 def claims() -> None:
     shell, writer = start_zookeeper("claims")
-    upgrade, *rest = page("Taking over a release")
+    save_values, upgrade, *rest = page("Taking over a release")
+    shell.run(save_values)
+    shell.expect_failure(f"{upgrade} --set fullnameOverride=other", "to that name")
     shell.expect_failure(f"{upgrade} --set replicaCount=5", "set replicaCount=3")
     with writer.step("the takeover", keeps_session=False):
         shell.run(upgrade)

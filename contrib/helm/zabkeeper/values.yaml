@@ -45,9 +45,9 @@ persistence:
 dataLogDir: ""
 
 # A third of the memory limit is available for data. A CPU limit would pause the leader, and cause elections.
-resources:
-  requests: {cpu: 100m, memory: 512Mi}
-  limits: {memory: 512Mi}
+resources: {}
+# Without `resources`, this selects the memory, as in Bitnami's chart: nano, micro, small and so on. By default, 512Mi.
+resourcesPreset: ""
 
 # ZooKeeper's settings. Of the Java flags, only the -D options have an effect.
 jvmFlags: ""
@@ -110,11 +110,18 @@ priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
 commonLabels: {}
+commonAnnotations: {}
+# The pods need no permissions, so none is created. A name counts only with `create: false`.
+serviceAccount:
+  create: false
+  name: ""
 
-# Set the ids to null on a platform that assigns them.
+# Without `enabled`, the platform must assign the ids. That is the default on OpenShift.
 podSecurityContext:
+  enabled: true
   fsGroup: 1001
 containerSecurityContext:
+  enabled: true
   runAsUser: 1001
   runAsGroup: 1001
 

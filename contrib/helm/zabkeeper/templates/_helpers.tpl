@@ -21,7 +21,7 @@ app.kubernetes.io/component: zookeeper
 
 {{- define "zabkeeper.labels" -}}
 {{- $own := dict "app.kubernetes.io/managed-by" .Release.Service "app.kubernetes.io/version" .Chart.AppVersion }}
-{{- merge (include "zabkeeper.selector" . | fromYaml) $own .Values.commonLabels | toYaml }}
+{{- merge (include "zabkeeper.selector" . | fromYaml) $own (.Values.commonLabels | default dict) | toYaml }}
 {{- end }}
 
 {{- /* Takes a list of the context and the suffix of the name. */}}
@@ -30,6 +30,9 @@ app.kubernetes.io/component: zookeeper
 name: {{ include "zabkeeper.fullname" $root }}{{ last . }}
 namespace: {{ $root.Release.Namespace | quote }}
 labels: {{- include "zabkeeper.labels" $root | nindent 2 }}
+{{- with $root.Values.commonAnnotations }}
+annotations: {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{- define "zabkeeper.image" -}}
@@ -40,6 +43,16 @@ labels: {{- include "zabkeeper.labels" $root | nindent 2 }}
 
 {{- define "zabkeeper.dataDir" -}}
 {{ .Values.persistence.dataDir | default (printf "%s/data" .Values.persistence.mountPath) }}
+{{- end }}
+
+{{- define "zabkeeper.resources" -}}
+{{- $presets := dict "" 512 "nano" 192 "micro" 384 "small" 768 "medium" 1536 "large" 3072 "xlarge" 6144 "2xlarge" 12288 }}
+{{- $mebibytes := get $presets (.Values.resourcesPreset | default "") }}
+{{- if or .Values.resources (not $mebibytes) }}
+{{- .Values.resources | default dict | toJson }}
+{{- else -}}
+{requests: {cpu: 100m, memory: {{ $mebibytes }}Mi}, limits: {memory: {{ $mebibytes }}Mi}}
+{{- end }}
 {{- end }}
 
 {{- /* The client ports, as a map from their names. */}}
@@ -91,7 +104,7 @@ zabkeeper.reloadServers=true
 {{- $_ = set $settings "ZooKeeper" (dict "Tls" (dict "Addr" "0.0.0.0:3181" "ClientAuth" $tls.clientAuth)) }}
 {{- if eq $tls.mode "require" }}{{ $_ = set $settings "ZooKeeperAddr" nil }}{{ end }}
 {{- end }}
-{{- mergeOverwrite $settings (deepCopy .Values.settings) | toPrettyJson }}
+{{- mergeOverwrite $settings (.Values.settings | default dict | deepCopy) | toPrettyJson }}
 {{- end }}
 
 {{- /* Refuses what the schema cannot. `lookup` finds nothing under `helm template`. */}}
@@ -112,8 +125,19 @@ zabkeeper.reloadServers=true
 {{- if and .Values.revert (not .Values.persistence.enabled) }}
 {{- fail "revert needs claims, because each pod is replaced; without them, the data would be lost" }}
 {{- end }}
+{{- /* Helm would delete such a StatefulSet, and the new one would form an empty ensemble on new claims. */}}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $release := get (.metadata.annotations | default dict) "meta.helm.sh/release-name" }}
+{{- $isServer := eq (dig "app.kubernetes.io/component" "" .spec.template.metadata.labels) "zookeeper" }}
+{{- if and (eq $release $.Release.Name) (or $isServer $.Chart.IsRoot) (ne .metadata.name $name) }}
+{{- if not (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name) }}
+{{- fail (printf "this release runs the StatefulSet %s; set fullnameOverride to that name" .metadata.name) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $old := int .spec.replicas }}
+{{- $running := max $old (.status.replicas | default 0) }}
 {{- $new := int $.Values.replicaCount }}
 {{- $pod := .spec.template }}
 {{- $isOwn := hasKey ($pod.metadata.annotations | default dict) "checksum/zabkeeper" }}
@@ -121,14 +145,18 @@ zabkeeper.reloadServers=true
 {{- fail "ZooKeeper has no claims, so new pods would lose its data; see 'Switching a StatefulSet' in the manual" }}
 {{- else if and (or (not $isOwn) $.Values.revert) $old (ne $old $new) }}
 {{- fail (printf "a takeover and the way back need the same servers; set replicaCount=%d" $old) }}
-{{- else if le (mul $new 2) $old }}
-{{- fail (printf "%d servers are no majority of %d. Shrink in steps, first to %d. To get a single server, restore a backup into a new release" $new $old (add1 (div $old 2))) }}
+{{- else if le (mul $new 2) $running }}
+{{- fail (printf "%d servers are no majority of %d. Shrink in steps, first to %d. To get a single server, restore a backup into a new release" $new $running (add1 (div $running 2))) }}
 {{- end }}
 {{- /* With another path, the nodes would find no data, and form an empty ensemble. */}}
-{{- range (first $pod.spec.containers).volumeMounts }}
-{{- if and (eq .name "data") (ne .mountPath $.Values.persistence.mountPath) }}
-{{- fail (printf "the data is mounted at %s; set persistence.mountPath to that, and check persistence.dataDir" .mountPath) }}
-{{- end }}
+{{- $mountPath := "" }}
+{{- range $pod.spec.containers }}{{ range .volumeMounts }}
+{{- if eq .name "data" }}{{ $mountPath = .mountPath }}{{ end }}
+{{- end }}{{ end }}
+{{- if not $mountPath }}
+{{- fail "ZooKeeper's claims are not named data-POD; see 'Switching a StatefulSet' in the manual" }}
+{{- else if ne $mountPath $.Values.persistence.mountPath }}
+{{- fail (printf "the data is mounted at %s; set persistence.mountPath to that, and check persistence.dataDir" $mountPath) }}
 {{- end }}
 {{- end }}
 {{- end }}

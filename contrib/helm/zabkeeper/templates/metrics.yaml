@@ -25,7 +25,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "zabkeeper.fullname" . }}
   namespace: {{ $monitor.namespace | default .Release.Namespace | quote }}
-  {{- $labels := merge dict $monitor.labels ($monitor.additionalLabels | default dict) }}
+  {{- $labels := merge dict ($monitor.labels | default dict) ($monitor.additionalLabels | default dict) }}
   labels: {{- merge $labels (include "zabkeeper.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   namespaceSelector: {matchNames: [{{ quote .Release.Namespace }}]}

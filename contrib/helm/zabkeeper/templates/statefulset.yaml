@@ -1,5 +1,9 @@
 {{- $persistence := .Values.persistence }}
 {{- $global := .Values.global | default dict }}
+{{- $adapts := dig "compatibility" "openshift" "adaptSecurityContext" "auto" $global }}
+{{- $isOpenShift := and (eq $adapts "auto") (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+{{- $setsIds := not (or $isOpenShift (eq $adapts "force")) }}
+{{- $account := .Values.serviceAccount | default dict }}
 {{- $volumes := dict "data" $persistence.size }}
 {{- if .Values.dataLogDir }}{{ $_ := set $volumes $persistence.dataLogDir.name $persistence.dataLogDir.size }}{{ end }}
 {{- /* Without the servers, so that a change of replicaCount restarts no pod. */}}
@@ -16,20 +20,22 @@ spec:
     matchLabels: {{- include "zabkeeper.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "zabkeeper.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
-      annotations: {{- merge (dict "checksum/zabkeeper" $checksum) .Values.podAnnotations | toYaml | nindent 8 }}
+      labels: {{- merge (include "zabkeeper.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      annotations: {{- merge (dict "checksum/zabkeeper" $checksum) (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
+      # Without this field, an upgrade would keep the account of the previous chart, which Helm deletes.
+      serviceAccountName: {{ and (not $account.create) $account.name | default "default" | quote }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 300
       securityContext:
         runAsNonRoot: true
-        {{- with .Values.podSecurityContext.fsGroup }}
+        {{- with and $setsIds (.Values.podSecurityContext).enabled (.Values.podSecurityContext).fsGroup }}
         fsGroup: {{ int . }}
         {{- end }}
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      {{- with concat ($global.imagePullSecrets | default list) .Values.image.pullSecrets }}
+      {{- with concat ($global.imagePullSecrets | default list) (.Values.image.pullSecrets | default list) }}
       imagePullSecrets:
         {{- range . }}
         - name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
@@ -89,11 +95,9 @@ spec:
           {{- else }}
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
-            {{- if gt (int .Values.replicaCount) 1 }}
             # The next pod may stop only when the others know the new address of this one. minReadySeconds would not
             # do: evictions ignore it, and so do rollouts with Parallel in many releases of Kubernetes.
             initialDelaySeconds: {{ add .Values.dnsCacheSeconds 10 }}
-            {{- end }}
             periodSeconds: 2
             timeoutSeconds: 5
           # /livez also passes while the node loads its data or waits for the others.
@@ -107,10 +111,10 @@ spec:
             preStop:
               exec: {command: [bash, -c, '[ "${HOSTNAME##*-}" -lt 3 ] || sleep 100']}
           {{- end }}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{ include "zabkeeper.resources" . }}
           securityContext:
             {{- range $key := list "runAsUser" "runAsGroup" }}
-            {{- with get $.Values.containerSecurityContext $key }}
+            {{- with and $setsIds ($.Values.containerSecurityContext).enabled (get $.Values.containerSecurityContext $key) }}
             {{ $key }}: {{ int . }}
             {{- end }}
             {{- end }}
@@ -151,8 +155,8 @@ spec:
     {{- range $name := without (keys $volumes) "data" | concat (list "data") }}
     - metadata:
         name: {{ quote $name }}
-        {{- range $key := list "annotations" "labels" }}
-        {{- with get $persistence $key }}
+        {{- range $key, $common := dict "annotations" $.Values.commonAnnotations "labels" $.Values.commonLabels }}
+        {{- with merge dict (get $persistence $key | default dict) ($common | default dict) }}
         {{ $key }}: {{ toJson . }}
         {{- end }}
         {{- end }}

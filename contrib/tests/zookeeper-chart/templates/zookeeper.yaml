@@ -1,5 +1,9 @@
 {{- $selector := `{app.kubernetes.io/name: zookeeper, app.kubernetes.io/instance: zk, app.kubernetes.io/component: zookeeper}` }}
 apiVersion: v1
+kind: ServiceAccount
+metadata: {name: zk-zookeeper}
+---
+apiVersion: v1
 kind: Service
 metadata: {name: zk-zookeeper-headless}
 spec:
@@ -28,6 +32,7 @@ spec:
   template:
     metadata: {labels: {{ $selector }}}
     spec:
+      serviceAccountName: zk-zookeeper
       securityContext: {fsGroup: 1001}
       containers:
         - name: zookeeper
