@@ -25,6 +25,8 @@ class Results:
     versions: dict[str, str] = field(default_factory=dict)
     limits: dict[str, Record] = field(default_factory=dict)
     runs: list[Record] = field(default_factory=list)
+    # The runs of another build, which alternated with `runs`.
+    baseline_runs: list[Record] = field(default_factory=list)
     idle: list[Record] = field(default_factory=list)
     memory: list[Record] = field(default_factory=list)
     failovers: list[Record] = field(default_factory=list)

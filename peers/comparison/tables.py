@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import report
 from report import millis, table
 
-from . import figures, targets
+from . import baseline, figures, targets
 from .catalog import LOADS, NATIVE, SYSTEMS, ZABKEEPER_PORTS, ZOOKEEPERS
 from .results import Record, Results, select
 
@@ -54,6 +54,7 @@ def size_tables(results: Results, keys: int) -> Iterator[tuple[str, str | None]]
     caption = "CPU time per request in µs, of all three nodes (and of the generator)"
     caption += f"{compiler_note(results, keys)}:"
     yield caption, load_table(results, keys, cpu_cell)
+    yield "The same against --baseline, run by run:", baseline.render(results, keys)
     yield "Latency in ms, p50 and p99:", load_table(results, keys, latency_cell)
     yield (
         "The busiest node's event loop. The ceiling is extrapolated to a whole core:",
