@@ -1,6 +1,7 @@
 //! The receive buffer and the send buffer of a connection. Both hold plain text.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, IoSlice, Read};
+use std::sync::Arc;
 
 /// Buffer space for the first read of a connection, in bytes. It doubles whenever a read fills it.
 const MIN_READ_BYTES: usize = 1 << 10;
@@ -39,6 +40,8 @@ pub(super) struct ReceiveBuffer {
 pub(super) struct SendBuffer {
     pub(super) bytes: Vec<u8>,
     unsent_offset: usize,
+    /// Data that other connections send too, and the offset in `bytes` before which it belongs.
+    shared: Option<(usize, Arc<Vec<u8>>)>,
     /// Number of bytes that the socket has accepted for sending since the connection began.
     pub(super) total_written_bytes: u64,
 }
@@ -161,7 +164,45 @@ impl ReceiveBuffer {
 
 impl SendBuffer {
     pub(super) fn unsent_len(&self) -> usize {
-        self.bytes.len() - self.unsent_offset
+        self.bytes.len() - self.unsent_offset + self.shared_len()
+    }
+
+    pub(super) fn shared_len(&self) -> usize {
+        self.shared.as_ref().map_or(0, |(_, data)| data.len())
+    }
+
+    /// Inserts `data` before the last `tail_len` bytes, which are unsent. Call
+    /// [`Self::write_shared`] before [`Self::drain`].
+    pub(super) fn insert_shared(&mut self, data: &Arc<Vec<u8>>, tail_len: usize) {
+        let offset = self.bytes.len() - tail_len;
+        match self.shared {
+            None => self.shared = Some((offset, Arc::clone(data))),
+            Some(_) => self.insert(offset, data),
+        }
+    }
+
+    fn insert(&mut self, offset: usize, data: &[u8]) {
+        let end = self.bytes.len();
+        self.bytes.extend_from_slice(data);
+        self.bytes.copy_within(offset..end, offset + data.len());
+        let gap = self.bytes.get_mut(offset..offset + data.len());
+        gap.expect("the buffer has grown by this length").copy_from_slice(data);
+    }
+
+    /// Offers all unsent data to `write` once, and copies what is left of the shared part.
+    pub(super) fn write_shared(&mut self, write: impl FnOnce(&[IoSlice<'_>]) -> usize) {
+        let Some((offset, data)) = self.shared.take() else { return };
+        let (head, tail) = self.bytes.split_at(offset);
+        let head = head.get(self.unsent_offset..).unwrap_or_default();
+        let count = write(&[head, &data, tail].map(IoSlice::new));
+        let shared_count = count.saturating_sub(head.len()).min(data.len());
+        self.unsent_offset += count - shared_count;
+        self.total_written_bytes += count as u64;
+        if let Some(rest) = data.get(shared_count..).filter(|rest| !rest.is_empty()) {
+            // The connection was charged for the data, but not for spare capacity.
+            self.bytes.reserve_exact(rest.len());
+            self.insert(offset, rest);
+        }
     }
 
     /// Passes the unsent bytes to `write`, until it has taken all or reports `WouldBlock`.
@@ -192,6 +233,7 @@ impl SendBuffer {
 
     pub(super) fn clear(&mut self) {
         self.unsent_offset = 0;
+        self.shared = None;
         self.bytes.clear();
         if self.bytes.capacity() > MAX_IDLE_BUFFER_BYTES {
             self.bytes = Vec::new();
@@ -210,6 +252,26 @@ impl SendBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shared_data_keeps_its_place_wherever_a_write_ends() {
+        let expected = b"aaSHAREDbbSHAREDc";
+        for accepted in 0..=expected.len() {
+            let (mut buffer, shared) = (SendBuffer::default(), Arc::new(b"SHARED".to_vec()));
+            for own in [b"aab", b"bc".as_slice()] {
+                buffer.bytes.extend_from_slice(own);
+                buffer.insert_shared(&shared, 1);
+            }
+            assert_eq!(buffer.unsent_len(), expected.len());
+            let mut sent = Vec::new();
+            buffer.write_shared(|parts| {
+                sent.extend(parts.iter().flat_map(|part| part.iter()).take(accepted));
+                accepted
+            });
+            buffer.drain(|unsent| io::Write::write(&mut sent, unsent)).unwrap();
+            assert_eq!((&sent[..], buffer.total_written_bytes), (&expected[..], 17));
+        }
+    }
 
     #[test]
     fn buffer_for_a_large_message_grows_as_the_message_arrives() {

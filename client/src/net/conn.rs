@@ -9,6 +9,7 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use super::buffers::ReadStatus;
@@ -233,6 +234,16 @@ impl Conn {
         &mut self.output.bytes
     }
 
+    /// Inserts `data` before the last `tail_len` bytes of [`Self::output`]. If the socket accepts
+    /// it at once and there is no TLS, it is never copied.
+    pub fn insert_shared(&mut self, data: &Arc<Vec<u8>>, tail_len: usize) {
+        self.output.insert_shared(data, tail_len);
+        #[cfg(feature = "tls")]
+        if self.tls.is_some() {
+            self.output.write_shared(|_| 0);
+        }
+    }
+
     /// Empties the send buffer, when the other side can no longer receive it.
     pub fn discard_output(&mut self) {
         self.output.clear();
@@ -255,7 +266,8 @@ impl Conn {
 
     /// Memory that the buffers occupy, also those of TLS, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        let bytes = self.input.memory_bytes() + self.output.bytes.capacity();
+        let bytes =
+            self.input.memory_bytes() + self.output.bytes.capacity() + self.output.shared_len();
         #[cfg(feature = "tls")]
         let bytes = bytes + self.tls.as_deref().map_or(0, TlsLayer::memory_bytes);
         bytes
@@ -295,6 +307,8 @@ impl Conn {
                 last_read.err().filter(|it| TlsFailure::of(it).is_some()).unwrap_or(error)
             });
         }
+        // After an error, the next write fails too.
+        self.output.write_shared(|parts| self.stream.write_vectored(parts).unwrap_or(0));
         self.output.drain(|unsent| self.stream.write(unsent))
     }
 

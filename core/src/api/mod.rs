@@ -57,6 +57,7 @@ pub use undelete::{
 pub use watch::{RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus};
 pub use zookeeper::acl::{Acl, AclEntry, AclScheme, Permissions, ZkId, ZkIds};
 pub use zookeeper::error::ZkError;
+pub(crate) use zookeeper::names::NameListBuilder;
 pub use zookeeper::names::{NameList, is_valid_znode_name};
 pub use zookeeper::password::{DERIVED_PASSWORDS_FEATURE_LEVEL, session_password};
 pub use zookeeper::read::{ZkQuery, ZkRead};

@@ -93,6 +93,9 @@ pub trait Application: Clone + fmt::Debug {
         self.query(query)
     }
 
+    /// Lets the application keep a response for equal queries. That must not change its state.
+    fn on_answered(&mut self, _query: &Self::Query, _response: &Self::Response) {}
+
     /// Removes and returns the changes that the last command made, in an order in which a client
     /// can apply them to its own copy of the state.
     fn drain_effects(&mut self) -> impl Iterator<Item = Self::Effect> {

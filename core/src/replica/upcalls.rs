@@ -286,6 +286,7 @@ impl<A: Application> Replica<A> {
             } else {
                 self.app.query(&query)
             };
+            self.app.on_answered(&query, &response);
             self.budget.read_cost =
                 self.budget.read_cost.saturating_sub(A::response_cost(&response));
             out.reply(

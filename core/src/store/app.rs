@@ -93,6 +93,10 @@ impl Application for Store {
         with_acl_denial(response, denial.filter(|_| !is_listed))
     }
 
+    fn on_answered(&mut self, query: &Query, response: &Response) {
+        self.recent_lists.record(query, response);
+    }
+
     fn refusal_on_arrival(&self, query: &Query) -> Option<Response> {
         // This keepalive was not recorded. So it must not renew the client's lease, even if a claim
         // of the session is applied before the query would be answered.

@@ -33,7 +33,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use zabkeeper_core::api::{
-    AclScheme, Op, RequestResult, Response, Secret, ZkId, ZkRequest, ZkResponse,
+    AclScheme, NameList, Op, RequestResult, Response, Secret, ZkId, ZkRequest, ZkResponse,
 };
 use zabkeeper_core::service::{InboundRequest, Reply};
 use zabkeeper_core::store::request_cost;
@@ -249,6 +249,29 @@ impl Codec {
             (ReplyFormat::Handshake | ReplyFormat::Text, _) => {}
             _ => pending.write(&mut writer, zxid, response, &self.identity),
         }
+    }
+
+    /// Like [`Self::encode`], but leaves out the names of a long list of children, which many
+    /// clients may get. Returns them, and the number of bytes in `output` that must follow them.
+    pub fn encode_sharing<'a>(
+        &mut self,
+        reply: Reply<'a>,
+        output: &mut Vec<u8>,
+    ) -> Option<(&'a Arc<Vec<u8>>, usize)> {
+        if let RequestResult::Done { revision, response: Response::ZooKeeper(response) } =
+            reply.result
+            && let ZkResponse::Children(names, stat) = response
+            && let Some(shared) = names.shared()
+        {
+            let response = Response::ZooKeeper(ZkResponse::Children(NameList::default(), *stat));
+            let result = RequestResult::Done { revision: *revision, response };
+            let (start, mut without_names) = (output.len(), reply);
+            without_names.result = &result;
+            self.encode(without_names, output);
+            return reply::count_omitted_names(&mut output[start..], names).map(|it| (shared, it));
+        }
+        self.encode(reply, output);
+        None
     }
 
     /// The session and its timeout in milliseconds, once the handshake has been answered.

@@ -228,6 +228,18 @@ fn write_names(writer: &mut Writer<'_>, names: &NameList) {
     writer.raw(names.encoded());
 }
 
+/// Adds `names` to the length and the count in a packet that has an empty list. Returns the number
+/// of bytes after their place, or `None` if the packet reports an error instead.
+pub(super) fn count_omitted_names(packet: &mut [u8], names: &NameList) -> Option<usize> {
+    const HEADER_BYTES: usize = 16;
+    let length = saturating_int(packet.len().checked_sub(LENGTH_BYTES)? + names.encoded_bytes());
+    let (length_field, body) = packet.split_first_chunk_mut()?;
+    let (count_field, tail) = body.get_mut(HEADER_BYTES..)?.split_first_chunk_mut()?;
+    (*length_field, *count_field) =
+        (length.to_be_bytes(), saturating_int(names.len()).to_be_bytes());
+    Some(tail.len())
+}
+
 fn write_acl(writer: &mut Writer<'_>, acl: &Acl) {
     let Some(entries) = acl.entries() else {
         writer.count(1).int(Permissions::ALL.0.cast_signed()).string("world").string("anyone");

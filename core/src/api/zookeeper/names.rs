@@ -1,5 +1,6 @@
 //! ZooKeeper's rules for the names of nodes, and lists of names.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::{fmt, iter};
 
@@ -15,32 +16,61 @@ pub fn is_valid_znode_name(name: &str) -> bool {
 }
 
 /// A list of names or paths in a single allocation, since a node can have a million children.
+/// Clones share it.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 pub struct NameList {
     /// As in a reply: each name follows its length, which has four bytes.
+    bytes: Arc<Vec<u8>>,
+    encoded_bytes: usize,
+    len: usize,
+}
+
+/// Fills a [`NameList`] without checking for each name whether the list is shared.
+#[derive(Default)]
+pub(crate) struct NameListBuilder {
     bytes: Vec<u8>,
     len: usize,
 }
 
-impl NameList {
+impl NameListBuilder {
     pub(crate) fn reserve(&mut self, encoded_bytes: usize) {
         self.bytes.reserve_exact(encoded_bytes);
     }
 
-    pub(crate) fn shrink_to_fit(&mut self) {
-        self.bytes.shrink_to_fit();
+    #[inline]
+    pub(crate) fn push_utf8(&mut self, name: &[u8]) {
+        append_name(&mut self.bytes, name);
+        self.len += 1;
     }
+
+    pub(crate) fn build(mut self) -> NameList {
+        // A connection is charged only for the names.
+        self.bytes.shrink_to_fit();
+        NameList { encoded_bytes: self.bytes.len(), bytes: Arc::new(self.bytes), len: self.len }
+    }
+}
+
+#[inline]
+fn append_name(bytes: &mut Vec<u8>, name: &[u8]) {
+    bytes.extend_from_slice(&(name.len() as u32).to_be_bytes());
+    bytes.extend_from_slice(name);
+}
+
+impl NameList {
+    /// Sharing a shorter list would cost more than building and copying it.
+    const MIN_SHARED_BYTES: usize = 4 << 10;
 
     /// Appends a name, which must not contain a NUL.
     pub fn push(&mut self, name: &str) {
-        self.push_utf8(name.as_bytes());
+        append_name(Arc::make_mut(&mut self.bytes), name.as_bytes());
+        self.encoded_bytes = self.bytes.len();
+        self.len += 1;
     }
 
-    #[inline]
-    pub(crate) fn push_utf8(&mut self, name: &[u8]) {
-        self.bytes.extend_from_slice(&(name.len() as u32).to_be_bytes());
-        self.bytes.extend_from_slice(name);
-        self.len += 1;
+    /// Like [`Self::encoded`], if the list is long enough to be worth sharing.
+    #[doc(hidden)]
+    pub fn shared(&self) -> Option<&Arc<Vec<u8>>> {
+        (self.encoded_bytes >= Self::MIN_SHARED_BYTES).then_some(&self.bytes)
     }
 
     /// Number of names.
@@ -55,7 +85,7 @@ impl NameList {
 
     /// Size of the names in a reply, in bytes.
     pub const fn encoded_bytes(&self) -> usize {
-        self.bytes.len()
+        self.encoded_bytes
     }
 
     /// The names as a reply contains them.

@@ -25,6 +25,7 @@ use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
 use super::snapshot::frozen::FrozenSnapshot;
 use super::watch::acl_changes::{AclChangeKind, AclChanges};
 use super::watch::history::History;
+use super::zookeeper::recent_lists::RecentLists;
 use crate::api::{AclDenial, Effect, Key, Path, Stat};
 use crate::types::{ConnId, Digest, Payload, Revision, SessionId, Version};
 use alloc::boxed::Box;
@@ -81,6 +82,7 @@ pub struct Store {
     pub(super) earlier_timeouts: EarlierTimeouts,
     /// Reused to encode a session, which every sequenced command rewrites.
     pub(super) session_buffer: Vec<u8>,
+    pub(super) recent_lists: RecentLists,
 }
 
 /// Data to roll back the current transaction.
@@ -199,6 +201,7 @@ impl Default for Store {
             frozen_snapshots: BTreeMap::new(),
             earlier_timeouts: EarlierTimeouts::default(),
             session_buffer: Vec::new(),
+            recent_lists: RecentLists::default(),
         }
     }
 }

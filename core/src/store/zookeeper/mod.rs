@@ -2,6 +2,7 @@
 
 pub(super) mod cost;
 mod read;
+pub(super) mod recent_lists;
 mod stat;
 pub(super) mod system_nodes;
 mod write;

@@ -4,8 +4,8 @@ use super::cost::{ACL_ENTRY_OVERHEAD_BYTES, RESULT_OVERHEAD_BYTES};
 use super::stat::{to_zk_error, zk_stat_of};
 use super::system_nodes::{SYSTEM_NODE_COUNT, SYSTEM_ROOT_NAME, SystemNode, is_reserved};
 use crate::api::{
-    Key, NameList, Path, Response, SEPARATOR, ZkError, ZkEvent, ZkEventKind, ZkQuery, ZkRead,
-    ZkResponse, ZkStat, ZkWatch, ZkWatchKind,
+    Key, NameListBuilder, Path, Response, SEPARATOR, ZkError, ZkEvent, ZkEventKind, ZkQuery,
+    ZkRead, ZkResponse, ZkStat, ZkWatch, ZkWatchKind,
 };
 use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
@@ -43,7 +43,7 @@ impl ReplyBudget {
 
     fn push_name(
         &mut self,
-        names: &mut NameList,
+        names: &mut NameListBuilder,
         name: impl AsRef<[u8]>,
     ) -> Result<(), ReadFailure> {
         let name = name.as_ref();
@@ -152,14 +152,20 @@ impl QueryRunner<'_> {
         path: &Path,
         budget: &mut ReplyBudget,
     ) -> Result<ZkResponse, ReadFailure> {
-        let mut names = NameList::default();
+        let mut names = NameListBuilder::default();
         if is_reserved(path.as_str()) {
             let node = SystemNode::find(path.as_str())?;
             node.child_names().iter().try_for_each(|name| budget.push_name(&mut names, name))?;
-            return Ok(ZkResponse::Children(names, node.stat()));
+            return Ok(ZkResponse::Children(names.build(), node.stat()));
         }
         let key = path.to_key();
         let (node, children) = self.tree.read_children(&key).map_err(to_zk_error)?;
+        let stat = zk_stat_of(&key, node);
+        // The access was checked above, for this client.
+        if let Some(names) = self.store.recent_lists.get(path, &stat) {
+            budget.charge(names.encoded_bytes())?;
+            return Ok(ZkResponse::Children(names.clone(), stat));
+        }
         if node.stat().children.saturating_mul(MIN_NAME_BYTES) > budget.0 as u64 {
             return Err(ReadFailure::TooLarge);
         }
@@ -173,9 +179,7 @@ impl QueryRunner<'_> {
         if path.is_root() {
             budget.push_name(&mut names, SYSTEM_ROOT_NAME)?;
         }
-        // The connection is charged only for the names.
-        names.shrink_to_fit();
-        Ok(ZkResponse::Children(names, zk_stat_of(&key, node)))
+        Ok(ZkResponse::Children(names.build(), stat))
     }
 
     fn get_acl(&self, path: &Path, budget: &mut ReplyBudget) -> Result<ZkResponse, ReadFailure> {
@@ -205,11 +209,11 @@ impl QueryRunner<'_> {
         prefix: &str,
         budget: &mut ReplyBudget,
     ) -> Result<ZkResponse, ReadFailure> {
-        let mut paths = NameList::default();
+        let mut paths = NameListBuilder::default();
         for key in self.store.ephemeral_keys_with_prefix(self.session, prefix) {
             budget.push_name(&mut paths, format!("/{}", key.replace(SEPARATOR, "/")))?;
         }
-        Ok(ZkResponse::Paths(paths))
+        Ok(ZkResponse::Paths(paths.build()))
     }
 
     /// Drops the watches that the caller's roles forbid. Clients ignore an error in the reply, so a

@@ -5,6 +5,7 @@ use super::native_codec::NativeCodec;
 use super::zookeeper::codec::decode_request;
 use super::zookeeper::stats::SocketStats;
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use zabkeeper_core::service::Reply;
 use zabkeeper_zookeeper::Codec;
 
@@ -36,18 +37,20 @@ impl Protocol {
     }
 
     /// Appends a reply, or the report of a watch, to `output`.
-    pub(super) fn encode_reply(
+    /// Returns shared bytes that were left out, and the number of bytes that follow their place.
+    pub(super) fn encode_reply<'a>(
         &mut self,
-        reply: Reply<'_>,
+        reply: Reply<'a>,
         cache: &mut EncodingCache,
         output: &mut Vec<u8>,
-    ) {
+    ) -> Option<(&'a Arc<Vec<u8>>, usize)> {
         match self {
             Self::Native(codec) => {
                 codec.on_reply(reply.result);
                 codec.encode_reply(reply, cache, output);
+                None
             }
-            Self::ZooKeeper { codec, .. } => codec.encode(reply, output),
+            Self::ZooKeeper { codec, .. } => codec.encode_sharing(reply, output),
         }
     }
 

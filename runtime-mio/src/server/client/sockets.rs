@@ -285,9 +285,13 @@ impl ClientSockets {
         reply: Reply<'_>,
     ) -> Option<(&mut ClientSocket, &mut PortStats)> {
         let socket = find_socket(&mut self.slots, id)?;
+        let mut omitted = None;
         append_without_spare_capacity(socket.conn.output(), |output| {
-            socket.protocol.encode_reply(reply, &mut self.encoding_cache, output);
+            omitted = socket.protocol.encode_reply(reply, &mut self.encoding_cache, output);
         });
+        if let Some((shared, tail_len)) = omitted {
+            socket.conn.insert_shared(shared, tail_len);
+        }
         Some((socket, &mut self.zookeeper_stats))
     }
 

@@ -11,6 +11,7 @@ mod model;
 mod partial_listings;
 mod reads;
 mod reference;
+mod shared_lists;
 mod stats;
 mod strategies;
 mod undelete;
