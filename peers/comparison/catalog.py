@@ -79,6 +79,8 @@ LOADS = {
     "sessions-64": Load("sessions", 64, "open and close a session"),
 }
 
+FIXED_RATE_LOAD = Load("fixed-rate", 64, "2,000 setData and 5,000 getData a second", 64)
+
 LOOPBACK_LIMIT = "the same, spread over three servers"
 # Maps the description of each limit of the machine to the generator's arguments.
 LIMITS = {

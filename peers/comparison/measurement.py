@@ -7,6 +7,7 @@ from ensemble import Ensemble, Trouble, tell
 
 from . import servers
 from .catalog import (
+    FIXED_RATE_LOAD,
     HTTP,
     IDLE_LOAD,
     LOADS,
@@ -47,6 +48,8 @@ class Plan:
     # The longest wait for idle nodes before a load.
     max_quiet_seconds: float
     kills_leaders: bool
+    # 0 omits the load at a fixed rate.
+    fixed_rate_seconds: float
 
 
 @dataclass
@@ -68,6 +71,10 @@ class EnsembleMeasurement:
             for name in self.plan.loads:
                 if name != IDLE_LOAD:
                     self.measure_load(name)
+        for system in self.systems if self.plan.fixed_rate_seconds else []:
+            if PROTOCOLS[system] == "zookeeper":
+                with self.recorder.step(self.label(system, "fixed rate")):
+                    self.measure_fixed_rate(system)
         if self.plan.kills_leaders:
             for system in filter(FAILOVER_WRITES.is_available, self.systems):
                 with self.recorder.step(self.label(system, "leader killed")):
@@ -153,6 +160,14 @@ class EnsembleMeasurement:
                 record["cpu_share"] = cpu_micros / output["micros"]
                 self.recorder.results.idle.append(record)
                 tell(f"{label}: {100 * record['cpu_share']:.1f} % of a core")
+
+    def measure_fixed_rate(self, system: str) -> None:
+        self.prepare()
+        timing = Timing(warmup_seconds=2, seconds=self.plan.fixed_rate_seconds)
+        output = self.run_load(system, FIXED_RATE_LOAD, timing)
+        record = self.summarize(system, "fixed rate", output)
+        record["max"] = output["latency"]["all"]["max"]
+        self.recorder.results.fixed_rate.append(record)
 
     def measure_failovers(self, system: str) -> None:
         self.prepare()

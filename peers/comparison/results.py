@@ -27,6 +27,7 @@ class Results:
     runs: list[Record] = field(default_factory=list)
     # The runs of another build, which alternated with `runs`.
     baseline_runs: list[Record] = field(default_factory=list)
+    fixed_rate: list[Record] = field(default_factory=list)
     idle: list[Record] = field(default_factory=list)
     memory: list[Record] = field(default_factory=list)
     failovers: list[Record] = field(default_factory=list)

@@ -8,7 +8,7 @@ import report
 from report import millis, table
 
 from . import baseline, figures, targets
-from .catalog import LOADS, NATIVE, SYSTEMS, ZABKEEPER_PORTS, ZOOKEEPERS
+from .catalog import FIXED_RATE_LOAD, LOADS, NATIVE, SYSTEMS, ZABKEEPER_PORTS, ZOOKEEPERS
 from .results import Record, Results, select
 
 LINE_WIDTH = 120
@@ -57,6 +57,10 @@ def size_tables(results: Results, keys: int) -> Iterator[tuple[str, str | None]]
     yield "The same against --baseline, run by run:", baseline.render(results, keys)
     yield "Latency in ms, p50 and p99:", load_table(results, keys, latency_cell)
     yield (
+        f"Latency in ms from the scheduled start, at {FIXED_RATE_LOAD.description}:",
+        fixed_rate_table(results, keys),
+    )
+    yield (
         "The busiest node's event loop. The ceiling is extrapolated to a whole core:",
         event_loop_table(results, keys),
     )
@@ -96,6 +100,17 @@ def cpu_cell(median: Record) -> str:
 
 def latency_cell(median: Record) -> str:
     return f"{millis(median['p50'])}, {millis(median['p99'])}"
+
+
+def fixed_rate_table(results: Results, keys: int) -> str | None:
+    rows = [
+        [
+            SYSTEMS[record["system"]],
+            *(millis(record[name]) for name in ("p50", "p99", "p99_9", "max")),
+        ]
+        for record in select(results.fixed_rate, keys=keys)
+    ]
+    return table(["system", "p50", "p99", "p99.9", "max"], rows, 1) if rows else None
 
 
 def load_table(

@@ -24,6 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const FAILOVER_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 /// As in ZooKeeper's clients, an idle session sends three pings per timeout.
 const PING_INTERVAL_SECONDS: u32 = DriverConfig::SESSION_TIMEOUT_MILLIS as u32 / 3_000;
+const FIXED_REQUESTS_PER_SECOND: u32 = 7_000;
 const CLEANUP_CONNECTIONS: u32 = 12;
 const CLEANUP_PIPELINE_DEPTH: u32 = 64;
 
@@ -77,6 +78,8 @@ pub(crate) enum LoadKind {
     LocalRead,
     /// 90 % get, 10 % set
     Mixed,
+    /// 5,000 gets and 2,000 sets per second, with latencies from their scheduled start
+    FixedRate,
     /// Create further keys, which are deleted after the measurement
     Create,
     /// List 100 children
@@ -126,6 +129,7 @@ impl LoadKind {
             Self::Write | Self::Lock => OpMix::only(Op::Write),
             Self::Read | Self::LocalRead => OpMix::only(Op::Read),
             Self::Mixed => OpMix::only(Op::Read).with(Op::Write, 0.1),
+            Self::FixedRate => OpMix::only(Op::Read).with(Op::Write, 2.0 / 7.0),
             Self::Create => OpMix::only(Op::Insert),
             Self::Children => OpMix::only(Op::List),
             Self::Multi => OpMix::only(Op::Multi),
@@ -240,7 +244,8 @@ fn measure_load(
     // The first client of a registry creates the names that the others list.
     engine.open_connections(1)?;
     engine.open_connections(plan.connections)?;
-    let result = load.measure(&mut engine, None)?;
+    let rate = (kind == LoadKind::FixedRate).then_some(FIXED_REQUESTS_PER_SECOND);
+    let result = load.measure(&mut engine, rate)?;
     engine.close_sessions()?;
     if matches!(kind, LoadKind::Create | LoadKind::Crud) {
         // The next load must find the same number of keys.
