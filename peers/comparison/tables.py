@@ -8,7 +8,14 @@ import report
 from report import millis, table
 
 from . import baseline, figures, targets
-from .catalog import FIXED_RATE_LOAD, LOADS, NATIVE, SYSTEMS, ZABKEEPER_PORTS, ZOOKEEPERS
+from .catalog import (
+    FIXED_RATE_LOAD,
+    LOADS,
+    NATIVE,
+    SYSTEMS,
+    ZABKEEPER_PORTS,
+    ZOOKEEPERS,
+)
 from .results import Record, Results, select
 
 LINE_WIDTH = 120
