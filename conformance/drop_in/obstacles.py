@@ -84,7 +84,11 @@ def expect_zookeeper_exits(deployment: Deployment) -> None:
         deployment.zookeeper.start(node)
     for node, process in deployment.zookeeper.processes.items():
         expect_equal("ZooKeeper fails", process.wait(DEADLINE_SECONDS) != 0, True)
-        expect_equal("it names the remedy", "zabkeeper zookeeper revert" in deployment.log(node), True)
+        expect_equal(
+            "it names the remedy",
+            "zabkeeper zookeeper revert" in deployment.log(node),
+            True,
+        )
 
 
 def main(stack: ExitStack, arguments: Namespace) -> str:
