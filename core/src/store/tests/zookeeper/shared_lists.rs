@@ -15,7 +15,7 @@ fn child(parent: &str, index: usize) -> String {
 /// Both parents get their children at the same revisions, so they have the same Stat.
 fn with_two_lists() -> ZkFixture {
     let mut fixture = ZkFixture::new();
-    fixture.multi([create("a"), create("b")].into()).unwrap();
+    fixture.multi([create("/a"), create("/b")].into()).unwrap();
     for index in 0..20 {
         fixture
             .multi([create(&child("a", index)), create(&child("b", 20 + index))].into())
@@ -48,7 +48,7 @@ fn list_is_shared_until_a_child_changes() {
     let has = |fixture: &mut ZkFixture, name| list(fixture, "a").iter().any(|it| it == name);
     fixture.multi([delete(&child("a", 0), -1), create("a/swapped")].into()).unwrap();
     assert!(has(&mut fixture, "swapped"));
-    fixture.multi([create("a/undone"), delete("missing", -1)].into()).unwrap_err();
+    fixture.multi([create("a/undone"), delete("/missing", -1)].into()).unwrap_err();
     assert!(!has(&mut fixture, "undone"));
     fixture.base.apply(&set("a/native", "1"));
     assert!(has(&mut fixture, "native"));
