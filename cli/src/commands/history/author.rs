@@ -47,14 +47,17 @@ impl Author {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        json!({
+        let mut json = json!({
             "cause": self.cause,
-            "timed_out": self.has_timed_out,
             "session": self.session.map(SessionId::get),
             "address": self.address,
             "logins": self.logins,
             "user": self.user,
-        })
+        });
+        if self.has_timed_out {
+            json["timed_out"] = true.into();
+        }
+        json
     }
 }
 

@@ -105,5 +105,6 @@ fn large_value_returns_only_within_the_limits_of_the_ensemble() {
     assert!(output.stdout.starts_with(expected), "{output:#?}");
 
     let small_tree = ensemble(1, json!({"Limits": {"ValueBytes": 8 << 20, "TreeBytes": 8 << 20}}));
-    expect_failure(&undelete(&small_tree[0], &backup, &["--yes"]), 3, "Limits.TreeBytes");
+    // The keys before the large one have been written by then.
+    expect_failure(&undelete(&small_tree[0], &backup, &["--yes"]), 4, "Limits.TreeBytes");
 }
