@@ -168,6 +168,8 @@ impl TestNode {
     }
 
     pub(crate) fn spawn_command(&mut self, mut command: Command) {
+        // Otherwise, the new process could find its ports still in use.
+        self.kill();
         let log = File::options().append(true).create(true).open(self.path("log"));
         self.process = Some(TestProcess::start(command.stderr(log.expect("the log opens"))));
     }
