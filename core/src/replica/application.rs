@@ -82,6 +82,12 @@ pub trait Application: Clone + fmt::Debug {
     /// replica.
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Self::Response;
 
+    /// Announces the next commands, so that the application can load their data into the
+    /// processor's cache. Returns for how many of them it needs no further call.
+    fn prefetch<'a>(&self, _commands: impl Iterator<Item = &'a Payload>) -> usize {
+        usize::MAX
+    }
+
     /// Like [`Application::apply`], but may add to the response why the command was refused. Used
     /// after [`Replica::audit_refusals`](super::Replica::audit_refusals).
     fn apply_audited(&mut self, meta: EntryMeta, command: &Payload) -> Self::Response {

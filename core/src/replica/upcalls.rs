@@ -78,6 +78,7 @@ impl<A: Application> Replica<A> {
         out: &mut Outputs<A>,
     ) {
         let mut has_read_snapshot = false;
+        let mut prefetched_count = 0_usize;
         self.queue_upcalls(actions);
         // A step reads at most one part of an outgoing snapshot.
         while !has_read_snapshot
@@ -88,6 +89,11 @@ impl<A: Application> Replica<A> {
             && let Some(upcall) = self.pending_upcalls.pop_front()
         {
             if let Upcall::Deliver { body, .. } = &upcall {
+                if prefetched_count == 0 {
+                    let next = iter::once(&upcall).chain(&self.pending_upcalls);
+                    prefetched_count = self.app.prefetch(next.map_while(command_of));
+                }
+                prefetched_count = prefetched_count.saturating_sub(1);
                 self.budget.apply_bytes = self.budget.apply_bytes.saturating_sub(body.size());
                 let event = self.run_upcall(now, upcall, actions, out);
                 assert!(event.is_none(), "a delivery produces no event");

@@ -73,6 +73,10 @@ impl Application for Store {
         response
     }
 
+    fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Payload>) -> usize {
+        self.prefetch_keys(commands)
+    }
+
     fn query(&self, query: &Query) -> Response {
         self.answer(query, &mut None)
     }

@@ -155,8 +155,7 @@ impl CheckpointCursor {
         elements: ElementView<'a>,
         keys: &[Key],
     ) -> Vec<Option<&'a Node>> {
-        let mut nodes: Vec<_> = keys.iter().map(|key| elements.get(key)).collect();
-        // In a large tree, each node is a cache miss. In a short loop of their own, these overlap.
+        let mut nodes = elements.get_all(keys);
         for node in &mut nodes {
             *node = node.filter(|it| it.revisions().last_change <= self.revision);
         }

@@ -11,6 +11,7 @@ pub(super) mod metadata;
 pub(super) mod node;
 mod node_map;
 mod partial_listing;
+mod prefetch;
 mod read;
 mod sequential;
 mod undelete;

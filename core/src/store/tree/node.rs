@@ -10,6 +10,7 @@ use crate::types::{Digest, Digester, Payload, Revision, WallTime};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::hint::black_box;
 
 /// Version of the node format, stored as the first byte of every encoded node.
 const FORMAT_VERSION: u8 = 1;
@@ -182,6 +183,18 @@ impl Node {
         match self {
             Self::Compact(bytes) => split_compact(bytes).1,
             Self::Full(full) => &full.value,
+        }
+    }
+
+    /// Loads the stat and a short value into the processor's cache.
+    pub(super) fn prefetch(&self) {
+        const CACHE_LINE_BYTES: usize = 64;
+        match self {
+            Self::Compact(bytes) => {
+                let loads = [bytes.first(), bytes.get(CACHE_LINE_BYTES), bytes.last()];
+                black_box(loads.map(Option::<&u8>::copied));
+            }
+            Self::Full(full) => _ = black_box(full.digest),
         }
     }
 

@@ -43,6 +43,12 @@ impl<V> Leaf<V> {
         self.entries.get_mut(index).map(|(_, value)| value)
     }
 
+    /// The first entry with the fingerprint of this key. Finding it reads no entry.
+    #[inline]
+    pub(super) fn likely_entry(&self, key: &[u8]) -> Option<&(Key, V)> {
+        candidates(&self.fingerprints, fingerprint(key)).find_map(|index| self.entries.get(index))
+    }
+
     #[inline]
     fn position(&self, key: &[u8]) -> Option<usize> {
         let has_key =

@@ -28,9 +28,13 @@ use crate::api::Key;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::fmt;
+use core::hint::black_box;
 use core::ops::RangeBounds;
 use range::Range;
 use subtree::Subtree;
+
+/// About the number of cache misses that a processor can have in flight.
+pub(super) const BATCH_LEN: usize = 16;
 
 /// A map in the order of its keys. The methods work like those of `BTreeMap`.
 #[derive(Clone)]
@@ -50,6 +54,31 @@ impl<V> NodeMap<V> {
 
     pub(super) fn get_mut<Q: Borrow<[u8]> + ?Sized>(&mut self, key: &Q) -> Option<&mut V> {
         self.root.get_mut(key.borrow())
+    }
+
+    /// The values of the first [`BATCH_LEN`] keys. In a large map, a search waits for memory several
+    /// times. These searches descend together, so they wait at the same time.
+    pub(super) fn get_batch(&self, keys: &[Key]) -> impl Iterator<Item = Option<&V>> {
+        let mut subtrees = [&self.root; BATCH_LEN];
+        while !keys.is_empty() && matches!(subtrees[0], Subtree::Branch(_)) {
+            for (subtree, key) in subtrees.iter_mut().zip(keys) {
+                if let Subtree::Branch(branch) = subtree {
+                    *subtree = branch.child(branch.separators.child_index(key.as_bytes()));
+                }
+            }
+        }
+        let mut entries = [None; BATCH_LEN];
+        for ((entry, subtree), key) in entries.iter_mut().zip(subtrees).zip(keys) {
+            if let Subtree::Leaf(leaf) = subtree {
+                *entry = leaf.likely_entry(key.as_bytes());
+            }
+        }
+        // Only a short loop lets the processor begin all these loads before the first one ends.
+        entries.iter().flatten().for_each(|(key, _)| _ = black_box(key.len()));
+        entries.into_iter().zip(subtrees).zip(keys).map(|((entry, subtree), key)| {
+            let (found, value) = entry?;
+            if found == key { Some(value) } else { subtree.get(key.as_bytes()) }
+        })
     }
 
     pub(super) fn contains_key<Q: Borrow<[u8]> + ?Sized>(&self, key: &Q) -> bool {

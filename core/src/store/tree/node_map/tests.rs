@@ -1,9 +1,9 @@
 //! Compares the map with `BTreeMap`, and checks its structure.
 
-use super::NodeMap;
 use super::leaf::{LEAF_CAPACITY, fingerprint};
 use super::separators::head;
 use super::subtree::Subtree;
+use super::{BATCH_LEN, NodeMap};
 use crate::api::Key;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -275,6 +275,20 @@ fn keys_with_the_same_fingerprint_are_told_apart() {
     keys.iter().for_each(|key| maps.update(key));
     keys.iter().step_by(3).for_each(|key| maps.remove(key));
     maps.check();
+}
+
+#[test]
+fn batches_find_what_single_searches_find() {
+    for family in 0..KEY_FAMILIES.len() {
+        let keys = sorted_keys(family);
+        let map = NodeMap::from(keys.iter().cloned().zip(0..).step_by(2).collect::<Vec<_>>());
+        let shuffled: Vec<Key> =
+            (0..keys.len()).map(|n| keys[n * 7 % keys.len()].clone()).collect();
+        for batch in [1, 5, BATCH_LEN].into_iter().flat_map(|len| shuffled.chunks(len)) {
+            assert!(map.get_batch(batch).eq(batch.iter().map(|key| map.get(key))), "{batch:?}");
+        }
+        assert_eq!(map.get_batch(&[]).count(), 0);
+    }
 }
 
 #[test]
