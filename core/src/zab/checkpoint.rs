@@ -13,6 +13,25 @@ const MAX_JITTER_NUMERATOR: u64 = 64;
 /// The jitter counts in fractions of a limit with this denominator.
 const JITTER_DENOMINATOR: usize = 256;
 
+/// A longer interval has at most this share of the state's size, so that a restart does not spend
+/// much longer on the log than on loading the state.
+const STATE_TO_INTERVAL_RATIO: usize = 4;
+/// A restart reads the whole interval into memory, so it must not grow without a limit.
+const MAX_INTERVAL_FACTOR: usize = 4;
+
+/// The factor by which the interval between checkpoints exceeds the default limits. Small
+/// checkpoints of a large state cause many compactions. Limits that a user has changed stay exact.
+pub(super) fn interval_factor(limits: &Limits, state_bytes: Option<usize>) -> usize {
+    let Limits { checkpoint_bytes, checkpoint_entries, .. } = Limits::default();
+    if (limits.checkpoint_bytes, limits.checkpoint_entries)
+        != (checkpoint_bytes, checkpoint_entries)
+    {
+        return 1;
+    }
+    let factor = state_bytes.unwrap_or(0) / STATE_TO_INTERVAL_RATIO / checkpoint_bytes;
+    factor.clamp(1, MAX_INTERVAL_FACTOR)
+}
+
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Checkpointer {
     /// The last entry whose effects are known to be durable in the state store.
@@ -72,8 +91,11 @@ impl Checkpointer {
     /// True if the next checkpoint should begin. If `is_disk_low` is true, the disk has too little
     /// free space. In that case, the checkpoint begins at once, because only a checkpoint frees the
     /// space of deleted data.
-    pub(crate) fn is_due(&self, limits: &Limits, is_disk_low: bool) -> bool {
-        let with_jitter = |limit: usize| limit - limit / JITTER_DENOMINATOR * self.jitter_numerator;
+    ///
+    /// `factor` is the result of [`interval_factor`].
+    pub(crate) fn is_due(&self, limits: &Limits, factor: usize, is_disk_low: bool) -> bool {
+        let with_jitter =
+            |limit: usize| (limit - limit / JITTER_DENOMINATOR * self.jitter_numerator) * factor;
         let has_enough_bytes = self.bytes_since_checkpoint >= with_jitter(limits.checkpoint_bytes);
         let has_enough_entries =
             self.entries_since_checkpoint >= with_jitter(limits.checkpoint_entries);
@@ -229,7 +251,7 @@ mod tests {
                 if bytes_to_save == 0 {
                     checkpointer.finish(now);
                 }
-                if checkpointer.is_due(&limits, false) {
+                if checkpointer.is_due(&limits, 1, false) {
                     bytes_to_save = checkpointer.bytes_since_checkpoint as u64;
                     unsaved = checkpointer.bytes_since_checkpoint;
                     checkpointer.begin(base(tick), now, Incarnation::new(1));
@@ -247,7 +269,7 @@ mod tests {
                 Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(incarnation));
             let checkpoint_starts = (1..100_000).filter(|counter| {
                 checkpointer.on_applied(1000);
-                let due = checkpointer.is_due(&limits, false);
+                let due = checkpointer.is_due(&limits, 1, false);
                 if due {
                     checkpointer.begin(base(*counter), at(0), Incarnation::new(incarnation));
                     checkpointer.finish(at(0));
@@ -261,12 +283,23 @@ mod tests {
         assert!((5..=8).contains(&first.len()) && (5..=8).contains(&second.len()));
         assert!(first.iter().all(|counter| !second.contains(counter)), "{first:?} {second:?}");
     }
+
+    #[test]
+    fn only_default_limits_grow_with_the_state() {
+        let factor = |limits: &Limits, mib: usize| interval_factor(limits, Some(mib << 20));
+        let default = Limits::default();
+        assert_eq!(interval_factor(&default, None), 1);
+        assert_eq!([0, 127, 128, 256, 100_000].map(|mib| factor(&default, mib)), [1, 1, 2, 4, 4]);
+        assert_eq!(factor(&Limits { checkpoint_bytes: 1 << 20, ..default.clone() }, 1000), 1);
+        assert_eq!(factor(&Limits { checkpoint_entries: 1000, ..default }, 1000), 1);
+    }
+
     #[test]
     fn low_disk_space_triggers_checkpoint_at_once() {
         let limits = Limits::default();
         let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
-        assert!(!checkpointer.is_due(&limits, true), "there is nothing new");
+        assert!(!checkpointer.is_due(&limits, 1, true), "there is nothing new");
         checkpointer.on_applied(100);
-        assert!(checkpointer.is_due(&limits, true) && !checkpointer.is_due(&limits, false));
+        assert!(checkpointer.is_due(&limits, 1, true) && !checkpointer.is_due(&limits, 1, false));
     }
 }

@@ -83,6 +83,9 @@ pub struct Limits {
     pub journal_bytes: usize,
     /// The total size in bytes of the applied entries after which the next checkpoint begins. A
     /// lower value shortens a restart, which applies the entries since the last checkpoint again.
+    ///
+    /// If this limit and `checkpoint_entries` have their default values, both grow up to fourfold,
+    /// as long as this one stays within a quarter of the state's size.
     pub checkpoint_bytes: usize,
     /// The number of applied entries after which the next checkpoint begins.
     pub checkpoint_entries: usize,

@@ -319,12 +319,7 @@ impl Context<'_> {
 
     pub(crate) fn checkpoint_if_due(&mut self) {
         // While a snapshot is being installed, a checkpoint of the old state is useless.
-        if self.state.snapshot.pending_install.is_some()
-            || !self
-                .state
-                .checkpointer
-                .is_due(&self.state.cfg.limits, self.state.space_usage.is_disk_low)
-        {
+        if self.state.snapshot.pending_install.is_some() || !self.state.is_checkpoint_due() {
             return;
         }
         let at = self.state.applied;

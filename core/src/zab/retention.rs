@@ -2,7 +2,7 @@
 //! for new entries.
 
 use crate::types::{Instant, Micros, Txid};
-use crate::zab::checkpoint::Checkpointer;
+use crate::zab::checkpoint::{Checkpointer, interval_factor};
 use crate::zab::context::Context;
 use crate::zab::event::Action;
 use crate::zab::history::record::{LogBase, Record, Retention};
@@ -18,6 +18,11 @@ impl NodeState {
     /// The start of the log on disk.
     pub(crate) fn pruned_upto(&self) -> Txid {
         self.checkpointer.log_start
+    }
+
+    pub(crate) fn is_checkpoint_due(&self) -> bool {
+        let factor = interval_factor(&self.cfg.limits, self.state_bytes);
+        self.checkpointer.is_due(&self.cfg.limits, factor, self.space_usage.is_disk_low)
     }
 
     /// The time at which the node halts because its state store hangs, unless the store makes
@@ -37,17 +42,20 @@ impl NodeState {
     /// The size in bytes of the new entries that this node can accept now. The size depends on the
     /// backlogs of the node's journal, application and state store.
     pub(crate) fn write_budget_bytes(&self) -> usize {
-        let limit = self.max_unsaved_bytes();
-        self.checkpointer
-            .apply_budget_bytes(limit)
-            .min(limit / 4)
-            .saturating_sub(self.unapplied_bytes())
+        let budget = self.apply_budget_bytes().min(self.max_unsaved_bytes() / 4);
+        budget.saturating_sub(self.unapplied_bytes())
     }
 
     /// True if the node should receive no more history for now, because too many applied entries
     /// are not saved in the state store yet.
     pub(crate) fn is_store_lagging(&self) -> bool {
-        self.checkpointer.apply_budget_bytes(self.max_unsaved_bytes()) == 0
+        self.apply_budget_bytes() == 0
+    }
+
+    /// The budget grows with the interval, or writes would stop before a checkpoint is due.
+    fn apply_budget_bytes(&self) -> usize {
+        let factor = interval_factor(&self.cfg.limits, self.state_bytes);
+        self.checkpointer.apply_budget_bytes(self.max_unsaved_bytes().saturating_mul(factor))
     }
 
     fn unapplied_bytes(&self) -> usize {
@@ -57,15 +65,12 @@ impl NodeState {
     /// Flow control: the size in bytes of the entries that this node can accept, as reported to its
     /// leader. `None` if no limit is needed.
     pub(crate) fn advertised_budget_bytes(&self) -> Option<u64> {
-        let budget = self
-            .checkpointer
-            .apply_budget_bytes(self.max_unsaved_bytes())
-            .saturating_sub(self.unapplied_bytes());
+        let budget = self.apply_budget_bytes().saturating_sub(self.unapplied_bytes());
         (budget < self.max_unsaved_bytes() / 4).then_some(budget as u64)
     }
 
     /// The maximum total size in bytes of the log entries that are not saved in the state store
-    /// yet.
+    /// yet, before [`interval_factor`] is applied.
     fn max_unsaved_bytes(&self) -> usize {
         let limits = &self.cfg.limits;
         limits.retain_bytes.max(limits.checkpoint_bytes).saturating_mul(4)

@@ -1,4 +1,4 @@
-//! Tests that a runtime can pause the reading of a checkpoint.
+//! Tests when a checkpoint begins, and that a runtime can pause its reading.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use zabkeeper_core::api::{Command, Path, Query};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Input, Request};
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Incarnation, Micros, NodeId, Now, RequestId};
-use zabkeeper_core::zab::{Identity, Member, Membership, RecoveredState};
+use zabkeeper_core::types::{Incarnation, Micros, NodeId, Now, Payload, RequestId};
+use zabkeeper_core::zab::{Identity, Limits, Member, Membership, RecoveredState};
 use zabkeeper_core::{Action, Config, Event, Outputs, Replica};
 
 #[derive(Debug, Default, PartialEq)]
@@ -41,6 +41,7 @@ fn complete_writes(
             Action::Checkpoint(checkpoint) => {
                 progress.change_count += checkpoint.changes.len();
                 progress.is_complete = true;
+                handle_input(replica, now, Input::Event(Event::Checkpointed(checkpoint.at.txid)));
             }
             _ => {}
         }
@@ -48,16 +49,13 @@ fn complete_writes(
     progress
 }
 
-#[test]
-fn a_paused_checkpoint_continues_after_the_pause() {
+fn single_node(limits: Limits) -> (Replica<Store>, Now) {
     let node = NodeId::new(1);
     let members = BTreeMap::from([(node, Member::initial("host:1", "host:2"))]);
     let membership = Arc::new(Membership::initial(members));
     let identity =
         Identity { list: membership.list_digest(), node, incarnation: Incarnation::new(7) };
-    let mut config = Config::new(node);
-    config.limits.checkpoint_entries = 20;
-    config.limits.checkpoint_part = 2;
+    let config = Config { limits, ..Config::new(node) };
     let disk = RecoveredState::fresh(identity, membership);
     let mut now = Now::default();
     let (mut replica, out) = Replica::restore(config, disk, Store::empty(), 1, now).unwrap();
@@ -66,7 +64,46 @@ fn a_paused_checkpoint_continues_after_the_pause() {
         now.at = replica.deadline().unwrap().max(now.at);
         handle_input(&mut replica, now, Input::Event(Event::Tick));
     }
+    (replica, now)
+}
 
+#[test]
+#[ignore = "needs time"]
+fn the_interval_follows_the_size_of_the_state_and_writes_never_stop() {
+    let (mut replica, now) = single_node(Limits::default());
+    let value = Payload::from(vec![1; 1 << 20]);
+    let mut tickets = (1..).map(RequestId::new);
+    // Returns the number of checkpoints.
+    let mut write = |key: usize, value: &Payload| {
+        let path = Path::parse(&key.to_string()).unwrap();
+        let request = Request::Write(Command::Set { path, value: value.clone() }.encode());
+        let deadline = now.at.after(Micros::millis(1_000));
+        let request = ClientRequest { ticket: tickets.next().unwrap(), deadline, request };
+        let before = replica.applied_revision();
+        let mut progress = handle_input(&mut replica, now, Input::Requests(vec![request]));
+        while replica.deadline().is_some_and(|at| at <= now.at) {
+            let later = handle_input(&mut replica, now, Input::Event(Event::Tick));
+            progress.is_complete |= later.is_complete;
+        }
+        assert!(replica.applied_revision() > before, "the write of {key} waits");
+        usize::from(progress.is_complete)
+    };
+    // Each interval is shortened by up to a quarter at random.
+    let while_small: usize = (0..96).map(|key| write(key, &value)).sum();
+    assert!((6..=8).contains(&while_small), "{while_small}");
+    (96..320).for_each(|key| _ = write(key, &value));
+    let while_large: usize = (0..192).map(|key| write(key, &value)).sum();
+    assert!((3..=4).contains(&while_large), "{while_large}");
+    (0..320).for_each(|key| _ = write(key, &Payload::from(vec![])));
+    (0..64).for_each(|_| _ = write(0, &value));
+    let when_small_again: usize = (0..96).map(|_| write(0, &value)).sum();
+    assert!((6..=8).contains(&when_small_again), "{when_small_again}");
+}
+
+#[test]
+fn a_paused_checkpoint_continues_after_the_pause() {
+    let (mut replica, now) =
+        single_node(Limits { checkpoint_entries: 20, checkpoint_part: 2, ..Limits::default() });
     replica.pause_checkpoints(true);
     for key in 1..=30 {
         let path = Path::parse(&key.to_string()).unwrap();
