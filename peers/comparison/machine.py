@@ -64,3 +64,9 @@ def output_of(*command: str) -> str:
         return finished.stdout.strip()
     except OSError:
         return ""
+
+
+def stolen_seconds() -> float:
+    """The CPU time that the host has withheld from this virtual machine since its start."""
+    with open("/proc/stat", encoding="ascii") as stat:
+        return int(stat.readline().split()[8]) / os.sysconf("SC_CLK_TCK")

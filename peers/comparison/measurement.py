@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from ensemble import Ensemble, Trouble, tell
 
-from . import servers
+from . import machine, servers
 from .catalog import (
     FIXED_RATE_LOAD,
     HTTP,
@@ -164,9 +164,11 @@ class EnsembleMeasurement:
     def measure_fixed_rate(self, system: str) -> None:
         self.prepare()
         timing = Timing(warmup_seconds=2, seconds=self.plan.fixed_rate_seconds)
+        stolen_before = machine.stolen_seconds()
         output = self.run_load(system, FIXED_RATE_LOAD, timing)
         record = self.summarize(system, "fixed rate", output)
         record["max"] = output["latency"]["all"]["max"]
+        record["stolen_seconds"] = machine.stolen_seconds() - stolen_before
         self.recorder.results.fixed_rate.append(record)
 
     def measure_failovers(self, system: str) -> None:

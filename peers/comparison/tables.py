@@ -114,10 +114,12 @@ def fixed_rate_table(results: Results, keys: int) -> str | None:
         [
             SYSTEMS[record["system"]],
             *(millis(record[name]) for name in ("p50", "p99", "p99_9", "max")),
+            f"{record['stolen_seconds']:.1f}",
         ]
         for record in select(results.fixed_rate, keys=keys)
     ]
-    return table(["system", "p50", "p99", "p99.9", "max"], rows, 1) if rows else None
+    head = ["system", "p50", "p99", "p99.9", "max", "stolen CPU time, s"]
+    return table(head, rows, 1) if rows else None
 
 
 def load_table(
