@@ -33,7 +33,7 @@ def cargo(arguments: list[str]) -> None:
     match arguments:
         case ["build", *_]:
             pass
-        case ["install", "--path", "cli", "--locked"]:
+        case ["install", "--path", "cli", "--locked", "--profile", "dist"]:
             installed.unlink(missing_ok=True)
             installed.symlink_to(PROGRAMS / "zabkeeper")
         case ["uninstall", "zabkeeper"]:
