@@ -122,7 +122,7 @@ def create_files() -> None:
     (HOME / ".cargo/bin/zabkeeper").symlink_to(PROGRAMS / "zabkeeper")
     (PROGRAMS / "zabkeeper-sim").symlink_to(BUILD_DIR / "zabkeeper-sim")
     (WORK_DIR / "target").mkdir(parents=True)
-    for profile in ("debug", "release"):
+    for profile in ("debug", "release", "dist"):
         (WORK_DIR / "target" / profile).symlink_to(PROGRAMS)
     for entry in CHECKOUT.iterdir():
         if entry.name not in ("target", ".git"):
