@@ -55,7 +55,11 @@ class Markers:
     replacements: list[tuple[str, str]] = field(default_factory=list)
     appended: str | None = None
     interrupt_after: str | None = None
+    keeps_running: bool = False
+    exit_codes: list[tuple[str, int]] = field(default_factory=list)
     numbers_vary: bool = False
+    varying: list[str] = field(default_factory=list)
+    optional_lines: list[str] = field(default_factory=list)
     run_by: str | None = None
     check_only: str | None = None
 
@@ -68,11 +72,7 @@ class Command:
     output: list[str] | None = None
     # The word before the `$` of the prompt.
     machine: str = ""
-
-    @property
-    def exit_code(self) -> int:
-        comment = re.search(r"# exit (\d+)$", self.text.partition("\n")[0])
-        return int(comment[1]) if comment else 0
+    exit_code: int = 0
 
 
 @dataclass
@@ -160,6 +160,15 @@ def add_marker(markers: Markers, line: int, text: str) -> None:
         markers.appended = match[1]
     elif match := re.fullmatch(r"interrupt after (.+)", text):
         markers.interrupt_after = match[1]
+    elif match := re.fullmatch(r"keep running after (.+)", text):
+        markers.interrupt_after = match[1]
+        markers.keeps_running = True
+    elif match := re.fullmatch(r"exit (\d+) from (.+)", text):
+        markers.exit_codes.append((match[2], int(match[1])))
+    elif match := re.fullmatch(r"varies (.+)", text):
+        markers.varying.append(match[1])
+    elif match := re.fullmatch(r"optional lines (.+)", text):
+        markers.optional_lines.append(match[1])
     elif text == "numbers vary":
         markers.numbers_vary = True
     elif match := re.fullmatch(r"run by (\S+)", text):
@@ -191,6 +200,12 @@ def parse_commands(
     for old, _ in markers.replacements:
         if not any(old in command.text for command in commands):
             raise PageError(line, f"the block has no `{old}` to replace")
+    for text, exit_code in markers.exit_codes:
+        failing = [command for command in commands if text in command.text]
+        if not failing:
+            raise PageError(line, f"the block has no command with `{text}`")
+        for command in failing:
+            command.exit_code = exit_code
     return commands
 
 

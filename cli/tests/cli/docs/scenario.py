@@ -4,6 +4,7 @@ import json
 import pickle
 import re
 import sys
+from dataclasses import replace
 from enum import Enum
 from pathlib import Path
 
@@ -41,17 +42,27 @@ def without_numbers(text: str) -> str:
     return re.sub(r" +", " ", re.sub(r"(?<![n\d])\d+", "0", text))
 
 
+def without_variation(text: str, markers: Markers) -> str:
+    """Applies to the page as to the real output."""
+    lines = text.splitlines(keepends=True)
+    for pattern in markers.optional_lines:
+        lines = [line for line in lines if not re.search(pattern, line)]
+    text = "".join(lines)
+    for pattern in markers.varying:
+        text = re.sub(pattern, "?", text, flags=re.MULTILINE)
+    return without_numbers(text) if markers.numbers_vary else text
+
+
 def execute(shell: Shell, command: Command, markers: Markers) -> None:
     configure_curl(command)
     try:
-        result = shell.run(command.text, markers.interrupt_after)
+        result = shell.run(command.text, markers.interrupt_after, markers.keeps_running)
     except ShellError as error:
         raise PageError(command.line, f"$ {command.text}\n{error}") from error
-    output = DELAY_NOTICE.sub("", result.output)
+    output = without_variation(DELAY_NOTICE.sub("", result.output), markers)
     expected = command.output
-    if expected and markers.numbers_vary:
-        expected = [without_numbers(line) for line in expected]
-        output = without_numbers(output)
+    if expected:
+        expected = without_variation("\n".join(expected) + "\n", markers).splitlines()
     if result.exit_code != command.exit_code:
         problem = f"exited with {result.exit_code}, not {command.exit_code}"
     elif expected is None or output_matches(expected, output):
@@ -69,7 +80,7 @@ def run_command(shell: Shell, command: Command, markers: Markers) -> Outcome:
     if markers.appended:
         text = re.sub(r"\s+# .*", "", text) + " " + markers.appended
     sandbox.STAND_IN_CALLED.unlink(missing_ok=True)
-    execute(shell, Command(command.line, text, command.output), markers)
+    execute(shell, replace(command, text=text), markers)
     if sandbox.STAND_IN_CALLED.exists():
         return Outcome.STAND_IN
     return Outcome.RUN if text == command.text else Outcome.CHANGED

@@ -34,7 +34,7 @@ NETWORK
     done
 }
 
-# node_config MACHINE [FIELDS]: prints the README's configuration, for one of its three machines.
+# node_config MACHINE [FIELDS]: prints the configuration in docs/start.md, for one of its three machines.
 node_config() {
     local data_dir=/var/lib/zabkeeper
     [ "$1" = 1 ] || data_dir=/var/lib/n$1

@@ -43,7 +43,12 @@ class Shell:
         self.output_file = Path()
         self.deadline = 0.0
 
-    def run(self, command: str, interrupt_after: str | None = None) -> Result:
+    def run(
+        self,
+        command: str,
+        interrupt_after: str | None = None,
+        keeps_running: bool = False,
+    ) -> Result:
         self.command_count += 1
         # Background jobs of earlier commands keep writing to their own files.
         self.output_file = Path(f"/run/output-{self.command_count}")
@@ -61,11 +66,14 @@ class Shell:
         # running the rest of the line.
         self.send(f"set -m; (trap exit INT; {source} <>{IDLE_INPUT}) & set +m; echo $!")
         group = self.read_number()
-        self.send(f"wait {group}; echo $?")
+        if not keeps_running:
+            self.send(f"wait {group}; echo $?")
         while interrupt_after not in self.output():
             if self.has_answer() and interrupt_after not in self.output():
                 raise self.error(f"ended before it printed `{interrupt_after}`")
         output = self.output()
+        if keeps_running:
+            return Result(0, output)
         try:
             os.killpg(group, signal.SIGINT)
         except ProcessLookupError:

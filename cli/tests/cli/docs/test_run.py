@@ -24,7 +24,10 @@ MISTAKES = [
     (block("sh", "true", "prepare false"), "exited with 1, not 0"),
     (block("sh", "echo a", "interrupt after b"), "ended before it printed `b`"),
     (block("sh", "curl 127.0.0.1:4214/none", "setup dev"), "exited with 22"),
-    (block("console", "$ true # exit 1"), "exited with 0, not 1"),
+    (block("console", "$ true", "exit 1 from true"), "exited with 0, not 1"),
+    (block("console", "$ true", "exit 1 from false"), "no command with `false`"),
+    (block("console", "$ echo a 1\nb 2", r"varies \d"), "should print"),
+    (block("console", "$ echo a; echo b", "optional lines ^a"), "should print"),
     (block("console", "$ echo a; echo b\na"), "should print"),
     (block("console", "$ echo a\na\nb"), "should print"),
     (block("console", "$ echo a-c-b\na...b...c"), "should print"),
@@ -83,10 +86,24 @@ class RunnerTest(unittest.TestCase):
             result.stdout,
         )
 
+    def test_accepts_what_the_markers_allow(self) -> None:
+        page = (
+            block(
+                "console",
+                "$ echo id 7f; echo note\nid 3a",
+                "varies [0-9a-f]{2}$",
+                "optional lines ^note",
+            )
+            + block("sh", "flock file cat <(echo up) -", "keep running after up")
+            + block("sh", "flock --nonblock file true", "exit 1 from flock")
+        )
+        result = run_pages({"page.md": page})
+        self.assertEqual(result.returncode, 0, result.stdout)
+
     def test_leaves_the_files_of_the_host_alone(self) -> None:
         with tempfile.NamedTemporaryFile() as file:
-            commands = f"$ test -e {file.name} # exit 1\n$ test -w contrib # exit 1"
-            page = block("console", commands + "\n$ test ! -w /usr/bin")
+            commands = f"$ test -e {file.name}\n$ test -w contrib\n$ test -w /usr/bin"
+            page = block("console", commands, "exit 1 from test")
             result = run_pages({"page.md": page})
         self.assertEqual(result.returncode, 0, result.stdout)
 
