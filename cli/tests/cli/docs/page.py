@@ -104,6 +104,23 @@ def output_matches(expected: list[str], output: str) -> bool:
     return re.fullmatch("".join(patterns), lines) is not None
 
 
+def without_numbers(text: str) -> str:
+    """Keeps names such as n1. Drops padding, whose width depends on the numbers."""
+    text = re.sub(r"(?<!\S)\d+\.\d+(?!\S)", "0", text)
+    return re.sub(r" +", " ", re.sub(r"(?<![n\d])\d+", "0", text))
+
+
+def without_variation(text: str, markers: Markers) -> str:
+    """Applies to the page as to the real output."""
+    lines = text.splitlines(keepends=True)
+    for pattern in markers.optional_lines:
+        lines = [line for line in lines if not re.search(pattern, line)]
+    text = "".join(lines)
+    for pattern in markers.varying:
+        text = re.sub(pattern, "?", text, flags=re.MULTILINE)
+    return without_numbers(text) if markers.numbers_vary else text
+
+
 def syntax_error(script: str) -> str:
     """Empty for complete commands. An open here-document is only a warning to bash."""
     if script.endswith("\\"):

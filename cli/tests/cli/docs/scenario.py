@@ -9,7 +9,15 @@ from enum import Enum
 from pathlib import Path
 
 import sandbox
-from page import Block, Command, Markers, PageError, Scenario, output_matches
+from page import (
+    Block,
+    Command,
+    Markers,
+    PageError,
+    Scenario,
+    output_matches,
+    without_variation,
+)
 from shell import Shell, ShellError
 
 # Any command may print these lines when the machine is busy.
@@ -34,23 +42,6 @@ def configure_curl(command: Command) -> None:
     if command.output is None and "--fail-with-body" not in command.text:
         options.append("fail")
     (sandbox.HOME / ".curlrc").write_text("\n".join(options) + "\n")
-
-
-def without_numbers(text: str) -> str:
-    """Keeps names such as n1. Drops padding, whose width depends on the numbers."""
-    text = re.sub(r"(?<!\S)\d+\.\d+(?!\S)", "0", text)
-    return re.sub(r" +", " ", re.sub(r"(?<![n\d])\d+", "0", text))
-
-
-def without_variation(text: str, markers: Markers) -> str:
-    """Applies to the page as to the real output."""
-    lines = text.splitlines(keepends=True)
-    for pattern in markers.optional_lines:
-        lines = [line for line in lines if not re.search(pattern, line)]
-    text = "".join(lines)
-    for pattern in markers.varying:
-        text = re.sub(pattern, "?", text, flags=re.MULTILINE)
-    return without_numbers(text) if markers.numbers_vary else text
 
 
 def execute(shell: Shell, command: Command, markers: Markers) -> None:
