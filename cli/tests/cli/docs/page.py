@@ -38,6 +38,7 @@ OTHER_TESTS = {
     "kubernetes.md": ".ci/deploy",
     "moving-from-zookeeper.md": "conformance/migration/manual.py",
     "moving-on-kubernetes.md": ".ci/deploy",
+    "start.md": ".ci/readme",
 }
 PROMPT = re.compile(r"(\w*)\$ (.*)")
 

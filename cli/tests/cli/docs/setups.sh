@@ -39,7 +39,7 @@ node_config() {
     local data_dir=/var/lib/zabkeeper
     [ "$1" = 1 ] || data_dir=/var/lib/n$1
     # With TLS, a node refuses to open a ZooKeeper port without it.
-    sed -n '/^{$/,/^}$/p' /run/checkout/README.md | sed "/\"Host\"/s/10\.0\.0\.1/10.0.0.$1/g" |
+    sed -n '/^{$/,/^}$/p' /run/checkout/docs/start.md | sed "/\"Host\"/s/10\.0\.0\.1/10.0.0.$1/g" |
         jq ".DataDir = \"$data_dir\" | .Timeouts.SyncMs = $sync_millis | . + {$2} |
             if .Tls then del(.ZooKeeperAddr) else . end"
 }

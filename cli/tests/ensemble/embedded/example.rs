@@ -135,3 +135,9 @@ fn guide_shows_the_whole_example_which_is_short() {
     assert_eq!(shown.join("\n"), source);
     assert!(source.lines().count() <= 80);
 }
+
+#[test]
+fn readme_shows_the_machine_that_is_tested() {
+    let block = format!("```rust\n{}```", include_str!("stock.rs"));
+    assert!(include_str!("../../../../README.md").contains(&block));
+}

@@ -3,4 +3,5 @@
 mod applications;
 mod calls;
 mod example;
+mod stock;
 mod support;
