@@ -158,3 +158,16 @@ setup_machines_tls() {
         zabkeeper certs client admin && start_machines_with_tls certs/node-10.0.0.1 &&
         export ZABKEEPER_TLS=$PWD/certs/admin
 }
+
+# write_program FILE COMMANDS: creates a script that stands for a program of the user.
+write_program() {
+    printf '#!/bin/sh\n%s\n' "$2" >"$1" && chmod +x "$1"
+}
+
+# after_output TEXT COMMANDS: runs the commands as in another terminal, once a command of the page has printed the text.
+after_output() {
+    {
+        until grep -qsF "$1" /run/output-*; do sleep 0.1; done
+        eval "$2"
+    } &>/run/other-terminal.log &
+}
