@@ -1,7 +1,7 @@
 """Runs the commands of docs/moving-from-zookeeper.md against three ZooKeeper servers.
 
 The machines zk1 to zk3 have a network namespace, a directory and a shell each. Paths in
-the commands are rewritten, and this script takes the place of systemd.
+commands and output are rewritten, and this script takes the place of systemd.
 """
 
 import logging
@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from kazoo.security import make_digest_acl
-from page import Command, output_matches, read_sections
+from page import Command, output_matches, parse_page, read_sections, without_variation
 
 from harness import wire
 from harness.deployment import VOTERS, Deployment
@@ -42,6 +42,13 @@ PATHS = {
     "/etc/zabkeeper/": "",
     "/var/lib/zabkeeper": "zabkeeper",
 }
+# The reverse, for the output. Of two names with the same beginning, the longer is first.
+PATHS_IN_OUTPUT = {
+    "zoo.cfg": "/etc/zookeeper/conf/zoo.cfg",
+    "data": "/var/lib/zookeeper",
+    "zabkeeper.json": "/etc/zabkeeper/zabkeeper.json",
+    "zabkeeper": "/var/lib/zabkeeper",
+}
 PROMPTS = {"zk1": [1], "zk2": [2], "zk3": [3], "all": [1, 2, 3]}
 OVERRIDE_FILE = "zabkeeper.service.d/zoo.conf"
 END_OF_OUTPUT = "exit code of the command: "
@@ -59,6 +66,12 @@ class Machines:
         self.deployment.zookeeper.serve()
         self.shells = {node: stack.enter_context(self.shell(node)) for node in VOTERS}
         self.sections = read_sections(PAGE, run_by="conformance/migration/manual.py")
+        self.markers = {
+            command.line: block.markers
+            for scenario in parse_page(PAGE)
+            for block in scenario.blocks
+            for command in block.commands
+        }
         self.executed = 0
 
     @contextmanager
@@ -122,9 +135,14 @@ class Machines:
 
     def execute(self, command: Command, node: int) -> None:
         status, output = send(self.shells[node], self.localize(command.text, node))
+        for name, path in PATHS_IN_OUTPUT.items():
+            output = output.replace(str(self.deployment.path(node, name)), path)
         print(f"zk{node}$ {command.text}\n{output}", end="")
         expect_equal("the exit code", status, 0)
-        if not output_matches(command.output or [], output):
+        markers = self.markers[command.line]
+        shown = "".join(f"{line}\n" for line in command.output or [])
+        expected = without_variation(shown, markers).splitlines()
+        if not output_matches(expected, without_variation(output, markers)):
             raise Difference(f"the page shows this output: {command.output}")
 
     def follow(self, title: str) -> None:
