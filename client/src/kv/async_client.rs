@@ -23,7 +23,8 @@ use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 ///
 /// The client works with any executor, and never blocks it, not even when it is created or dropped.
 /// Its futures are `Send` if their arguments are. One background thread serves all requests of a
-/// client. Each watch has one more thread, and each lock, election or registration has two.
+/// client. Each watch adds a thread and a connection, and each lock, election or registration adds
+/// two of each. One more thread serves the timers of the whole process.
 ///
 /// # Cancellation
 ///

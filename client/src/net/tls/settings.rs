@@ -22,6 +22,25 @@ use zabkeeper_core::api::Token;
 ///
 /// The files are read again for each new connection, so they can be replaced while the program
 /// runs. If the new ones cannot be used, the client logs a warning and keeps the previous ones.
+///
+/// All connections of a client, its locks and its watches use TLS. The client never falls back to
+/// plain text, and sends its token only after it has verified [the node's name](Tls::server_name).
+///
+/// # Refusals
+///
+/// If a node and the client refuse each other, the client tries each other endpoint once, and then
+/// fails without waiting for the time limit. The message names the cause and the remedy.
+/// [`ClientError::is_denial`] is true for all these errors:
+///
+/// - [`ClientError::Tls`]: a wrong CA, name or ensemble, a certificate that is expired or not yet
+///   valid, or a node without TLS.
+/// - [`ClientError::TlsRequired`]: the client uses plain text.
+/// - [`ClientError::AuthenticationRequired`]: no certificate or token, or an unknown or revoked
+///   token.
+/// - [`ClientError::PermissionDenied`]: the user's roles, or the ACL of a key.
+///
+/// The clients of `kv` report the first three as `kv::Error::Authentication`, and the last as
+/// `kv::Error::PermissionDenied`.
 #[derive(Clone)]
 pub struct Tls {
     dir: PathBuf,
@@ -56,7 +75,8 @@ impl Tls {
     pub const DIR_VARIABLE: &str = "ZABKEEPER_TLS";
 
     /// Reads a directory that has `ca.crt`, and either `token`, or `client.crt` and `client.key`.
-    /// These two may also be called `tls.crt` and `tls.key`, or `node.crt` and `node.key`.
+    /// These two may also be called `tls.crt` and `tls.key`, or `node.crt` and `node.key`. The
+    /// key may also be in the file of the certificate.
     pub fn from_dir(dir: impl AsRef<Path>) -> Result<Self, TlsFileError> {
         let credentials = Credentials::parse(ClientFiles::read(dir.as_ref())?)?;
         // The program may change its working directory before the next connection.
@@ -74,7 +94,8 @@ impl Tls {
     /// Sets the DNS name or IP address that the certificates of all nodes must list.
     ///
     /// By default, this is `node.ENSEMBLE.zabkeeper.internal`, with the ensemble that the client's
-    /// certificate or the CA names. If neither names one, it is the host of each endpoint.
+    /// certificate or the CA names. If neither names one, it is the host of each endpoint. A
+    /// wildcard in a certificate does not count.
     pub fn server_name(mut self, name: &str) -> Result<Self, ClientError> {
         let server_name = ServerName::try_from(name.to_owned()).map_err(|_| {
             ClientError::Options(format!(
