@@ -70,9 +70,15 @@ fn every_pitfall_names_an_existing_test() {
 
 #[test]
 fn every_guarantee_names_an_existing_test() {
-    let checked = check_references("docs/guarantees.md", &["."]);
-    assert!(checked > 25, "only {checked} references were found");
-    for row in read("docs/guarantees.md").lines().filter(|line| line.starts_with("| ")) {
+    check_references("docs/internals/pitfalls.md", &[".", "core/tests/testdata"]);
+    let text = read("docs/internals/pitfalls.md");
+    let table = text.split("## Guarantees").nth(1).expect("there is such a section");
+    let rows = table.matches("\n| ").count() - 2;
+    assert!(rows > 25, "only {rows} rows were found");
+    let page = read("docs/guarantees.md");
+    let promises = page.split("## What is not promised").next().unwrap_or_default();
+    assert_eq!(promises.matches("\n- ").count(), rows, "each promise needs one row");
+    for row in table.lines().filter(|line| line.starts_with("| ")) {
         let tests = row.rsplit(" | ").next().unwrap_or_default();
         let is_heading = tests == "tested by |" || tests.contains("---");
         assert!(is_heading || tests.contains(".rs"), "no test is named: {row}");
