@@ -136,6 +136,7 @@ impl CheckReport {
             self.obstacles.extend(comparison::compare_position(
                 &srvr,
                 data,
+                || files.scan().ok(),
                 &server.layout.data_dir,
             ));
         }

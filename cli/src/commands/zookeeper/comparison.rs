@@ -4,6 +4,8 @@ use super::running::{Process, Srvr};
 use crate::config::drop_in::ReplacedServer;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
 use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::server::takeover::StoredData;
 
@@ -11,6 +13,7 @@ use zabkeeper_runtime_mio::server::takeover::StoredData;
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 /// The root, `/zookeeper` and its children. Some releases count the root twice.
 const INITIAL_ZNODES: u64 = 5;
+const MAX_LOG_LAG: Duration = Duration::from_secs(3);
 /// The directories that the systemd unit hides, and the line that shows each.
 const HIDDEN_DIRS: [(&str, &str); 5] = [
     ("/home", "ProtectHome=read-only"),
@@ -70,17 +73,32 @@ pub(super) fn compare_ports(
     remarks
 }
 
-/// An obstacle if the server has data that its files lack. `srvr` must be older than `data`.
-pub(super) fn compare_position(srvr: &Srvr, data: StoredData, dir: &Path) -> Option<String> {
-    let Srvr { zxid, znodes, .. } = *srvr;
+fn is_ahead(srvr: &Srvr, data: StoredData) -> bool {
     // No log has the start of an epoch.
-    let is_transaction = zxid as u32 != 0;
-    let is_ahead = match data {
-        StoredData::Empty => is_transaction || znodes > INITIAL_ZNODES,
-        StoredData::Complete(position) => is_transaction && zxid > position.zxid,
+    let is_transaction = srvr.zxid as u32 != 0;
+    match data {
+        StoredData::Empty => is_transaction || srvr.znodes > INITIAL_ZNODES,
+        StoredData::Complete(position) => is_transaction && srvr.zxid > position.zxid,
         StoredData::WithoutLogs(_) => false,
-    };
-    is_ahead.then(|| {
+    }
+}
+
+/// An obstacle if the server has data that its files lack. `srvr` must be older than `data`.
+///
+/// A server applies a transaction once a quorum has logged it, so its own log may lag for a moment.
+pub(super) fn compare_position(
+    srvr: &Srvr,
+    mut data: StoredData,
+    mut scan_again: impl FnMut() -> Option<StoredData>,
+    dir: &Path,
+) -> Option<String> {
+    let Srvr { zxid, znodes, .. } = *srvr;
+    let deadline = Instant::now() + MAX_LOG_LAG;
+    while is_ahead(srvr, data) && Instant::now() < deadline {
+        thread::sleep(MAX_LOG_LAG / 20);
+        data = scan_again().unwrap_or(data);
+    }
+    is_ahead(srvr, data).then(|| {
         format!(
             "ZooKeeper serves {znodes} znodes at zxid {zxid:#x}, which the files in {} lack; check \
              dataDir, dataLogDir and the working directory",
@@ -106,4 +124,19 @@ pub(super) fn unit_remarks(server: &ReplacedServer) -> Vec<String> {
         ));
     }
     remarks.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zabkeeper_runtime_mio::server::takeover::Position;
+
+    #[test]
+    fn a_log_that_catches_up_is_no_obstacle() {
+        let at = |zxid| StoredData::Complete(Position { epoch: 1, zxid });
+        let srvr = Srvr { zxid: 7, znodes: 9, connections: 1 };
+        let mut scans = [None, Some(at(7))].into_iter();
+        assert_eq!(compare_position(&srvr, at(6), || scans.next()?, Path::new("data")), None);
+        assert!(compare_position(&srvr, at(6), || Some(at(6)), Path::new("data")).is_some());
+    }
 }
