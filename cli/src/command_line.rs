@@ -40,25 +40,19 @@ use clap::{Parser, Subcommand};
 use zabkeeper_runtime_mio::build_info::LONG_VERSION;
 use zabkeeper_runtime_mio::exit_code;
 
-/// A small, durable, strongly ordered tree of keys, replicated by Zab.
+/// Zabkeeper is a replacement for ZooKeeper in one binary.
 #[derive(Debug, Parser)]
 #[command(name = "zabkeeper", version, long_version = LONG_VERSION)]
-#[command(max_term_width = 100, after_help = top_level_help())]
+#[command(max_term_width = 100, after_help = exit_codes_help())]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-fn top_level_help() -> String {
+fn exit_codes_help() -> String {
     let client_exit_codes = exit_code::help_text(|(_, client_meaning, _)| client_meaning);
     format!(
         "\
-Start here, in two terminals:
-  zabkeeper dev                    # three nodes on this machine, nothing to configure
-  zabkeeper set answer 42          # write through any node
-  zabkeeper get answer             # read it back, through any other
-  zabkeeper status                 # the leader, and the progress of all nodes
-
 Exit codes of get, set, add, cas, txn, delete, list, watch, session, status and client:
 {client_exit_codes}
 
@@ -140,7 +134,7 @@ pub(crate) enum Command {
     Export(ExportArgs),
     /// Set keys from a file with one JSON object per line
     Import(ImportArgs),
-    /// Move from ZooKeeper: convert its configuration and data, and compare two servers
+    /// Check before a takeover, revert to ZooKeeper, or convert and compare its data
     #[command(name = "zookeeper")]
     ZooKeeper(ZooKeeperArgs),
     /// Print a script that completes commands and options in your shell

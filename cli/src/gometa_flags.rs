@@ -2,7 +2,7 @@
 //! single dash, as is usual in Go.
 
 use crate::command_line::{self, Cli};
-use crate::habits;
+use crate::{habits, main_help};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, Error, Parser};
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
     // A key or a value may look like a misspelled option, and must not be corrected. So first try
     // to parse the command line as it was typed.
     Cli::try_parse_from(&args)
-        .or_else(|_| Cli::try_parse_from(normalize_long_options(args.clone())))
+        .or_else(|_| parse_or_help(&normalize_long_options(args.clone())))
         .or_else(|error| {
             if !error.use_stderr() {
                 return Err(error);
@@ -40,6 +40,17 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
         })
         .map_err(|error| reject_accidental_help(error, &args))
         .and_then(|cli| check_args_before_double_dash(cli, &args))
+}
+
+/// Builds the text of the main help only if it may be shown.
+fn parse_or_help(words: &[OsString]) -> Result<Cli, Error> {
+    Cli::try_parse_from(words).map_err(|error| match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let program = main_help::with_grouped_commands(Cli::command());
+            program.try_get_matches_from(words).err().unwrap_or(error)
+        }
+        _ => error,
+    })
 }
 
 /// Refuses a command line in which the first word of the program to run has taken the place of a

@@ -17,6 +17,7 @@ mod gometa_flags;
 mod habits;
 mod keys;
 mod local_ensemble;
+mod main_help;
 mod nonblocking_writer;
 mod options;
 mod output;

@@ -43,7 +43,7 @@ pub(crate) struct ConnectOptions {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Connection")]
 struct ConnectArgs {
-    /// Client addresses of nodes, separated by commas. If one fails, the next one is used
+    /// The native ports of nodes, separated by commas. If one fails, the next one is used
     /// [default: the variable ZABKEEPER_ENDPOINTS, or the nodes of `zabkeeper dev`]
     #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_endpoints, conflicts_with = "config")]
     endpoints: Option<Endpoints>,

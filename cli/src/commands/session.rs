@@ -30,7 +30,7 @@ const MAX_KILL_ATTEMPTS: u32 = 5;
 Examples:
   zabkeeper session list                   # with each client's address, node and user
   zabkeeper session list --key locks/job   # who holds this lock, and who waits?
-  zabkeeper session show 17                # including its temporary keys
+  zabkeeper session show 17                # including its ephemeral keys
   zabkeeper session kill 17                # the next request of its client fails")]
 pub(crate) struct SessionArgs {
     #[command(subcommand)]
@@ -48,7 +48,7 @@ pub(crate) enum SessionSubcommand {
         #[command(flatten)]
         connect: ConnectOptions,
     },
-    /// Show a session, its client and its temporary keys
+    /// Show a session, its client and its ephemeral keys
     Show {
         /// The number of the session, or 0x and hexadecimal digits as in ZooKeeper's clients
         #[arg(value_parser = parse_session_id, allow_negative_numbers = true)]
@@ -56,7 +56,7 @@ pub(crate) enum SessionSubcommand {
         #[command(flatten)]
         connect: ConnectOptions,
     },
-    /// End a session, and delete its temporary keys
+    /// End a session, and delete its ephemeral keys
     Kill {
         /// The number of the session, or 0x and hexadecimal digits as in ZooKeeper's clients
         #[arg(value_parser = parse_session_id, allow_negative_numbers = true)]

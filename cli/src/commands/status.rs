@@ -25,7 +25,7 @@ Examples:
 Asks all endpoints, and the members that the leader names. The exit code is 0 if there is a leader
 with a majority, and 3 otherwise.
 
-Columns: epoch  the epoch whose history the node holds     last       the end of its log
+Columns: epoch  the epoch whose log the node holds     last       the end of its log
          round  the election round                         committed  known to be committed
          lag    entries that the node still lacks          applied    visible to local reads
          same   yes if its data equals that of the others at the same entry

@@ -31,7 +31,7 @@ pub(super) const FOREIGN_COMMANDS: &[(&str, &str, HabitAction)] = &[
     (ANY_COMMAND, "--dial-timeout", Hint(
         "one time limit covers connecting and the request: `zabkeeper get app --timeout 5s`")),
     (ANY_COMMAND, "-server|--server|--endpoint", Hint(
-        "name the client ports of the nodes, not their ZooKeeper ports: \
+        "name the native ports of the nodes, not their ZooKeeper ports: \
          `zabkeeper client --endpoints 10.0.0.1:5003`")),
     (ANY_COMMAND, "--cacert|--cert|--key|--user|--password", Hint(
         "one directory contains the CA, and your certificate or token: \
@@ -47,7 +47,8 @@ pub(super) const FOREIGN_COMMANDS: &[(&str, &str, HabitAction)] = &[
     ("get", EXTRA_ARGUMENT, Hint(
         "get reads one key; `zabkeeper list app --recursive --values` reads all keys below app")),
     ("get|list", "--rev", Hint(
-        "old revisions cannot be read; `zabkeeper watch app --from 17` prints the changes since one")),
+        "`zabkeeper get app --at 17` reads an old value from a node's history, and \
+         `zabkeeper watch app --from 17` prints the changes since a revision")),
     ("get|list", "--consistency", Hint(
         "reads are linearizable; `zabkeeper get app --local` is a serializable read")),
     ("get|list", "-s", Hint("`zabkeeper get app --output json` prints the metadata of a key")),
@@ -111,11 +112,12 @@ pub(super) const FOREIGN_COMMANDS: &[(&str, &str, HabitAction)] = &[
     (TOP_LEVEL, "endpoint|alarm|health|ruok|srvr|mntr", Hint(
         "`zabkeeper status` shows all nodes and their problems, and compares their data")),
     ("status", "--cluster", Ignore),
-    (TOP_LEVEL, "config", Hint("run `zabkeeper member list`")),
+    (TOP_LEVEL, "config", Hint(
+        "run `zabkeeper member list`; `zabkeeper zookeeper config zoo.cfg` converts a file")),
     (TOP_LEVEL, "reconfig", Hint("see `zabkeeper member --help`")),
     ("member", "update", Hint("see `zabkeeper member set-address --help`")),
     ("member add", "--peer-urls", Hint(
-        "start the new node with --join, and name its client port: \
+        "start the new node with --join, and name its native port: \
          `zabkeeper member add 10.0.0.4:5003`")),
     (TOP_LEVEL, "move-leader", Hint("run `zabkeeper leader move n2`")),
     (TOP_LEVEL, "snapshot restore", Hint("run `zabkeeper restore today.zkb --config zabkeeper.json`")),
@@ -123,7 +125,15 @@ pub(super) const FOREIGN_COMMANDS: &[(&str, &str, HabitAction)] = &[
     (TOP_LEVEL, "snapshot", Hint("run `zabkeeper backup today.zkb`")),
     (TOP_LEVEL, "compact|compaction|defrag", Hint(
         "the nodes free old data by themselves; `zabkeeper status` warns if space is short")),
-    (TOP_LEVEL, "check", Hint("`zabkeeper bench` measures throughput and latency")),
+    (TOP_LEVEL, "check perf|check datascale", Hint("`zabkeeper bench` measures throughput and latency")),
+
+    // Commands of `zabkeeper zookeeper`, without that word
+    (TOP_LEVEL, "check", Hint(
+        "run `zabkeeper zookeeper check zoo.cfg`; for a node's own file, run \
+         `zabkeeper server --check --config zabkeeper.json`")),
+    (TOP_LEVEL, "revert", Hint("run `zabkeeper zookeeper revert zoo.cfg`")),
+    (TOP_LEVEL, "convert", Hint("run `zabkeeper zookeeper convert zoo.cfg zookeeper.zkb`")),
+    (TOP_LEVEL, "compare", Hint("run `zabkeeper zookeeper compare old1:2181 new1:2181`")),
 
     // Users and permissions
     (TOP_LEVEL, "getAcl|setAcl|addauth", Hint(

@@ -30,7 +30,7 @@ pub(crate) enum CertsCommand {
     /// Create the certificate authority (CA) of an ensemble; valid for ten years
     #[command(after_help = "Example:\n  zabkeeper certs init --ensemble staging")]
     Init {
-        /// The name of the ensemble. Nodes need it in Tls.Ensemble, unless it is main
+        /// The name of the ensemble, which its certificates contain
         #[arg(long, value_name = "NAME", default_value = "main")]
         ensemble: AccessName,
         #[command(flatten)]

@@ -32,7 +32,7 @@ pub(crate) enum MemberCommand {
     },
     /// Add nodes that were started with --join, or with Join in their configuration file
     Add {
-        /// Client addresses of the new nodes
+        /// The native ports of the new nodes
         #[arg(required = true, value_name = "HOST:PORT", value_parser = parse_address)]
         nodes: Vec<String>,
         /// Add them as learners, which serve reads but do not vote
@@ -54,7 +54,7 @@ pub(crate) enum MemberCommand {
         /// The node to replace, such as n3 or server.3
         #[arg(value_name = "NODE", value_parser = NodeName::parse)]
         node: NodeName,
-        /// Client address of the new node
+        /// The native port of the new node
         #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
         by: String,
         #[command(flatten)]
@@ -92,7 +92,7 @@ Example:
         /// Its new address for connections from other nodes
         #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
         message: Option<String>,
-        /// Its new address for clients
+        /// The new address of its native port
         #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
         request: Option<String>,
         #[command(flatten)]

@@ -41,11 +41,11 @@ pub(crate) struct ServerArgs {
     /// The node's configuration file in JSON, or the zoo.cfg of the ZooKeeper server that it replaces
     #[arg(long, value_name = "FILE", required_unless_present = "join")]
     pub(crate) config: Option<PathBuf>,
-    /// Join a running ensemble without a configuration file, through the client address of any of
+    /// Join a running ensemble without a configuration file, through the native port of any of
     /// its nodes. The new node waits until `member add` has added it
     #[arg(long, value_name = "HOST:PORT,...", conflicts_with = "config", requires = "data_dir")]
     pub(crate) join: Option<String>,
-    /// With --join: the client address of this node. Votes and messages use the two ports below it
+    /// With --join: the native port of this node. Votes and messages use the two ports below it
     /// [default: the address at the last start; at the first start, this machine's address in the
     /// network of the ensemble, with port 5003]
     #[arg(long, value_name = "HOST:PORT", requires = "join")]
