@@ -154,3 +154,10 @@ groups:
         annotations:
           summary: The admin port keeps refusing requests
           description: "The lines with `audit:` in the log of the node name the address and the reason."
+      - alert: ZabkeeperHistoryNotRecorded
+        expr: zabkeeper_history_recording == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A node does not record its history
+          description: Its log gives the reason, which is usually a lack of disk space.

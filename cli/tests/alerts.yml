@@ -146,6 +146,21 @@ tests:
             exp_annotations:
               summary: A node refuses changed files, and may not start again
               description: The command `zabkeeper status` gives the reason. Correct the files before the node restarts.
+  # n1 has stopped recording. n2 paused only for a moment.
+  - interval: 1m
+    input_series:
+      - series: 'zabkeeper_history_recording{instance="n1"}'
+        values: '1 0+0x20'
+      - series: 'zabkeeper_history_recording{instance="n2"}'
+        values: '1+0x15 0 0 1+0x3'
+    alert_rule_test:
+      - eval_time: 17m
+        alertname: ZabkeeperHistoryNotRecorded
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: A node does not record its history
+              description: Its log gives the reason, which is usually a lack of disk space.
   # A program keeps sending a revoked token to n1. Somebody opened the console of n2, which then asked for a token.
   - interval: 1m
     input_series:
