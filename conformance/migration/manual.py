@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from kazoo.security import make_digest_acl
-from page import Command, output_matches, parse_page, read_sections, without_variation
+from page import Command, read_sections
 
 from harness import wire
 from harness.deployment import VOTERS, Deployment
@@ -66,12 +66,6 @@ class Machines:
         self.deployment.zookeeper.serve()
         self.shells = {node: stack.enter_context(self.shell(node)) for node in VOTERS}
         self.sections = read_sections(PAGE, run_by="conformance/migration/manual.py")
-        self.markers = {
-            command.line: block.markers
-            for scenario in parse_page(PAGE)
-            for block in scenario.blocks
-            for command in block.commands
-        }
         self.executed = 0
 
     @contextmanager
@@ -139,10 +133,7 @@ class Machines:
             output = output.replace(str(self.deployment.path(node, name)), path)
         print(f"zk{node}$ {command.text}\n{output}", end="")
         expect_equal("the exit code", status, 0)
-        markers = self.markers[command.line]
-        shown = "".join(f"{line}\n" for line in command.output or [])
-        expected = without_variation(shown, markers).splitlines()
-        if not output_matches(expected, without_variation(output, markers)):
+        if not command.accepts(output):
             raise Difference(f"the page shows this output: {command.output}")
 
     def follow(self, title: str) -> None:

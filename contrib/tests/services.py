@@ -27,7 +27,8 @@ def execute(command: page.Command, machine: str) -> None:
         SHELLS[machine].run(f"mv /lab/copies/{copy[1]} {copy[3]}")
         return
     output = SHELLS[machine].run(f"exec 2>&1\n{command.text}")
-    is_expected = command.output is None or page.output_matches(command.output, output)
+    # The guide leaves out the messages of systemctl.
+    is_expected = command.text.startswith("systemctl ") or command.accepts(output)
     assert is_expected, f"{command.text}\n{output}"
 
 

@@ -74,6 +74,15 @@ class Command:
     # The word before the `$` of the prompt.
     machine: str = ""
     exit_code: int = 0
+    markers: Markers = field(default_factory=Markers)
+
+    def accepts(self, output: str) -> bool:
+        """Compares the output with the page's, apart from what the markers let vary."""
+        if self.output is None:
+            return True
+        shown = "".join(f"{line}\n" for line in self.output)
+        expected = without_variation(shown, self.markers).splitlines()
+        return output_matches(expected, without_variation(output, self.markers))
 
 
 @dataclass
@@ -156,7 +165,9 @@ def parse_console(start: int, lines: list[str], markers: Markers) -> list[Comman
             if prompt[1] and not (markers.run_by or markers.check_only):
                 raise PageError(number, "this test has one shell: use the prompt `$`")
             output = []
-            commands.append(Command(number, prompt[2], output, machine=prompt[1]))
+            commands.append(
+                Command(number, prompt[2], output, machine=prompt[1], markers=markers)
+            )
         elif not commands:
             raise PageError(number, "a console block must begin with `$ `")
         elif line.startswith("> ") and not output:
