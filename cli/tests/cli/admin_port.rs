@@ -63,6 +63,50 @@ fn metric_names_in(text: &str) -> BTreeSet<String> {
     names.map(strip_suffix).collect()
 }
 
+/// The headings of docs/metrics.md, each with the words that follow `zabkeeper_` in its metrics.
+const METRIC_GROUPS: [(&str, &[&str]); 8] = [
+    (
+        "The ensemble",
+        &[
+            "ensemble", "role", "serving", "epoch", "members", "follower", "leader", "events",
+            "server",
+        ],
+    ),
+    ("The process", &["build", "up", "problem", "turn", "accept", "log"]),
+    ("Data, disk and history", &["revision", "state", "session", "disk", "history"]),
+    ("Clients", &["client", "request", "requests"]),
+    ("The ZooKeeper port", &["zookeeper"]),
+    ("TLS and access control", &["tls", "reload", "audit", "admin"]),
+    ("Connections between nodes", &["peer"]),
+    ("Votes", &["election"]),
+];
+
+fn metric_row(text: &str, name: &str, help: &str) -> String {
+    let after = |prefix: String| text.lines().find_map(move |line| line.strip_prefix(&prefix));
+    let kind = after(format!("# TYPE {name} ")).unwrap();
+    // Without a follower, these have no sample that shows their label.
+    let absent = if name.starts_with("zabkeeper_follower_") { "follower=\"\"" } else { "" };
+    let sample = after(format!("{name}{{")).unwrap_or(absent);
+    let labels = sample.split([',', '}']).filter_map(|label| Some(label.split_once("=\"")?.0));
+    let labels = labels.collect::<Vec<_>>().join(",");
+    let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
+    format!("| `{name}{labels}` | {kind} | {help} |\n")
+}
+
+fn metric_tables(text: &str) -> String {
+    let mut tables = METRIC_GROUPS.map(|(heading, _)| {
+        format!("## {heading}\n\n| metric | type | meaning |\n| --- | --- | --- |\n")
+    });
+    for line in text.lines().filter_map(|line| line.strip_prefix("# HELP ")) {
+        let (name, help) = line.split_once(' ').unwrap();
+        let subject = name.split('_').nth(1).unwrap();
+        let group = METRIC_GROUPS.iter().position(|(_, subjects)| subjects.contains(&subject));
+        tables[group.unwrap_or_else(|| panic!("{name} has no group"))] +=
+            &metric_row(text, name, help);
+    }
+    tables.map(|table| table + "\n").concat()
+}
+
 fn close_reason_table() -> String {
     let mut table = "| `reason` of `zabkeeper_zookeeper_closes_total` | meaning |\n".to_owned();
     table += "| --- | --- |\n";
@@ -77,24 +121,18 @@ fn close_reason_table() -> String {
 #[test]
 fn metrics_are_documented_and_alerts_and_charts_use_them() {
     let text = all_metrics();
-    let mut rows = String::new();
-    for line in text.lines().filter_map(|line| line.strip_prefix("# HELP ")) {
-        let (name, help) = line.split_once(' ').unwrap();
-        rows += &format!("| `{name}` | {help} |\n");
-    }
+    let tables = metric_tables(&text);
     let events = text.lines().filter(|line| line.starts_with("zabkeeper_events_total{"));
-    let mut list = "Events:".to_owned();
+    let mut list = "The label `event` of `zabkeeper_events_total`:".to_owned();
     for event in events.filter_map(|line| line.split('"').nth(1)) {
         let line = list.rsplit('\n').next().unwrap().len();
         list += &format!("{}`{event}`", if line > 90 { "\n" } else { " " });
     }
     let file = repository_root().join("docs/metrics.md");
     let current = fs::read_to_string(&file).unwrap();
-    let (intro, _) = current.split_once("| metric |").unwrap();
-    let expected = format!(
-        "{intro}| metric | meaning |\n| --- | --- |\n{rows}\n{list}\n\n{}",
-        close_reason_table()
-    );
+    let (intro, _) = current.split_once("## ").unwrap();
+    let expected =
+        format!("{intro}{tables}## Values of labels\n\n{list}\n\n{}", close_reason_table());
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&file, &expected).unwrap();
     } else {
