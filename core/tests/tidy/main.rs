@@ -3,6 +3,7 @@
 mod docs;
 mod imports;
 mod layering;
+mod manual;
 mod names;
 mod sources;
 mod wording;

@@ -22,7 +22,7 @@
 //! The code has three parts: `journal`, `state`, and `dir` for the directory as a whole.
 //!
 //! [`open`] checks the directory and returns the stored state. [`StorageThread`] then accepts
-//! writes without blocking the caller. docs/storage.md says how much disk space a directory
+//! writes without blocking the caller. docs/production.md says how much disk space a directory
 //! needs.
 
 mod command;

@@ -67,7 +67,7 @@ pub(crate) fn drop_page_cache(dir: &Path, is_node_file: fn(&str) -> bool) -> io:
 
 /// Makes all earlier creations, renames and removals of files in a directory durable. If the file
 /// system cannot do that, only logs a warning. This concerns some network and FUSE file systems,
-/// which docs/storage.md lists as not supported.
+/// which docs/production.md lists as not supported.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     let sync = || match retry_on_fd_limit(|| File::open(dir))?.sync_all() {
         Err(error) if is_unsupported(&error) => {
