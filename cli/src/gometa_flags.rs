@@ -36,7 +36,7 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
                 return Err(error);
             }
             let words = normalize_long_options(args.clone());
-            Cli::try_parse_from(habits::translate(&Cli::command(), words)?)
+            parse_or_help(&habits::translate(&Cli::command(), words)?)
         })
         .map_err(|error| reject_accidental_help(error, &args))
         .and_then(|cli| check_args_before_double_dash(cli, &args))
