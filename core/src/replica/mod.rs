@@ -168,6 +168,9 @@ impl<A: Application> Replica<A> {
         let mut actions = self.begin_step(out);
         let is_tick = matches!(input, Input::Event(Event::Tick));
         self.node.set_state_full(self.is_state_full());
+        if matches!(self.pending_upcalls.front(), Some(Upcall::Deliver { .. })) {
+            self.node.postpone_store_stall(now.at);
+        }
         match input {
             Input::Event(event) => {
                 let event = match event {

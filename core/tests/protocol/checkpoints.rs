@@ -43,6 +43,7 @@ fn complete_writes(
                 progress.is_complete = true;
                 handle_input(replica, now, Input::Event(Event::Checkpointed(checkpoint.at.txid)));
             }
+            Action::Halt(reason) => panic!("the node halts: {reason}"),
             _ => {}
         }
     }
@@ -98,6 +99,33 @@ fn the_interval_follows_the_size_of_the_state_and_writes_never_stop() {
     (0..64).for_each(|_| _ = write(0, &value));
     let when_small_again: usize = (0..96).map(|_| write(0, &value)).sum();
     assert!((6..=8).contains(&when_small_again), "{when_small_again}");
+}
+
+#[test]
+fn a_slow_replay_before_a_checkpoint_is_no_stall_of_the_store() {
+    let limits = Limits {
+        checkpoint_bytes: 64 << 10,
+        retain_bytes: 4096,
+        apply_part: 1,
+        ..Limits::default()
+    };
+    let (mut replica, mut now) = single_node(limits);
+    // Without ticks, the replica now applies nothing, so the log fills as if it were recovered.
+    replica.share_step_limits();
+    for key in 1..=3000 {
+        let path = Path::parse(&key.to_string()).unwrap();
+        let request = Request::Write(Command::Set { path, value: vec![1].into() }.encode());
+        let deadline = now.at.after(Micros::millis(1_000));
+        let requests = vec![ClientRequest { ticket: RequestId::new(key), deadline, request }];
+        handle_input(&mut replica, now, Input::Requests(requests));
+    }
+    let start = now.at;
+    while !handle_input(&mut replica, now, Input::Event(Event::Tick)).is_complete {
+        assert!(replica.is_applying(), "the checkpoint never began");
+        // A longer step would count as a suspension of the process.
+        now.at = now.at.after(Micros::millis(50));
+    }
+    assert!(now.at.since(start) > Micros::millis(15_000));
 }
 
 #[test]

@@ -14,7 +14,8 @@ const TREE_MEMORY_DIVISOR: u64 = 3;
 /// watches of ZooKeeper's clients to the same amount.
 const CLIENT_MEMORY_DIVISOR: u64 = 8;
 /// On a small file system, limits each journal segment, and the log between two checkpoints, to
-/// 1/`DISK_SIZE_DIVISOR` of the file system's size.
+/// 1/`DISK_SIZE_DIVISOR` of the file system's size. If that leaves the default, the log can still
+/// grow with a large state, which needs a larger disk anyway.
 const DISK_SIZE_DIVISOR: u64 = 64;
 /// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this
 /// number of bytes.

@@ -240,6 +240,12 @@ impl Node {
         self.state.requests.sent_writes()
     }
 
+    /// A checkpoint waits until the entries before it are applied, which can take long after a
+    /// restart. That time is no delay of the state store.
+    pub(crate) fn postpone_store_stall(&mut self, now: Instant) {
+        self.state.checkpointer.on_store_progress(0, now);
+    }
+
     /// Records the size of the application's state, in bytes.
     pub fn set_state_bytes(&mut self, bytes: usize) {
         self.state.state_bytes = Some(bytes);
