@@ -132,7 +132,11 @@ fn damage_is_reported_or_leaves_a_whole_state() {
         let mut files = list_files(&node.dir);
         files.retain(|name| name.ends_with("/keys/db") || name.ends_with(".zkt"));
         let mut noticed = 0;
-        for round in 0..40 {
+        // The share of sled's file that holds live data depends on the timing of its threads.
+        for round in 0..200 {
+            if round >= 40 && noticed >= 10 {
+                break;
+            }
             let copy = ScratchDir::new("damaged");
             for name in list_files(&node.dir).iter().filter(|name| !name.starts_with("reserve")) {
                 let (from, to) = (node.dir.join(name), copy.join(name));
