@@ -15,11 +15,11 @@ fn comments_and_prose_are_wrapped() {
     files.extend(["README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md"].map(String::from));
     let mut long_lines = Vec::new();
     for file in files {
-        // A page shows the output of a command, and lines of the log, as they are.
+        // A page shows the output of a command as it is.
         let mut is_output = false;
         for (number, line) in (1..).zip(read(&file).lines()) {
             if let Some(language) = line.trim_start().strip_prefix("```") {
-                is_output = matches!(language, "console" | "text");
+                is_output = language == "console";
             }
             let is_prose = if file.ends_with(".rs") {
                 line.trim_start().starts_with("//")
