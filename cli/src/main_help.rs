@@ -12,7 +12,7 @@ Start here, in two terminals:
 Or, where ZooKeeper runs:
   zabkeeper zookeeper check zoo.cfg  # could Zabkeeper take over? Changes nothing";
 
-const GROUPS: [(&str, &[&str]); 9] = [
+const COMMAND_GROUPS: [(&str, &[&str]); 9] = [
     ("Run nodes", &["dev", "server"]),
     ("Replace ZooKeeper", &["zookeeper"]),
     ("Keys", &["get", "set", "add", "cas", "txn", "delete", "list", "watch", "client"]),
@@ -30,7 +30,7 @@ pub(crate) fn with_grouped_commands(program: Command) -> Command {
     built.build();
     let style = *program.get_styles().get_header();
     let mut template = format!("{{about}}\n\n{START_HERE}\n\n{{usage-heading}} {{usage}}\n");
-    for (heading, names) in GROUPS {
+    for (heading, names) in COMMAND_GROUPS {
         let _ = write!(template, "\n{style}{heading}:{style:#}\n");
         for command in names.iter().filter_map(|name| built.find_subcommand(name)) {
             template += &row(command);
@@ -62,7 +62,8 @@ mod tests {
         let mut program = Cli::command();
         program.build();
         let mut commands: Vec<_> = program.get_subcommands().map(Command::get_name).collect();
-        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        let mut grouped: Vec<_> =
+            COMMAND_GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
         commands.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(commands, grouped);
