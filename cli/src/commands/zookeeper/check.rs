@@ -133,10 +133,11 @@ impl CheckReport {
         }
         let data = result.map_err(|error| self.add_obstacle(&error)).ok();
         if let Some((srvr, data)) = srvr.zip(data) {
+            let later_scans = comparison::retries().filter_map(|()| files.scan().ok());
+            let scans = std::iter::once(data).chain(later_scans);
             self.obstacles.extend(comparison::compare_position(
                 &srvr,
-                data,
-                || files.scan().ok(),
+                scans,
                 &server.layout.data_dir,
             ));
         }

@@ -4,8 +4,8 @@ use super::running::{Process, Srvr};
 use crate::config::drop_in::ReplacedServer;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{iter, thread};
 use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::server::takeover::StoredData;
 
@@ -83,22 +83,23 @@ fn is_ahead(srvr: &Srvr, data: StoredData) -> bool {
     }
 }
 
-/// An obstacle if the server has data that its files lack. `srvr` must be older than `data`.
+/// Yields after each of several pauses, until a log that lags has had time to catch up.
 ///
 /// A server applies a transaction once a quorum has logged it, so its own log may lag for a moment.
+pub(super) fn retries() -> impl Iterator<Item = ()> {
+    let deadline = Instant::now() + MAX_LOG_LAG;
+    iter::from_fn(move || (Instant::now() < deadline).then(|| thread::sleep(MAX_LOG_LAG / 20)))
+}
+
+/// An obstacle if the server has data that all `scans` of its files lack. `srvr` must be older than
+/// the scans.
 pub(super) fn compare_position(
     srvr: &Srvr,
-    mut data: StoredData,
-    mut scan_again: impl FnMut() -> Option<StoredData>,
+    mut scans: impl Iterator<Item = StoredData>,
     dir: &Path,
 ) -> Option<String> {
     let Srvr { zxid, znodes, .. } = *srvr;
-    let deadline = Instant::now() + MAX_LOG_LAG;
-    while is_ahead(srvr, data) && Instant::now() < deadline {
-        thread::sleep(MAX_LOG_LAG / 20);
-        data = scan_again().unwrap_or(data);
-    }
-    is_ahead(srvr, data).then(|| {
+    scans.all(|data| is_ahead(srvr, data)).then(|| {
         format!(
             "ZooKeeper serves {znodes} znodes at zxid {zxid:#x}, which the files in {} lack; check \
              dataDir, dataLogDir and the working directory",
@@ -135,8 +136,9 @@ mod tests {
     fn a_log_that_catches_up_is_no_obstacle() {
         let at = |zxid| StoredData::Complete(Position { epoch: 1, zxid });
         let srvr = Srvr { zxid: 7, znodes: 9, connections: 1 };
-        let mut scans = [None, Some(at(7))].into_iter();
-        assert_eq!(compare_position(&srvr, at(6), || scans.next()?, Path::new("data")), None);
-        assert!(compare_position(&srvr, at(6), || Some(at(6)), Path::new("data")).is_some());
+        let compare =
+            |zxids: [_; 3]| compare_position(&srvr, zxids.into_iter().map(at), Path::new("data"));
+        assert_eq!(compare([6, 6, 7]), None);
+        assert!(compare([5, 6, 6]).is_some());
     }
 }
