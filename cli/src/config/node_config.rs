@@ -253,8 +253,8 @@ impl ZooKeeperFields {
             config.http.admin_server.as_ref().filter(|_| is_run)
         {
             remarks.push(server.file.diagnostic(format!(
-                "the AdminServer listens on {}, without TLS or logins. It has only the commands ruok \
-                 and monitor, not stat, srvr, leader or snapshot. To close it, set \
+                "the node's AdminServer listens on {}, without TLS or logins. It has only the commands \
+                 ruok and monitor, not stat, srvr, leader or snapshot. To close it, set \
                  admin.enableServer=false",
                 listen_addr(host, *port)
             )));

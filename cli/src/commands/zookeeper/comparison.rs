@@ -57,8 +57,8 @@ pub(super) fn compare_ports(
         node.admin_server_addr.as_deref().and_then(port_of).filter(|it| !ports.contains(it))
     {
         remarks.push(format!(
-            "ZooKeeper has no AdminServer, but the node would open port {port}; to keep it closed, \
-             set admin.enableServer=false"
+            "the running ZooKeeper has no AdminServer, but the node would open one on port {port}; \
+             to keep it closed, set admin.enableServer=false"
         ));
     }
     let tls_addr = node.tls.as_ref().map(|tls| &tls.addr);
