@@ -67,6 +67,8 @@ def systemd() -> None:
     expect_program("java")
     override = "/etc/systemd/system/zabkeeper.service.d"
     follow([page.Command(0, f"rm -r {override} && systemctl daemon-reload")])
+    # For the switch, systemd gave this unused directory to ZooKeeper's user.
+    follow([page.Command(0, "chown zabkeeper: /var/lib/zabkeeper")])
     with writer.step("the move to JSON", keeps_session=False):
         follow(sections["Moving to other machines"])
     expect_program("zabkeeper")
