@@ -10,6 +10,8 @@ import org.apache.curator.framework.recipes.barriers.DistributedDoubleBarrier;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.RetryForever;
+import org.apache.zookeeper.KeeperException.Code;
+import org.apache.zookeeper.ZooKeeper;
 
 /**
  * Runs a recipe with one fault, and prints the result: ENDPOINTS CONTROL_URL RULE RECIPE. Its waits have no limit,
@@ -22,7 +24,11 @@ public class CuratorFaults {
     static String endpoints, controlUrl, rule;
 
     static CuratorFramework connect(int sessionMillis) throws Exception {
-        CuratorFramework client = CuratorFrameworkFactory.builder().connectString(endpoints).retryPolicy(RETRY)
+        return connect(sessionMillis, RETRY);
+    }
+
+    static CuratorFramework connect(int sessionMillis, RetryPolicy retry) throws Exception {
+        CuratorFramework client = CuratorFrameworkFactory.builder().connectString(endpoints).retryPolicy(retry)
             .sessionTimeoutMs(sessionMillis).connectionTimeoutMs(sessionMillis).build();
         client.start();
         client.blockUntilConnected();
@@ -52,8 +58,24 @@ public class CuratorFaults {
         return "value: " + counter.get().postValue();
     }
 
+    /** Returns once the watchers have seen the new connection: their thread runs callbacks and events in order. */
+    static void awaitReconnection(ZooKeeper zooKeeper) {
+        while (true) {
+            CompletableFuture<Integer> code = new CompletableFuture<>();
+            zooKeeper.exists("/", false, (rc, path, context, stat) -> code.complete(rc), null);
+            if (code.join() == Code.OK.intValue()) return;
+        }
+    }
+
     static String barrier() throws Exception {
-        CuratorFramework client = connect(LONG_SESSION_MILLIS);
+        // If the retry is answered before the barrier's watcher sees the new connection, `enter` throws ConnectionLoss.
+        Thread main = Thread.currentThread();
+        CompletableFuture<ZooKeeper> zooKeeper = new CompletableFuture<>();
+        CuratorFramework client = connect(LONG_SESSION_MILLIS, (count, elapsedMillis, sleeper) -> {
+            if (Thread.currentThread() == main) awaitReconnection(zooKeeper.join());
+            return true;
+        });
+        zooKeeper.complete(client.getZookeeperClient().getZooKeeper());
         boolean withoutFault = new DistributedDoubleBarrier(client, PATH + "/first", 3).enter(1, SECONDS);
         injectFault();
         boolean withFault = new DistributedDoubleBarrier(client, PATH + "/second", 3).enter(60, SECONDS);
