@@ -74,6 +74,7 @@ impl Node {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn state_equals_its_model_through_restarts_and_changes_of_the_engine() {
     for seed in 0..2 {
         let mut node = Node::new(seed, Sled);

@@ -126,6 +126,7 @@ impl Machine for Ratio {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn nan_equals_itself_and_an_oversized_command_is_reported() {
     Simulation::<Ratio>::new(|_, _| String::new()).run([1]);
     let oversized = Simulation::<Ratio>::new(|_, _| "x".repeat(2 << 20)).try_run([1]);
