@@ -1,4 +1,4 @@
-# For a tag such as v0.5.0, builds the static binary, the Debian package, the images and the Helm chart, and attaches them
+# For a tag such as v0.6.0, builds the static binary, the Debian package, the images and the Helm chart, and attaches them
 # to a draft release. A manual run only keeps them as an artifact.
 name: release
 on:
