@@ -118,7 +118,7 @@ def replace_node(deployment: Deployment, node: int) -> None:
 
 def expect_backup_restores(deployment: Deployment) -> None:
     backup = Path("backup.zkb").resolve()
-    deployment.run([1], f"backup {backup} --config zoo.cfg")
+    deployment.run([1], f"backup {backup} --admin 127.0.0.1:5004")
     ports = {"ElectionAddr": 5001, "MessageAddr": 5002, "RequestAddr": 5003}
     config = {
         "Host": {name: f"127.0.0.1:{port}" for name, port in ports.items()},

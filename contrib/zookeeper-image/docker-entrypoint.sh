@@ -48,7 +48,7 @@ dataDir=$ZOO_DATA_DIR
 dataLogDir=$ZOO_DATA_LOG_DIR
 tickTime=${ZOO_TICK_TIME:-2000}
 maxClientCnxns=${ZOO_MAX_CLIENT_CNXNS:-60}
-admin.enableServer=${ZOO_ADMINSERVER_ENABLED:-true}
+${ZOO_ADMINSERVER_ENABLED:+admin.enableServer=$ZOO_ADMINSERVER_ENABLED}
 # ZooKeeper uses the next five lines, if it runs from this file after a revert.
 initLimit=${ZOO_INIT_LIMIT:-5}
 syncLimit=${ZOO_SYNC_LIMIT:-2}

@@ -297,6 +297,11 @@ fn kill(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
             // command, and the first execution may have ended the session.
             Ok(Response::Session(Ok(_) | Err(SessionError::Gone))) => return Ok(()),
             Ok(Response::Session(Err(SessionError::Moved))) => {}
+            Ok(Response::Session(Err(SessionError::Denied))) => {
+                let message = "permission denied: it belongs to another client. Use an admin's \
+                               certificate or token, or --config on the machine of a node";
+                return Err(Failure::new(REFUSED, format_args!("session {id}: {message}")));
+            }
             Ok(Response::Session(Err(reason))) => {
                 return Err(Failure::new(REFUSED, format_args!("session {id}: {reason}")));
             }

@@ -8,7 +8,7 @@ use crate::exit::Failure;
 use std::path::{Path, PathBuf};
 use zabkeeper_runtime_mio::config::{
     self, AdminConfig, ClientConfig, ConfigOverrides, DEFAULT_HISTORY_DIR, ServerConfig,
-    ServerOptions,
+    ServerOptions, TranslatedConfig,
 };
 use zabkeeper_runtime_mio::server::takeover::{ServerList, founder_config};
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaFlags};
@@ -60,8 +60,14 @@ impl Translation {
         let members = read_members(&server)?;
         let node = NodeConfig::new(&server, &members, Purpose::Run, &mut self.remarks)?;
         let json = serde_json::to_string(&node)?;
-        let options =
-            ServerOptions::load_translated(path, &json, server.settings.as_deref(), overrides)?;
+        let translated = TranslatedConfig {
+            source: path,
+            json: &json,
+            settings: server.settings.as_deref(),
+            has_quorum_security: !config.quorum_security.is_empty(),
+            requests_admin_server: config.http.requests_admin_server,
+        };
+        let options = translated.load(overrides)?;
         if options.tls().is_none_or(|tls| !tls.mode().requires_node_tls()) {
             self.errors.extend(config.quorum_security.iter().map(ToString::to_string));
             if node.requires_login() {

@@ -149,7 +149,6 @@ impl NodeConfig {
         let tls = config.tls_of(own.server.id);
         let needs_certificate = tls.as_ref().is_some_and(|tls| tls.client_auth == "need");
         let needs_login = !config.logins.required_schemes.is_empty()
-            || !config.quorum_security.is_empty()
             || is_run && needs_certificate && !is_open_to_all;
         let hosts = members.list.lines.values().filter_map(|line| line.host.clone());
         Ok(Self {

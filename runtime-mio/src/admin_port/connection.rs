@@ -95,7 +95,7 @@ pub(super) async fn serve(
     let _ = stream.set_nodelay(true);
     let stream = Arc::new(stream);
     let socket = HttpSocket::new(Arc::clone(&stream), WRITE_TIMEOUT);
-    let client = HttpClient { addr: protection.client_addr, certificates: None };
+    let client = HttpClient::new(protection.client_addr, stream.local_addr().ok());
     let mut connection = HttpConnection {
         state: &state,
         stream: &stream,

@@ -1,5 +1,6 @@
 //! The fields of a server's configuration file for the admin port.
 
+use super::anonymous::{AnonymousAccess, TrustedUsers};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::file::{parse_root, read_config, resolve_path_field};
 use super::json::{JsonValue, ObjectFields};
@@ -30,9 +31,8 @@ pub struct AdminConfig {
     /// addresses, `localhost`, the hosts of [`Self::addr`] and of the node's client address, and
     /// the names in the node's certificate.
     pub host_names: Vec<String>,
-    pub(crate) allows_anonymous: bool,
-    /// False if even the users of the node's machine need a token for a backup.
-    pub(crate) trusts_local_users: bool,
+    pub(crate) allows_anonymous_keys: bool,
+    pub(crate) trusted_users: TrustedUsers,
 }
 
 impl AdminConfig {
@@ -44,8 +44,8 @@ impl AdminConfig {
             tls: None,
             has_key_api: false,
             host_names: Vec::new(),
-            allows_anonymous: true,
-            trusts_local_users: true,
+            allows_anonymous_keys: true,
+            trusted_users: TrustedUsers::Everybody,
         }
     }
 
@@ -103,7 +103,7 @@ impl AdminConfig {
     ) -> Result<Option<Self>, ConfigError> {
         let token_file = root.take_string("AdminTokenFile")?.map(PathBuf::from);
         let has_key_api = root.take_bool("AdminKeyApi")?.unwrap_or(false);
-        let allows_anonymous = allows_anonymous(root)?;
+        let is_open = AnonymousAccess::read(root)? == AnonymousAccess::Open;
         let host_names = take_host_names(root)?;
         let addr = match (take_listen_address(root, "AdminAddr")?, default_addr) {
             (None, Some(addr)) => Some(parse_address_field(root, "AdminAddr", addr.to_owned())?),
@@ -126,15 +126,11 @@ impl AdminConfig {
             tls,
             has_key_api,
             host_names,
-            allows_anonymous,
+            allows_anonymous_keys: is_open,
+            trusted_users: if is_open { TrustedUsers::Everybody } else { TrustedUsers::Nobody },
             ..Self::new(addr)
         }))
     }
-}
-
-/// Leaves the field in place, because it applies to the native port too.
-pub(super) fn allows_anonymous(root: &ObjectFields<'_>) -> Result<bool, ConfigError> {
-    Ok(root.clone().take_bool("AnonymousAccess")?.unwrap_or(true))
 }
 
 fn take_host_names(root: &mut ObjectFields<'_>) -> Result<Vec<String>, ConfigError> {

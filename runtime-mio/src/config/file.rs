@@ -91,7 +91,7 @@ pub(super) fn parse_patched_root<'a>(
     ObjectFields::new(file, "", json, &ROOT_FIELDS)
 }
 
-fn parse_json(file: &str, text: &str) -> Result<JsonValue, ConfigError> {
+pub(super) fn parse_json(file: &str, text: &str) -> Result<JsonValue, ConfigError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     serde_json::from_str(text).map_err(|error| {
         ConfigError::new(

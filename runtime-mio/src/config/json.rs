@@ -34,6 +34,12 @@ impl JsonValue {
         }
     }
 
+    /// The field of an object, even if it is `null`.
+    pub(super) fn field(&self, name: &str) -> Option<&Self> {
+        let Self::Object(fields) = self else { return None };
+        fields.iter().find(|(field, _)| field.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+    }
+
     /// The type of the value, for error messages.
     pub(super) fn type_name(&self) -> &'static str {
         match self {

@@ -32,6 +32,7 @@
 
 mod address;
 mod admin;
+mod anonymous;
 mod client;
 mod error;
 mod fields;
@@ -46,11 +47,13 @@ mod server;
 mod settings;
 mod syntax;
 mod tls;
+mod translated;
 mod zookeeper;
 
 #[doc(no_inline)]
 pub use crate::tls::{ClientAuth, TlsConfig, TlsMode, ZooKeeperTlsConfig};
 pub use admin::{AdminConfig, parse_listen_address};
+pub(crate) use anonymous::{AnonymousAccess, TrustedUsers};
 pub use client::ClientConfig;
 pub use error::{ConfigError, ConfigErrorKind};
 #[doc(hidden)]
@@ -59,6 +62,8 @@ pub use options::{ConfigOverrides, ServerOptions};
 pub use server::{JoinConfig, ServerConfig};
 pub(crate) use settings::MIN_CLIENT_MEMORY_BYTES;
 pub use settings::NetLimits;
+#[doc(hidden)]
+pub use translated::TranslatedConfig;
 pub use zabkeeper_zookeeper::words::{UnknownWord, Whitelist};
 pub(crate) use zookeeper::MIN_WATCH_BYTES;
 pub use zookeeper::ZooKeeperConfig;

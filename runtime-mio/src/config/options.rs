@@ -1,8 +1,9 @@
 //! Everything that a configuration file says about a server.
 
-use super::admin::{AdminConfig, allows_anonymous};
+use super::admin::AdminConfig;
+use super::anonymous::AnonymousAccess;
 use super::error::ConfigError;
-use super::file::{parse_patched_root, parse_root, read_config};
+use super::file::{parse_root, read_config};
 use super::history::HistoryConfig;
 use super::json::ObjectFields;
 use super::request_hosts::{HostPattern, take_request_hosts};
@@ -39,13 +40,13 @@ pub struct ServerOptions {
     node: ServerConfig,
     join_endpoints: Vec<String>,
     is_learner: bool,
-    admin: Option<AdminConfig>,
-    zookeeper: Option<ZooKeeperConfig>,
+    pub(super) admin: Option<AdminConfig>,
+    pub(super) zookeeper: Option<ZooKeeperConfig>,
     tls: Option<TlsConfig>,
     storage_engine: Option<StorageEngine>,
     /// `None` if every host may connect to the native port.
     pub(crate) request_hosts: Option<Vec<HostPattern>>,
-    pub(crate) allows_anonymous: bool,
+    pub(crate) anonymous_access: AnonymousAccess,
     pub(crate) history: Option<HistoryConfig>,
 }
 
@@ -92,32 +93,7 @@ impl ServerOptions {
         Self::load_fields(parse_root(&file, &read_config(path)?)?, path, overrides)
     }
 
-    /// Like [`Self::load_with_overrides`], for the JSON into which `source` was translated. The
-    /// file `settings` replaces single fields, and adds to `RequestHosts`.
-    #[doc(hidden)]
-    pub fn load_translated(
-        source: &Path,
-        json: &str,
-        settings: Option<&Path>,
-        overrides: &ConfigOverrides,
-    ) -> Result<Self, ConfigError> {
-        let path = settings.unwrap_or(source);
-        let file = path.display().to_string();
-        let patch = settings.map_or_else(|| Ok("{}".to_owned()), read_config)?;
-        let root = parse_patched_root(&file, json, &patch)?;
-        let is_open_on_purpose = root.clone().take_bool("AnonymousAccess")? == Some(true);
-        let mut options = Self::load_fields(root, path, overrides)?;
-        if let Some(admin) = &mut options.admin {
-            // A backup ignores ACLs, and ZooKeeper gives local users no such way around them.
-            admin.trusts_local_users = is_open_on_purpose;
-        }
-        if let Some(hosts) = &mut options.request_hosts {
-            hosts.extend(take_request_hosts(&mut parse_root(&file, json)?)?.unwrap_or_default());
-        }
-        Ok(options)
-    }
-
-    fn load_fields(
+    pub(super) fn load_fields(
         root: ObjectFields<'_>,
         path: &Path,
         overrides: &ConfigOverrides,
@@ -147,7 +123,7 @@ impl ServerOptions {
         options.is_learner = overrides.is_learner;
         options.storage_engine = take_storage_engine(&mut root)?;
         options.request_hosts = take_request_hosts(&mut root)?;
-        options.allows_anonymous = allows_anonymous(&root)?;
+        options.anonymous_access = AnonymousAccess::read(&root)?;
         options.history = HistoryConfig::take(&mut root, path)?;
         options.tls = take_tls(&mut root, path)?;
         let admin_addr = overrides.admin_addr.as_deref();
@@ -276,7 +252,7 @@ impl From<ServerConfig> for ServerOptions {
             tls: None,
             storage_engine: None,
             request_hosts: None,
-            allows_anonymous: true,
+            anonymous_access: AnonymousAccess::Open,
             history: None,
         }
     }

@@ -4,7 +4,7 @@ use super::application_handle::{ApplicationHandle, MAX_TIMEOUT};
 use super::frontend::EmbeddedFrontend;
 use super::queue::CallQueue;
 use crate::backup::{self, EnsembleRecovery, RecoveryError, RestoreFailure};
-use crate::config::{JoinConfig, ServerConfig, ServerOptions};
+use crate::config::{AnonymousAccess, JoinConfig, ServerConfig, ServerOptions};
 use crate::engine::exit_reason::ExitReason;
 use crate::engine::join::JoiningNode;
 use crate::engine::operator_conn::MAX_CONNECTIONS;
@@ -112,7 +112,7 @@ fn check_settings(options: &ServerOptions) -> Result<(), StartError> {
         ("ZooKeeperAddr or ZooKeeper", options.zookeeper().is_some()),
         ("AdminAddr", options.admin().is_some()),
         ("History", options.history.is_some()),
-        ("AnonymousAccess", !options.allows_anonymous),
+        ("AnonymousAccess", options.anonymous_access != AnonymousAccess::Open),
     ];
     let found = settings.into_iter().find(|(_, is_set)| *is_set);
     found.map_or(Ok(()), |(setting, _)| Err(StartError::UnsupportedSetting(setting)))

@@ -4,7 +4,7 @@ use super::listeners::Listeners;
 use super::ports::{LISTENER_CONN_ID, PORT_SPECS, Port, PortSpec};
 use super::published::Published;
 use super::start_error::StartError;
-use crate::config::{ServerConfig, ServerOptions, ZooKeeperConfig};
+use crate::config::{AnonymousAccess, ServerConfig, ServerOptions, ZooKeeperConfig};
 use crate::host_filter::HostFilter;
 use crate::net::{canonical_addr, resolve_blocking};
 use crate::tls::NodeTls;
@@ -33,7 +33,7 @@ pub struct Sockets {
     pub(crate) zookeeper: Option<ZooKeeperConfig>,
     pub(crate) tls: Option<NodeTls>,
     pub(crate) host_filter: Option<HostFilter>,
-    pub(crate) allows_anonymous: bool,
+    pub(crate) anonymous_access: AnonymousAccess,
     pub(crate) published: Published,
 }
 
@@ -65,7 +65,7 @@ impl Sockets {
         if self.host_filter.is_none() {
             self.host_filter = options.request_hosts.as_deref().map(HostFilter::new);
         }
-        self.allows_anonymous &= options.allows_anonymous;
+        self.anonymous_access = self.anonymous_access.min(options.anonymous_access);
         Ok(self)
     }
 
@@ -130,7 +130,7 @@ impl Sockets {
             zookeeper: None,
             tls: None,
             host_filter: None,
-            allows_anonymous: true,
+            anonymous_access: AnonymousAccess::Open,
             published: Published::default(),
         })
     }

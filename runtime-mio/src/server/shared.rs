@@ -3,7 +3,7 @@
 use super::access_mode::SharedAccessMode;
 use super::context::Context;
 use super::undelete_token::UndeleteToken;
-use crate::config::ServerConfig;
+use crate::config::{AnonymousAccess, ServerConfig};
 use crate::engine::published::{Published, Readiness};
 use crate::engine::sockets::Sockets;
 use std::io;
@@ -25,7 +25,7 @@ pub(crate) struct HistoryGauges {
 pub(crate) struct ServerShared {
     /// The limit for native commands, which does not grow with the values of ZooKeeper's clients.
     pub(super) max_command_bytes: usize,
-    pub(super) allows_anonymous: bool,
+    pub(super) anonymous_access: AnonymousAccess,
     pub(super) undelete_token: UndeleteToken,
     pub(super) zookeeper_addr: Option<SocketAddr>,
     pub(super) zookeeper_tls_addr: Option<SocketAddr>,
@@ -43,7 +43,7 @@ impl ServerShared {
             } else {
                 config.core.limits.command_bytes
             },
-            allows_anonymous: sockets.allows_anonymous,
+            anonymous_access: sockets.anonymous_access,
             undelete_token: UndeleteToken::default(),
             zookeeper_addr: sockets.zookeeper_addr()?,
             zookeeper_tls_addr: sockets.zookeeper_tls_addr()?,

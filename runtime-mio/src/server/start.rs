@@ -5,6 +5,7 @@ use super::client::zookeeper::port::{BoundPorts, ZooKeeperPort};
 use super::frontend::TreeFrontend;
 use super::handle::Handle;
 use super::shared::ServerShared;
+use crate::config::AnonymousAccess;
 use crate::config::{JoinConfig, ServerConfig, ServerOptions, ZooKeeperConfig};
 use crate::engine::handle::INBOX_CAPACITY;
 use crate::engine::resources;
@@ -48,7 +49,7 @@ fn build_frontend(
 ) -> Result<(TreeFrontend, Handle), StartError> {
     replica.audit_refusals();
     let shared = ServerShared::new(config, sockets).map_err(StartError::socket_setup_failed)?;
-    if !shared.allows_anonymous {
+    if shared.anonymous_access != AnonymousAccess::Open {
         shared.undelete_token.issue(&handle.shared.data_dir);
     }
     let shared = Arc::new(shared);

@@ -28,6 +28,8 @@ pub struct HttpSettings {
     pub metrics: Option<HttpPort>,
     /// True if any key concerns the AdminServer or the metrics.
     pub is_explicit: bool,
+    /// True if `admin.enableServer` turns the AdminServer on, which it also is without the key.
+    pub requests_admin_server: bool,
 }
 
 impl HttpSettings {
@@ -35,7 +37,8 @@ impl HttpSettings {
         let is_explicit = main
             .iter()
             .any(|it| it.key.starts_with("admin.") || it.key.starts_with("metricsProvider."));
-        let is_enabled = main.take("admin.enableServer").is_none_or(|it| !it.is_off());
+        let enable_key = main.take("admin.enableServer");
+        let is_enabled = enable_key.as_ref().is_none_or(|property| !property.is_off());
         let admin = take_port(main, "admin.serverAddress", "admin.serverPort", DEFAULT_ADMIN_PORT)?;
         let admin_server = admin.filter(|_| is_enabled);
         let path = main.take("admin.commandURL").filter(|_| admin_server.is_some());
@@ -46,7 +49,13 @@ impl HttpSettings {
             main.take(&class);
             metrics = take_port(main, &host, &port, DEFAULT_METRICS_PORT)?;
         }
-        Ok(Self { admin_server, command_path: path.map(|it| it.value), metrics, is_explicit })
+        Ok(Self {
+            admin_server,
+            command_path: path.map(|it| it.value),
+            metrics,
+            is_explicit,
+            requests_admin_server: is_enabled && enable_key.is_some(),
+        })
     }
 }
 

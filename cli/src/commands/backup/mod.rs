@@ -31,8 +31,10 @@ Examples:
   zabkeeper backup before.zkb --at 1h --config zabkeeper.json    # from the history of the node
 
 You need the token if the node has an AdminTokenFile. Without this file, the node sends backups only
-to its own machine, at a loopback address. A node that requires TLS, or has access control on, needs
-the certificate or token of an admin in any case. A node sends one backup at a time.
+to its own machine, at a loopback address; if it runs from zoo.cfg, only to root and its own user.
+If it requires logins, or AnonymousAccess is false, run this as its user with --config. A node that
+requires TLS, or has access control on, needs the certificate or token of an admin in any case. A
+node sends one backup at a time.
 
 To restore a compressed backup, run `gunzip today.zkb.gz` first.")]
 pub(crate) struct BackupArgs {

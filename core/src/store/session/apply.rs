@@ -361,6 +361,18 @@ impl Store {
         self.attached_session(roles, attachment).map(|_| ())
     }
 
+    /// True if the session is a native one, whose secret `is_shown` accepts. `None` if there is no
+    /// such session. A ZooKeeper session never passes, because its secret may follow from its id.
+    #[doc(hidden)]
+    pub fn check_session_secret(
+        &self,
+        id: SessionId,
+        is_shown: impl FnOnce(&Secret) -> bool,
+    ) -> Option<bool> {
+        let session = self.get_session(id)?;
+        Some(session.kind == SessionKind::Native && is_shown(&session.secret))
+    }
+
     pub(crate) fn get_session(&self, id: SessionId) -> Option<SessionState> {
         let node = self.internal_element(&session_key(id))?;
         Some(

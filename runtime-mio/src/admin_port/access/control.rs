@@ -3,11 +3,12 @@
 use super::audit::AuditLog;
 use super::headers::{bearer_token, is_local, strip_port};
 use super::origin::{OriginGuard, is_same_name};
-use super::policy::{CredentialProblem, Denial, Operation, Policy};
+use super::policy::{CredentialProblem, Denial, Operation, Policy, Privilege};
 use super::sender::{Authenticator, HttpClient, Sender};
+use super::socket_owner::SocketOwners;
 use crate::admin_port::node::NodeMonitor;
 use crate::admin_port::response::HttpError;
-use crate::config::AdminConfig;
+use crate::config::{AdminConfig, TrustedUsers};
 use crate::metrics::Counter;
 use crate::server::Handle;
 use crate::server::undelete_token::UNDELETE_TOKEN_FILE;
@@ -22,8 +23,9 @@ pub(in crate::admin_port) struct AccessControl {
     authenticator: Authenticator,
     origin_guard: OriginGuard,
     audit_log: AuditLog,
-    allows_anonymous: bool,
-    trusts_local_users: bool,
+    socket_owners: SocketOwners,
+    allows_anonymous_keys: bool,
+    trusted_users: TrustedUsers,
 }
 
 /// A request that has passed the check.
@@ -47,8 +49,9 @@ impl AccessControl {
             authenticator: Authenticator::new(config, tls),
             origin_guard: OriginGuard::new(config),
             audit_log: AuditLog::default(),
-            trusts_local_users: config.trusts_local_users,
-            allows_anonymous: config.allows_anonymous,
+            socket_owners: SocketOwners::default(),
+            allows_anonymous_keys: config.allows_anonymous_keys,
+            trusted_users: config.trusted_users,
         }
     }
 
@@ -109,6 +112,8 @@ impl AccessRequest<'_> {
             // The sender gets no privilege, so `log-only` reports that `on` would refuse it.
             return Ok((policy, Sender { name: UNDELETE_TOKEN_FILE.to_owned(), ..stranger }));
         }
+        self.look_up_socket_owner(policy, stranger.privilege).await;
+        let policy = self.policy();
         let is_open = policy.check(self.operation, stranger.privilege).is_ok();
         let sender = if self.needs_sender(policy, is_open) {
             match self.control.authenticator.identify(self.node, self.client, self.head).await {
@@ -131,6 +136,19 @@ impl AccessRequest<'_> {
                 self.audit(Counter::AdminRefused, "refused", &sender, denial);
                 Err(policy.explain(denial))
             }
+        }
+    }
+
+    /// The lookup reads a table of all sockets, so it is skipped where it cannot matter.
+    async fn look_up_socket_owner(&self, policy: Policy, privilege: Privilege) {
+        let allows = |policy: Policy| policy.check(self.operation, privilege).is_ok();
+        if self.control.trusted_users == TrustedUsers::DataOwners
+            && !allows(policy)
+            && allows(Policy { is_trusted_user: true, ..policy })
+            && let Some(server_addr) = self.client.server_addr
+            && self.control.socket_owners.is_data_owner(self.client.addr, server_addr).await
+        {
+            self.client.data_owner.get_or_init(|| ());
         }
     }
 
@@ -188,8 +206,12 @@ impl AccessRequest<'_> {
             mode: mode.unwrap_or(AccessMode::On),
             is_mode_assumed: mode.is_none(),
             has_token_file: token_file.is_some(),
-            allows_anonymous: self.control.allows_anonymous,
-            trusts_local_users: self.control.trusts_local_users,
+            allows_anonymous_keys: self.control.allows_anonymous_keys,
+            is_trusted_user: match self.control.trusted_users {
+                TrustedUsers::Nobody => false,
+                TrustedUsers::DataOwners => self.client.data_owner.get().is_some(),
+                TrustedUsers::Everybody => true,
+            },
             is_encrypted: self.client.certificates.is_some(),
             is_local: is_local(self.client.addr, self.head),
         }

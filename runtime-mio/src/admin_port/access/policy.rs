@@ -86,8 +86,9 @@ pub(super) struct Policy {
     /// True if `mode` is `on` only because the node does not know it yet.
     pub(super) is_mode_assumed: bool,
     pub(super) has_token_file: bool,
-    pub(super) allows_anonymous: bool,
-    pub(super) trusts_local_users: bool,
+    pub(super) allows_anonymous_keys: bool,
+    /// True if the sender needs no token for a backup, provided that the request is local.
+    pub(super) is_trusted_user: bool,
     pub(super) is_encrypted: bool,
     /// True if the request comes directly from this machine.
     pub(super) is_local: bool,
@@ -115,9 +116,9 @@ impl Policy {
             Operation::Read | Operation::ReadLog | Operation::ReadDigest | Operation::Diagnose => {
                 !self.is_restricted()
             }
-            Operation::Backup | Operation::Top | Operation::Keys if !self.allows_anonymous => false,
+            Operation::Keys if !self.allows_anonymous_keys => false,
             Operation::Backup | Operation::Top => {
-                let is_trusted = self.is_local && self.trusts_local_users;
+                let is_trusted = self.is_local && self.is_trusted_user;
                 is_trusted && !self.is_restricted() && !self.has_token_file
             }
             Operation::Change | Operation::Undelete => false,
@@ -216,9 +217,10 @@ impl Policy {
                 "send the header `Authorization: Bearer TOKEN` with the token of this node",
             ),
             _ => forbidden(
-                "set AdminTokenFile in the configuration of this node to allow this request. On its \
-                 machine, a backup, `top` and `undelete` also accept the file undelete-token of its \
-                 data directory, which --config finds",
+                "this request needs a token. For a backup, `top` or `undelete` on the node's \
+                 machine, run the command as the node's user with --config, which finds the file \
+                 undelete-token in the data directory. Otherwise, set AdminTokenFile in the \
+                 configuration of this node",
             ),
         }
     }
@@ -258,8 +260,8 @@ mod tests {
     use super::*;
 
     const OPEN: Policy = Policy {
-        allows_anonymous: true,
-        trusts_local_users: true,
+        allows_anonymous_keys: true,
+        is_trusted_user: true,
         requires_tls: false,
         mode: AccessMode::Off,
         is_mode_assumed: false,
@@ -291,9 +293,11 @@ mod tests {
         for mode in [AccessMode::Off, AccessMode::LogOnly] {
             let open = Policy { mode, ..OPEN };
             assert_eq!(allowed(open), "-cuna|-cuna|-cuna|-cuna|-cuna|a|-cuna");
-            for policy in
-                [Policy { is_local: false, ..open }, Policy { has_token_file: true, ..open }]
-            {
+            for policy in [
+                Policy { is_local: false, ..open },
+                Policy { is_trusted_user: false, ..open },
+                Policy { has_token_file: true, ..open },
+            ] {
                 assert_eq!(allowed(policy), "-cuna|-cuna|-cuna|-cuna|-cuna|a|a");
             }
         }

@@ -13,6 +13,7 @@ use hyper::StatusCode;
 use hyper::http::request::Parts;
 use rustls::pki_types::CertificateDer;
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::timeout;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
@@ -30,11 +31,23 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(in crate::admin_port) struct HttpClient {
     pub addr: SocketAddr,
+    /// The address to which the client has connected, unless the system cannot tell it.
+    pub(super) server_addr: Option<SocketAddr>,
+    /// Is set once the client's socket has turned out to belong to root or the node's user.
+    pub(super) data_owner: OnceLock<()>,
     /// The client's certificate chain, which may be empty. `None` for plain HTTP.
     pub certificates: Option<Vec<CertificateDer<'static>>>,
 }
 
 impl HttpClient {
+    /// A client that has not begun a TLS handshake.
+    pub(in crate::admin_port) const fn new(
+        addr: SocketAddr,
+        server_addr: Option<SocketAddr>,
+    ) -> Self {
+        Self { addr, server_addr, data_owner: OnceLock::new(), certificates: None }
+    }
+
     pub(super) fn has_certificate(&self) -> bool {
         self.certificates.as_ref().is_some_and(|chain| !chain.is_empty())
     }

@@ -27,7 +27,7 @@ impl FigureCache {
         self.node.get().map(Handle::metrics).unwrap_or_default()
     }
 
-    /// These ports have neither TLS nor logins, so such a node must not show its figures there.
+    /// True if the node requires TLS, or has access control on.
     pub(super) fn is_restricted(&self) -> bool {
         self.node.get().is_some_and(Handle::is_restricted)
     }

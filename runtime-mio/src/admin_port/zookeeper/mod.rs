@@ -54,7 +54,11 @@ impl ZooKeeperHttp {
         if config.admin_server_addr.is_none() && config.metrics_addr.is_none() {
             return Ok(Self { figures, _thread: None });
         }
-        let commands = Routes::Commands { prefix: config.admin_server_path.clone(), published };
+        let commands = Routes::Commands {
+            prefix: config.admin_server_path.clone(),
+            published,
+            is_requested: config.is_admin_server_requested,
+        };
         let ports = [
             (bind("AdminServerAddr", config.admin_server_addr.as_deref())?, commands),
             (bind("MetricsAddr", config.metrics_addr.as_deref())?, Routes::Metrics),

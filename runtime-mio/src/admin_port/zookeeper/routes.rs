@@ -12,11 +12,18 @@ use zabkeeper_zookeeper::words::{Figures, NOT_SERVING};
 
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const RESTRICTED: &str = "the node requires TLS or has access control on; use its admin port";
+const RESTRICTED: &str = "the node requires TLS or has access control on; use its admin port, or \
+                          write admin.enableServer=true into zoo.cfg";
 
 #[derive(Clone)]
 pub(super) enum Routes {
-    Commands { prefix: String, published: Published },
+    Commands {
+        prefix: String,
+        published: Published,
+        /// These ports have neither TLS nor logins. So a node that requires either shows its
+        /// figures only on a port that the operator has asked for.
+        is_requested: bool,
+    },
     Metrics,
 }
 
@@ -27,15 +34,12 @@ impl Routes {
         }
         let path = head.uri.path().trim_end_matches('/');
         match self {
-            Self::Metrics if cache.is_restricted() => {
-                response::plain_text(StatusCode::FORBIDDEN, format!("{RESTRICTED}\n"))
-            }
             Self::Metrics if path == "/metrics" => {
                 let figures = cache.current().await.unwrap_or_default();
                 response::metrics(render_metrics(&figures, &cache.metrics()))
             }
             Self::Metrics => response::plain_text(StatusCode::NOT_FOUND, "use /metrics\n".into()),
-            Self::Commands { prefix, published } => {
+            Self::Commands { prefix, published, is_requested } => {
                 if let Some(name) = path.strip_prefix(prefix).and_then(|it| it.strip_prefix('/')) {
                     if name == "ruok" && !is_ready(published).await {
                         // Probes often look only at the status code.
@@ -44,7 +48,7 @@ impl Routes {
                         return response::with_full_body(status, "application/json", json);
                     }
                     // As in ZooKeeper 3.8, only the field `error` reports a failure.
-                    let json = run_command(name, cache).await;
+                    let json = run_command(name, cache, *is_requested).await;
                     return response::with_full_body(StatusCode::OK, "application/json", json);
                 }
                 let status = if path == prefix { StatusCode::OK } else { StatusCode::NOT_FOUND };
@@ -61,13 +65,15 @@ async fn is_ready(published: &Published) -> bool {
     published.readiness() == Readiness::Ready
 }
 
-async fn run_command(name: &str, cache: &FigureCache) -> String {
+async fn run_command(name: &str, cache: &FigureCache, is_requested: bool) -> String {
     match name {
         "ruok" => {
             let result = cache.current().await.map(|_| Figures::new());
             render_command(name, result.ok_or(NOT_SERVING.trim_end()))
         }
-        "monitor" | "mntr" if cache.is_restricted() => render_command("monitor", Err(RESTRICTED)),
+        "monitor" | "mntr" if !is_requested && cache.is_restricted() => {
+            render_command("monitor", Err(RESTRICTED))
+        }
         "monitor" | "mntr" => {
             render_command("monitor", cache.current().await.ok_or(NOT_SERVING.trim_end()))
         }

@@ -92,6 +92,8 @@ pub struct ZooKeeperConfig {
     pub metrics_addr: Option<String>,
     /// Has no slash at its end.
     pub(crate) admin_server_path: String,
+    /// False if the AdminServer runs only because that is ZooKeeper's default.
+    pub(crate) is_admin_server_requested: bool,
     pub(crate) kerberos: Option<KerberosConfig>,
     pub(crate) derives_session_passwords: bool,
     jaas_file: Option<PathBuf>,
@@ -126,6 +128,7 @@ impl ZooKeeperConfig {
             admin_server_addr: None,
             metrics_addr: None,
             admin_server_path: "/commands".to_owned(),
+            is_admin_server_requested: true,
             kerberos: None,
             derives_session_passwords: false,
             jaas_file: None,
@@ -159,6 +162,12 @@ impl ZooKeeperConfig {
     pub(crate) fn users_file(&self) -> Option<SaslUsersFile> {
         let path = self.sasl_users_file.as_ref().or(self.jaas_file.as_ref())?.clone();
         Some(SaslUsersFile { path, is_jaas: self.sasl_users_file.is_none() })
+    }
+
+    /// True if a client needs neither a login nor a certificate.
+    pub(super) fn admits_strangers(&self) -> bool {
+        let has_open_tls = self.tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Need);
+        self.required_schemes.is_empty() && (self.addr.is_some() || has_open_tls)
     }
 
     /// The address of the listener that accepts only TLS.

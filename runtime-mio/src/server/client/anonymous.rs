@@ -1,15 +1,18 @@
 //! `AnonymousAccess` on the native port, and the token that lifts it for the owner of the node.
 
 use super::protocol::Protocol;
+use super::session_secrets::SessionSecrets;
 use super::sockets::ClientSockets;
+use crate::config::AnonymousAccess;
 use crate::server::context::Context;
 use crate::server::undelete_token::UndeleteToken;
-use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult};
+use zabkeeper_core::api::{
+    Command, Op, OperatorRequest, Refusal, RequestResult, Response, SessionCommand, SessionError,
+};
 use zabkeeper_core::service::{AuditActor, AuditEvent, AuditKind, InboundRequest};
 use zabkeeper_core::types::{ConnId, Operation};
 
 /// Replaces a request with its refusal, unless the client may send it without credentials.
-#[cold]
 pub(super) fn check(
     cx: &Context,
     sockets: &mut ClientSockets,
@@ -29,42 +32,80 @@ pub(super) fn check(
         // The client stays anonymous for the service, so ACLs and roles still apply.
         codec.awaits_login = false;
     }
+    if !codec.awaits_login {
+        return;
+    }
     // The mode can change while the connection is open.
     let requires_node_tls = cx.tls.iter().any(|tls| tls.mode().requires_node_tls());
-    if codec.awaits_login && needs_login(op, requires_node_tls) {
-        let operation = if op.is_write() { "a write" } else { "a request" };
+    let refusal = if needs_login(op, shared.anonymous_access, requires_node_tls) {
         // After `AuthenticationRequired`, a client would connect again and again.
-        request.op = Err(Box::new(RequestResult::Refused(Refusal::PermissionDenied)));
-        let mut actor = AuditActor::default();
-        actor.addr = Some(addr);
-        let kind = AuditKind::MissingCredentials { operation };
-        sockets.audit_events.push(AuditEvent::new(kind, actor, cx.replica.applied_revision()));
-    }
+        Some(RequestResult::Refused(Refusal::PermissionDenied))
+    } else if let Op::Write(Command::Session(command)) = op {
+        codec.session_secrets.record(command);
+        refuse_kill(cx, command, &codec.session_secrets)
+    } else {
+        None
+    };
+    let Some(refusal) = refusal else { return };
+    let operation = if op.is_write() { "a write" } else { "a request" };
+    request.op = Err(Box::new(refusal));
+    let mut actor = AuditActor::default();
+    actor.addr = Some(addr);
+    let kind = AuditKind::MissingCredentials { operation };
+    sockets.audit_events.push(AuditEvent::new(kind, actor, cx.replica.applied_revision()));
 }
 
 /// Without certificates, a node cannot tell the requests of other nodes from those of strangers.
-fn needs_login(op: &Op, requires_node_tls: bool) -> bool {
+fn needs_login(op: &Op, access: AnonymousAccess, requires_node_tls: bool) -> bool {
+    let is_closed = access == AnonymousAccess::Closed;
     match op {
         Op::Status | Op::Authenticate(_) => false,
         Op::Operator(request) if matches!(**request, OperatorRequest::Identify) => false,
-        Op::Operator(_) | Op::SessionClients(_) => requires_node_tls,
-        _ => true,
+        Op::Operator(_) => requires_node_tls,
+        Op::SessionClients(_) => is_closed && requires_node_tls,
+        _ => is_closed,
+    }
+}
+
+/// The reply to a command that ends a session whose secret the client has not shown.
+fn refuse_kill(
+    cx: &Context,
+    command: &SessionCommand,
+    secrets: &SessionSecrets,
+) -> Option<RequestResult<Response>> {
+    let SessionCommand::End(attachment) = command else { return None };
+    let revision = cx.replica.applied_revision();
+    let is_shown = |secret: &_| secrets.contains(secret);
+    match cx.replica.app().check_session_secret(attachment.session, is_shown) {
+        Some(true) => None,
+        // The session has ended. A later one may exist although this node does not know it yet.
+        None if attachment.since <= revision => None,
+        // The session's own client gets here after it has reconnected. This error makes it claim
+        // the session with the secret, and then repeat the command.
+        Some(false) | None => {
+            let response = Response::Session(Err(SessionError::Denied));
+            Some(RequestResult::Done { revision, response })
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{Command, Path};
+    use zabkeeper_core::api::Path;
     use zabkeeper_core::zab::AdminRequest;
 
     #[test]
     fn operators_need_a_login_only_if_nodes_have_certificates() {
         let request = Box::new(OperatorRequest::Execute(AdminRequest::MoveLeader(None)));
-        for requires_node_tls in [false, true] {
-            let needs = |op| needs_login(&op, requires_node_tls);
-            assert_eq!(needs(Op::Operator(request.clone())), requires_node_tls);
-            assert!(needs(Op::Write(Command::Clear { path: Path::root() })) && !needs(Op::Status));
+        for access in [AnonymousAccess::Closed, AnonymousAccess::Keys] {
+            for requires_node_tls in [false, true] {
+                let needs = |op| needs_login(&op, access, requires_node_tls);
+                assert_eq!(needs(Op::Operator(request.clone())), requires_node_tls);
+                let write = Op::Write(Command::Clear { path: Path::root() });
+                assert_eq!(needs(write), access == AnonymousAccess::Closed);
+                assert!(!needs(Op::Status));
+            }
         }
     }
 }

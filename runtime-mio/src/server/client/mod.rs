@@ -17,6 +17,7 @@ mod operator;
 mod protocol;
 mod remote_sample;
 mod request_prefix;
+mod session_secrets;
 pub(super) mod sockets;
 mod transport;
 pub(super) mod zookeeper;

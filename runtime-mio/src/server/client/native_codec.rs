@@ -1,6 +1,7 @@
 //! The codec for Zabkeeper's own client protocol.
 
 use super::codec::{DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
+use super::session_secrets::SessionSecrets;
 use crate::engine::protocol_error::ProtocolError;
 use crate::metrics::Counter;
 use crate::tls::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
@@ -34,8 +35,10 @@ pub(super) struct NativeCodec {
     bytes_to_skip: usize,
     /// The id for notifications, if the client has subscribed to the membership.
     members_subscription_id: Option<u64>,
-    /// True while `AnonymousAccess` forbids reads and writes.
+    /// True while `AnonymousAccess` restricts the client.
     pub(super) awaits_login: bool,
+    /// Stays empty unless the client is restricted to keys and its own sessions.
+    pub(super) session_secrets: SessionSecrets,
     accepts_large_replies: bool,
 }
 
@@ -46,12 +49,14 @@ impl NativeCodec {
             bytes_to_skip: 0,
             members_subscription_id: None,
             awaits_login: false,
+            session_secrets: SessionSecrets::new(),
             accepts_large_replies: false,
         }
     }
 
-    pub(super) const fn with_large_replies(self) -> Self {
-        Self { accepts_large_replies: true, ..self }
+    pub(super) const fn with_large_replies(mut self) -> Self {
+        self.accepts_large_replies = true;
+        self
     }
 
     /// Only the reply proves a login: a token can time out before the service has checked it.

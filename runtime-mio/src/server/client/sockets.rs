@@ -8,6 +8,7 @@ use super::protocol::Protocol;
 use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::PortStats;
+use crate::config::AnonymousAccess;
 use crate::engine::monitoring::details::status_details;
 use crate::engine::ports::Port;
 use crate::net::Conn;
@@ -141,7 +142,8 @@ impl ClientSockets {
         let is_anonymous =
             certificate.as_ref().is_none_or(|it| it.identity == VerifiedIdentity::Anonymous);
         if let Protocol::Native(codec) = &mut protocol {
-            codec.awaits_login = is_anonymous && !self.shared.allows_anonymous;
+            codec.awaits_login =
+                is_anonymous && self.shared.anonymous_access != AnonymousAccess::Open;
         }
         self.insert(cx, id, conn, protocol, certificate, is_plain_text);
         Ok(())

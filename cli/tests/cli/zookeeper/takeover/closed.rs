@@ -7,6 +7,7 @@ use crate::security::certificates::Certificates;
 use crate::support::{Port, TestEnsemble, http_get, unused_addr};
 use crate::zookeeper_client::ZkClient;
 use serde_json::json;
+use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use zabkeeper_client::Operations;
@@ -55,15 +56,15 @@ fn owner_of_a_node_keeps_the_tools_if_logins_are_required() {
 }
 
 #[test]
-fn quorum_security_closes_the_new_ports_to_local_users() {
+fn owner_of_a_node_keeps_the_tools_if_the_quorum_is_secured_and_anonymous_access_is_off() {
     let certs = Certificates::new();
     let [ca, cert, key] =
         ["node/ca.crt", "node/node.crt", "node/node.key"].map(|it| certs.path(it));
+    let tls = json!({"Ca": ca, "Cert": cert, "Key": key, "Mode": "require-internode"});
     let mut machines = machines::<2>();
     for machine in &mut machines {
         machine.append("sslQuorum=true");
-        machine
-            .set(json!({"Tls": {"Ca": ca, "Cert": cert, "Key": key, "Mode": "require-internode"}}));
+        machine.set(json!({"Tls": tls, "AnonymousAccess": false}));
     }
     run_all(&mut machines, 2);
     machines[0].node.http().get("/v1/backup").expect(403);
@@ -71,19 +72,6 @@ fn quorum_security_closes_the_new_ports_to_local_users() {
     let removal = machines[0].node.run(&["member", "remove", "n2", "--endpoints", &endpoints]);
     assert!(removal.exit_code != 0 && removal.stderr.contains("permission"), "{removal:#?}");
     assert_only_the_owner_can_use_the_tools(&machines);
-}
-
-#[test]
-fn backup_of_a_node_from_zoo_cfg_needs_its_token_unless_the_settings_say_otherwise() {
-    let mut machines = machines::<1>();
-    run_all(&mut machines, 1);
-    machines[0].node.http().get("/v1/backup").expect(403);
-    let file = machines[0].node.path("a.zkb").display().to_string();
-    machines[0].succeed(&["backup", &file, "--config"]);
-    machines[0].node.stop();
-    machines[0].set(json!({"AnonymousAccess": true}));
-    run_all(&mut machines, 1);
-    machines[0].node.http().get("/v1/backup").expect(200);
 }
 
 #[test]
@@ -117,19 +105,45 @@ fn stricter_tls_mode_applies_to_an_open_connection() {
 }
 
 #[test]
-fn http_ports_of_zookeeper_show_no_figures_once_access_is_on() {
+fn configured_http_ports_of_zookeeper_show_figures_if_access_is_on() {
     let (commands, metrics) = (unused_addr(), unused_addr());
     let settings = json!({"ZooKeeper": {"AdminServerAddr": commands, "MetricsAddr": metrics}});
     let builder = TestEnsemble::builder().nodes(1).tls("require-internode").port(Port::ZooKeeper);
     let ensemble = builder.config(settings).start();
+    ensemble.succeed(&["access", "on", "--tls", ensemble.tls_dir("admin").to_str().unwrap()]);
+    for (addr, path) in [(&commands, "/commands/mntr"), (&metrics, "/metrics")] {
+        wait_until("the port shows figures", || http_get(addr, path).1.contains("znode_count"));
+    }
+}
+
+#[test]
+fn admin_server_that_is_on_by_default_shows_no_figures_once_access_is_on() {
+    let certs = Certificates::new();
+    let [ca, cert, key] =
+        ["node/ca.crt", "node/node.crt", "node/node.key"].map(|it| certs.path(it));
+    let (commands, metrics) = (unused_addr(), unused_addr());
+    let (host, port) = commands.rsplit_once(':').unwrap();
+    let mut machines = machines::<1>();
+    let text = fs::read_to_string(&machines[0].node.config_file).unwrap();
+    let address = format!("admin.serverAddress={host}\nadmin.serverPort={port}");
+    machines[0].node.write("zoo.cfg", &text.replace("admin.enableServer=false", &address));
+    let tls = json!({"Ca": ca, "Cert": cert, "Key": key, "Mode": "require-internode"});
+    machines[0].set(json!({"Tls": tls, "ZooKeeper": {"MetricsAddr": metrics}}));
+    machines[0].node.credentials = Some(certs.path("admin").into());
+    run_all(&mut machines, 1);
     let shows_figures = || {
         [http_get(&commands, "/commands/mntr"), http_get(&metrics, "/metrics")]
             .map(|(_, text)| text.contains("znode_count"))
     };
     wait_until("the ports show figures", || shows_figures() == [true; 2]);
-    ensemble.succeed(&["access", "on", "--tls", ensemble.tls_dir("admin").to_str().unwrap()]);
-    assert_eq!(shows_figures(), [false; 2]);
+    machines[0].node.succeed(&["access", "on"]);
+    assert_eq!(shows_figures(), [false, true]);
     assert!(http_get(&commands, "/commands/ruok").1.contains("\"error\" : null"));
+
+    machines[0].node.stop();
+    machines[0].append("admin.enableServer=true");
+    run_all(&mut machines, 1);
+    wait_until("the ports show figures", || shows_figures() == [true; 2]);
 }
 
 #[test]

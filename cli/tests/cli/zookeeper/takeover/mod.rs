@@ -4,6 +4,8 @@ mod check;
 mod closed;
 mod data;
 mod lines;
+mod local_users;
 pub(crate) mod machine;
+mod secured_quorum;
 mod settings;
 mod way_back;
