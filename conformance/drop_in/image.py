@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import subprocess
 from argparse import Namespace
 from contextlib import ExitStack
 from pathlib import Path
@@ -61,6 +62,21 @@ def expect_other_images_refused(deployment: Deployment) -> None:
         expect_equal(f"the exit code with {harmless} ({output})", code, 0)
 
 
+def expect_other_volume_stops_only_an_empty_server() -> None:
+    mount = "mount -t tmpfs none /var/lib && mkdir -p /var/lib/zookeeper/version-2"
+    with_volume = ("unshare", "-rm", "sh", "-c", f'{mount} && exec "$@"', "sh")
+    for data, exit_code in (("other", 2), ("zabkeeper", 0), ("version-2", 0)):
+        home = Path(f"volume-test-{data}").resolve()
+        (home / data).mkdir(parents=True)
+        (home / data / "file").touch()
+        names = ("CONF", "DATA", "DATA_LOG", "LOG")
+        variables = [f"ZOO_{name}_DIR={home}" for name in names]
+        command = ("env", *variables, *with_volume, "bin/docker-entrypoint.sh", "true")
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        description = f"the exit code with files in {data} ({result.stderr})"
+        expect_equal(description, result.returncode, exit_code)
+
+
 def expect_java_env_counts(deployment: Deployment) -> None:
     file = deployment.path(1, "conf/java.env")
     file.write_text('JVMFLAGS="$UNSET -Dzookeeper.enforceQuota=true"\n')
@@ -92,6 +108,7 @@ def main(stack: ExitStack, arguments: Namespace) -> str:
     zookeeper.command_line = [*IN_CONTAINER, *java, "conf/zoo.cfg"]
     zabkeeper.command_line = [*ZK_SERVER, "start-foreground"]
     expect_other_images_refused(deployment)
+    expect_other_volume_stops_only_an_empty_server()
 
     zookeeper.serve()
     first = Survivor(stack.enter_context(super_client(deployment.endpoints)), "/first")

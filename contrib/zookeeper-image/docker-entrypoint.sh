@@ -32,6 +32,10 @@ refuse_other_images() {
         exit 2
     fi
     [ ! -e "$config" ] || return 0
+    # A server that already has data does not start empty, whatever else is mounted.
+    for dir in "$ZOO_DATA_DIR"/{zabkeeper,version-2}; do
+        [ -z "$(ls -A "$dir" 2>/dev/null)" ] || return 0
+    done
     for dir in /bitnami{,/zookeeper{,/data}} /var/lib/zookeeper{,/data}; do
         if grep -qF " $dir " /proc/self/mountinfo || [ -d "$dir/version-2" ] || [ -d "$dir/data/version-2" ]; then
             [[ $ZOO_DATA_DIR/ != "$dir"/* ]] || continue
