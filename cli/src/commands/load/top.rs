@@ -26,6 +26,7 @@ const MAX_SAMPLE_BYTES: u64 = 64 << 20;
 Examples:
   zabkeeper top --config zabkeeper.json
   zabkeeper top --admin 10.0.0.1:5004 --token-file token
+  zabkeeper top --admin 5004 --only-named
   zabkeeper top --by prefix --depth 3 --seconds 10
 
 One node is enough: it asks the others. Connections that end during the measurement, and HTTP
@@ -57,6 +58,9 @@ pub(crate) struct TopArgs {
     /// Show only the client with this session, in decimal or as 0x...
     #[arg(long, value_name = "ID", value_parser = parse_session_id, allow_negative_numbers = true)]
     session: Option<SessionId>,
+    /// Measure only the node that --admin or --config names, instead of all members
+    #[arg(long)]
+    only_named: bool,
     #[command(flatten)]
     ports: AdminPortArgs,
     /// The output format
@@ -112,7 +116,8 @@ fn measure_all(ports: &AdminPorts, args: &TopArgs) -> Result<Vec<LoadSample>, Fa
     }
     let unmeasured = unmeasured_members(&samples).join(", ");
     // If all members have answered, failed addresses do not matter, as with `dev --nodes 1`.
-    if !unmeasured.is_empty() {
+    let has_all_named_nodes = args.only_named && reasons.is_empty();
+    if !unmeasured.is_empty() && !has_all_named_nodes {
         if !reasons.is_empty() {
             failure.report_code();
         }
@@ -124,7 +129,7 @@ fn measure_all(ports: &AdminPorts, args: &TopArgs) -> Result<Vec<LoadSample>, Fa
 }
 
 fn measure(ports: &AdminPorts, address: &str, args: &TopArgs) -> Result<EnsembleLoad, String> {
-    let nodes = if ports.addresses().len() == 1 { "&nodes=all" } else { "" };
+    let nodes = if ports.addresses().len() == 1 && !args.only_named { "&nodes=all" } else { "" };
     let target = format!("/v1/top?seconds={}&depth={}{nodes}", args.seconds, args.depth);
     let duration = Duration::from_secs(args.seconds.into());
     let body = ports.get(address, &target, duration).map_err(|error| match error.status {

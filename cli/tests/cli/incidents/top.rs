@@ -244,6 +244,25 @@ fn only_an_admin_may_use_top_which_names_the_user() {
 }
 
 #[test]
+fn one_node_measures_all_members_unless_only_the_named_one_is_wanted() {
+    let ensemble = ensemble(2, json!({}));
+    let connect = |node: usize| kv::Client::connect(&ensemble.endpoint(node)).unwrap();
+    let clients = [0, 1].map(connect);
+    for client in &clients {
+        client.get(BUSY_KEY).unwrap();
+    }
+    let measured_nodes = |options: &[&str]| {
+        let command = ["top", "--seconds", "1", "-o", "json", "--admin", &ensemble[1].admin_addr];
+        let output = run(&[&command, options].concat());
+        assert_eq!((output.exit_code, output.stderr.as_str()), (0, ""));
+        let rows = json_lines(&output.stdout);
+        ["n1", "n2"].map(|node| rows.iter().any(|row| row["node"] == node))
+    };
+    assert_eq!(measured_nodes(&[]), [true, true]);
+    assert_eq!(measured_nodes(&["--only-named"]), [false, true]);
+}
+
+#[test]
 fn top_needs_the_token_of_a_node_that_has_one() {
     let node = TestNode::new().with_port(Port::Admin).with(json!({"AdminTokenFile": "token"}));
     node.write("token", "a long and random token");
