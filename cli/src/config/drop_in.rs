@@ -28,6 +28,8 @@ pub(crate) struct Translation {
     pub(crate) node: Option<(ServerOptions, ReplacedServer)>,
     /// The node must not start unless this is empty.
     pub(crate) errors: Vec<String>,
+    /// These stop only a takeover. Later, the ACLs are in use with the node's reading of the keys.
+    pub(crate) takeover_errors: Vec<String>,
     pub(crate) remarks: Vec<Diagnostic>,
 }
 
@@ -44,6 +46,15 @@ impl Translation {
             Err(error) => translation.errors.push(error.to_string()),
         }
         translation
+    }
+
+    /// Logs the remarks, and fails if there are errors.
+    fn into_node(self) -> Result<(ServerOptions, ReplacedServer), Failure> {
+        for remark in self.remarks {
+            log::warn!("{}", crate::output::escape_controls(&remark.to_string()));
+        }
+        let node = self.node.filter(|_| self.errors.is_empty());
+        node.ok_or_else(|| Failure::usage_of_several(&self.errors))
     }
 
     fn translate(
@@ -79,17 +90,28 @@ impl Translation {
         }
         let origin = origin_of(&server, &members);
         let (layout, zoo_cfg) = (server.layout()?, std::path::absolute(path)?);
+        if !config.ambiguous_keys.is_empty() && layout.awaits_takeover(&options.node().data_dir) {
+            self.takeover_errors.extend(config.ambiguous_keys.iter().map(ToString::to_string));
+        } else {
+            self.remarks.extend_from_slice(&config.ambiguous_keys);
+        }
         let (servers, reloads_servers) = (members.list, config.reloads_servers);
         Ok((options, ReplacedServer { servers, layout, zoo_cfg, origin, reloads_servers }))
     }
 }
 
-/// Tells the servers of one machine apart, and does not depend on flags or the working directory.
+/// Describes a server without depending on flags or the working directory. Commands of release
+/// 0.5.0 compare the whole text, so it must stay as it is.
 pub(super) fn origin_of(server: &ZkServerConfig, members: &Members) -> String {
     let (config, own) = (&server.config, &members.own.server);
     let port =
         own.client_port.or(config.client_port).map_or("none".to_owned(), |it| it.to_string());
     format!("client port {port} and dataDir {}", config.data_dir.value)
+}
+
+/// The plain client port in the result of [`origin_of`], if the server has one.
+pub(super) fn client_port_in(origin: &str) -> Option<u16> {
+    origin.strip_prefix("client port ")?.split(' ').next()?.parse().ok()
 }
 
 pub(super) fn read_members(server: &ZkServerConfig) -> Result<Members, Diagnostic> {
@@ -116,12 +138,9 @@ pub(crate) fn load_server_options(
             "with zoo.cfg, write :observer in server.N instead of --learner",
         ));
     }
-    let Translation { node, errors, remarks } = Translation::of(path, overrides, None);
-    for remark in remarks {
-        log::warn!("{}", crate::output::escape_controls(&remark.to_string()));
-    }
-    let node = node.filter(|_| errors.is_empty());
-    let (options, server) = node.ok_or_else(|| Failure::usage_of_several(&errors))?;
+    let mut translation = Translation::of(path, overrides, None);
+    translation.errors.append(&mut translation.takeover_errors);
+    let (options, server) = translation.into_node()?;
     Ok((options, Some(server)))
 }
 
@@ -130,10 +149,11 @@ pub(crate) fn load_founder_config(
     path: &Path,
     overrides: &ConfigOverrides,
 ) -> Result<ServerConfig, Failure> {
-    Ok(match load_server_options(path, overrides)? {
-        (options, Some(replaced)) => founder_config(options.node(), &replaced.servers),
-        (options, None) => options.node().clone(),
-    })
+    if !is_zoo_cfg(path) {
+        return Ok(load_server_options(path, overrides)?.0.node().clone());
+    }
+    let (options, replaced) = Translation::of(path, overrides, None).into_node()?;
+    Ok(founder_config(options.node(), &replaced.servers))
 }
 
 /// Commands run without the flags and secrets of the node, so they read only its addresses.

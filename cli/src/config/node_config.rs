@@ -205,7 +205,8 @@ impl LimitFields {
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Option<Self>, Diagnostic> {
         let ZkServerConfig { config, file, flags, .. } = server;
-        let max_buffer = flags.max_buffer_bytes()?.filter(|bytes| *bytes > MAX_VALUE_BYTES as u64);
+        let max_buffer =
+            flags.requested_buffer_bytes()?.filter(|bytes| *bytes > MAX_VALUE_BYTES as u64);
         let value_bytes = max_buffer.map(|bytes| bytes.min(MAX_LARGE_VALUE_BYTES as u64));
         if value_bytes != max_buffer {
             let text = "jute.maxbuffer counts as 16 MiB, so a larger value or multi is refused";

@@ -2,7 +2,7 @@
 //!
 //! That file does not name the native port, so a node of another ensemble may have it.
 
-use super::drop_in::{origin_of, read_members};
+use super::drop_in::{client_port_in, origin_of, read_members};
 use super::server_config::{ZkServerConfig, is_zoo_cfg};
 use crate::exit::Failure;
 use crate::files::fence::Fence;
@@ -47,11 +47,19 @@ impl OwnEnsemble {
         connector.with_node_filter(move |status, report| self.check(status, report))
     }
 
+    /// The client port decides, because a command may see `dataDir` under another path. Nodes do
+    /// not report a TLS port, so a server that has no other must show that it was replaced.
+    fn has_origin(&self, origin: &str) -> bool {
+        let port = client_port_in(origin);
+        port == client_port_in(&self.origin)
+            && (port.is_some() || self.may_be_replaced || origin == self.origin)
+    }
+
     /// `report` is the node's report on its `zoo.cfg`.
     pub(crate) fn check(&self, status: &Status, report: &str) -> Result<(), String> {
         let origin = takeover::origin_in(report);
         let addrs = || status.membership.members().values().map(|member| member.message_addr());
-        let is_own = origin.as_ref() == Some(&self.origin)
+        let is_own = origin.as_deref().is_some_and(|origin| self.has_origin(origin))
             || self.quorum_addrs.iter().any(|own| addrs().any(|it| it.eq_ignore_ascii_case(own)))
             // A node that runs from JSON, or with release 0.4.0, reports no origin.
             || origin.is_none() && self.quorum_addrs.is_empty() && self.may_be_replaced;
@@ -64,5 +72,29 @@ impl OwnEnsemble {
             self.file,
             origin.map_or(String::new(), |origin| format!(", but has the {origin}"))
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_dir_matters_only_without_a_plain_port_and_without_signs_of_a_node() {
+        let matches = |own_port, may_be_replaced, origin| {
+            let ensemble = OwnEnsemble {
+                file: "zoo.cfg".to_owned(),
+                origin: format!("client port {own_port} and dataDir /a"),
+                quorum_addrs: Vec::new(),
+                may_be_replaced,
+            };
+            ensemble.has_origin(origin)
+        };
+        assert!(matches("2181", false, "client port 2181 and dataDir /b"));
+        assert!(!matches("2181", true, "client port 21810 and dataDir /a"));
+        assert!(!matches("none", true, "client port 2181 and dataDir /a"));
+        assert!(matches("none", true, "client port none and dataDir /b"));
+        assert!(matches("none", false, "client port none and dataDir /a"));
+        assert!(!matches("none", false, "client port none and dataDir /b"));
     }
 }

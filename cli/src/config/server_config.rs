@@ -4,9 +4,11 @@
 use super::file::{file_error, location_of, read_file};
 use super::flags::read_flags;
 use crate::exit::Failure;
+use crate::files::fence::Fence;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
+use zabkeeper_runtime_mio::server::takeover::has_finished_data;
 use zabkeeper_zookeeper::zoo_cfg::{
     DYNAMIC_FILE_KEY, Diagnostic, JavaFlags, Location, Properties, Property, Server, ZooConfig,
     parse_myid,
@@ -103,6 +105,17 @@ impl ZkServerConfig {
 }
 
 impl ZkLayout {
+    /// True if no node has served in the place of this server. A server of an ensemble that has no
+    /// files of ZooKeeper takes nothing over, and usually joins nodes that already run.
+    pub(super) fn awaits_takeover(&self, node_dir: &Path) -> bool {
+        let has_zookeeper_files =
+            [&self.data_dir, &self.log_dir].iter().any(|dir| dir.join("version-2").exists());
+        let is_fenced = Fence::new(&self.data_dir, &self.log_dir).exists().unwrap_or(false);
+        (has_zookeeper_files || self.servers.len() <= 1)
+            && !is_fenced
+            && !has_finished_data(node_dir)
+    }
+
     /// Fails if a node would begin empty only because it finds another `dataDir` than ZooKeeper. The
     /// servers of an ensemble need no such check, because they would miss their `myid`.
     pub(crate) fn check_data_dir_is_visible(&self) -> Result<(), String> {

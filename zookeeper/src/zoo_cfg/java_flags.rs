@@ -151,7 +151,8 @@ impl JavaFlags {
         if let Some(flag) = self.by_name.get(MAX_BUFFER_FLAG)
             && self.max_buffer_bytes() == Ok(None)
         {
-            let text = "-Djute.maxbuffer exceeds 2147483647, so as in Java, the default applies";
+            let text = "-Djute.maxbuffer exceeds 2147483647, so ZooKeeper uses its default, and \
+                        `zookeeper revert` refuses values above that";
             remarks.push(flag.location.diagnostic(text));
         }
         let ignored: Vec<_> = self.by_name.values().filter(|flag| !is_read(&flag.key)).collect();
@@ -181,16 +182,20 @@ impl JavaFlags {
         Some(location.diagnostic(format!("-D{key} has no effect; set KRB5_CONFIG={value}")))
     }
 
-    /// `jute.maxbuffer`, in one of the notations of Java's `Integer.decode`.
+    /// `jute.maxbuffer` as ZooKeeper reads it: a number that overflows Java's `int` counts as unset.
     pub fn max_buffer_bytes(&self) -> Result<Option<u64>, Diagnostic> {
+        Ok(self.requested_buffer_bytes()?.filter(|bytes| i32::try_from(*bytes).is_ok()))
+    }
+
+    /// `jute.maxbuffer` as it is written, in one of the notations of Java's `Integer.decode`.
+    pub fn requested_buffer_bytes(&self) -> Result<Option<u64>, Diagnostic> {
         let Some(flag) = self.by_name.get(MAX_BUFFER_FLAG) else { return Ok(None) };
         let mut notations = [("0x", 16), ("0X", 16), ("#", 16), ("0", 8), ("", 10)].into_iter();
         let bytes = notations.find_map(|(prefix, radix)| {
             Some(u64::from_str_radix(flag.value.strip_prefix(prefix)?, radix))
         });
         let invalid = || flag.invalid("it must be a number of bytes, such as 4194304 or 0x400000");
-        let bytes = bytes.and_then(Result::ok).ok_or_else(invalid)?;
-        Ok(i32::try_from(bytes).is_ok().then_some(bytes))
+        bytes.and_then(Result::ok).map(Some).ok_or_else(invalid)
     }
 
     /// Finds the flags in a shell script that matter, but that neither these nor `main` have.
@@ -282,6 +287,8 @@ mod tests {
             assert_eq!(bytes(value), Ok(Some(4 << 20)));
         }
         assert_eq!(bytes("0xffffffff"), Ok(None));
+        let requested = flags("-Djute.maxbuffer=0xffffffff").requested_buffer_bytes();
+        assert_eq!(requested, Ok(Some(u32::MAX.into())));
         assert!(["4M", "", "-1"].into_iter().all(|value| bytes(value).is_err()));
     }
 

@@ -9,8 +9,8 @@ use super::properties::{Properties, Property};
 use super::server::{Host, SERVER_KEY_PREFIX, Server, parse_tls_address};
 use super::tls::TlsPort;
 use super::unsupported::{
-    AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, keys_in_effect,
-    lost_restriction_error, quorum_security_error, unsupported_key_error,
+    AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, ambiguous_key_error,
+    keys_in_effect, lost_restriction_error, quorum_security_error, unsupported_key_error,
 };
 use crate::codec::FOUR_LETTER_WORDS;
 use crate::words::{ALTERNATIVES, is_implemented};
@@ -77,6 +77,8 @@ pub struct ZooConfig {
     pub quorum_security: Vec<Diagnostic>,
     /// Errors for further keys that a node cannot enforce. [`Self::new`] accepts these.
     pub lost_restrictions: Vec<Diagnostic>,
+    /// The keys that ZooKeeper may have read differently. [`Self::new`] accepts these too.
+    pub ambiguous_keys: Vec<Diagnostic>,
     /// The TLS ports in the lines `server.N`, by their keys.
     tls_addresses: BTreeMap<String, (Option<Host>, u16)>,
 }
@@ -101,8 +103,9 @@ impl ZooConfig {
     ) -> Result<Self, Diagnostic> {
         let keys = keys_in_effect(&main, dynamic.as_ref());
         let quorum_security = Vec::from_iter(quorum_security_error(&keys));
-        let [unsupported, lost_restrictions] = [unsupported_key_error, lost_restriction_error]
-            .map(|error_for| keys.iter().copied().filter_map(error_for).collect());
+        let [unsupported, lost_restrictions, ambiguous_keys] =
+            [unsupported_key_error, lost_restriction_error, ambiguous_key_error]
+                .map(|error_for| keys.iter().copied().filter_map(error_for).collect());
         let lines = || dynamic.as_ref().unwrap_or(&main).iter();
         let tls_addresses =
             lines().filter_map(|it| Some((it.key.clone(), parse_tls_address(it)?))).collect();
@@ -153,6 +156,7 @@ impl ZooConfig {
             unsupported,
             quorum_security,
             lost_restrictions,
+            ambiguous_keys,
             tls_addresses,
         };
         // A mistyped `zabkeeper.settings` could leave TLS off.
@@ -374,9 +378,10 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_spelling_for_kerberos_stops_only_a_start() {
+    fn ambiguous_spelling_for_kerberos_is_reported_and_counts_as_true() {
         let config = parse("kerberos.removeHostFromPrincipal=True", None).unwrap();
-        assert_eq!(config.lost_restrictions.len(), 1);
+        assert_eq!((config.ambiguous_keys.len(), config.lost_restrictions.len()), (1, 0));
+        assert!(config.logins.removes_host.is_some());
     }
 
     #[test]

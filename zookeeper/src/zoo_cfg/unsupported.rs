@@ -104,13 +104,21 @@ pub(super) fn is_security_key(key: &str) -> bool {
     unsupported.chain(restrictions).chain(others).any(|prefix| key.starts_with(prefix))
 }
 
+/// Releases of ZooKeeper differ in whether `True` turns these keys on.
+pub(super) fn ambiguous_key_error(property: &Property) -> Option<Diagnostic> {
+    let Property { key, value, location } = property;
+    let is_ambiguous =
+        key.starts_with("kerberos.remove") && value != "true" && value.eq_ignore_ascii_case("true");
+    is_ambiguous.then(|| {
+        location.diagnostic(format!(
+            "{key}: a node reads {value} as true, but some releases of ZooKeeper do not; write true \
+             or false in lower case, whichever fits the ids in your ACLs"
+        ))
+    })
+}
+
 pub(super) fn lost_restriction_error(property: &Property) -> Option<Diagnostic> {
     let Property { key, value, location } = property;
-    // Releases of ZooKeeper differ in whether `True` turns these keys on.
-    if key.starts_with("kerberos.remove") && value != "true" && value.eq_ignore_ascii_case("true") {
-        let advice = "write true or false in lower case, whichever fits the ids in your ACLs";
-        return Some(location.diagnostic(format!("{key}: {advice}")));
-    }
     let (_, default, advice) = RESTRICTIONS.iter().find(|(prefix, ..)| key.starts_with(prefix))?;
     let differs = !value.is_empty() && !value.eq_ignore_ascii_case(default);
     differs.then(|| location.diagnostic(format!("{key}: {advice}")))

@@ -74,9 +74,10 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
         Process::on_port(port_of(options.zookeeper()?.addr.as_deref()?)?)
     });
     let flags = process.as_ref().map(Process::flags);
-    let Translation { node, errors, remarks } = translate(flags.as_ref().map(|(flags, _)| flags));
+    let Translation { node, errors, takeover_errors, remarks } =
+        translate(flags.as_ref().map(|(flags, _)| flags));
     let mut report = CheckReport {
-        obstacles: errors,
+        obstacles: [errors, takeover_errors].concat(),
         remarks: remarks.iter().map(ToString::to_string).collect(),
         pid: process.as_ref().map(|process| process.pid),
         server_jvmflags: flags.as_ref().map(|(flags, _)| flags.to_variable()),

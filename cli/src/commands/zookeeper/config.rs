@@ -46,8 +46,13 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), Failure> {
     if !errors.is_empty() {
         return Err(Failure::usage_of_several(&errors));
     }
-    let mut remarks =
-        [config.remarks.as_slice(), &config.lost_restrictions, &server.unseen_flags].concat();
+    let mut remarks = [
+        config.remarks.as_slice(),
+        &config.lost_restrictions,
+        &config.ambiguous_keys,
+        &server.unseen_flags,
+    ]
+    .concat();
     let json = node_config_json(args, &server, &mut remarks).map_err(invalid)?;
     writeln!(io::stdout(), "{}", output::escape_json(json))?;
     for remark in remarks {

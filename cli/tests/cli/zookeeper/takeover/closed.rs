@@ -170,6 +170,16 @@ fn command_never_uses_the_node_of_another_zoo_cfg() {
 }
 
 #[test]
+fn command_finds_its_node_if_it_sees_the_data_under_another_path() {
+    let mut machines = machines::<1>();
+    run_all(&mut machines, 1);
+    let [machine] = &machines;
+    machine.append(&format!("dataDir={}", machine.node.path("elsewhere").display()));
+    machine.succeed(&["set", "found", "1", "--config"]);
+    assert!(machine.succeed(&["du", "--config"]).contains("/found"));
+}
+
+#[test]
 fn only_nodes_can_ask_for_the_load_if_they_have_certificates() {
     let ensemble = TestEnsemble::builder().nodes(1).tls("require-internode").start();
     let incarnation = ensemble.client().status().unwrap().incarnation;

@@ -1,6 +1,6 @@
 //! Java's flags, `zabkeeper.settings`, and the doors that must stay closed.
 
-use super::machine::{machines, run_all};
+use super::machine::{Machine, machines, run_all};
 use crate::security::certificates::Certificates;
 use crate::support::{Port, TestNode, own_host, unused_addr};
 use crate::zookeeper_client::{ZkClient, send_word};
@@ -59,6 +59,45 @@ fn flags_in_a_script_apply_unless_only_a_shell_can_evaluate_them() {
     run_all(&mut machines, 1);
     let mut client = ZkClient::connect(machines[0].node.addr(Port::ZooKeeper));
     client.create("/large", &vec![1; 2 << 20], CreateFlags::Persistent);
+}
+
+#[test]
+fn buffer_size_that_overflows_in_java_allows_large_values() {
+    let mut machines = machines::<1>();
+    machines[0].flags = Some("-Djute.maxbuffer=4294967296".to_owned());
+    run_all(&mut machines, 1);
+    let mut client = ZkClient::connect(machines[0].node.addr(Port::ZooKeeper));
+    client.create("/large", &vec![1; 2 << 20], CreateFlags::Persistent);
+    machines[0].node.stop();
+    let revert = machines[0].run(&["zookeeper", "revert"]);
+    assert!(revert.exit_code != 0 && revert.stderr.contains("jute.maxbuffer"), "{revert:#?}");
+}
+
+#[test]
+fn ambiguous_spelling_for_kerberos_stops_only_a_takeover() {
+    const ADVICE: &str = "write true or false in lower case";
+    let use_spelling = |machine: &mut Machine, value: &str| {
+        machine.node.write("jaas", "Client { Module required; };");
+        let jaas = machine.node.path("jaas");
+        machine.flags = Some(format!("-Djava.security.auth.login.config={}", jaas.display()));
+        machine.append(&format!("kerberos.removeRealmFromPrincipal={value}"));
+    };
+    let [mut with_data, mut empty] = machines();
+    with_data.add_data();
+    use_spelling(&mut with_data, "True");
+    with_data.assert_start_fails(ADVICE);
+    use_spelling(&mut empty, "True");
+    empty.spawn();
+    empty.node.wait_for_log(&["WARN", ADVICE]);
+
+    let mut machines = machines::<1>();
+    machines[0].add_data();
+    use_spelling(&mut machines[0], "true");
+    run_all(&mut machines, 1);
+    machines[0].node.stop();
+    use_spelling(&mut machines[0], "TRUE");
+    run_all(&mut machines, 1);
+    machines[0].node.wait_for_log(&["WARN", ADVICE]);
 }
 
 #[test]
