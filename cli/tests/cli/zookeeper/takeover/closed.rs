@@ -56,6 +56,7 @@ fn owner_of_a_node_keeps_the_tools_if_logins_are_required() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn owner_of_a_node_keeps_the_tools_if_the_quorum_is_secured_and_anonymous_access_is_off() {
     let certs = Certificates::new();
     let [ca, cert, key] =

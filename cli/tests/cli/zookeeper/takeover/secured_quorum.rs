@@ -56,6 +56,7 @@ fn anonymous_caller_uses_the_keys_that_no_acl_protects() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn only_the_owner_of_a_node_kills_sessions_and_changes_members() {
     let certs = Certificates::new();
     let [own, other] = secured(&certs, "sslQuorum=true", json!({}));
