@@ -10,7 +10,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Help text for users who call this program as `gometa`.
+/// Help text for users of gometa's flags.
 const GOMETA_USAGE: &str = "\
 Usage:
   gometa -config=FILE                # run one node
@@ -19,27 +19,55 @@ Usage:
 See `zabkeeper --help` for more commands.
 ";
 
-/// Parses a command line, including the program's name. If the program was called as `gometa`, its
-/// arguments are parsed as gometa's flags.
+/// Parses a command line, including the program's name. If the program was called as `gometa`, or
+/// with one of gometa's flags first, its arguments are parsed as gometa's flags.
 pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Error> {
     let args: Vec<_> = args.into_iter().collect();
     let name = args.first().and_then(|program| Path::new(program).file_name());
     if name == Some(OsStr::new("gometa")) {
         return Cli::try_parse_from(translate_gometa_flags(args.get(1..).unwrap_or_default())?);
     }
+    if !args.get(1).is_some_and(|first| is_gometa_flag(first)) {
+        return parse_with_command(&args);
+    }
+    match translate_gometa_flags(&args[1..]) {
+        Ok(words) => Cli::try_parse_from(words),
+        // `-config` may also precede a command, as in `-config FILE get key`.
+        Err(_) if names_a_command(&args[1..]) => parse_with_command(&args),
+        Err(error) => Err(error),
+    }
+}
+
+/// Only a single dash counts. Otherwise, `zabkeeper --config FILE` with a forgotten command would
+/// start a node.
+fn is_gometa_flag(word: &OsStr) -> bool {
+    let name = word.as_bytes().split(|byte| *byte == b'=').next();
+    matches!(name, Some(b"-config" | b"-client" | b"-watcher"))
+}
+
+/// True if a word is neither a flag nor the file after `-config`.
+fn names_a_command(words: &[OsString]) -> bool {
+    words.windows(2).any(|pair| {
+        let is_file = matches!(pair[0].as_bytes(), b"-config" | b"--config");
+        !is_file && !pair[1].as_bytes().starts_with(b"-")
+    })
+}
+
+/// Parses a command line in this program's own syntax.
+fn parse_with_command(args: &[OsString]) -> Result<Cli, Error> {
     // A key or a value may look like a misspelled option, and must not be corrected. So first try
     // to parse the command line as it was typed.
-    Cli::try_parse_from(&args)
-        .or_else(|_| parse_or_help(&normalize_long_options(args.clone())))
+    Cli::try_parse_from(args)
+        .or_else(|_| parse_or_help(&normalize_long_options(args.to_vec())))
         .or_else(|error| {
             if !error.use_stderr() {
                 return Err(error);
             }
-            let words = normalize_long_options(args.clone());
+            let words = normalize_long_options(args.to_vec());
             parse_or_help(&habits::translate(&Cli::command(), words)?)
         })
-        .map_err(|error| reject_accidental_help(error, &args))
-        .and_then(|cli| check_args_before_double_dash(cli, &args))
+        .map_err(|error| reject_accidental_help(error, args))
+        .and_then(|cli| check_args_before_double_dash(cli, args))
 }
 
 /// Builds the text of the main help only if it may be shown.
@@ -236,6 +264,41 @@ mod tests {
         let help = parse_command("gometa -help").unwrap_err();
         assert_eq!(help.exit_code(), 0);
         assert!(help.to_string().starts_with("Usage:\n  gometa -config=FILE"), "{help}");
+    }
+
+    #[test]
+    fn gometas_flags_are_recognised_by_the_first_argument() {
+        for (line, is_learner) in [
+            ("zabkeeper -config=a.json", false),
+            ("zabkeeper -config a.json", false),
+            ("zabkeeper -client=false -config=a.json", false),
+            ("zabkeeper -watcher=true -config=a.json", true),
+        ] {
+            let Ok(Command::Server(args)) = parse_command(line) else { panic!("{line}") };
+            assert_eq!(args.config.as_deref(), Some(Path::new("a.json")));
+            assert_eq!(args.learner, is_learner, "{line}");
+        }
+        for line in ["zabkeeper -client=true -config=a.json", "zabkeeper -config a.json -client"] {
+            let Ok(Command::Client(args)) = parse_command(line) else { panic!("{line}") };
+            assert_eq!(args.connect.config.as_deref(), Some(Path::new("a.json")));
+            assert!(args.prompts);
+        }
+        for line in ["zabkeeper -client=true", "zabkeeper -config", "zabkeeper -config a -x"] {
+            let error = parse_command(line).unwrap_err();
+            assert!(error.to_string().contains("-client=true -config=FILE"), "{error}");
+            assert_eq!(error.exit_code(), 2);
+        }
+    }
+
+    #[test]
+    fn config_before_a_command_or_with_two_dashes_starts_no_node() {
+        for line in ["zabkeeper -config=a.json get key", "zabkeeper -config a.json get key"] {
+            let Ok(Command::Get(args)) = parse_command(line) else { panic!("{line}") };
+            assert_eq!(args.connect.config.as_deref(), Some(Path::new("a.json")));
+        }
+        for line in ["zabkeeper --config a.json", "zabkeeper -config=a.json gett key"] {
+            assert_eq!(parse_command(line).unwrap_err().exit_code(), 2, "{line}");
+        }
     }
 
     #[test]
