@@ -2,6 +2,7 @@
 //! check properties that hold under any faults.
 
 use proptest::prelude::*;
+use proptest::test_runner::TestRunner;
 use std::time::Duration;
 use zabkeeper_core::api::{
     Command, CreateMode, ParentPolicy, Path, Query, RejectReason, Step, Txn,
@@ -156,17 +157,12 @@ fn any_fault() -> impl Strategy<Value = Fault> {
     ]
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
-
-    /// Checks that no set of faults violates the simulator's invariants. For example, each epoch
-    /// has at most one leader, and all nodes commit the same entries in the same order.
-    #[test]
-    #[ignore = "needs time"]
-    fn random_faults_violate_no_invariant(
-        seed in any::<u64>(),
-        faults in prop::collection::vec((0..3_000_000_u64, any_fault()), 0..12),
-    ) {
+/// Checks that no set of faults violates the simulator's invariants. For example, each epoch has at
+/// most one leader, and all nodes commit the same entries in the same order.
+fn check_random_faults(cases: u32) {
+    let faults = prop::collection::vec((0..3_000_000_u64, any_fault()), 0..12);
+    let config = ProptestConfig { cases, source_file: Some(file!()), ..ProptestConfig::default() };
+    let result = TestRunner::new(config).run(&(any::<u64>(), faults), |(seed, faults)| {
         let mut plan = Plan::generate(seed);
         plan.options.nodes = 3;
         plan.options.duration = 3_000_000;
@@ -176,10 +172,28 @@ proptest! {
             bandwidth.fair = false;
         }
         plan.ops.retain(|op| op.node <= 3 && op.at < 3_000_000);
-        plan.faults = faults.into_iter().map(|(at, fault)| PlannedFault { at, trigger: None, fault }).collect();
+        plan.faults = faults
+            .into_iter()
+            .map(|(at, fault)| PlannedFault { at, trigger: None, fault })
+            .collect();
         plan.faults.sort_by_key(|planned| planned.at);
         prop_assert_eq!(run(&plan, false).violation, None);
+        Ok(())
+    });
+    if let Err(failure) = result {
+        panic!("{failure}");
     }
+}
+
+#[test]
+fn a_few_sets_of_random_faults_violate_no_invariant() {
+    check_random_faults(3);
+}
+
+#[test]
+#[ignore = "needs time"]
+fn random_faults_violate_no_invariant() {
+    check_random_faults(40);
 }
 
 /// A node may crash during a planned stop, while it finishes its requests. The stop must not end

@@ -164,12 +164,11 @@ fn config(cases: u32) -> ProptestConfig {
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 
-#[test]
-#[ignore = "needs time"]
-fn any_schedule_keeps_unique_leaders_and_total_order() {
+/// Runs random schedules, and returns the number of leaders and of committed entries in each.
+fn check_schedules(cases: u32) -> (Vec<usize>, Vec<usize>) {
     let leaders = RefCell::new(Vec::new());
     let entries = RefCell::new(Vec::new());
-    let result = TestRunner::new(config(100)).run(&schedules(), |(seed, steps)| {
+    let result = TestRunner::new(config(cases)).run(&schedules(), |(seed, steps)| {
         let observer = run_with_mutant(seed, &steps, None).map_err(TestCaseError::fail)?;
         leaders.borrow_mut().push(observer.leaders.len());
         entries.borrow_mut().push(observer.committed.len());
@@ -178,8 +177,19 @@ fn any_schedule_keeps_unique_leaders_and_total_order() {
     if let Err(failure) = result {
         panic!("{failure}");
     }
-    let leaders = leaders.into_inner();
-    let entries = entries.into_inner();
+    (leaders.into_inner(), entries.into_inner())
+}
+
+#[test]
+fn a_few_schedules_keep_unique_leaders_and_total_order() {
+    let (leaders, _) = check_schedules(4);
+    assert!(leaders.iter().any(|count| *count > 0), "no schedule elects a leader");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn any_schedule_keeps_unique_leaders_and_total_order() {
+    let (leaders, entries) = check_schedules(100);
     println!("leaders: {leaders:?}\nentries: {entries:?}");
     let count_at_least =
         |counts: &[usize], min| counts.iter().filter(|count| **count >= min).count();
