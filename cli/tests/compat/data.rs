@@ -16,17 +16,17 @@ use zabkeeper_runtime_mio::client::Calls;
 /// Files that one program has written.
 struct Recording {
     dir: &'static str,
-    /// The release that must still open the data after this build has written to it.
-    release: &'static str,
+    /// The releases that must still open the data after this build has written to it.
+    releases: &'static [&'static str],
     feature_level: u8,
     layouts: &'static [Layout],
     has_backup: bool,
 }
 
-const RECORDINGS: [Recording; 5] = [
+const RECORDINGS: [Recording; 6] = [
     Recording {
         dir: "0.1.0",
-        release: "0.1.0",
+        releases: &["0.1.0"],
         feature_level: 1,
         layouts: &[Layout::One, Layout::Three],
         has_backup: false,
@@ -34,31 +34,39 @@ const RECORDINGS: [Recording; 5] = [
     // Written by commit a46d812, a development version before the release.
     Recording {
         dir: "0.2.0",
-        release: "0.2.0",
+        releases: &["0.2.0"],
         feature_level: 3,
         layouts: &[Layout::One, Layout::Three],
         has_backup: false,
     },
     Recording {
         dir: "0.2.0/3a04788",
-        release: "0.2.0",
+        releases: &["0.2.0"],
         feature_level: 3,
         layouts: &[Layout::One, Layout::Three, Layout::Changed, Layout::Grown, Layout::Restored],
         has_backup: true,
     },
     Recording {
         dir: "0.3.0",
-        release: "0.3.0",
+        releases: &["0.3.0"],
         feature_level: 4,
-        layouts: &Layout::ALL,
+        layouts: &Layout::IN_TABLES,
         has_backup: true,
     },
     Recording {
         dir: "0.4.0",
-        release: "0.4.0",
+        releases: &["0.4.0", "0.5.0"],
         feature_level: 5,
-        layouts: &Layout::ALL,
+        layouts: &Layout::IN_TABLES,
         has_backup: true,
+    },
+    // The other layouts have the same formats as in 0.4.0.
+    Recording {
+        dir: "0.5.0",
+        releases: &["0.5.0"],
+        feature_level: 5,
+        layouts: &[Layout::Sled],
+        has_backup: false,
     },
 ];
 
@@ -94,7 +102,7 @@ impl Recording {
         ensemble.start_all();
         assert_same(&recorded, &report(&ensemble));
         // These nodes start at the addresses in their logs, so they must not report new ones.
-        for node in ensemble.members().into_iter().filter(|_| layout != Layout::One) {
+        for node in ensemble.members().into_iter().filter(|_| ensemble.count() > 1) {
             let log = ensemble[node].log();
             assert!(!log.contains("addresses have changed"), "{log}");
         }
@@ -185,6 +193,11 @@ fn an_ensemble_that_a_release_has_secured_continues() {
     open_all(Layout::Secured);
 }
 
+#[test]
+fn node_opens_what_releases_have_written_with_sled() {
+    open_all(Layout::Sled);
+}
+
 /// Compares reports without the lines of some kinds. A restore begins a new history, so at least
 /// the digests differ.
 fn assert_same_except(kinds: &[&str], mut recorded: Vec<String>, mut restored: Vec<String>) {
@@ -236,11 +249,15 @@ fn backups_that_releases_have_converted_from_zookeeper_can_be_restored() {
 #[test]
 #[ignore = "needs the previous release"]
 fn releases_open_their_data_after_this_build_has_written_to_it() {
-    for recording in RECORDINGS.iter().filter(|it| built_releases().contains(&it.release)) {
-        let program = released(recording.release);
-        for layout in recording.layouts {
-            let (mut ensemble, written) = recording.open(*layout);
-            go_back(&mut ensemble, &program, &written);
+    for release in built_releases() {
+        let mut recordings =
+            RECORDINGS.iter().filter(|recording| recording.releases.contains(&release)).peekable();
+        assert!(recordings.peek().is_some(), "no recording lists {release}");
+        for recording in recordings {
+            for layout in recording.layouts {
+                let (mut ensemble, written) = recording.open(*layout);
+                go_back(&mut ensemble, &released(release), &written);
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Compiles the examples of every release against this build. They are modules of this program,
-//! which saves linking a program for each. `.ci/release` compares them with their releases. The
-//! only changes are those in `many_watches.sed`.
+//! which saves linking a program for each. A release has a copy only of those that it has added or
+//! changed. `.ci/release` compares them with their releases. The only changes are those in
+//! `many_watches.sed` and `three_nodes.sed`.
 
 #![allow(warnings, clippy::all, clippy::use_self, clippy::manual_let_else, reason = "frozen files")]
 
@@ -41,13 +42,16 @@ pub(crate) mod v0_3_0 {
 #[rustfmt::skip]
 #[path = "0.4.0/examples"]
 mod v0_4_0 {
-    mod access;
-    mod claim_a_job;
-    mod counter;
-    mod embedded;
-    mod many_sessions;
-    mod many_watches;
     mod tour;
+}
+
+#[rustfmt::skip]
+#[path = "0.5.0/examples"]
+mod v0_5_0 {
+    #[path = "seats/src/main.rs"]
+    mod seats;
+    #[path = "three_nodes/main.rs"]
+    mod three_nodes;
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The ensembles whose data directories are recorded for each release.
 
 use crate::support::TestEnsemble;
+use serde_json::json;
 use std::path::Path;
 
 /// The addresses and configurations of a recorded ensemble. The recorded data depends on them, so
@@ -19,10 +20,12 @@ pub(crate) enum Layout {
     Restored,
     /// Three nodes that require TLS, with users, ACLs and sessions of ZooKeeper's clients.
     Secured,
+    /// A single node with the storage engine sled.
+    Sled,
 }
 
 impl Layout {
-    pub(crate) const ALL: [Self; 6] =
+    pub(crate) const IN_TABLES: [Self; 6] =
         [Self::One, Self::Three, Self::Changed, Self::Grown, Self::Restored, Self::Secured];
 
     /// The beginning of the names of the recorded files.
@@ -34,6 +37,7 @@ impl Layout {
             Self::Grown => "grown",
             Self::Restored => "restored",
             Self::Secured => "secured",
+            Self::Sled => "sled",
         }
     }
 
@@ -43,6 +47,7 @@ impl Layout {
         // A single node can start at another address than the one in its recorded log.
         let (builder, peer_count, joined) = match self {
             Self::One => (builder.nodes(1), 1, 0..0),
+            Self::Sled => (builder.nodes(1).config(json!({"Storage": "sled"})), 1, 0..0),
             Self::Three => (builder.recorded_nodes(0, 3), 3, 0..0),
             Self::Changed => (builder.recorded_nodes(1, 5), 3, 3..5),
             Self::Grown => (builder.recorded_nodes(2, 3), 1, 1..3),

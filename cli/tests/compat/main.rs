@@ -5,6 +5,7 @@ mod archive;
 #[path = "../cli_support/mod.rs"]
 mod cli_support;
 mod data;
+mod embedded;
 mod examples;
 mod history;
 mod large_values;
@@ -16,11 +17,14 @@ mod releases;
 mod report;
 mod scripts;
 mod secured;
+mod server_lines;
 #[path = "../support/mod.rs"]
 mod support;
 mod takeovers;
 mod tls_client;
 mod upgrades;
+mod zoo_cfg;
+mod zoo_cfg_scripts;
 #[path = "../../../runtime-mio/tests/server/zookeeper_client.rs"]
 mod zookeeper_client;
 mod zookeeper_port;
@@ -82,4 +86,17 @@ mod v0_3_0 {
 mod v0_4_0 {
     #[rustfmt::skip]
     pub(super) mod client;
+}
+
+#[allow(
+    warnings,
+    clippy::all,
+    clippy::use_self,
+    clippy::manual_let_else,
+    reason = "these files are never changed, whatever lints want by now"
+)]
+#[path = "0.5.0"]
+mod v0_5_0 {
+    #[rustfmt::skip]
+    pub(super) mod machine;
 }

@@ -2,7 +2,7 @@
 
 use crate::data::fixtures;
 use crate::support::{TestEnsemble, TestNode};
-use crate::{examples, v0_1_0, v0_2_0, v0_3_0, v0_4_0};
+use crate::{examples, v0_1_0, v0_2_0, v0_3_0, v0_4_0, v0_5_0};
 
 #[test]
 fn a_client_written_for_0_1_0_works() {
@@ -45,4 +45,14 @@ fn a_client_written_for_0_4_0_works() {
     let node = TestNode::new();
     node.restore(fixtures().join("0.4.0/converted.zkb"));
     v0_4_0::client::run(&node.start().endpoint).expect("every step works");
+}
+
+#[test]
+fn a_machine_written_for_0_5_0_works() {
+    let [node, restored] = [(); 2].map(|()| TestNode::new());
+    let config = node.config_file.as_ref();
+    let proposals = v0_5_0::machine::write(config).expect("the proposals are applied");
+    v0_5_0::machine::check(config, &proposals).expect("they are remembered");
+    v0_5_0::machine::restore(restored.config_file.as_ref()).expect("a state is restored");
+    v0_5_0::machine::simulate();
 }

@@ -1,11 +1,12 @@
 //! Creates the recorded data directories of a release, using the release's own program. The script
 //! `tests/compat/record` runs these tests.
 
+use crate::cli_support::wait_until;
 use crate::layouts::Layout;
 use crate::releases::DAY_MILLIS;
 use crate::report::report;
 use crate::support::{Port, TestEnsemble};
-use crate::{archive, level_5, secured, takeovers};
+use crate::{archive, embedded, level_5, secured, server_lines, takeovers};
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -44,7 +45,57 @@ fn record_takeovers() {
 
 #[test]
 #[ignore = "writes files: run tests/compat/record"]
-fn record() {
+fn record_wildcards() {
+    let (program, to) = arguments();
+    takeovers::record_with_wildcards(&program, &to);
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_server_lines() {
+    let (program, to) = arguments();
+    server_lines::record(&program, &to);
+}
+
+/// This uses the library that the test is built with, so it must run in the release's checkout.
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_embedded() {
+    let (_, to) = arguments();
+    embedded::record(&to);
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_sled() {
+    let (program, to) = arguments();
+    let mut ensemble = Layout::Sled.ensemble(&program, &to);
+    ensemble.start_all();
+    let mut client = ensemble.client();
+    write_every_command(&mut client);
+    // sled gets a long key in another form, and a large value in pieces.
+    set(&mut client, &format!("app/{}", vec!["k".repeat(200); 6].join("/")), b"long".to_vec());
+    set(&mut client, "app/pieces", vec![b'p'; 17 << 10]);
+    let session = open(&mut client, b"0123456789abcdef", true);
+    write_in_session(&mut client, session);
+    ensemble.stop_all();
+    ensemble.limit("CheckpointEntries", 1);
+    ensemble.open_port(Port::Admin);
+    ensemble.start_all();
+    set(&mut ensemble.client(), "app/checkpoint", Vec::new());
+    wait_until("sled has these keys", || ensemble[0].metric("disk_checkpoints_total") > 0);
+    ensemble.stop_all();
+    // The last write is only in the journal.
+    ensemble.limit("CheckpointEntries", 1000);
+    ensemble.start_all();
+    set(&mut ensemble.client(), "app/journal", b"v".to_vec());
+    ensemble.kill(0);
+    save(ensemble, &to, Layout::Sled);
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_tables() {
     let (program, to) = arguments();
     let mut one = Layout::One.ensemble(&program, &to);
     one.limit("CheckpointBytes", 4096);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// A session timeout that no test outlasts.
 pub(crate) const DAY_MILLIS: u64 = 24 * 3_600_000;
 
-pub(crate) const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+pub(crate) const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 pub(crate) const PREVIOUS_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 
 fn program_path(version: &str) -> PathBuf {
@@ -29,6 +29,12 @@ pub(crate) fn released(version: &str) -> PathBuf {
 pub(crate) fn built_releases() -> Vec<&'static str> {
     let is_built = |version: &&str| *version == PREVIOUS_RELEASE || program_path(version).exists();
     RELEASES.into_iter().filter(is_built).collect()
+}
+
+/// The built releases from `first` on. They always include the previous release.
+pub(crate) fn built_releases_since(first: &str) -> Vec<&'static str> {
+    let start = RELEASES.iter().position(|release| *release == first).expect("a release");
+    built_releases().into_iter().filter(|release| RELEASES[start..].contains(release)).collect()
 }
 
 pub(crate) fn parse_json_lines(text: &str) -> Vec<Value> {

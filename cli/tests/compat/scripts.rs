@@ -4,10 +4,10 @@ use crate::archive;
 use crate::cli_support::{BUILT, run_with_input, to_run_output, wait_until};
 use crate::data::fixtures;
 use crate::releases::{RELEASES, built_releases, released};
-use crate::support::{TestEnsemble, spare_host};
+use crate::support::{TestEnsemble, TestNode, spare_host};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
@@ -23,8 +23,7 @@ const METRICS_SCRIPT: &str = "0.2.0/admin_port.py";
 static ADDRESSES: Mutex<()> = Mutex::new(());
 
 /// Runs a script with its own node, in the environment that `lib.sh` requires.
-fn run(interpreter: &str, script: &Path, program: &Path) {
-    let _addresses = ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
+fn run(script: &Path, program: &Path) {
     let mut ensemble = TestEnsemble::builder().nodes(1).program(program).build();
     if script.ends_with(LEVEL_3_SCRIPT) {
         let packed = fs::read(fixtures().join(LEVEL_3_DATA)).expect("an archive");
@@ -38,6 +37,14 @@ fn run(interpreter: &str, script: &Path, program: &Path) {
             ensemble.run(&["member", "list"]).stdout.contains(&endpoint)
         });
     }
+    run_against(&ensemble[0], script, &[]);
+    ensemble.stop_all();
+}
+
+/// Runs a script with the node's program and credentials, and with further variables.
+pub(crate) fn run_against(node: &TestNode, script: &Path, variables: &[(&str, &str)]) {
+    let _addresses = ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
+    let program = &node.program;
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (bin, work) = (dir.path().join("bin"), dir.path().join("work"));
     for made in [&bin, &work] {
@@ -50,16 +57,35 @@ fn run(interpreter: &str, script: &Path, program: &Path) {
         symlink(program, bin.join("zabkeeper")).expect("a link to the program");
     }
     let path = std::env::var("PATH").expect("a PATH");
-    let mut command = Command::new(interpreter);
+    let mut command = Command::new(interpreter(script).expect("a script"));
     command
         .arg(script)
         .current_dir(&work)
         .env("PATH", format!("{}:{path}", bin.display()))
         .env("HOST", spare_host().to_string())
-        .env("ZABKEEPER_ENDPOINTS", ensemble.endpoints());
+        .env("ZABKEEPER_ENDPOINTS", &node.endpoint)
+        .envs(node.credentials.iter().map(|dir| ("ZABKEEPER_TLS", dir)))
+        .envs(variables.iter().copied());
     let ran = to_run_output(&run_with_input(&mut command, b""));
     assert_eq!(ran.exit_code, 0, "{}:\n{}", script.display(), ran.stderr);
-    ensemble.stop_all();
+}
+
+fn interpreter(file: &Path) -> Option<&'static str> {
+    match file.extension()?.to_str()? {
+        "sh" => Some("sh"),
+        "py" => Some("python3"),
+        _ => None,
+    }
+}
+
+/// The scripts directly in this directory of the fixtures.
+fn scripts_in(dir: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(fixtures().join(dir)).expect("the directory of a release");
+    let mut files: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    files.retain(|file| interpreter(file).is_some() && !file.ends_with("lib.sh"));
+    files.sort();
+    assert!(!files.is_empty(), "{dir} has no scripts");
+    files
 }
 
 /// Release 0.2.0 serves gauges from a cache for 250 ms. The wrapper lets that time pass after `set`.
@@ -71,20 +97,9 @@ fn write_metrics_wrapper(path: &Path, program: &Path) {
 }
 
 fn run_all(release: &str, program: &Path) {
-    let entries = fs::read_dir(fixtures().join(release)).expect("the directory of a release");
-    let mut files: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
-    files.sort();
-    let mut count = 0;
-    for file in files.iter().filter(|file| !file.ends_with("lib.sh")) {
-        let interpreter = match file.extension().and_then(|it| it.to_str()) {
-            Some("sh") => "sh",
-            Some("py") => "python3",
-            _ => continue,
-        };
-        run(interpreter, file, program);
-        count += 1;
+    for script in scripts_in(release) {
+        run(&script, program);
     }
-    assert!(count > 0, "{release} has no scripts");
 }
 
 #[test]

@@ -5,8 +5,9 @@
 use crate::archive;
 use crate::cli_support::{BUILT, wait_until};
 use crate::data::fixtures;
-use crate::releases::{DAY_MILLIS, built_releases, released};
+use crate::releases::{DAY_MILLIS, built_releases_since, released};
 use crate::support::{Port, TestEnsemble, TestNode};
+use crate::zoo_cfg::SUPER_LOGIN;
 use crate::zookeeper_client::ZkClient;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,13 +17,14 @@ use std::path::{Path, PathBuf};
 use zabkeeper_zookeeper::client::{ConnectRequest, CreateFlags, Request, Response};
 use zabkeeper_zookeeper::data_tree::session_password;
 
+/// The releases that have recorded each [`Step`].
 const RELEASES: [&str; 1] = ["0.4.0"];
+/// The releases that have recorded a takeover with `0.0.0.0` in each server's own line.
+const WILDCARD_RELEASES: [&str; 1] = ["0.5.0"];
 
 const FENCE: &str = "version-2/log.7fffffffffffffff";
 const PROMISE: &str = "zabkeeper/takeover-promise";
 const VOTERS: &str = "zabkeeper/takeover-voters";
-const SUPER_LOGIN: &str = "super:test";
-const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
 
 /// The last step that the recorded nodes have taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,13 +44,14 @@ impl Step {
 
     fn is_reached(self, ensemble: &TestEnsemble) -> bool {
         let has = |node: usize, file| ensemble[node].data_dir().join(file).exists();
-        let voters = fs::read_to_string(ensemble[2].data_dir().join(VOTERS));
+        let last = ensemble.count() - 1;
+        let voters = fs::read_to_string(ensemble[last].data_dir().join(VOTERS));
         let has_created = voters.is_ok_and(|voters| voters != "{}");
-        let have_promised = [0, 1].into_iter().all(|node| has(node, PROMISE) && has(node, FENCE));
+        let have_promised = (0..last).all(|node| has(node, PROMISE) && has(node, FENCE));
         match self {
-            Self::Promised => have_promised && has(2, PROMISE) && !has_created,
-            Self::Created => have_promised && !has(2, PROMISE) && has_created,
-            Self::Complete => (0..3).all(|node| !has(node, PROMISE) && !has(node, VOTERS)),
+            Self::Promised => have_promised && has(last, PROMISE) && !has_created,
+            Self::Created => have_promised && !has(last, PROMISE) && has_created,
+            Self::Complete => (0..=last).all(|node| !has(node, PROMISE) && !has(node, VOTERS)),
         }
     }
 }
@@ -57,32 +60,24 @@ impl Step {
 fn new_ensemble(program: &Path, step: Step) -> TestEnsemble {
     let mut ensemble =
         TestEnsemble::builder().program(program).recorded_nodes(5 + step as u8, 3).build();
-    let line = |node: usize| {
-        let election_port = ensemble[node].addresses.port(Port::Election);
-        format!("server.{}={}:{election_port}\n", node + 1, ensemble[node].addr(Port::Message))
-    };
-    let lines: String = (0..3).map(line).collect();
-    for (index, node) in (0..).zip(ensemble.nodes_mut()) {
-        let client_addr = node.addr(Port::ZooKeeper);
-        let (host, client_port) = client_addr.split_once(':').expect("a host and a port");
-        // Loopback addresses count as one host, whose servers get different native ports.
-        node.endpoint = format!("{host}:{}", node.addresses.port(Port::Request) + 10 * index);
-        let text = format!(
-            "dataDir={}\nclientPortAddress={host}\nclientPort={client_port}\n\
-             admin.enableServer=false\nextendedTypesEnabled=true\nmaxSessionTimeout={DAY_MILLIS}\n\
-             DigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n\
-             zabkeeper.settings=settings.json\nzabkeeper.requestPort={}\n{lines}",
-            node.data_dir().display(),
-            node.addresses.port(Port::Request),
-        );
-        node.write("zoo.cfg", &text);
-        let settings = json!({
-            "AdminAddr": node.admin_addr,
-            "Limits": {"FreeBytes": 0},
-            "Timeouts": {"SyncMs": 10_000, "InitMs": 10_000, "DiskMs": 30_000},
-        });
-        node.write("settings.json", &settings.to_string());
-        node.config_file = node.path("zoo.cfg").display().to_string();
+    ensemble.write_zoo_cfg(3);
+    ensemble
+}
+
+/// Two servers without data, each with `0.0.0.0` in its own line. A third one would need a machine of
+/// its own, because the others would disagree about its native port.
+fn new_wildcard_ensemble(program: &Path) -> TestEnsemble {
+    let mut ensemble = TestEnsemble::builder().program(program).recorded_nodes(9, 2).build();
+    ensemble.write_zoo_cfg(2);
+    for (id, node) in (1..).zip(ensemble.nodes_mut()) {
+        let host = format!("127.83.9.{id}");
+        let text = fs::read_to_string(&node.config_file).expect("zoo.cfg");
+        let listed = format!("server.{id}={host}:");
+        assert!(text.contains(&listed), "{text}");
+        node.write("zoo.cfg", &text.replace(&listed, &format!("server.{id}=0.0.0.0:")));
+        // As in containers, both use the same ports. So they cannot listen on all addresses.
+        node.write_settings(json!({"Host": {"ListenIp": host}}));
+        node.endpoint = node.addr(Port::Request);
     }
     ensemble
 }
@@ -101,6 +96,7 @@ fn sample_content(name: &str) -> Vec<Value> {
 /// Starts the nodes, and waits until the takeover is complete. Resumes ZooKeeper's sessions with a
 /// timeout that no test outlasts.
 fn complete(ensemble: &mut TestEnsemble) {
+    let count = ensemble.count();
     ensemble.start_all();
     for session in sample_content("sessions") {
         let session_id = session["id"].as_i64().expect("an id");
@@ -108,30 +104,40 @@ fn complete(ensemble: &mut TestEnsemble) {
         let request =
             ConnectRequest { session_id, password, ..ConnectRequest::new(DAY_MILLIS as i32) };
         wait_until("a node serves", || {
-            let client = ZkClient::handshake(ensemble[2].addr(Port::ZooKeeper), &request);
+            let client = ZkClient::handshake(ensemble[count - 1].addr(Port::ZooKeeper), &request);
             client.inspect(|it| assert_eq!(it.session.session_id, session_id)).is_some()
         });
     }
     wait_until("the takeover is complete", || {
-        let has_all_voters = |node: usize| ensemble[node].status().membership.voters().count() == 3;
-        Step::Complete.is_reached(ensemble) && (0..3).all(has_all_voters)
+        let has_all_voters =
+            |node: usize| ensemble[node].status().membership.voters().count() == count;
+        Step::Complete.is_reached(ensemble) && (0..count).all(has_all_voters)
     });
     ensemble.settled();
+}
+
+/// Gives each server its `myid` and the files of ZooKeeper.
+fn add_sample(ensemble: &TestEnsemble) {
+    let files = archive::pack(&sample_dir().join("version-2"));
+    for node in 0..ensemble.count() {
+        archive::unpack(&files, &ensemble[node].data_dir().join("version-2"));
+        ensemble.write_myid(node);
+    }
+}
+
+fn take_over_and_stop(ensemble: &mut TestEnsemble) {
+    complete(ensemble);
+    connect(&ensemble[0]).create("/after", b"the takeover", CreateFlags::Persistent);
+    ensemble.settled();
+    ensemble.stop_all();
 }
 
 /// Kills the nodes at the step. Returns `None` if they were already past it.
 fn run_until(program: &Path, step: Step) -> Option<TestEnsemble> {
     let mut ensemble = new_ensemble(program, step);
-    let files = archive::pack(&sample_dir().join("version-2"));
-    for (id, node) in (1..).zip(ensemble.nodes_mut()) {
-        archive::unpack(&files, &node.data_dir().join("version-2"));
-        fs::write(node.data_dir().join("myid"), format!("{id}\n")).expect("it is written");
-    }
+    add_sample(&ensemble);
     if step == Step::Complete {
-        complete(&mut ensemble);
-        connect(&ensemble[0]).create("/after", b"the takeover", CreateFlags::Persistent);
-        ensemble.settled();
-        ensemble.stop_all();
+        take_over_and_stop(&mut ensemble);
     } else {
         ensemble.nodes_mut().iter_mut().for_each(TestNode::spawn);
         wait_until("the nodes reach the step", || {
@@ -150,6 +156,28 @@ pub(crate) fn record(program: &Path, to: &Path) {
             let packed = archive::pack(&ensemble[node].data_dir());
             fs::write(to.join(step.file(node)), packed).expect("it is written");
         }
+    }
+}
+
+fn wildcard_file(node: usize) -> String {
+    format!("takeover-wildcard-{}.data", node + 1)
+}
+
+/// Saves the `dataDir` of each server after a takeover with `0.0.0.0` in its own line. The archives
+/// omit the files of the sample, which a takeover does not change.
+pub(crate) fn record_with_wildcards(program: &Path, to: &Path) {
+    let mut ensemble = new_wildcard_ensemble(program);
+    add_sample(&ensemble);
+    take_over_and_stop(&mut ensemble);
+    for node in 0..ensemble.count() {
+        let dir = ensemble[node].data_dir();
+        for entry in fs::read_dir(sample_dir().join("version-2")).expect("the sample") {
+            let entry = entry.expect("an entry");
+            let copy = dir.join("version-2").join(entry.file_name());
+            assert!(fs::read(&copy).expect("the copy") == fs::read(entry.path()).expect("a file"));
+            fs::remove_file(copy).expect("it is removed");
+        }
+        fs::write(to.join(wildcard_file(node)), archive::pack(&dir)).expect("it is written");
     }
 }
 
@@ -173,7 +201,7 @@ fn connect(node: &TestNode) -> ZkClient {
 
 /// Checks that each node has its fence, and all znodes of ZooKeeper.
 pub(crate) fn check(ensemble: &TestEnsemble) {
-    for node in 0..3 {
+    for node in 0..ensemble.count() {
         assert!(ensemble[node].data_dir().join(FENCE).exists());
         let mut client = connect(&ensemble[node]);
         for znode in sample_content("nodes") {
@@ -199,15 +227,19 @@ fn continue_and_revert(step: Step) {
         if step == Step::Complete {
             assert_eq!(connect(&ensemble[1]).get_and_watch("/after"), b"the takeover");
         }
-        ensemble.succeed(&["set", "new", "value"]);
-        ensemble.kill_all();
-        complete(&mut ensemble);
-        assert_eq!(ensemble.succeed(&["get", "new"]), "value\n");
-        ensemble.stop_all();
-        for node in ensemble.nodes_mut() {
-            node.succeed(&["zookeeper", "revert", &node.config_file]);
-            assert!(!node.data_dir().join(FENCE).exists());
-        }
+        write_and_revert(&mut ensemble);
+    }
+}
+
+fn write_and_revert(ensemble: &mut TestEnsemble) {
+    ensemble.succeed(&["set", "new", "value"]);
+    ensemble.kill_all();
+    complete(ensemble);
+    assert_eq!(ensemble.succeed(&["get", "new"]), "value\n");
+    ensemble.stop_all();
+    for node in ensemble.nodes_mut() {
+        node.succeed(&["zookeeper", "revert", &node.config_file]);
+        assert!(!node.data_dir().join(FENCE).exists());
     }
 }
 
@@ -227,10 +259,32 @@ fn ensemble_that_a_release_has_taken_over_continues() {
 }
 
 #[test]
+fn ensemble_that_a_release_has_taken_over_with_wildcards_continues() {
+    for release in WILDCARD_RELEASES {
+        let mut ensemble = new_wildcard_ensemble(Path::new(BUILT));
+        add_sample(&ensemble);
+        for node in 0..ensemble.count() {
+            let packed = fs::read(fixtures().join(release).join(wildcard_file(node)));
+            archive::unpack(&packed.expect("an archive"), &ensemble[node].data_dir());
+        }
+        // The other server is down, so only its own directory can tell this one its host.
+        let ready = ensemble[0].restart();
+        assert!(ready.contains(&format!("request={}", ensemble.endpoint(0))), "{ready}");
+        ensemble[0].stop();
+
+        complete(&mut ensemble);
+        check(&ensemble);
+        assert_eq!(connect(&ensemble[1]).get_and_watch("/after"), b"the takeover");
+        ensemble.assert_voters(&[("n1", 0), ("n2", 1)]);
+        write_and_revert(&mut ensemble);
+    }
+}
+
+#[test]
 #[ignore = "needs the previous release"]
 fn releases_continue_their_takeovers_after_this_build_has_completed_them() {
-    for release in built_releases().into_iter().filter(|it| RELEASES.contains(it)) {
-        let mut ensemble = open(release, Step::Promised, Path::new(BUILT));
+    for release in built_releases_since("0.4.0") {
+        let mut ensemble = open("0.4.0", Step::Promised, Path::new(BUILT));
         ensemble.stop_all();
         ensemble.change_program(released(release));
         complete(&mut ensemble);
@@ -241,8 +295,8 @@ fn releases_continue_their_takeovers_after_this_build_has_completed_them() {
 #[test]
 #[ignore = "needs the previous release"]
 fn upgrade_keeps_the_members_that_commands_have_changed() {
-    for release in built_releases().into_iter().filter(|it| RELEASES.contains(it)) {
-        let mut ensemble = open(release, Step::Complete, &released(release));
+    for release in built_releases_since("0.4.0") {
+        let mut ensemble = open("0.4.0", Step::Complete, &released(release));
         let [first, second] = [0, 1].map(|node| ensemble[node].status().node.to_string());
         ensemble.succeed(&["member", "demote", &second]);
         ensemble.succeed(&["member", "remove", &first]);

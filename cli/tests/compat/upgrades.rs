@@ -2,7 +2,8 @@
 
 use crate::cli_support::{BUILT, TestProcess};
 use crate::data::fixtures;
-use crate::releases::{PREVIOUS_RELEASE, built_releases, released};
+use crate::releases::{PREVIOUS_RELEASE, built_releases, built_releases_since, released};
+use crate::server_lines;
 use crate::support::{Port, TestEnsemble, TestNode};
 use crate::takeovers::{self, Step};
 use crate::tls_client::TlsClient;
@@ -116,6 +117,12 @@ fn sessions_of_zookeeper_clients_survive_an_upgrade_from_0_3_0_with_tls() {
 }
 
 #[test]
+#[ignore = "needs the older releases"]
+fn sessions_of_zookeeper_clients_survive_an_upgrade_from_0_4_0_with_tls() {
+    upgrade_with_tls(&released("0.4.0"), Path::new(BUILT));
+}
+
+#[test]
 #[ignore = "needs the previous release"]
 fn sessions_of_zookeeper_clients_survive_an_upgrade_from_the_previous_release_with_tls() {
     upgrade_with_tls(&released(PREVIOUS_RELEASE), Path::new(BUILT));
@@ -124,18 +131,36 @@ fn sessions_of_zookeeper_clients_survive_an_upgrade_from_the_previous_release_wi
 #[test]
 #[ignore = "needs the previous release"]
 fn ensemble_that_runs_from_zoo_cfg_changes_its_release_node_by_node() {
-    let (old, new) = (&released(PREVIOUS_RELEASE), Path::new(BUILT));
-    let mut ensemble = takeovers::open(PREVIOUS_RELEASE, Step::Complete, old);
-    let mut writer = Writer::new(&ensemble);
-    for (program, order) in [new, old, new].into_iter().zip(ORDERS) {
-        roll(&mut ensemble, &order, program, &mut writer);
-        takeovers::check(&ensemble);
+    for release in built_releases_since("0.4.0") {
+        let (old, new) = (&released(release), Path::new(BUILT));
+        let mut ensemble = takeovers::open("0.4.0", Step::Complete, old);
+        let mut writer = Writer::new(&ensemble);
+        for (program, order) in [new, old, new].into_iter().zip(ORDERS) {
+            roll(&mut ensemble, &order, program, &mut writer);
+            takeovers::check(&ensemble);
+        }
+        ensemble.stop_all();
     }
-    ensemble.stop_all();
 }
 
 #[test]
 #[ignore = "needs the previous release"]
+fn pending_change_of_the_lines_survives_an_upgrade_and_a_rollback() {
+    for release in built_releases_since("0.5.0") {
+        let (old, new) = (&released(release), Path::new(BUILT));
+        let mut ensemble = server_lines::open("0.5.0", old);
+        let mut writer = Writer::new(&ensemble);
+        for (program, order) in [new, old].into_iter().zip(ORDERS) {
+            roll(&mut ensemble, &order, program, &mut writer);
+        }
+        server_lines::complete_change(&mut ensemble);
+        writer.check();
+        ensemble.stop_all();
+    }
+}
+
+#[test]
+#[ignore = "needs the older releases"]
 fn release_0_4_0_refuses_sled_and_opens_the_same_data_in_tables() {
     let (old, new) = (&released("0.4.0"), Path::new(BUILT));
     let mut ensemble = TestEnsemble::builder().nodes(1).program(old).build();

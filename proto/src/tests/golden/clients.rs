@@ -5,10 +5,10 @@ use super::values::{EPOCH, membership, path, payload, refuse_reasons, txid};
 use crate::client::{ClientReply, ClientRequest};
 use zabkeeper_core::api::{
     AccessName, Acl, AclEntry, Attachment, Check, Command, CommandError, CreateMode, Effect,
-    ExpectedState, KeyValue, Op, Owner, Page, ParentPolicy, Path, Permissions, Query, Refusal,
-    RequestResult, Response, RevisionChanges, Secret, SessionClient, SessionCommand, SessionError,
-    SessionInfo, SessionSeq, Stat, Step, StepResult, Txn, TxnFailure, TxnResult, Watch,
-    WatchReport, WatchScope, WatchStatus, ZkId,
+    ExpectedState, KeyValue, LoadRequest, Op, OperatorRequest, Owner, Page, ParentPolicy, Path,
+    Permissions, Query, Refusal, RequestResult, Response, RevisionChanges, Secret, SessionClient,
+    SessionCommand, SessionError, SessionInfo, SessionSeq, Stat, Step, StepResult, Txn, TxnFailure,
+    TxnResult, Watch, WatchReport, WatchScope, WatchStatus, ZkId,
 };
 use zabkeeper_core::types::{
     Digest, Incarnation, Micros, NodeId, ReadLevel, Revision, Round, SessionId, Txid, WallTime,
@@ -101,7 +101,12 @@ pub(super) fn requests() -> Vec<ClientRequest> {
     ];
     let request = |op| ClientRequest { id: 7, timeout_ms: 5000, op };
     let ops = ops.into_iter().chain(access::ops()).chain(partial_listings());
-    ops.chain(client_and_acl_lookups()).map(request).collect()
+    ops.chain(client_and_acl_lookups()).chain([load_request()]).map(request).collect()
+}
+
+fn load_request() -> Op {
+    let request = LoadRequest::new(9, Incarnation::new(300), 5, 2);
+    Op::Operator(Box::new(OperatorRequest::SampleLoad(request)))
 }
 
 fn client_and_acl_lookups() -> [Op; 2] {
@@ -284,6 +289,7 @@ pub(super) fn replies() -> Vec<ClientReply> {
     results.push(RequestResult::Refused(Refusal::Other));
     results.extend(access::results());
     results.extend(clients_and_acls().map(|response| done_result(7, response)));
+    results.push(done_result(7, Response::LoadSample(b"{}"[..].into())));
     let reply = |result| ClientReply { id: 7, result };
     results.into_iter().map(reply).collect()
 }

@@ -1,0 +1,23 @@
+# shellcheck shell=sh
+# What the scripts for a node that runs from zoo.cfg share. NEVER CHANGE THIS FILE.
+#
+# Such a script runs as the node's user, in the environment that 0.1.0/lib.sh describes. In addition, ZOO_CFG names the
+# node's file, ADMIN its admin port, METRICS the port of its metrics provider, and ADMIN_SERVER that of its AdminServer.
+# shellcheck source=../../0.1.0/lib.sh
+. "$(dirname "$0")/../../0.1.0/lib.sh"
+export ZABKEEPER_TIMEOUT=60s
+
+# eventually COMMAND...: repeats the command until it works, for up to a minute.
+eventually() {
+    deadline=$(($(date +%s) + 60))
+    until "$@" >out 2>err </dev/null; do
+        [ "$(date +%s)" -lt "$deadline" ] || { fail "never worked: $* ($(cat err))"; return; }
+        sleep 0.05
+    done
+}
+
+# fetch URL: prints the body of a successful response.
+fetch() {
+    python3 -c 'import sys, urllib.request as http
+sys.stdout.buffer.write(http.build_opener(http.ProxyHandler({})).open(sys.argv[1], timeout=60).read())' "$1"
+}

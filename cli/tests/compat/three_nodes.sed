@@ -1,0 +1,2 @@
+# Here the example is a module, and not the root of a crate.
+s/^use crate::/use super::/
