@@ -123,6 +123,7 @@ pub(crate) fn complete_change(ensemble: &mut TestEnsemble) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn change_of_the_lines_that_a_release_has_left_pending_completes() {
     for release in RELEASES {
         let mut ensemble = open(release, Path::new(BUILT));

@@ -64,8 +64,8 @@ fn new_ensemble(program: &Path, step: Step) -> TestEnsemble {
     ensemble
 }
 
-/// Two servers without data, each with `0.0.0.0` in its own line. A third one would need a machine of
-/// its own, because the others would disagree about its native port.
+/// Two servers without data, each with `0.0.0.0` in its own line. A third one would need a machine
+/// of its own, because the others would disagree about its native port.
 fn new_wildcard_ensemble(program: &Path) -> TestEnsemble {
     let mut ensemble = TestEnsemble::builder().program(program).recorded_nodes(9, 2).build();
     ensemble.write_zoo_cfg(2);

@@ -1,5 +1,5 @@
-//! Lets the nodes of a [`TestEnsemble`] run from `zoo.cfg`. The node with the index 0 is `server.1`.
-//! Recorded data depends on the ports here, so they must not change.
+//! Lets the nodes of a [`TestEnsemble`] run from `zoo.cfg`. The node with the index 0 is
+//! `server.1`. Recorded data depends on the ports here, so they must not change.
 
 use crate::releases::DAY_MILLIS;
 use crate::support::{Port, TestEnsemble, TestNode};

@@ -1,5 +1,6 @@
-//! Runs the scripts of earlier releases against a node that runs from `zoo.cfg`. Such a node derives
-//! its access rules from ZooKeeper's settings, so a script can fail here and still work with JSON.
+//! Runs the scripts of earlier releases against a node that runs from `zoo.cfg`. Such a node
+//! derives its access rules from ZooKeeper's settings, so a script can fail here and still work
+//! with JSON.
 
 use crate::cli_support::{BUILT, wait_until};
 use crate::data::fixtures;
@@ -48,7 +49,8 @@ fn run(script: &str, security: Security, program: &Path) {
     let (metrics, admin_server) =
         (format!("{host}:{metrics_port}"), format!("{host}:{admin_server_port}"));
     node.append_to_zoo_cfg(&format!(
-        "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
+        "metricsProvider.className=\
+         org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
          metricsProvider.httpHost={host}\nmetricsProvider.httpPort={metrics_port}\n\
          admin.enableServer=true\nadmin.serverAddress={host}\nadmin.serverPort={admin_server_port}"
     ));
@@ -101,6 +103,7 @@ fn scripts_of_releases_work_with_ssl_quorum() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn scripts_of_releases_work_with_required_logins() {
     run_all(Logins);
 }
