@@ -10,6 +10,7 @@ mod context;
 mod frontend;
 mod gauges;
 pub(crate) mod handle;
+mod server_lines;
 pub(crate) mod shared;
 mod start;
 pub(crate) mod state_copy;

@@ -3,7 +3,7 @@
 use super::audit::describe_actor;
 use crate::engine::operator::{self, RejectionResult};
 use crate::server::context::Context;
-use crate::server::takeover::keep_lines;
+use crate::server::server_lines::record::keep_lines;
 use zabkeeper_core::api::OperatorRequest;
 use zabkeeper_core::service::AuditActor;
 use zabkeeper_core::zab::{AdminRequest, Event};

@@ -1,12 +1,12 @@
 //! Tries the ports that a takeover needs, while ZooKeeper still runs.
 
 use super::decision::{compare_servers, find_newest};
-use super::poller::{MIN_POLL_INTERVAL, Poller};
-use super::report::{Peers, Report, ServerList, Stage, StoredData};
 use crate::config::ServerOptions;
 use crate::engine::join::listener::JoinListener;
 use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
+use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
+use crate::server::server_lines::report::{Peers, Report, ServerList, Stage, StoredData};
 use crate::tls::node_connector;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

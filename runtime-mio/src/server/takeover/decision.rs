@@ -1,18 +1,18 @@
 //! The decisions of a takeover. They depend only on the reports of the voters, which may be
 //! outdated, and involve no I/O.
 
-use super::report::{
+use super::room;
+use crate::server::server_lines::report::{
     Ballot, DataSize, Offer, Peer, Peers, Position, ServerList, Stage, StoredData,
 };
-use super::room;
 use std::collections::BTreeMap;
 
 /// The id of each server's directory.
-pub(super) type Directories = BTreeMap<u32, u64>;
+pub(crate) type Directories = BTreeMap<u32, u64>;
 
 /// A voter that has no data directory yet, and whose ZooKeeper has stopped.
 #[derive(Clone, Debug)]
-pub(super) struct Takeover {
+pub(crate) struct Takeover {
     servers: ServerList,
     offer: Offer,
     /// The directories of the other voters that the converted data names, and its size.
@@ -20,7 +20,7 @@ pub(super) struct Takeover {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// Contains whom the node waits for.
     Wait(String),
     Fail(String),
@@ -37,11 +37,11 @@ pub(super) enum Action {
 
 impl Takeover {
     /// A fence without a promise is left from an ensemble that has run, so the files are outdated.
-    pub(super) const fn may_offer(has_fence: bool, stored_promise: Option<Ballot>) -> bool {
+    pub(crate) const fn may_offer(has_fence: bool, stored_promise: Option<Ballot>) -> bool {
         !has_fence || stored_promise.is_some()
     }
 
-    pub(super) fn new(
+    pub(crate) fn new(
         servers: ServerList,
         incarnation: u64,
         data: StoredData,
@@ -53,23 +53,23 @@ impl Takeover {
         Self { servers, offer, converted: None }
     }
 
-    pub(super) const fn offer(&self) -> Offer {
+    pub(crate) const fn offer(&self) -> Offer {
         self.offer
     }
 
-    pub(super) const fn set_room(&mut self, room: DataSize) {
+    pub(crate) const fn set_room(&mut self, room: DataSize) {
         self.offer.room = Some(room);
     }
 
-    pub(super) fn on_converted(&mut self, voters: Directories, size: DataSize) {
+    pub(crate) fn on_converted(&mut self, voters: Directories, size: DataSize) {
         self.converted = Some((voters, size));
     }
 
-    pub(super) const fn on_promised(&mut self, ballot: Ballot) {
+    pub(crate) const fn on_promised(&mut self, ballot: Ballot) {
         self.offer.promise = Some(ballot);
     }
 
-    pub(super) fn step(&mut self, peers: &Peers) -> Action {
+    pub(crate) fn step(&mut self, peers: &Peers) -> Action {
         let result = self.collect_offers(peers).and_then(|offers| {
             let ballot = self.choose_ballot(&offers).map_err(Action::Fail)?;
             Ok(self.advance(ballot, &offers))
@@ -167,7 +167,7 @@ impl Takeover {
 }
 
 /// Fails unless `other`, which has answered at the address of server `id`, has the same voters.
-pub(super) fn compare_servers(own: &ServerList, id: u32, other: &ServerList) -> Result<(), String> {
+pub(crate) fn compare_servers(own: &ServerList, id: u32, other: &ServerList) -> Result<(), String> {
     if other.own_id != id {
         return Err(format!(
             "the machine of server.{id} has the myid {}; give each server the number of its line",
@@ -189,7 +189,7 @@ pub(super) fn compare_servers(own: &ServerList, id: u32, other: &ServerList) -> 
 }
 
 /// The position and id of a voter that has all acknowledged writes.
-pub(super) fn find_newest(
+pub(crate) fn find_newest(
     voters: &BTreeMap<u32, StoredData>,
 ) -> Result<(Option<Position>, u32), String> {
     let ranks = voters.iter().map(|(id, data)| match data {

@@ -1,8 +1,8 @@
 //! Compares the converted data with the disk and the limits of each voter.
 
-use super::report::DataSize;
 use crate::config::ServerConfig;
 use crate::engine::resources::default_tree_bytes;
+use crate::server::server_lines::report::DataSize;
 use crate::storage;
 
 /// A node needs its journal's current segment, and the next one.

@@ -1,18 +1,19 @@
 //! Carries out the decisions of a takeover, up to the point at which the node can start.
 
-use super::advice::ServerPaths;
 use super::decision::{Action, Directories, Takeover};
-use super::record::config_with_members;
-use super::report::{Report, ServerLine, ServerList, Stage};
-use super::stored::{self, HOST_FILE, PORTS_FILE, PROMISE_FILE, VOTERS_FILE};
+use super::room;
 use super::waiting::{Watcher, ZooKeeperFiles};
-use super::{old_directory, room};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::engine::join::JoiningNode;
 use crate::engine::join::listener::JoinListener;
 use crate::engine::published::Readiness;
 use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
+use crate::server::server_lines::advice::ServerPaths;
+use crate::server::server_lines::old_directory;
+use crate::server::server_lines::record::config_with_members;
+use crate::server::server_lines::report::{Report, ServerLine, ServerList, Stage};
+use crate::server::server_lines::stored::{self, HOST_FILE, PORTS_FILE, PROMISE_FILE, VOTERS_FILE};
 use crate::storage::{self, OpenError};
 use std::path::Path;
 use std::sync::Arc;

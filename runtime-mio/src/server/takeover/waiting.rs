@@ -1,15 +1,17 @@
 //! A node without data watches the other servers, until it takes over or has been added.
 
-use super::advice::{ServerPaths, describe_waiting};
-use super::poller::{MIN_POLL_INTERVAL, Poller};
-use super::readiness::replaces_voter;
-use super::report::{DataSize, Report, ServerList, Stage, StoredData, server_name};
-use super::survey::Answer;
 use crate::config::ServerConfig;
 use crate::engine::join::{Admission, JoiningNode};
 use crate::engine::published::{Published, Readiness};
 use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
+use crate::server::server_lines::advice::{ServerPaths, describe_waiting};
+use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
+use crate::server::server_lines::readiness::replaces_voter;
+use crate::server::server_lines::report::{
+    DataSize, Report, ServerList, Stage, StoredData, server_name,
+};
+use crate::server::server_lines::survey::Answer;
 use crate::tls::node_connector;
 use std::path::Path;
 use std::time::{Duration, Instant};

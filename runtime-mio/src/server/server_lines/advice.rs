@@ -262,7 +262,7 @@ pub(super) fn describe_lost_quorum(
 }
 
 /// Why a server without data has not been added yet. `own` is its status.
-pub(super) fn describe_waiting(
+pub(crate) fn describe_waiting(
     own: &Status,
     survey: &Survey,
     servers: &ServerList,

@@ -3,12 +3,12 @@
 use super::lines;
 use super::machine::{App, Disk, Machine, NodeData, Process, Role};
 use crate::config::ServerConfig;
+use crate::server::server_lines::planner::Planner;
+use crate::server::server_lines::readiness::{is_becoming_voter, may_rejoin, replaces_voter};
+use crate::server::server_lines::record::config_with_members;
+use crate::server::server_lines::report::{DataSize, Peer, ServerLine, ServerList, StoredData};
+use crate::server::server_lines::survey::Survey;
 use crate::server::takeover::decision::{Action as TakeoverAction, Directories, Takeover};
-use crate::server::takeover::planner::Planner;
-use crate::server::takeover::readiness::{is_becoming_voter, may_rejoin, replaces_voter};
-use crate::server::takeover::record::config_with_members;
-use crate::server::takeover::report::{DataSize, Peer, ServerLine, ServerList, StoredData};
-use crate::server::takeover::survey::Survey;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};

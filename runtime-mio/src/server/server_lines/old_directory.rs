@@ -26,7 +26,7 @@ pub(super) fn begin(dir: &Path) -> Result<(), OpenError> {
     storage::create_private_dir(&temporary).map_err(OpenError::io("create", &temporary))
 }
 
-pub(super) fn finish_if_begun(dir: &Path) -> Result<(), OpenError> {
+pub(crate) fn finish_if_begun(dir: &Path) -> Result<(), OpenError> {
     if dir.join(TEMPORARY_DIR).exists() {
         let target = move_files(dir)?;
         log::warn!(

@@ -1,12 +1,12 @@
 //! Runs the decisions on simulated machines. Nodes crash between any two writes, reports are
 //! outdated, a volume may vanish, and ZooKeeper starts again wherever it can.
 
-use super::lines;
-use crate::server::takeover::decision::{Action, Takeover, compare_servers, find_newest};
-use crate::server::takeover::report::{
+use crate::server::server_lines::report::{
     Ballot, DataSize, Offer, Peer, Peers, Position, Report, ServerLine, ServerList, Stage,
     StoredData,
 };
+use crate::server::server_lines::tests::lines;
+use crate::server::takeover::decision::{Action, Takeover, compare_servers, find_newest};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;

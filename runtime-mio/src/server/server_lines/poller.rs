@@ -19,7 +19,7 @@ use zabkeeper_proto::frame::{Frame, Kind};
 use zabkeeper_proto::{decode_status_details, probe};
 
 /// Clients wait during a takeover, which needs several rounds.
-pub(super) const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const UDP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -28,16 +28,16 @@ const MAX_ADDRESSES: usize = 256;
 
 /// The result of asking at one address.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PollResult {
-    pub(super) answer: Option<Answer>,
+pub(crate) struct PollResult {
+    pub(crate) answer: Option<Answer>,
     /// The ports that do not answer, each with the reason.
-    pub(super) failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
     /// True if a node runs there, but disagrees with this one about TLS.
-    pub(super) is_refused: bool,
+    pub(crate) is_refused: bool,
     /// True if the machine answers that nothing listens at the native port.
-    pub(super) is_stopped: bool,
+    pub(crate) is_stopped: bool,
     /// From the quorum port of a node that does not accept this machine at its native port.
-    pub(super) probe_replies: Vec<ProbeReply>,
+    pub(crate) probe_replies: Vec<ProbeReply>,
     has_udp: bool,
     has_quorum_port: bool,
 }
@@ -48,7 +48,7 @@ struct PollState {
     finished_at: Option<Instant>,
 }
 
-pub(super) struct Poller {
+pub(crate) struct Poller {
     connector: Connector,
     sender: Sender<(String, PollResult)>,
     results: Receiver<(String, PollResult)>,
@@ -56,25 +56,25 @@ pub(super) struct Poller {
     /// The lines whose further ports are tested, by their native addresses.
     tested_lines: BTreeMap<String, ServerLine>,
     /// What to ask at the quorum port of a tested line if the native port is closed to this node.
-    pub(super) probes: Vec<Probe>,
+    pub(crate) probes: Vec<Probe>,
 }
 
 impl Poller {
-    pub(super) fn new(connector: Connector) -> Self {
+    pub(crate) fn new(connector: Connector) -> Self {
         let (sender, results) = channel();
         let (states, tested_lines, probes) = Default::default();
         Self { connector, sender, results, states, tested_lines, probes }
     }
 
     /// For a node that does not run yet, and asks the servers in its lines.
-    pub(super) fn for_lines(connector: Connector, servers: &ServerList) -> Self {
+    pub(crate) fn for_lines(connector: Connector, servers: &ServerList) -> Self {
         let lines = servers.others().map(|(_, line)| (line.request_addr(), line.clone()));
         Self { tested_lines: lines.collect(), ..Self::new(connector) }
     }
 
     /// Asks at the tested lines and at `addresses`, unless the last result is younger than its
     /// `max_age`. Forgets all other addresses. Then waits up to `timeout` for news.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         addresses: impl IntoIterator<Item = String>,
         max_age: impl Fn(&PollResult) -> Duration,
@@ -125,15 +125,15 @@ impl Poller {
         }
     }
 
-    pub(super) fn results(&self) -> impl Iterator<Item = &PollResult> {
+    pub(crate) fn results(&self) -> impl Iterator<Item = &PollResult> {
         self.states.values().filter_map(|state| state.result.as_ref())
     }
 
-    pub(super) fn result(&self, addr: &str) -> Option<&PollResult> {
+    pub(crate) fn result(&self, addr: &str) -> Option<&PollResult> {
         self.states.get(addr)?.result.as_ref()
     }
 
-    pub(super) fn survey(&self) -> Survey {
+    pub(crate) fn survey(&self) -> Survey {
         let answers = self.states.iter().filter_map(|(addr, state)| {
             Some((addr.clone(), state.result.as_ref()?.answer.clone()?))
         });
@@ -144,7 +144,7 @@ impl Poller {
     }
 
     /// The other servers that have been asked.
-    pub(super) fn peers(&self, servers: &ServerList) -> Peers {
+    pub(crate) fn peers(&self, servers: &ServerList) -> Peers {
         let peer = |(id, line): (u32, &ServerLine)| {
             let result = self.result(&line.request_addr())?;
             let mut report = result.answer.as_ref().map(|answer| answer.report.clone());

@@ -161,7 +161,7 @@ pub fn founder_config(config: &ServerConfig, servers: &ServerList) -> ServerConf
 }
 
 /// Like [`founder_config`], but the servers with these directories are members from the start.
-pub(super) fn config_with_members(
+pub(crate) fn config_with_members(
     config: &ServerConfig,
     servers: &ServerList,
     directories: &BTreeMap<u32, u64>,

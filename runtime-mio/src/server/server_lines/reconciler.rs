@@ -51,7 +51,7 @@ const RECEIVING_SERVER_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct ReconcilerThread(JoinHandle<Reconciler>);
 
 impl ReconcilerThread {
-    /// `servers` is what [`prepare`](super::prepare) has left.
+    /// `servers` is what [`prepare`](crate::server::takeover::prepare) has left.
     pub fn spawn(
         handle: Handle,
         servers: ServerList,

@@ -10,49 +10,49 @@ use zabkeeper_core::zab::{
 };
 
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
-    pub(super) status: Status,
-    pub(super) report: Report,
+pub(crate) struct Answer {
+    pub(crate) status: Status,
+    pub(crate) report: Report,
 }
 
 impl Answer {
-    pub(super) fn is_member(&self) -> bool {
+    pub(crate) fn is_member(&self) -> bool {
         self.report.stage == Stage::Member
     }
 
-    pub(super) fn is_from(&self, member: &Member) -> bool {
+    pub(crate) fn is_from(&self, member: &Member) -> bool {
         member.incarnation == Some(self.status.incarnation)
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.status.role == RoleStatus::Leading { established: true }
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     /// By the address of the native port at which the server was asked.
-    pub(super) answers: BTreeMap<String, Answer>,
+    pub(crate) answers: BTreeMap<String, Answer>,
     /// True if every address has been tried, so that a missing answer means something.
-    pub(super) is_complete: bool,
+    pub(crate) is_complete: bool,
 }
 
 impl Survey {
-    pub(super) fn at_line(&self, line: &ServerLine) -> Option<&Answer> {
+    pub(crate) fn at_line(&self, line: &ServerLine) -> Option<&Answer> {
         self.answers.get(&line.request_addr())
     }
 
-    pub(super) fn of_member(&self, member: &Member) -> Option<&Answer> {
+    pub(crate) fn of_member(&self, member: &Member) -> Option<&Answer> {
         self.answers.values().find(|answer| answer.is_from(member))
     }
 
     /// True if the member answers at this address.
-    pub(super) fn finds(&self, member: &Member, addr: &str) -> bool {
+    pub(crate) fn finds(&self, member: &Member, addr: &str) -> bool {
         self.answers.get(addr).is_some_and(|answer| answer.is_from(member))
     }
 
     /// The server without data that waits at these addresses, if it has this `myid`.
-    pub(super) fn empty_server(&self, id: Option<u32>, addresses: &Addresses) -> Option<&Answer> {
+    pub(crate) fn empty_server(&self, id: Option<u32>, addresses: &Addresses) -> Option<&Answer> {
         let answer = self.answers.get(addresses.get(Addresses::REQUEST))?;
         let servers = &answer.report.servers;
         let is_right = answer.report.stage == Stage::Joining
@@ -62,7 +62,7 @@ impl Survey {
     }
 
     /// The newest membership of each ensemble of which a node has answered.
-    pub(super) fn memberships(&self) -> impl Iterator<Item = &Arc<Membership>> {
+    pub(crate) fn memberships(&self) -> impl Iterator<Item = &Arc<Membership>> {
         let all = || self.answers.values().map(|answer| &answer.status.membership);
         all().filter(move |members| {
             let is_newer = |other: &Membership| {
@@ -73,7 +73,7 @@ impl Survey {
     }
 
     /// The newest leader of the ensemble with these members, or of any if they name none.
-    pub(super) fn leader(&self, members: Option<&Membership>) -> Option<&Answer> {
+    pub(crate) fn leader(&self, members: Option<&Membership>) -> Option<&Answer> {
         let cluster = members.and_then(Membership::cluster);
         let leaders = self.answers.values().filter(|answer| {
             answer.leads() && (cluster.is_none() || answer.status.membership.cluster() == cluster)
@@ -82,7 +82,7 @@ impl Survey {
     }
 
     /// Where a node with these `members` and lines asks next.
-    pub(super) fn addresses_to_ask(
+    pub(crate) fn addresses_to_ask(
         &self,
         members: &Membership,
         servers: &ServerList,
@@ -102,7 +102,7 @@ impl Survey {
 
     /// The serving nodes of another ensemble whose files list this server too. The core judges
     /// them like replies to its probes.
-    pub(super) fn find_rivals(&self, own: &Status, servers: &ServerList) -> Vec<ProbeResult> {
+    pub(crate) fn find_rivals(&self, own: &Status, servers: &ServerList) -> Vec<ProbeResult> {
         let to_result = |(peer, Answer { status, report }): (&String, &Answer)| {
             let reply = Probe::new(own)?.reply(status);
             let is_rival = reply.serving
@@ -116,7 +116,7 @@ impl Survey {
 
     /// The other nodes that run at one of this node's lines, or at a recorded one, although its log
     /// has them at other addresses.
-    pub(super) fn locate(&self, own: &Status, servers: &ServerList) -> BTreeMap<NodeId, Member> {
+    pub(crate) fn locate(&self, own: &Status, servers: &ServerList) -> BTreeMap<NodeId, Member> {
         let locate = |(id, line): (&u32, &ServerLine)| {
             let Answer { status, report } = self.at_line(line).filter(|it| it.is_member())?;
             let stored = own.membership.members().get(&status.node);

@@ -24,7 +24,7 @@ pub(super) fn find_predecessor<'a>(
 }
 
 /// Whether a server without data takes the place of a voter. `None` if no member has answered.
-pub(super) fn replaces_voter(
+pub(crate) fn replaces_voter(
     survey: &Survey,
     servers: &ServerList,
     directory: Option<Incarnation>,

@@ -4,8 +4,8 @@
 use super::machine::{Disk, Machine};
 use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
 use super::{line, lines};
-use crate::server::takeover::record::Record;
-use crate::server::takeover::report::{Lines, ServerLine};
+use crate::server::server_lines::record::Record;
+use crate::server::server_lines::report::{Lines, ServerLine};
 use rand::RngExt;
 use std::collections::BTreeSet;
 use std::mem;

@@ -2,12 +2,14 @@
 
 use super::world::initial_config;
 use super::{line, lines};
-use crate::server::takeover::advice::{ServerPaths, describe_differences, describe_lost_quorum};
-use crate::server::takeover::planner::Planner;
-use crate::server::takeover::readiness::may_rejoin;
-use crate::server::takeover::record::{Record, keep_lines};
-use crate::server::takeover::report::{Lines, Report, ServerLine, ServerList, Stage};
-use crate::server::takeover::survey::{Answer, Survey};
+use crate::server::server_lines::advice::{
+    ServerPaths, describe_differences, describe_lost_quorum,
+};
+use crate::server::server_lines::planner::Planner;
+use crate::server::server_lines::readiness::may_rejoin;
+use crate::server::server_lines::record::{Record, keep_lines};
+use crate::server::server_lines::report::{Lines, Report, ServerLine, ServerList, Stage};
+use crate::server::server_lines::survey::{Answer, Survey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::types::{ChangeId, ClusterId, Epoch, Incarnation, Micros, NodeId, Txid};

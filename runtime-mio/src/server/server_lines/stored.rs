@@ -7,15 +7,15 @@ use std::path::Path;
 use std::{fs, io};
 
 /// The host that the other servers have in place of `0.0.0.0`.
-pub(super) const HOST_FILE: &str = "takeover-host";
+pub(crate) const HOST_FILE: &str = "takeover-host";
 /// The quorum and election port in the own line, and those under which the others reach them.
-pub(super) const PORTS_FILE: &str = "takeover-ports";
+pub(crate) const PORTS_FILE: &str = "takeover-ports";
 /// The ballot for which the node has created the fence. It exists until the node has data.
-pub(super) const PROMISE_FILE: &str = "takeover-promise";
+pub(crate) const PROMISE_FILE: &str = "takeover-promise";
 /// The directories of the other voters. It exists from the conversion until they have the data.
-pub(super) const VOTERS_FILE: &str = "takeover-voters";
+pub(crate) const VOTERS_FILE: &str = "takeover-voters";
 
-pub(super) fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>, OpenError> {
+pub(crate) fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>, OpenError> {
     let file = dir.join(name);
     let value = match fs::read(&file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -24,12 +24,12 @@ pub(super) fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option
     value.map(Some).map_err(OpenError::io("read", file))
 }
 
-pub(super) fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<(), OpenError> {
+pub(crate) fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<(), OpenError> {
     let write = || storage::replace_file(dir, name, &serde_json::to_string(value)?);
     write().map_err(OpenError::io("write", dir.join(name)))
 }
 
-pub(super) fn remove(dir: &Path, name: &str) -> Result<(), OpenError> {
+pub(crate) fn remove(dir: &Path, name: &str) -> Result<(), OpenError> {
     let file = dir.join(name);
     match fs::remove_file(&file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -1,4 +1,3 @@
-mod decision;
 mod machine;
 mod planner;
 mod simulation;
@@ -17,6 +16,6 @@ fn line(host: &str) -> ServerLine {
 }
 
 /// Voters on the hosts `zkN`.
-fn lines(ids: impl IntoIterator<Item = u32>) -> Lines {
+pub(crate) fn lines(ids: impl IntoIterator<Item = u32>) -> Lines {
     ids.into_iter().map(|id| (id, line(&format!("zk{id}")))).collect()
 }

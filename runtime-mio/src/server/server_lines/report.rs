@@ -10,9 +10,9 @@ use zabkeeper_core::zab::{Addresses, Member, MemberKind};
 /// Keeps the status small if many lines differ.
 const MAX_WARNINGS: usize = 16;
 
-pub(super) type Lines = BTreeMap<u32, ServerLine>;
+pub(crate) type Lines = BTreeMap<u32, ServerLine>;
 
-pub(super) fn server_name(id: u32) -> String {
+pub(crate) fn server_name(id: u32) -> String {
     format!("server.{id}")
 }
 
@@ -29,29 +29,29 @@ pub struct ServerLine {
 }
 
 impl ServerLine {
-    pub(super) fn addr(&self, port: u16) -> String {
+    pub(crate) fn addr(&self, port: u16) -> String {
         format!("{}:{port}", self.host.as_deref().unwrap_or("0.0.0.0"))
     }
 
-    pub(super) fn request_addr(&self) -> String {
+    pub(crate) fn request_addr(&self) -> String {
         self.addr(self.request_port)
     }
 
-    pub(super) const fn kind(&self) -> MemberKind {
+    pub(crate) const fn kind(&self) -> MemberKind {
         if self.is_observer { MemberKind::Learner } else { MemberKind::Voter }
     }
 
     /// True if the member has the addresses of this line.
-    pub(super) fn is_at(&self, member: &Member) -> bool {
+    pub(crate) fn is_at(&self, member: &Member) -> bool {
         self.addresses().iter().all(|(purpose, address)| member.addresses.get(purpose) == address)
     }
 
-    pub(super) fn has_ports_of(&self, addresses: &Addresses) -> bool {
+    pub(crate) fn has_ports_of(&self, addresses: &Addresses) -> bool {
         let port = |address: &str| address.rsplit(':').next().map(str::to_owned);
         self.addresses().iter().all(|(purpose, own)| port(addresses.get(purpose)) == port(own))
     }
 
-    pub(super) fn addresses(&self) -> Addresses {
+    pub(crate) fn addresses(&self) -> Addresses {
         let mut addresses = Addresses::default();
         addresses.set(Addresses::ELECTION, self.addr(self.election_port));
         addresses.set(Addresses::MESSAGE, self.addr(self.quorum_port));
@@ -59,7 +59,7 @@ impl ServerLine {
         addresses
     }
 
-    pub(super) fn matches(&self, other: &Self) -> bool {
+    pub(crate) fn matches(&self, other: &Self) -> bool {
         // A line with `0.0.0.0` has the ports on which its server listens, and others may reach
         // them under other numbers.
         let is_local = self.host.is_none() || other.host.is_none();
@@ -85,31 +85,31 @@ pub struct ServerList {
 }
 
 impl ServerList {
-    pub(super) fn own_line(&self) -> Option<&ServerLine> {
+    pub(crate) fn own_line(&self) -> Option<&ServerLine> {
         self.lines.get(&self.own_id)
     }
 
     /// The line with the member's name, or else with its address.
-    pub(super) fn line_of(&self, member: &Member) -> Option<&ServerLine> {
+    pub(crate) fn line_of(&self, member: &Member) -> Option<&ServerLine> {
         let has_address = |line: &&ServerLine| line.addr(line.quorum_port) == member.message_addr();
         let named = member.server_id().and_then(|id| self.lines.get(&id));
         named.or_else(|| self.lines.values().find(has_address))
     }
 
     /// The id that a server gets in a new ensemble. Unlike ZooKeeper's, these begin at 1.
-    pub(super) fn node_id(&self, id: u32) -> NodeId {
+    pub(crate) fn node_id(&self, id: u32) -> NodeId {
         NodeId::new(id.saturating_add(self.lines.contains_key(&0).into()))
     }
 
-    pub(super) fn voter(&self, id: u32) -> Option<&ServerLine> {
+    pub(crate) fn voter(&self, id: u32) -> Option<&ServerLine> {
         self.lines.get(&id).filter(|line| !line.is_observer)
     }
 
-    pub(super) fn others(&self) -> impl Iterator<Item = (u32, &ServerLine)> {
+    pub(crate) fn others(&self) -> impl Iterator<Item = (u32, &ServerLine)> {
         self.lines.iter().map(|(id, line)| (*id, line)).filter(|(id, _)| *id != self.own_id)
     }
 
-    pub(super) fn other_voters(&self) -> impl Iterator<Item = (u32, &ServerLine)> {
+    pub(crate) fn other_voters(&self) -> impl Iterator<Item = (u32, &ServerLine)> {
         self.others().filter(|(_, line)| !line.is_observer)
     }
 }
@@ -145,33 +145,33 @@ pub struct DataSize {
 
 /// A node's claim to create the ensemble from its files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Ballot {
-    pub(super) position: Option<Position>,
-    pub(super) server_id: u32,
-    pub(super) incarnation: u64,
+pub(crate) struct Ballot {
+    pub(crate) position: Option<Position>,
+    pub(crate) server_id: u32,
+    pub(crate) incarnation: u64,
 }
 
 impl Ballot {
-    pub(super) const fn rank(&self) -> (Option<Position>, u32) {
+    pub(crate) const fn rank(&self) -> (Option<Position>, u32) {
         (self.position, self.server_id)
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Offer {
+pub(crate) struct Offer {
     /// The id of the node's data directory.
-    pub(super) incarnation: u64,
-    pub(super) data: StoredData,
+    pub(crate) incarnation: u64,
+    pub(crate) data: StoredData,
     /// True if the node has reached all ports of all voters, and found no obstacle.
-    pub(super) is_ready: bool,
+    pub(crate) is_ready: bool,
     /// The ballot for which the node has created the fence.
-    pub(super) promise: Option<Ballot>,
+    pub(crate) promise: Option<Ballot>,
     /// `None` in release 0.4.0.
-    pub(super) room: Option<DataSize>,
+    pub(crate) room: Option<DataSize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// `zookeeper check` answers instead of a node. `data` is `None` if the files are unusable.
     Checking {
         data: Option<StoredData>,
@@ -184,22 +184,22 @@ pub(super) enum Stage {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Report {
-    pub(super) servers: ServerList,
-    pub(super) stage: Stage,
+pub(crate) struct Report {
+    pub(crate) servers: ServerList,
+    pub(crate) stage: Stage,
     /// True if the node changes the members when it leads. Release 0.4.0 lacks this field, and the
     /// following ones.
     #[serde(default)]
-    pub(super) follows_lines: bool,
+    pub(crate) follows_lines: bool,
     /// True if the node has no data, but its server has files of ZooKeeper, and no fence.
     #[serde(default)]
-    pub(super) has_zookeeper_data: bool,
+    pub(crate) has_zookeeper_data: bool,
     /// For `zabkeeper status`.
     #[serde(default)]
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// Lets a command tell whether the node runs from its `zoo.cfg`.
     #[serde(default)]
-    pub(super) origin: Option<String>,
+    pub(crate) origin: Option<String>,
 }
 
 /// The origin in the JSON of a node's report.
@@ -208,7 +208,7 @@ pub fn origin_in(report: &str) -> Option<String> {
 }
 
 impl Report {
-    pub(super) fn new(servers: &ServerList, stage: Stage) -> Self {
+    pub(crate) fn new(servers: &ServerList, stage: Stage) -> Self {
         let (servers, warnings) = (servers.clone(), Vec::new());
         Self {
             servers,
@@ -220,7 +220,7 @@ impl Report {
         }
     }
 
-    pub(super) fn publish(&self, published: &Published) {
+    pub(crate) fn publish(&self, published: &Published) {
         let mut report = self.clone();
         report.warnings.truncate(MAX_WARNINGS);
         report.origin.clone_from(&published.lock().origin);
@@ -235,10 +235,10 @@ impl Report {
 
 /// What is known about another server.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Peer {
-    pub(super) report: Option<Report>,
+pub(crate) struct Peer {
+    pub(crate) report: Option<Report>,
     /// The ports that do not answer, each with the reason.
-    pub(super) failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
-pub(super) type Peers = BTreeMap<u32, Peer>;
+pub(crate) type Peers = BTreeMap<u32, Peer>;

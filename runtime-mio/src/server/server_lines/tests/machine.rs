@@ -1,8 +1,8 @@
 //! The disk and the process of a simulated server. The process is a real replica.
 
+use crate::server::server_lines::report::{Ballot, Lines, Report, ServerList, Stage};
+use crate::server::server_lines::survey::{Answer, Survey};
 use crate::server::takeover::decision::Takeover;
-use crate::server::takeover::report::{Ballot, Lines, Report, ServerList, Stage};
-use crate::server::takeover::survey::{Answer, Survey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
