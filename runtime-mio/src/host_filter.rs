@@ -10,30 +10,44 @@ use zabkeeper_core::zab::Membership;
 
 /// Short, because a restarted container has a new address, and is refused until the next lookup.
 const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
+/// The addresses of a name are looked up this rarely while all connections match one of them.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Clones share the addresses of the names.
+/// Clones share the patterns, and the addresses of the names.
 #[derive(Clone, Debug)]
 pub(crate) struct HostFilter {
-    patterns: Vec<HostPattern>,
+    patterns: Arc<Mutex<Vec<HostPattern>>>,
     names: Arc<Mutex<BTreeMap<String, ResolvedName>>>,
 }
 
 #[derive(Debug, Default)]
 struct ResolvedName {
     addrs: Vec<IpAddr>,
-    /// `None` during a lookup.
-    next_lookup_at: Option<Instant>,
+    is_looking_up: bool,
+    looked_up_at: Option<Instant>,
 }
 
 impl HostFilter {
     pub(crate) fn new(patterns: &[HostPattern]) -> Self {
-        let filter = Self { patterns: patterns.to_vec(), names: Arc::default() };
-        for pattern in patterns {
-            if let HostPattern::Name(name) = pattern {
-                filter.addrs_of(name);
+        let filter = Self { patterns: Arc::default(), names: Arc::default() };
+        filter.replace(&[], patterns);
+        filter
+    }
+
+    /// Removes one occurrence of each pattern in `old`, since the operator may have listed it too.
+    pub(crate) fn replace(&self, old: &[HostPattern], new: &[HostPattern]) {
+        let mut patterns = self.patterns.lock().unwrap_or_else(PoisonError::into_inner);
+        for pattern in old {
+            if let Some(index) = patterns.iter().position(|known| known == pattern) {
+                patterns.remove(index);
             }
         }
-        filter
+        patterns.extend_from_slice(new);
+        for pattern in new {
+            if let HostPattern::Name(name) = pattern {
+                self.addrs_of(name, MIN_LOOKUP_INTERVAL);
+            }
+        }
     }
 
     /// This machine and the members may always connect. The error is a line for the log.
@@ -43,17 +57,21 @@ impl HostFilter {
         to: Option<IpAddr>,
         members: &Membership,
     ) -> Result<(), String> {
-        let matches = |pattern: &HostPattern| match pattern {
-            HostPattern::Name(name) => self.addrs_of(name).contains(&from),
-            HostPattern::Network(network) => network.contains(from),
+        let is_known = |max_age| {
+            let matches = |pattern: &HostPattern| match pattern {
+                HostPattern::Name(name) => self.addrs_of(name, max_age).contains(&from),
+                HostPattern::Network(network) => network.contains(from),
+            };
+            let addresses = members.members().values().map(|member| member.message_addr());
+            let mut member_hosts =
+                addresses.filter_map(|it| HostPattern::parse(it.rsplit_once(':')?.0));
+            self.patterns.lock().unwrap_or_else(PoisonError::into_inner).iter().any(matches)
+                || member_hosts.any(|host| matches(&host))
         };
-        let addresses = members.members().values().map(|member| member.message_addr());
-        let mut member_hosts =
-            addresses.filter_map(|it| HostPattern::parse(it.rsplit_once(':')?.0));
         if from.is_loopback()
             || to.is_some_and(|to| to.to_canonical() == from)
-            || self.patterns.iter().any(matches)
-            || member_hosts.any(|host| matches(&host))
+            || is_known(REFRESH_INTERVAL)
+            || is_known(MIN_LOOKUP_INTERVAL)
         {
             return Ok(());
         }
@@ -63,18 +81,14 @@ impl HostFilter {
         ))
     }
 
-    /// The last known addresses. Starts a lookup if one is due.
-    fn addrs_of(&self, name: &str) -> Vec<IpAddr> {
-        let now = Instant::now();
+    /// The last known addresses. Starts a lookup if they are older than `max_age`.
+    fn addrs_of(&self, name: &str, max_age: Duration) -> Vec<IpAddr> {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-        let new_entry = ResolvedName { addrs: Vec::new(), next_lookup_at: Some(now) };
-        let entry = names.entry(name.to_owned()).or_insert(new_entry);
-        if entry.next_lookup_at.is_some_and(|at| at <= now) {
+        let entry = names.entry(name.to_owned()).or_default();
+        if !entry.is_looking_up && entry.looked_up_at.is_none_or(|at| at.elapsed() >= max_age) {
             let (filter, name) = (self.clone(), name.to_owned());
             let builder = thread::Builder::new().name("lookup".to_owned());
-            if builder.spawn(move || filter.look_up(name)).is_ok() {
-                entry.next_lookup_at = None;
-            }
+            entry.is_looking_up = builder.spawn(move || filter.look_up(name)).is_ok();
         }
         entry.addrs.clone()
     }
@@ -83,7 +97,7 @@ impl HostFilter {
         let result = (name.as_str(), 0).to_socket_addrs();
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = names.entry(name).or_default();
-        entry.next_lookup_at = Some(Instant::now() + MIN_LOOKUP_INTERVAL);
+        (entry.is_looking_up, entry.looked_up_at) = (false, Some(Instant::now()));
         // The name server may be down, so a failure keeps the addresses.
         if let Ok(addrs) = result {
             entry.addrs = addrs.map(|addr| addr.ip().to_canonical()).collect();
@@ -96,6 +110,18 @@ mod tests {
     use super::*;
     use zabkeeper_core::types::NodeId;
     use zabkeeper_core::zab::Member;
+
+    #[test]
+    fn host_of_a_removed_line_is_refused_unless_the_operator_has_listed_it_too() {
+        let hosts = |hosts: &[&str]| -> Vec<_> {
+            hosts.iter().map(|host| HostPattern::parse(host).unwrap()).collect()
+        };
+        let filter = HostFilter::new(&hosts(&["10.0.0.2", "10.0.0.2", "10.0.0.3"]));
+        filter.clone().replace(&hosts(&["10.0.0.2", "10.0.0.3"]), &hosts(&["10.0.0.4"]));
+        let members = Membership::initial([].into());
+        let passes = |from: &str| filter.check(from.parse().unwrap(), None, &members).is_ok();
+        assert_eq!(["10.0.0.2", "10.0.0.3", "10.0.0.4"].map(passes), [true, false, true]);
+    }
 
     #[test]
     fn only_listed_hosts_members_and_this_machine_pass() {

@@ -1,16 +1,19 @@
 //! `--config zoo.cfg`: the options of a node that runs in the place of a ZooKeeper server, and the
 //! addresses at which commands reach it.
 
-use super::members::{Members, OwnHost};
+use super::members::{Members, OwnHost, first_request_port};
 use super::node_config::{NodeConfig, Purpose};
 use super::server_config::{ZkLayout, ZkServerConfig, is_zoo_cfg};
 use crate::exit::Failure;
+use crate::files::fence::Fence;
 use std::path::{Path, PathBuf};
 use zabkeeper_runtime_mio::config::{
     self, AdminConfig, ClientConfig, ConfigOverrides, DEFAULT_HISTORY_DIR, ServerConfig,
     ServerOptions, TranslatedConfig,
 };
-use zabkeeper_runtime_mio::server::takeover::{ServerList, founder_config};
+use zabkeeper_runtime_mio::server::takeover::{
+    NativePorts, ServerList, ServerPaths, founder_config,
+};
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaFlags};
 
 /// The ZooKeeper server that a node replaces.
@@ -20,6 +23,19 @@ pub(crate) struct ReplacedServer {
     pub(crate) zoo_cfg: PathBuf,
     pub(crate) origin: String,
     pub(crate) reloads_servers: bool,
+    first_request_port: u16,
+}
+
+impl ReplacedServer {
+    pub(crate) fn paths(&self, options: &ServerOptions) -> ServerPaths {
+        ServerPaths {
+            zoo_cfg: self.zoo_cfg.clone(),
+            node_dir: options.node().data_dir.clone(),
+            fences: Fence::new(&self.layout.data_dir, &self.layout.log_dir).files(),
+            origin: self.origin.clone(),
+            first_request_port: self.first_request_port,
+        }
+    }
 }
 
 /// The result of translating a `zoo.cfg` as far as possible.
@@ -96,7 +112,16 @@ impl Translation {
             self.remarks.extend_from_slice(&config.ambiguous_keys);
         }
         let (servers, reloads_servers) = (members.list, config.reloads_servers);
-        Ok((options, ReplacedServer { servers, layout, zoo_cfg, origin, reloads_servers }))
+        let first_request_port = first_request_port(config);
+        let replaced = ReplacedServer {
+            servers,
+            layout,
+            zoo_cfg,
+            origin,
+            reloads_servers,
+            first_request_port,
+        };
+        Ok((options, replaced))
     }
 }
 
@@ -116,7 +141,12 @@ pub(super) fn client_port_in(origin: &str) -> Option<u16> {
 
 pub(super) fn read_members(server: &ZkServerConfig) -> Result<Members, Diagnostic> {
     let own_id = server.own_id()?;
-    Members::new(&server.config, own_id, OwnHost::FromOthers, &server.file, &mut Vec::new())
+    let ZkServerConfig { config, file, .. } = server;
+    // A command that only needs addresses works even if the other settings are wrong.
+    let known_ports = server.layout().map_or(NativePorts::default(), |layout| {
+        NativePorts::read(&layout.node_dir, first_request_port(config))
+    });
+    Members::new(config, own_id, OwnHost::FromOthers, &known_ports, file, &mut Vec::new())
 }
 
 /// The lines `server.N` that a `zoo.cfg` has now.

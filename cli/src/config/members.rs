@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use zabkeeper_core::zab::MAX_MEMBERS;
-use zabkeeper_runtime_mio::server::takeover::{ServerLine, ServerList};
+use zabkeeper_runtime_mio::server::takeover::{NativePorts, ServerLine, ServerList};
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host, Location, Server, ZooConfig};
 
 const LOOPBACK: Host = Host::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
@@ -68,15 +68,22 @@ pub(crate) struct Members {
     pub(super) list: ServerList,
 }
 
+/// The native port of the first server on each host.
+pub(super) fn first_request_port(config: &ZooConfig) -> u16 {
+    config.request_port.unwrap_or(FIRST_REQUEST_PORT)
+}
+
 impl Members {
+    /// The servers in `known_ports` keep their native ports.
     pub(crate) fn new(
         config: &ZooConfig,
         own_id: u32,
         own_host: OwnHost<'_>,
+        known_ports: &NativePorts,
         file: &Location,
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
-        let first_port = config.request_port.unwrap_or(FIRST_REQUEST_PORT);
+        let first_port = first_request_port(config);
         let mut servers = config.servers.clone();
         if servers.is_empty() {
             remarks.push(file.diagnostic("no line begins with server.N, so the node runs alone"));
@@ -109,7 +116,7 @@ impl Members {
             let text = "node ids begin at 1, so each Id is 1 higher than the server's";
             remarks.push(servers[0].location.diagnostic(text));
         }
-        let mut peers = assign_ids_and_ports(&servers, id_offset, first_port, config);
+        let mut peers = assign_ids_and_ports(&servers, id_offset, known_ports, config);
         let lines = peers.iter().map(|member| (member.server.id, member.line())).collect();
         let mut own = peers.remove(own_index);
         if own.server.host.is_wildcard() {
@@ -177,11 +184,12 @@ fn check_addresses_differ(servers: &[Server]) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-/// Gives each server the first request port that is free on its machine, along with the next port.
+/// Gives each server without a known request port the first one that is free on its machine, along
+/// with the next port.
 fn assign_ids_and_ports(
     servers: &[Server],
     id_offset: u64,
-    first_port: u16,
+    known_ports: &NativePorts,
     config: &ZooConfig,
 ) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
@@ -195,8 +203,24 @@ fn assign_ids_and_ports(
         }
         let earlier_neighbours = members.iter().filter(|member| is_local(&member.server));
         used_ports.extend(earlier_neighbours.map(|member| member.request_port));
-        let mut request_port = first_port;
-        while used_ports.iter().any(|port| (request_port..=request_port + 1).contains(port)) {
+        let is_free = |used_ports: &[u16], port: u16| {
+            !used_ports.iter().any(|used| (port..=port.saturating_add(1)).contains(used))
+        };
+        let host = (!server.host.is_wildcard()).then(|| server.host.to_string());
+        let known_port = known_ports.port_of(server.id, host.as_deref(), server.quorum_port);
+        let known_port = known_port.filter(|port| is_free(&used_ports, *port));
+        for (host, port) in known_ports.all() {
+            if host.parse().is_ok_and(|host| server.host.is_same_machine(&host)) {
+                used_ports.push(port);
+            }
+        }
+        // The neighbours on a renamed host keep their ports until they have been restarted too.
+        let is_shared = servers.iter().filter(|other| is_local(other)).count() > 1;
+        let renamed_port = known_ports.port_of(server.id, None, server.quorum_port);
+        let renamed_port = renamed_port.filter(|port| is_shared && is_free(&used_ports, *port));
+        let known_port = known_port.or(renamed_port);
+        let mut request_port = known_port.unwrap_or(first_request_port(config));
+        while known_port.is_none() && !is_free(&used_ports, request_port) {
             request_port += REQUEST_PORT_STEP;
         }
         let node_id = u64::from(server.id) + id_offset;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Epoch, NodeId, Revision, Txid, Version};
+use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Revision, Txid, Version};
 use zabkeeper_core::zab::{Membership, Position};
 
 /// The data directory of a stopped node. The node cannot start while this value exists.
@@ -74,7 +74,15 @@ impl StoppedNode {
         }
         let offline = OfflineDir::open(dir);
         let offline = offline.map_err(|error| StoppedNodeError::Open(dir.to_path_buf(), error))?;
-        Ok(Self { dir: dir.to_path_buf(), offline })
+        Ok(Self::new(dir, offline))
+    }
+
+    pub(crate) fn new(dir: &Path, offline: OfflineDir) -> Self {
+        Self { dir: dir.to_path_buf(), offline }
+    }
+
+    pub(crate) const fn incarnation(&self) -> Incarnation {
+        self.offline.identity.incarnation
     }
 
     /// The data directory, as it was given to [`StoppedNode::open`].

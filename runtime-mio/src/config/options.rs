@@ -48,6 +48,8 @@ pub struct ServerOptions {
     pub(crate) request_hosts: Option<Vec<HostPattern>>,
     pub(crate) anonymous_access: AnonymousAccess,
     pub(crate) history: Option<HistoryConfig>,
+    /// True if the options come from a `zoo.cfg`.
+    pub(crate) is_translated: bool,
 }
 
 /// Settings that take precedence over a configuration file, such as those of a command line.
@@ -254,6 +256,7 @@ impl From<ServerConfig> for ServerOptions {
             request_hosts: None,
             anonymous_access: AnonymousAccess::Open,
             history: None,
+            is_translated: false,
         }
     }
 }

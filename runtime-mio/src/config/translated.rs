@@ -34,11 +34,15 @@ impl TranslatedConfig<'_> {
         let settings = self.settings.map_or_else(|| Ok("{}".to_owned()), read_config)?;
         let root = parse_patched_root(&file, self.json, &settings)?;
         let mut options = ServerOptions::load_fields(root, path, overrides)?;
-        if let Some(hosts) = &mut options.request_hosts {
+        options.is_translated = true;
+        let settings = parse_json(&file, &settings)?;
+        // A reload removes the host of a line once, so each line must add it only once.
+        if let Some(hosts) = &mut options.request_hosts
+            && settings.field("RequestHosts").is_some()
+        {
             let mut translated = parse_root(&file, self.json)?;
             hosts.extend(take_request_hosts(&mut translated)?.unwrap_or_default());
         }
-        let settings = parse_json(&file, &settings)?;
         self.restrict_anonymous_callers(&mut options, settings.field(ANONYMOUS_ACCESS_FIELD));
         if let Some(zookeeper) = &mut options.zookeeper {
             let addr = settings.field("ZooKeeper").and_then(|json| json.field("AdminServerAddr"));

@@ -6,6 +6,8 @@
 //! address translation. So a difference does not show that the node has moved. Instead, a file in
 //! the data directory contains the addresses that were configured at the previous start. Only
 //! configured addresses that differ from those in the file replace the ones in the log.
+//!
+//! A node that runs from `zoo.cfg` uses only the file. The lines of a majority move it.
 
 use super::handle::EngineHandle;
 use crate::admin_client::{AdminClient, AdminError};
@@ -64,11 +66,11 @@ impl AddressChange {
             None if config.core.joined.is_some() => false,
             None => return None,
         };
-        let previous = match fs::read_to_string(data_dir.join(ADDRESSES_FILE)) {
-            Ok(text) => parse_addresses(&text),
+        let previous = match read_addresses(&data_dir) {
+            Some(previous) => previous,
             // Without the file, the previous configuration is unknown. Then compare with the log.
-            Err(_) if is_recorded => addresses.clone(),
-            Err(_) => Addresses::default(),
+            None if is_recorded => addresses.clone(),
+            None => Addresses::default(),
         };
         let has_formed = members.cluster().is_some() || config.core.joined.is_some();
         if addresses == previous || !has_formed {
@@ -248,18 +250,19 @@ fn format_addresses(addresses: &Addresses) -> String {
     addresses.iter().map(|(purpose, address)| format!("{purpose} {address}\n")).collect()
 }
 
-/// Parses text in the format that [`format_addresses`] returns.
-fn parse_addresses(text: &str) -> Addresses {
+/// The addresses that [`save_addresses`] has saved.
+pub(crate) fn read_addresses(dir: &Path) -> Option<Addresses> {
+    let text = fs::read_to_string(dir.join(ADDRESSES_FILE)).ok()?;
     let mut addresses = Addresses::default();
     for (purpose, address) in text.lines().filter_map(|line| line.split_once(' ')) {
         addresses.set(purpose, address);
     }
-    addresses
+    Some(addresses)
 }
 
 /// Saves the configured addresses for the next start. Without the file, the next start compares its
 /// configuration with the addresses in the log.
-fn save_addresses(dir: &Path, addresses: &Addresses) {
+pub(crate) fn save_addresses(dir: &Path, addresses: &Addresses) {
     let file = dir.join(ADDRESSES_FILE);
     let text = format_addresses(addresses);
     if fs::read_to_string(&file).is_ok_and(|saved| saved == text) {

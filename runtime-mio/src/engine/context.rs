@@ -75,21 +75,23 @@ impl<R: AnyReplica + ?Sized> Context<R> {
         self.replica.node().ensemble().latest()
     }
 
-    /// The current address of a member. `None` if its name is not resolved.
+    /// The current address of a member. `None` if its name is not resolved, or if this node must
+    /// not contact it there.
     pub(crate) fn resolve_member(
         &mut self,
         node: NodeId,
         address_of: fn(&Member) -> &str,
     ) -> Option<SocketAddr> {
-        let Self { now, name_cache, replica, .. } = self;
-        let member = replica.node().ensemble().member(node)?;
-        name_cache.lookup(address_of(member), now.at)
+        let Self { now, name_cache, replica, shared, .. } = self;
+        let address = address_of(replica.node().ensemble().member(node)?);
+        shared.published.may_contact(address).then(|| name_cache.lookup(address, now.at))?
     }
 
     /// The addresses at which a member may receive datagrams. Omits names that are not resolved.
     pub(crate) fn resolve_election_addrs(&mut self, node: NodeId) -> Vec<SocketAddr> {
-        let Self { now, name_cache, replica, .. } = self;
-        let addresses = replica.node().ensemble().election_addresses(node);
+        let Self { now, name_cache, replica, shared, .. } = self;
+        let mut addresses = replica.node().ensemble().election_addresses(node);
+        addresses.retain(|address| shared.published.may_contact(address));
         addresses.into_iter().filter_map(|name| name_cache.lookup(name, now.at)).collect()
     }
 

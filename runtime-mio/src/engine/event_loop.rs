@@ -21,7 +21,7 @@
 
 use super::disk::DiskQueue;
 use super::election::handler::ElectionHandler;
-use super::exit_reason::ExitReason;
+use super::exit_reason::{ExitReason, describe_halt_for_zoo_cfg};
 use super::frontend::{AppContext, Frontend};
 use super::handle::EngineRequest;
 use super::listeners::{AcceptResult, Listeners};
@@ -453,7 +453,12 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             Action::Checkpoint(checkpoint) => disk.enqueue(StorageCommand::Checkpoint(checkpoint)),
             Action::Note(note) => cx.log_note(&note),
             Action::Halt(reason) => {
-                log::log!(halt_level(&reason), "{} halts: {reason}", cx.shared.node);
+                let text = if cx.shared.published.runs_from_zoo_cfg() {
+                    describe_halt_for_zoo_cfg(&reason)
+                } else {
+                    reason.to_string()
+                };
+                log::log!(halt_level(&reason), "{} halts: {text}", cx.shared.node);
                 self.exit_reason.get_or_insert(ExitReason::Halted(reason));
             }
         }
@@ -485,6 +490,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
                     self.drain_events();
                 }
                 EngineRequest::Located(members) => self.cx.replica.report_located(members),
+                EngineRequest::Redirect(members) => self.handle_event(Event::Redirected(members)),
                 EngineRequest::Stop => self.begin_shutdown(),
             }
         }

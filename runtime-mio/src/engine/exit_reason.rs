@@ -27,6 +27,17 @@ impl ExitReason {
         Self::Failed(format!("a bug in the node: {text}"))
     }
 
+    /// The reason as text for a node that runs from `zoo.cfg`, with the remedies that it has.
+    #[doc(hidden)]
+    pub fn describe_for_zoo_cfg(&self) -> String {
+        match self {
+            Self::Halted(reason) => {
+                format!("the node halted: {}", describe_halt_for_zoo_cfg(reason))
+            }
+            reason => reason.to_string(),
+        }
+    }
+
     /// The exit code for a process whose node ended for this reason.
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -47,6 +58,29 @@ impl ExitReason {
             Self::Halted(HaltReason::Unsupported { .. }) => exit_code::NEWER_DATA,
             Self::Halted(_) => exit_code::HALTED,
         }
+    }
+}
+
+/// The core's own texts name keys of the configuration in JSON.
+pub(super) fn describe_halt_for_zoo_cfg(reason: &HaltReason) -> String {
+    match reason {
+        HaltReason::NotMember => {
+            "this node is not a member of the ensemble. If the lines server.N \
+            have removed it, it joins again when it starts while they list it. If a command has \
+            removed it, start it with an empty data directory, and run `zabkeeper member add`"
+                .to_owned()
+        }
+        HaltReason::WrongDisk { .. } | HaltReason::OldDisk => "the ensemble knows this node by \
+            another data directory, or by a later state of this one. If a copy of it runs \
+            elsewhere, stop one of them. A server that the lines server.N list joins again when it \
+            starts"
+            .to_owned(),
+        HaltReason::TwinOfMember { peer } | HaltReason::ForeignPeer { peer } => format!(
+            "the node at {peer} belongs to another ensemble, which has a member at this node's \
+             address. If this server belongs to it, give it the lines server.N of that ensemble. \
+             Otherwise, remove this address from that ensemble's lines"
+        ),
+        reason => reason.to_string(),
     }
 }
 

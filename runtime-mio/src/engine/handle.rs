@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, PoisonError};
 use zabkeeper_core::types::NodeId;
-use zabkeeper_core::zab::{Member, ProbeResult, Status};
+use zabkeeper_core::zab::{Member, Membership, ProbeResult, Status};
 
 /// Maximum number of queued requests from this process. If a queue is full, callers block.
 pub(crate) const INBOX_CAPACITY: usize = 1024;
@@ -30,6 +30,7 @@ pub(crate) enum EngineRequest {
     Status(SyncSender<Status>),
     ProbeResults(Vec<ProbeResult>),
     Located(BTreeMap<NodeId, Member>),
+    Redirect(Arc<Membership>),
     Stop,
 }
 

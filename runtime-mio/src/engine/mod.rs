@@ -13,7 +13,7 @@
 //! - `monitoring`: log lines, metrics and status for the operator
 //! - `context`: the context that all parts share
 
-mod address_change;
+pub(crate) mod address_change;
 pub(crate) mod context;
 mod diagnostics;
 mod disk;

@@ -1,7 +1,10 @@
 //! What a node that runs from `zoo.cfg` tells probes and the other servers. The threads of
-//! `takeover` write it, and all ports read it, before and after the node has started.
+//! `takeover` and `server_lines` write it, and all ports read it, before and after the node has started.
 
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use zabkeeper_core::zab::Membership;
 
 /// Whether the node answers `ruok` with `imok`, and so lets a rollout go on to the next server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -18,7 +21,11 @@ pub(crate) enum Readiness {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Published(Arc<Mutex<PublishedState>>);
+pub(crate) struct Published {
+    state: Arc<Mutex<PublishedState>>,
+    /// Not part of the state, because every iteration of the event loop reads it.
+    awaits_majority: Arc<AtomicBool>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct PublishedState {
@@ -29,11 +36,37 @@ pub(crate) struct PublishedState {
     pub(crate) server_id: Option<u32>,
     pub(crate) warning_count: usize,
     pub(crate) pending_line_count: usize,
+    pub(crate) lists_other_voters: bool,
+    /// The members with which the node has started.
+    pub(crate) first_members: Option<Arc<Membership>>,
+    /// True if the start has found a client's write in the log, which may not be applied yet.
+    pub(crate) has_writes: bool,
+    /// The only addresses that a node may contact after it has moved. Its directory may be a copy
+    /// for tests, whose log still has the addresses of the real servers.
+    pub(crate) allowed_addresses: Option<BTreeSet<String>>,
 }
 
 impl Published {
     pub(crate) fn lock(&self) -> MutexGuard<'_, PublishedState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn runs_from_zoo_cfg(&self) -> bool {
+        self.lock().origin.is_some()
+    }
+
+    pub(crate) fn may_contact(&self, address: &str) -> bool {
+        self.lock().allowed_addresses.as_ref().is_none_or(|allowed| allowed.contains(address))
+    }
+
+    /// True while the node serves no client, because it has started with new lines, and no majority
+    /// of their voters belongs to its ensemble yet.
+    pub(crate) fn awaits_majority(&self) -> bool {
+        self.awaits_majority.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_awaits_majority(&self, awaits_majority: bool) {
+        self.awaits_majority.store(awaits_majority, Ordering::Release);
     }
 
     pub(crate) fn readiness(&self) -> Readiness {

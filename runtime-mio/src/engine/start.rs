@@ -27,7 +27,7 @@ use crate::storage::{
 };
 use crate::tls::{Handshakes, ZooKeeperTls, node_connector};
 use mio::{Poll, Waker};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
@@ -93,8 +93,9 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
 ) -> Result<(PreparedNode<A, F>, H), StartError> {
     let clock = Clock::start();
     config.data_dir = storage::absolute_path(config.data_dir);
+    let connector = node_connector(sockets.tls.as_ref());
     let (mut prober, invitations) =
-        ClusterProber::new(&config, &endpoints, node_connector(sockets.tls.as_ref()));
+        ClusterProber::new(&config, &endpoints, connector, sockets.published.clone());
     let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
         restore_node(&mut config, storage_engine, &sockets, &mut prober, &clock)?;
     let socket_error = StartError::socket_setup_failed;
@@ -110,6 +111,8 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
         disk_space: Arc::default(),
         local_request_addr: sockets.local_request_addr().map_err(socket_error)?,
         tls: sockets.tls.clone(),
+        published: sockets.published.clone(),
+        host_filter: sockets.host_filter.clone(),
         exit_reason: Mutex::new(None),
     });
     let handle = EngineHandle { inbox_sender, waker, shared: Arc::clone(&shared) };
@@ -202,7 +205,8 @@ fn build_authenticator(
 ) -> Result<Option<Arc<VoteAuthenticator>>, StartError> {
     let Some(tls) = shared.tls.clone() else { return Ok(None) };
     let socket = election_socket.try_clone().map_err(StartError::socket_setup_failed)?;
-    Ok(Some(VoteAuthenticator::new(shared.node, tls, socket, name_cache.resolver())))
+    let (resolver, published) = (name_cache.resolver(), shared.published.clone());
+    Ok(Some(VoteAuthenticator::new(shared.node, tls, socket, resolver, published)))
 }
 
 /// A node with the state from its data directory.
@@ -223,12 +227,15 @@ fn restore_node<A: Application>(
     prober: &mut ClusterProber,
     clock: &Clock,
 ) -> Result<RestoredNode<A>, StartError> {
-    let opened = open_data_dir(config, storage_engine)?;
+    let runs_from_zoo_cfg = sockets.published.runs_from_zoo_cfg();
+    let opened = open_data_dir(config, storage_engine, runs_from_zoo_cfg)?;
     let OpenedStorage { store, recovered, digest, items, created, joined } = opened;
     config.core.joined = joined;
     join::remove_id_files(&config.data_dir);
     let configured = sockets.configured_member.clone();
     let configured = configured.or_else(|| config.membership.members().get(&config.node).cloned());
+    // With `zoo.cfg`, only the lines of a majority move a member.
+    let configured = configured.filter(|_| !runs_from_zoo_cfg);
     // Use the node id in the data directory, not the configured one. If the configuration contains
     // no ids, the nodes are numbered in the order of their addresses, so a new address can change
     // the configured id.
@@ -257,13 +264,13 @@ fn restore_node<A: Application>(
 fn open_data_dir(
     config: &ServerConfig,
     engine: Option<StorageEngine>,
+    runs_from_zoo_cfg: bool,
 ) -> Result<OpenedStorage, StartError> {
-    let pending_id = if storage::has_node_data(&config.data_dir) {
-        None
+    let bootstrap = if storage::has_node_data(&config.data_dir) {
+        bootstrap_config_for_data(config, runs_from_zoo_cfg)
     } else {
-        check_first_start(config, config.membership.cluster().is_some())?
+        bootstrap_config(config, check_first_start(config, config.membership.cluster().is_some())?)
     };
-    let bootstrap = bootstrap_config(config, pending_id);
     Ok(storage::open_with_engine(&config.data_dir, &config.storage, &bootstrap, engine)?)
 }
 
@@ -286,10 +293,20 @@ pub(crate) fn check_first_start(
     }
 }
 
-pub(crate) fn bootstrap_config(
+/// With JSON, the configured addresses must show that a directory is the node's own. With `zoo.cfg`,
+/// the `myid` and the other servers decide that, so servers can swap their addresses.
+pub(crate) fn bootstrap_config_for_data(
     config: &ServerConfig,
-    pending_id: Option<Incarnation>,
+    runs_from_zoo_cfg: bool,
 ) -> BootstrapConfig {
+    let mut bootstrap = bootstrap_config(config, None);
+    if runs_from_zoo_cfg {
+        bootstrap.membership = Arc::new(Membership::initial(BTreeMap::new()));
+    }
+    bootstrap
+}
+
+fn bootstrap_config(config: &ServerConfig, pending_id: Option<Incarnation>) -> BootstrapConfig {
     BootstrapConfig {
         node: config.node,
         membership: Arc::clone(&config.membership),

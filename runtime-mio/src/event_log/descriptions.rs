@@ -102,9 +102,20 @@ pub(crate) const fn halt_level(reason: &HaltReason) -> Level {
     }
 }
 
-/// The reason why one node refuses another, as text.
-pub(crate) fn describe_rejection(reason: &Rejection) -> String {
+/// Such an ensemble has no lists of nodes to compare, and its planner says what to do.
+pub(crate) fn follows_zoo_cfg(members: &Membership) -> bool {
+    members.members().values().any(|member| member.server_name().is_some())
+}
+
+/// The reason why one node refuses another that knows these `members`, as text.
+pub(crate) fn describe_rejection(reason: &Rejection, members: &Membership) -> String {
     match reason {
+        Rejection::WrongCluster { .. } if follows_zoo_cfg(members) => {
+            "it belongs to another ensemble".to_owned()
+        }
+        Rejection::WrongDisk if follows_zoo_cfg(members) => {
+            "it knows this node by another data directory".to_owned()
+        }
         Rejection::WrongCluster { members } if members.members().is_empty() => {
             "the lists of nodes differ; make the configuration files agree".to_owned()
         }

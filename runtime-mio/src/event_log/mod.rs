@@ -7,8 +7,8 @@ mod rate_limiter;
 
 pub(crate) use audit_limiter::{AUDIT_SUMMARY_INTERVAL, AuditLimiter, Suppressed};
 pub(crate) use descriptions::{
-    describe_admin_request, describe_close_reason, describe_rejection, format_members, halt_level,
-    rejection_level,
+    describe_admin_request, describe_close_reason, describe_rejection, follows_zoo_cfg,
+    format_members, halt_level, rejection_level,
 };
 pub(crate) use note_lines::{NoteLine, describe_note, leader_loss_counter};
 pub(crate) use rate_limiter::LogRateLimiter;

@@ -5,7 +5,7 @@
 
 use super::descriptions::{
     describe_follower_leave_reason, describe_leave_reason, describe_peer_fault, describe_rejection,
-    describe_sync_kind, rejection_level,
+    describe_sync_kind, follows_zoo_cfg, rejection_level,
 };
 use crate::metrics::Counter;
 use log::Level;
@@ -46,7 +46,7 @@ pub(crate) fn describe_note(note: &Note, members: &Membership) -> NoteLine {
     describe_membership_note(note, members)
         .or_else(|| describe_transition(note))
         .or_else(|| describe_sync_progress(note))
-        .or_else(|| describe_identity_check(note))
+        .or_else(|| describe_identity_check(note, members))
         .or_else(|| describe_problem(note))
         .unwrap_or_else(|| NoteLine::debug(Counter::NoteOther, format!("{note:?}")))
 }
@@ -250,8 +250,12 @@ fn describe_sync_progress(note: &Note) -> Option<NoteLine> {
 }
 
 /// The line for a note about the identity of a node.
-fn describe_identity_check(note: &Note) -> Option<NoteLine> {
+fn describe_identity_check(note: &Note, members: &Membership) -> Option<NoteLine> {
     let line = match note {
+        Note::ForeignVote(node) if follows_zoo_cfg(members) => NoteLine::warn(
+            Counter::NoteForeignVote,
+            format!("ignored a vote from {node} of another ensemble"),
+        ),
         Note::ForeignVote(node) => NoteLine::warn(
             Counter::NoteForeignVote,
             format!(
@@ -289,8 +293,10 @@ fn describe_identity_check(note: &Note) -> Option<NoteLine> {
             Counter::NoteRejectedBy,
             rejection_level(why),
             match peer {
-                Some(peer) => format!("{peer} refuses this node: {}", describe_rejection(why)),
-                None => format!("a node refuses this one: {}", describe_rejection(why)),
+                Some(peer) => {
+                    format!("{peer} refuses this node: {}", describe_rejection(why, members))
+                }
+                None => format!("a node refuses this one: {}", describe_rejection(why, members)),
             },
         ),
         _ => return None,

@@ -5,6 +5,7 @@ use super::client::handler::ClientHandler;
 use super::context::Context;
 use super::gauges;
 use super::handle::LoopRequest;
+use super::server_lines::inventory::Usage;
 use super::shared::ServerShared;
 use crate::engine::frontend::Frontend;
 use crate::engine::port_handler::PortHandler;
@@ -13,11 +14,11 @@ use crate::engine::published::Readiness;
 use crate::metrics::Counter;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use zabkeeper_core::api::{Effect, Query};
+use zabkeeper_core::api::{Effect, Query, Refusal, RequestResult};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Replica};
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::RequestId;
+use zabkeeper_core::types::{RequestId, SessionId};
 
 pub(super) struct TreeFrontend {
     clients: ClientHandler,
@@ -60,6 +61,15 @@ impl TreeFrontend {
             }
             LoopRequest::StateBytes(reply_sender) => {
                 let _ = reply_sender.try_send(cx.replica.app().memory_bytes() as u64);
+            }
+            LoopRequest::StatusAndUsage(reply_sender) => {
+                let _ = reply_sender.try_send((cx.status(), Usage::of(cx.replica.app())));
+            }
+            LoopRequest::KeepAllSessionsAlive => {
+                let sessions = cx.replica.app().export_sessions();
+                let ids: Vec<_> =
+                    sessions.map(|it| SessionId::new(it.id.cast_unsigned())).collect();
+                cx.replica.keep_alive(cx.now, ids);
             }
             LoopRequest::HistoryWarning(text) => {
                 let text = format!("{}: {text}", cx.shared.node);
@@ -122,7 +132,13 @@ impl Frontend<Store> for TreeFrontend {
     }
 
     fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
-        self.clients.take_requests()
+        let mut requests = self.clients.take_requests();
+        if self.shared.published.awaits_majority() {
+            for request in requests.drain(..) {
+                self.clients.on_result(request.ticket, RequestResult::Refused(Refusal::NoLeader));
+            }
+        }
+        requests
     }
 
     fn report_keepalives(&mut self, cx: &mut Context) {
@@ -137,6 +153,7 @@ impl Frontend<Store> for TreeFrontend {
             }
             ClientOutput::Applied(revision, effect_range) => {
                 self.clients.on_applied(revision, &effects[effect_range]);
+                self.shared.change_waiter.wake();
             }
             ClientOutput::Installed(revision) => {
                 self.clients.on_snapshot_installed(revision);

@@ -59,7 +59,7 @@ pub(super) fn observe(cx: &Context, shared: &ServerShared, handler: &ClientHandl
         gauges,
         log: cx.telemetry.recent_lines(),
         disk: None,
-        is_ready: shared.is_ready(cx),
+        is_ready: shared.is_ready(cx) && !shared.published.awaits_majority(),
         status,
         details,
     }

@@ -3,6 +3,7 @@
 use super::backup::{CopyPurpose, CopyRequest};
 use super::client::load_sampler::{SampleRequest, SampleResult};
 use super::client::sockets::InProcessClient;
+use super::server_lines::inventory::Usage;
 use super::shared::{HistoryGauges, ServerShared};
 use super::undelete_token::UndeleteToken;
 use crate::engine::exit_reason::ExitReason;
@@ -46,6 +47,8 @@ pub(super) enum LoopRequest {
     StateBytes(SyncSender<u64>),
     HistoryWarning(String),
     SampleLoad(SampleRequest),
+    StatusAndUsage(SyncSender<(Status, Usage)>),
+    KeepAllSessionsAlive,
     KeepImportedSessionsAlive,
 }
 
@@ -228,6 +231,17 @@ impl Handle {
         let (reply_sender, bytes) = sync_channel(1);
         self.send_request(LoopRequest::StateBytes(reply_sender))?;
         bytes.recv().map_err(|_| NotRunningError)
+    }
+
+    pub(super) fn status_and_usage(&self) -> Result<(Status, Usage), NotRunningError> {
+        let (reply_sender, reply) = sync_channel(1);
+        self.send_request(LoopRequest::StatusAndUsage(reply_sender))?;
+        reply.recv().map_err(|_| NotRunningError)
+    }
+
+    /// Lets the node unpark the calling thread once, when it next applies a command.
+    pub(crate) fn unpark_on_change(&self) {
+        self.shared.change_waiter.register();
     }
 
     /// Shows a warning in the log and in the console, unless the node has stopped.

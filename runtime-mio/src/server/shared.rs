@@ -8,7 +8,9 @@ use crate::engine::published::{Published, Readiness};
 use crate::engine::sockets::Sockets;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
+use std::thread::{self, Thread};
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::zab::Limits;
 
@@ -19,6 +21,29 @@ pub(crate) struct HistoryGauges {
     pub(crate) revision: Option<u64>,
     pub(crate) oldest_seconds: Option<u64>,
     pub(crate) bytes: u64,
+}
+
+/// A thread that sleeps while the tree does not change, so that an idle node needs no polling.
+#[derive(Debug, Default)]
+pub(super) struct ChangeWaiter {
+    is_waiting: AtomicBool,
+    thread: OnceLock<Thread>,
+}
+
+impl ChangeWaiter {
+    pub(super) fn register(&self) {
+        self.thread.get_or_init(thread::current);
+        self.is_waiting.store(true, Ordering::Release);
+    }
+
+    pub(super) fn wake(&self) {
+        if self.is_waiting.load(Ordering::Acquire) {
+            self.is_waiting.store(false, Ordering::Release);
+            if let Some(thread) = self.thread.get() {
+                thread.unpark();
+            }
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -33,6 +58,7 @@ pub(crate) struct ServerShared {
     pub(super) access_mode: SharedAccessMode,
     /// `None` if the node keeps no history.
     pub(super) history: Mutex<Option<HistoryGauges>>,
+    pub(super) change_waiter: ChangeWaiter,
 }
 
 impl ServerShared {
@@ -50,6 +76,7 @@ impl ServerShared {
             published: sockets.published.clone(),
             access_mode: SharedAccessMode::default(),
             history: Mutex::new(None),
+            change_waiter: ChangeWaiter::default(),
         })
     }
 

@@ -11,7 +11,8 @@ use crate::engine::handle::INBOX_CAPACITY;
 use crate::engine::resources;
 use crate::engine::sockets::{ACCEPT_BACKLOG, Sockets};
 use crate::engine::start::{
-    self, FrontendSetup, PreparedNode, TlsSetup, bootstrap_config, check_first_start, load_state,
+    self, FrontendSetup, PreparedNode, TlsSetup, bootstrap_config_for_data, check_first_start,
+    load_state,
 };
 use crate::engine::start_error::StartError;
 use crate::recorder::owner::Owner;
@@ -139,7 +140,8 @@ pub fn check_data_dir(options: &ServerOptions) -> Result<(), StartError> {
         check_history_owner(options, None)?;
         return if dir.exists() { Ok(storage::check_no_orphaned_data(dir)?) } else { Ok(()) };
     }
-    let offline = OfflineDir::open_as(dir, Some(&bootstrap_config(&config, None)))?;
+    let bootstrap = bootstrap_config_for_data(&config, options.is_translated);
+    let offline = OfflineDir::open_as(dir, Some(&bootstrap))?;
     check_history_owner(options, Some(offline.identity.incarnation))?;
     let state = offline.open_state(None)?;
     load_state::<Store>(state.items, state.meta.digest, state.meta.applied).map(drop)

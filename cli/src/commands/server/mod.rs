@@ -33,6 +33,7 @@ use zabkeeper_runtime_mio::admin_port::AdminPort;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, TlsConfig};
 use zabkeeper_runtime_mio::exit_code::HALTED;
 use zabkeeper_runtime_mio::server::Handle;
+use zabkeeper_runtime_mio::server::takeover::learn_native_ports;
 
 /// Time limit for writing the remaining log lines before the process ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -106,7 +107,12 @@ fn run_node(
         Failure::new(OTHER_FAILURE, format_args!("cannot start the watchdog: {error}"))
     })?;
 
-    let (options, replaced) = load_config(args, BIND_TIMEOUT)?;
+    let (mut options, mut replaced) = load_config(args, BIND_TIMEOUT)?;
+    if let Some(server) = &replaced
+        && learn_native_ports(&options, &server.servers, &server.paths(&options))?
+    {
+        (options, replaced) = load_config(args, BIND_TIMEOUT)?;
+    }
     let config = options.node();
     for warning in check::config_warnings(config) {
         warn!("{warning}");
@@ -159,6 +165,8 @@ fn run_node(
     if let Some(error) = fence_breach.and_then(|breach| breach.try_recv().ok()) {
         return Err(Failure::new(HALTED, error));
     }
+    let text =
+        if reconciler.is_some() { reason.describe_for_zoo_cfg() } else { reason.to_string() };
     if let Some(reconciler) = reconciler
         && reconciler.prepare_rejoin(&reason)?
     {
@@ -171,19 +179,16 @@ fn run_node(
     }
     match reason.exit_code() {
         0 => {
-            info!("{reason}");
+            info!("{text}");
             Ok(0)
         }
-        code => Err(Failure::new(code, reason)),
+        code => Err(Failure::new(code, text)),
     }
 }
 
 /// Replaces this process by a new one, which ends all threads that still use the old data. Returns
 /// only after an error.
 fn restart(streams: &OutputStreams) -> Failure {
-    info!(
-        "the lines server.N want this server, so it starts again, and joins without its old data"
-    );
     streams.flush();
     let mut args = env::args_os();
     let name = args.next().unwrap_or_default();

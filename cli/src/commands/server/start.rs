@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::sync::mpsc::Receiver;
 use zabkeeper_runtime_mio::admin_port::ZooKeeperHttp;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
-use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread, Reloader, ServerPaths};
+use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread, Reloader};
 use zabkeeper_runtime_mio::server::{JoiningNode, Server, Sockets, StartError};
 
 impl From<StartError> for Failure {
@@ -54,7 +54,8 @@ pub(super) struct StartedNode {
 
 /// For a port that is in use, although `zoo.cfg` does not name it.
 pub(super) const SHARED_MACHINE_ADVICE: &str = "If a node of another ensemble runs on this machine, \
-    choose other ports with a line such as zabkeeper.requestPort=5103 on all servers of this one";
+    choose other ports with a line such as zabkeeper.requestPort=5103 on all servers of this one. If an \
+    empty server of this ensemble has the port, stop it, and start it after the others";
 
 pub(super) fn start_in_place_of(
     mut replaced: ReplacedServer,
@@ -77,8 +78,7 @@ pub(super) fn start_in_place_of(
         return Err(Failure::usage(error));
     }
     let reloader = replaced.reloads_servers.then(|| Reloader::new(&replaced.servers, read_servers));
-    let (zoo_cfg, origin) = (replaced.zoo_cfg, replaced.origin);
-    let paths = ServerPaths { zoo_cfg, node_dir, fences: fence.files(), origin };
+    let paths = replaced.paths(&options);
     let on_wait = || notify("READY=1\nSTATUS=taking over from ZooKeeper");
     let servers = &mut replaced.servers;
     let sockets = takeover::prepare(&mut options, sockets, servers, &mut files, &paths, on_wait)?;

@@ -9,6 +9,7 @@ use clap::Args;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_runtime_mio::server::takeover::NativePorts;
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host};
 
 /// A remark can list all keys of a file.
@@ -70,7 +71,7 @@ fn node_config_json(
     let ZkServerConfig { file, config, .. } = server;
     let own_id = args.id.map_or_else(|| server.own_id(), Ok)?;
     let own_host = args.host.as_ref().map_or(OwnHost::InLine, OwnHost::Given);
-    let members = Members::new(config, own_id, own_host, file, remarks)?;
+    let members = Members::new(config, own_id, own_host, &NativePorts::default(), file, remarks)?;
     let node = NodeConfig::new(server, &members, Purpose::Print { must_join: args.join }, remarks)?;
     let json =
         serde_json::to_string_pretty(&node).map_err(|error| file.diagnostic(error.to_string()))?;

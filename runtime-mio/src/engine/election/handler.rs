@@ -270,7 +270,10 @@ fn on_rejection(
         return;
     }
     let text = match rejection {
-        Rejection::WrongCluster { members } if !members.members().is_empty() => {
+        Rejection::WrongCluster { members }
+            if !members.members().is_empty()
+                && !event_log::follows_zoo_cfg(cx.latest_members()) =>
+        {
             let theirs = event_log::format_members(members);
             let ours = event_log::format_members(cx.latest_members());
             let more = match omitted {
@@ -285,7 +288,7 @@ fn on_rejection(
         rejection => {
             format!(
                 "{node} at {from} refuses this node: {}",
-                event_log::describe_rejection(rejection)
+                event_log::describe_rejection(rejection, cx.latest_members())
             )
         }
     };

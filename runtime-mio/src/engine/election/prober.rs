@@ -3,6 +3,7 @@
 
 use crate::config::ServerConfig;
 use crate::engine::handle::{EngineHandle, EngineRequest};
+use crate::engine::published::Published;
 use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
 use crate::storage;
 use std::path::PathBuf;
@@ -100,6 +101,7 @@ pub(crate) struct ClusterProber {
     join_addresses: String,
     invitations: Receiver<Vec<ProbeTarget>>,
     connector: Connector,
+    published: Published,
     data_dir: PathBuf,
     /// True once the first round has begun.
     has_started: bool,
@@ -112,6 +114,7 @@ impl ClusterProber {
         config: &ServerConfig,
         join_endpoints: &[String],
         connector: Connector,
+        published: Published,
     ) -> (Self, SyncSender<Vec<ProbeTarget>>) {
         let origin = ProbeOrigin::Configuration;
         let peers = config.membership.members().iter().filter(|(node, _)| **node != config.node);
@@ -127,6 +130,7 @@ impl ClusterProber {
             join_addresses: join_endpoints.join("\n"),
             invitations,
             connector,
+            published,
             data_dir: config.data_dir.clone(),
             has_started: false,
             leaderless_since: None,
@@ -173,12 +177,19 @@ impl ClusterProber {
         let mut targets = invited.clone();
         let is_first_round = !self.has_started;
         self.has_started = true;
-        if self.must_verify_configuration(status, is_first_round) {
+        if !self.published.runs_from_zoo_cfg()
+            && self.must_verify_configuration(status, is_first_round)
+        {
             targets.extend(self.unknown_configured_nodes(status));
         }
         targets.extend(self.voters_to_probe_if_leaderless(status));
-        let results = probe_all(&self.connector, &targets, &probe);
+        targets.retain(|target| self.published.may_contact(&target.client_addr));
+        let mut results = probe_all(&self.connector, &targets, &probe);
         let is_foreign = |result: &ProbeResult| result.reply.cluster != status.membership.cluster();
+        // The lines of `zoo.cfg` decide between two ensembles, and stop neither for good.
+        if self.published.lock().lists_other_voters {
+            results.retain(|result| !is_foreign(result));
+        }
         if is_first_round && !results.iter().any(is_foreign) {
             self.save_join_addresses();
         }

@@ -7,7 +7,8 @@ pub(crate) mod listener;
 mod polling;
 mod words;
 
-pub(super) use identity::{read_pending_id, remove_id_files};
+pub(super) use identity::read_pending_id;
+pub(crate) use identity::remove_id_files;
 
 use super::sockets::Sockets;
 use super::start_error::StartError;

@@ -7,6 +7,7 @@ mod exchange;
 
 pub(super) use exchange::ExchangeError;
 
+use super::published::Published;
 use crate::net::{ResolveFn, resolve_with};
 use crate::tls::NodeTls;
 use crate::vote_keys::{KeyId, KeyTable, Side, VoteKey};
@@ -33,6 +34,7 @@ pub(crate) struct VoteAuthenticator {
     /// A second handle to the election socket.
     socket: UdpSocket,
     resolver: Arc<ResolveFn>,
+    published: Published,
     clock: Clock,
     table: Mutex<KeyTable>,
     /// Lock `table` first if both are needed.
@@ -66,12 +68,14 @@ impl VoteAuthenticator {
         tls: NodeTls,
         socket: UdpSocket,
         resolver: Arc<ResolveFn>,
+        published: Published,
     ) -> Arc<Self> {
         Arc::new(Self {
             node,
             tls,
             socket,
             resolver,
+            published,
             clock: Clock::start(),
             table: Mutex::default(),
             pending: Mutex::default(),
@@ -135,7 +139,8 @@ impl VoteAuthenticator {
         let Some(attempt) = self.table().begin_exchange(peer, self.clock.monotonic()) else {
             return;
         };
-        let addresses = ensemble.message_addresses(peer);
+        let mut addresses = ensemble.message_addresses(peer);
+        addresses.retain(|address| self.published.may_contact(address));
         let address = attempt.checked_rem(addresses.len()).and_then(|index| addresses.get(index));
         if !address.is_some_and(|address| self.spawn_exchange(peer, address, true)) {
             self.table().finish_exchange(peer, false, self.clock.monotonic());

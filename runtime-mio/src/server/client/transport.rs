@@ -20,6 +20,7 @@ use zabkeeper_core::api::{
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::{
     AuditActor, ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+    ZkNodeState,
 };
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Payload, SessionId};
@@ -70,6 +71,10 @@ impl<'a> ClientTransport<'a> {
 }
 
 impl Transport for ClientTransport<'_> {
+    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
+        ZkNodeState::of(&self.cx.replica).filter(|_| !self.cx.shared.published.awaits_majority())
+    }
+
     fn read(
         &mut self,
         id: ConnId,

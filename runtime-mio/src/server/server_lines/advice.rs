@@ -1,12 +1,16 @@
 //! Says what the servers wait for, and what an operator can do about it.
 
+use super::inventory::{Inventory, Standing};
 use super::planner::{Planner, is_planned_change, is_released};
 use super::readiness::find_predecessor;
+use super::record::Record;
 use super::report::{ServerLine, ServerList, Stage, server_name};
+use super::standing::StoredMember;
 use super::survey::{Answer, Survey};
 use super::target::differing_lines;
+use super::verdict::{Holders, Obstacle};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::types::NodeId;
+use zabkeeper_core::types::{ClusterId, NodeId};
 use zabkeeper_core::zab::{Member, MemberKind, Membership, Status};
 
 /// The files of a server, for commands that work as they are printed.
@@ -18,6 +22,8 @@ pub struct ServerPaths {
     pub fences: Vec<PathBuf>,
     /// Tells the servers of one machine apart.
     pub origin: String,
+    /// The value of `zabkeeper.requestPort`.
+    pub first_request_port: u16,
 }
 
 impl ServerPaths {
@@ -93,9 +99,9 @@ fn describe_stranger(id: u32, line: &ServerLine, server: &Answer) -> Option<Stri
         Some(_) if file.own_id != id => {
             Some(format!("the server at {addr} has the myid {}; give it {id}", file.own_id))
         }
-        _ if server.is_member() => Some(format!(
-            "the node at {addr} has other data; unless it joins by itself, move its directory away"
-        )),
+        _ if server.inventory().is_some() && server.report.stage != Stage::Joining => {
+            Some(format!("the server at {addr} has other data; its log says what it waits for"))
+        }
         Some(own) if !own.has_ports_of(&line.addresses()) => {
             Some(format!("the server at {addr} has other ports in its own line; correct that"))
         }
@@ -219,41 +225,48 @@ pub(super) fn describe_lost_quorum(
             paths.remove_fences()
         ));
     }
-    let (mut empty, mut unlisted) = (Vec::new(), Vec::new());
+    let [mut misplaced, mut empty, mut unlisted, mut silent] = [const { Vec::new() }; 4];
     for node in members.voters().filter(|node| answer_of(*node).is_none()) {
         let member = members.members().get(&node)?;
         let line = servers.line_of(member);
         let place = line.map_or(member.addresses.clone(), ServerLine::addresses);
-        if survey.empty_server(member.server_id(), &place).is_some() {
+        let has_directory = |answer: &Answer| {
+            answer.inventory().map(|it| it.directory) == member.incarnation.map(|it| it.get())
+        };
+        if survey.answers.values().any(has_directory) {
+            misplaced.push(node);
+        } else if survey.empty_server(member.server_id(), &place).is_some() {
             empty.push(node);
         } else if line.is_none() && !is_released(member) {
             unlisted.push(node);
+        } else {
+            silent.push(node);
         }
     }
-    if members.is_quorum(|node| !empty.contains(&node) && !unlisted.contains(&node)) {
+    if members.is_quorum(|node| answer_of(node).is_some() || silent.contains(&node)) {
         return None;
     }
+    // A voter that does not answer may have the newest data.
+    let has_all_answers = misplaced.is_empty() && unlisted.is_empty() && silent.is_empty();
     let mut causes = Vec::new();
     for (nodes, cause) in [
-        (empty, "whose servers have no data; bring their directories back"),
-        (unlisted, "which the lines server.N no longer list; start them again"),
+        (
+            misplaced,
+            "whose directories have another myid at another address; restore the myid or the address",
+        ),
+        (empty, "whose servers have no data of their own; bring their directories back"),
+        (unlisted, "which the lines server.N no longer list; correct the lines, and start them"),
+        (silent, "which do not answer; start them"),
     ] {
         if !nodes.is_empty() {
             causes.push(format!("{}, {cause}", members.format_nodes(&nodes)));
         }
     }
-    let survivors = members.members().keys().filter_map(|node| answer_of(*node));
-    let newest = survivors.max_by_key(|it| (it.status.current, it.status.last, it.status.node))?;
-    let remedy = if newest.status.incarnation == own.incarnation {
-        let dir = quote(&paths.node_dir);
-        let recover = paths.command(&format!("recover --data-dir {dir} --yes"));
-        format!(
-            "stop this node, run {recover}, and start it again. That can lose the latest writes. \
-             The other servers then join, once they have no data"
-        )
+    let remedy = if has_all_answers {
+        describe_recovery(own, members, survey, paths)?
     } else {
-        let name = server_name(newest.report.servers.own_id);
-        format!("see the log of {name}, which has the newest data")
+        "list and start an empty server in the place of each. This message then has the remedy"
+            .into()
     };
     Some(format!(
         "a majority of the voters needs {}. If they are lost for good, {remedy}",
@@ -261,27 +274,44 @@ pub(super) fn describe_lost_quorum(
     ))
 }
 
-/// Why a server without data has not been added yet. `own` is its status.
-pub(crate) fn describe_waiting(
+/// Only the server with the newest data, which may be a copy, prints the command.
+fn describe_recovery(
     own: &Status,
+    members: &Membership,
     survey: &Survey,
-    servers: &ServerList,
     paths: &ServerPaths,
-) -> String {
-    let status = paths.command("status");
+) -> Option<String> {
+    let cluster = members.cluster()?.get();
+    let holders = survey.answers.values().filter_map(|answer| {
+        Some((answer, answer.inventory().filter(|inventory| inventory.cluster == cluster)?))
+    });
+    let (newest, _) = holders.max_by_key(|(answer, inventory)| {
+        (inventory.log_end, inventory.standing, answer.report.servers.own_id)
+    })?;
+    if newest.status.incarnation != own.incarnation {
+        let name = server_name(newest.report.servers.own_id);
+        return Some(format!("see the log of {name}, which has the newest data"));
+    }
+    let recover = paths.command(&format!("recover --data-dir {} --yes", quote(&paths.node_dir)));
+    Some(format!(
+        "stop this node, run {recover}, and start it again. That can lose the latest writes. The \
+         other servers then join if they have no data, so move away any copies that they have"
+    ))
+}
+
+/// Why a server that has no data, or acts as if it had none, has not been added yet.
+pub(crate) fn describe_waiting(own: &Answer, survey: &Survey, paths: &ServerPaths) -> String {
+    let (servers, status) = (&own.report.servers, paths.command("status"));
     // The leader answers only the hosts in its own lines, so a follower may have to stand in.
     let follower = || survey.answers.values().find(|it| it.status.role.is_serving());
     let Some(leader) = survey.leader(None).or_else(follower) else {
-        let mut others = survey.answers.values();
-        let has_member = others.any(|it| it.report.stage == Stage::Member);
+        let others =
+            survey.answers.values().filter(|it| it.report.servers.own_id != servers.own_id);
+        let has_data = others.clone().any(|it| it.is_member() || it.report.inventory.is_some());
         return match survey.memberships().next() {
-            Some(members) => {
-                describe_lost_quorum(own, members, survey, servers, paths).unwrap_or(format!(
-                    "it has no leader, see {status}. If it is left over, revert its nodes, and \
-                     restart this one"
-                ))
-            }
-            None if has_member => format!("it has no leader, see {status}"),
+            Some(members) => describe_lost_quorum(&own.status, members, survey, servers, paths)
+                .unwrap_or_else(|| describe_missing_leader(own, paths)),
+            None if has_data => format!("it has no leader, see {status}"),
             None if survey.answers.len() < servers.lines.len() => format!(
                 "no member answers. Start the other servers, with {} in their lines",
                 server_name(servers.own_id)
@@ -296,17 +326,29 @@ pub(crate) fn describe_waiting(
     };
     let Some(line) = servers.own_line() else { return String::new() };
     let (members, addr) = (&leader.status.membership, line.request_addr());
+    let own_name = server_name(servers.own_id);
     let automatic = if leader.report.follows_lines {
-        let name = server_name(servers.own_id);
-        format!("That is automatic if a majority of the voters has this line {name}; see {status}")
+        format!(
+            "That is automatic if a majority of the voters has this line {own_name}; see {status}"
+        )
     } else {
         "That is automatic only during a takeover, or once the leader runs from zoo.cfg with this \
          release"
             .to_owned()
     };
-    let Some((node, _)) = find_predecessor(members, servers, Some(own.incarnation)) else {
+    let Some((node, _)) = find_predecessor(members, servers, Some(own.status.incarnation)) else {
         let option = if line.kind() == MemberKind::Learner { " --learner" } else { "" };
         let add = paths.command(&format!("member add {addr}{option}"));
+        let is_unchanged = Record::read(members).is_some_and(|record| {
+            record.lines.get(&servers.own_id) == Some(line)
+                && !record.pending.contains(&servers.own_id)
+        });
+        if is_unchanged && !line.is_observer {
+            return format!(
+                "only a changed line adds a server, and {own_name} has not changed since a command \
+                 has removed it, or since the upgrade from release 0.4.0. Run {add}"
+            );
+        }
         return format!("this server is new. {automatic}. By hand, run {add}");
     };
     let name = members.format_nodes(&[node]);
@@ -315,4 +357,115 @@ pub(crate) fn describe_waiting(
     }
     let replace = paths.command(&format!("member replace {node} {addr}"));
     format!("this server replaces {name}. {automatic}. By hand, run {replace}")
+}
+
+fn describe_missing_leader(own: &Answer, paths: &ServerPaths) -> String {
+    let text = format!("it has no leader, see {}", paths.command("status"));
+    // Files without a fence show that ZooKeeper has had this server back.
+    if own.report.has_zookeeper_data {
+        format!("{text}. If it is left over, revert its nodes, and restart this one")
+    } else {
+        text
+    }
+}
+
+/// What a server with a copied directory does.
+pub(crate) fn describe_copy(
+    stored: &StoredMember,
+    servers: &ServerList,
+    paths: &ServerPaths,
+) -> String {
+    format!(
+        "{} belongs to {} at {}, but this is {} at {}, so it counts as a copy. It stays unchanged \
+         until the ensemble has added this server. If myid or the own line is a mistake, correct it",
+        paths.node_dir.display(),
+        stored.myid(servers).map(server_name).unwrap_or_default(),
+        stored.member().map_or("", Member::message_addr),
+        server_name(servers.own_id),
+        servers.own_line().map(ServerLine::quorum_addr).unwrap_or_default(),
+    )
+}
+
+/// Why a node does not start with its data yet.
+pub(crate) fn describe_obstacle(
+    obstacle: &Obstacle,
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+) -> String {
+    match obstacle {
+        Obstacle::Absent(ids) => {
+            let names: Vec<_> = ids.iter().copied().map(server_name).collect();
+            let names = names.join(" and ");
+            let start = "If a server is lost for good, start an empty one in its place";
+            let (reason, remedy) = match own.standing {
+                Standing::Copy if !own.is_sole_voter() => (
+                    "this server has a copy of a data directory",
+                    "If it is the original, restore its myid or its address",
+                ),
+                Standing::Copy => ("this server has a copy of a single server's data", start),
+                Standing::Unnamed => ("this server's data was last used at another address", start),
+                _ => {
+                    ("this server was the only voter, and the new ones may have newer data", start)
+                }
+            };
+            format!("{reason}: waiting until {names} run with these lines. {remedy}")
+        }
+        Obstacle::MissingVoters => "this server has a copy of a data directory, and no listed \
+            server has its ensemble's quorum. List and start the original servers. If this is the \
+            original, restore its myid or its address"
+            .to_owned(),
+        Obstacle::OtherEnsemble => {
+            describe_other_ensembles(own, servers, survey).unwrap_or_default()
+        }
+        Obstacle::EarlierData(id) => format!(
+            "no client has written to this server's data, but {} has or has had other data. Start \
+             the servers that have it, with these lines. If it is ZooKeeper's, empty this server's \
+             dataDir except for myid, and restart all. To begin empty, do that on all servers",
+            server_name(*id)
+        ),
+    }
+}
+
+/// `None` unless a listed voter has the data of another ensemble.
+pub(super) fn describe_other_ensembles(
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+) -> Option<String> {
+    let mut texts = Vec::new();
+    for holder in Holders::find(own, servers, survey).other_ensembles {
+        texts.push(format!("{} has {}", server_name(holder.id), describe_data(&holder.inventory)));
+    }
+    (!texts.is_empty()).then(|| {
+        format!(
+            "the listed servers have the data of different ensembles, or copies with different \
+             writes: this one has {}, and {}. \
+             Data with writes stays as it is. Correct the lines, give each server its own directory \
+             back, or stop the servers whose data you do not need, and start them without it",
+            describe_data(own),
+            texts.join(", and ")
+        )
+    })
+}
+
+fn describe_data(inventory: &Inventory) -> String {
+    let size = match inventory.keys {
+        _ if !inventory.has_writes => "no client has written to it".to_owned(),
+        None => "of unknown size".to_owned(),
+        Some(1) => "1 key".to_owned(),
+        Some(keys @ 0..100) => format!("{keys} keys"),
+        // An exact number would turn each write into a new line of the log.
+        Some(keys) => format!("about {} keys", keys - keys % 10_u64.pow(keys.ilog10() - 1)),
+    };
+    format!("ensemble {} ({size})", ClusterId::new(inventory.cluster))
+}
+
+pub(super) fn describe_missing_majority(servers: &ServerList) -> String {
+    let count = servers.voters().count();
+    format!(
+        "the node has started with new lines server.N, so it serves no client until {} of these \
+         {count} voters run in its ensemble",
+        count / 2 + 1
+    )
 }

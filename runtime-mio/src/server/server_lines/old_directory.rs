@@ -3,6 +3,8 @@
 //! The node's directory may be a mount point, which cannot be renamed, so its files move into a
 //! subdirectory. While that has its temporary name, the next start continues the move.
 
+use super::stored::NATIVE_PORTS_FILE;
+use crate::engine::join::remove_id_files;
 use crate::storage::{self, DirLock, OpenError};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,17 +12,28 @@ use std::{fs, io};
 
 const TEMPORARY_DIR: &str = "replacing";
 const FINAL_PREFIX: &str = "replaced-";
-const UNMOVED_PREFIXES: [&str; 5] =
-    ["LOCK", "lost+found", "reverted-", TEMPORARY_DIR, FINAL_PREFIX];
+/// The files `pending-join*` have the id under which the ensemble has just added the server.
+const UNMOVED_PREFIXES: [&str; 7] = [
+    "LOCK",
+    "lost+found",
+    "pending-join",
+    "reverted-",
+    NATIVE_PORTS_FILE,
+    TEMPORARY_DIR,
+    FINAL_PREFIX,
+];
 
 /// Moves the files of the stopped node in `dir`, and returns their new place.
 pub fn set_aside(dir: &Path) -> Result<PathBuf, OpenError> {
     begin(dir)?;
+    // A copy that has waited to be added has such files. They would make the next data count as
+    // that of a node that still waits.
+    remove_id_files(dir);
     move_files(dir)
 }
 
 /// Makes the next start set the files aside.
-pub(super) fn begin(dir: &Path) -> Result<(), OpenError> {
+pub(crate) fn begin(dir: &Path) -> Result<(), OpenError> {
     let _lock = DirLock::acquire_exclusive(dir)?;
     let temporary = dir.join(TEMPORARY_DIR);
     storage::create_private_dir(&temporary).map_err(OpenError::io("create", &temporary))
@@ -30,7 +43,7 @@ pub(crate) fn finish_if_begun(dir: &Path) -> Result<(), OpenError> {
     if dir.join(TEMPORARY_DIR).exists() {
         let target = move_files(dir)?;
         log::warn!(
-            "moved the data of a former member to {}; delete it once this server has joined again",
+            "moved data that this server no longer uses to {}; delete it once this server has joined again",
             target.display()
         );
     }

@@ -5,6 +5,7 @@ use super::record::{Names, Record};
 use super::report::{ServerLine, server_name};
 use super::survey::{Answer, Survey};
 use super::target::{assign_names, find_target};
+use std::time::Duration;
 use zabkeeper_core::types::{ChangeId, NodeId};
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeRecord, ChangeRequest, ChangeStage, ChangeStep, Member,
@@ -17,6 +18,10 @@ const CHANGE_ID_PREFIX: u64 = 0x1_2181;
 const ROLE_CHANGE_ID_PREFIX: u64 = 0x1_2182;
 /// The change with which release 0.4.0 adds the voters after a takeover.
 const TAKEOVER_CHANGE_ID: ChangeId = ChangeId::new(0x2181_2888_3888);
+/// Within this time, every server has been asked again.
+const MOVE_DELAY: Duration = Duration::from_secs(5);
+/// A new server answers nothing while it creates its directory, which takes long on a slow disk.
+const SILENT_SERVER_DELAY: Duration = Duration::from_secs(30);
 
 /// True if the nodes have begun this change by themselves.
 pub fn is_planned_change(id: ChangeId) -> bool {
@@ -44,8 +49,8 @@ pub(super) struct Change {
     pub(super) request: AdminRequest,
     /// What the change does, for the log.
     pub(super) text: String,
-    /// True if answers of different age can suggest it by mistake, so that it must be due for a while.
-    pub(super) is_tentative: bool,
+    /// How long the change must be due before it is made, if a missing answer is part of its reason.
+    pub(super) delay: Duration,
 }
 
 /// The members, the lines, and the servers' answers, as a leader sees them.
@@ -59,7 +64,7 @@ pub(super) struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    /// `lacks_voters` is true if release 0.4.0 has taken over, but has not added the other voters.
+    /// `lacks_voters` is true if a sole voter of release 0.4.0 is meant to get the listed voters.
     pub(super) fn new(leader: &'a Status, survey: &'a Survey, lacks_voters: bool) -> Self {
         let members = &*leader.membership;
         let recorded = Record::read(members);
@@ -70,6 +75,13 @@ impl<'a> Planner<'a> {
             record.set_lines(lines);
         }
         let names = assign_names(members, &record.lines, survey);
+        // The line that a renumbered member has left needs another member, even if it is unchanged.
+        for (node, member) in members.members() {
+            let ids = member.server_id().zip(names.get(node).copied());
+            if let Some((old_id, new_id)) = ids.filter(|(old_id, new_id)| old_id != new_id) {
+                record.pending.extend([old_id, new_id]);
+            }
+        }
         let mut planner = Self { leader, members, survey, record, names };
         let is_pending = |id: &u32| match (planner.record.lines.get(id), planner.member_of(*id)) {
             // The first lines are no change.
@@ -89,7 +101,15 @@ impl<'a> Planner<'a> {
         if changes.status.as_ref().is_some_and(|it| it.stage != ChangeStage::CatchingUp) {
             return Vec::new();
         }
-        if let Some(change) = self.update_record() {
+        // The roles that a change will leave belong to the recorded lines, so these stay until the
+        // change has ended.
+        let planned = changes.running().filter(|running| is_planned_change(running.id));
+        let urgent = match planned.zip(Record::read(self.members)) {
+            Some((_, recorded)) if recorded.lines == self.record.lines => None,
+            Some((running, _)) => Some(cancel(running, "the lines server.N have changed")),
+            None => self.update_record(),
+        };
+        if let Some(change) = urgent {
             return vec![change];
         }
         let moved = self.move_members(|node, _| self.is_pending(node));
@@ -97,20 +117,22 @@ impl<'a> Planner<'a> {
         let lost = self.move_members(|_, member| {
             self.survey.is_complete && !self.survey.finds(member, member.client_addr())
         });
-        let lost = lost.map(|change| Change { is_tentative: true, ..change });
+        let lost = lost.map(|change| Change { delay: MOVE_DELAY, ..change });
         let next = match changes.running() {
-            Some(running) => vec![self.cancel(running), moved, lost],
-            None => vec![
-                moved,
-                lost,
-                self.replace_member(MemberKind::Voter),
-                self.remove_learners(),
-                self.replace_member(MemberKind::Learner),
-                self.add_learners(),
-                self.change_voters(),
-            ],
+            Some(_) => vec![planned.and_then(|running| self.cancel_if_stuck(running))],
+            None => self.changes_of_roles(),
         };
-        next.into_iter().flatten().collect()
+        [moved, lost].into_iter().chain(next).flatten().collect()
+    }
+
+    fn changes_of_roles(&self) -> Vec<Option<Change>> {
+        vec![
+            self.replace_member(MemberKind::Voter),
+            self.remove_learners(),
+            self.replace_member(MemberKind::Learner),
+            self.add_learners(),
+            self.change_voters(),
+        ]
     }
 
     pub(super) fn member_of(&self, id: u32) -> Option<(NodeId, &'a Member)> {
@@ -166,7 +188,7 @@ impl<'a> Planner<'a> {
         };
         let (id, base) = (ChangeId::new(prefix << 32 | digest), self.members.version());
         let request = AdminRequest::Change(ChangeRequest { id, base, steps });
-        Some(Change { request, text, is_tentative: false })
+        Some(Change { request, text, delay: Duration::ZERO })
     }
 
     fn labels(&self, nodes: &[NodeId]) -> String {
@@ -188,22 +210,22 @@ impl<'a> Planner<'a> {
         self.change(format!("{text} server.N"), steps)
     }
 
-    /// A change that waits blocks all others, so it gives way if it may never end.
-    fn cancel(&self, running: &ChangeRecord) -> Option<Change> {
+    /// A change that waits blocks all others. A silent server may only be slow, so the change waits
+    /// for it as long as nothing else is due.
+    fn cancel_if_stuck(&self, running: &ChangeRecord) -> Option<Change> {
         let awaited = self.members.changes().status.iter().flat_map(|it| &it.waiting_for);
-        let is_gone = |node: &NodeId| {
-            self.members.members().get(node).is_some_and(|it| !self.runs(*node, it))
-        };
-        let reason = if self.survey.is_complete && awaited.clone().any(is_gone) {
-            "it waits for a server that is gone"
+        let awaited = awaited.filter_map(|node| Some((*node, self.members.members().get(node)?)));
+        let absent: Vec<_> = awaited.filter(|(node, member)| !self.runs(*node, member)).collect();
+        if absent.iter().any(|(_, member)| self.survey.is_displaced(member)) {
+            Some(cancel(running, "it waits for a server that now has another directory"))
         } else if running.added.is_none() && self.replace_member(MemberKind::Voter).is_some() {
-            "a voter must be replaced first"
+            Some(cancel(running, "a voter must be replaced first"))
+        } else if !absent.is_empty() && self.changes_of_roles().iter().any(Option::is_some) {
+            let change = cancel(running, "it waits for a silent server, and another change is due");
+            Some(Change { delay: SILENT_SERVER_DELAY, ..change })
         } else {
-            return None;
-        };
-        let text = format!("cancelling change {}, because {reason}", running.id.get());
-        let request = AdminRequest::Cancel(running.id);
-        is_planned_change(running.id).then_some(Change { request, text, is_tentative: false })
+            None
+        }
     }
 
     fn move_members(&self, must_move: impl Fn(NodeId, &Member) -> bool) -> Option<Change> {
@@ -213,13 +235,16 @@ impl<'a> Planner<'a> {
                 continue;
             };
             let mut addresses = member.addresses.clone();
-            line.addresses().iter().for_each(|(purpose, address)| addresses.set(purpose, address));
-            let answer = self.survey.at_line(line).filter(|answer| answer.is_from(member));
-            let own_line = answer.and_then(|answer| answer.report.servers.own_line());
-            if own_line.is_some_and(|own| own.has_ports_of(&addresses))
-                && !is_released(member)
-                && must_move(*node, member)
-            {
+            for (purpose, address) in line.addresses().iter() {
+                addresses.set(purpose, address);
+            }
+            let own_line = self.survey.at_line(line).and_then(|it| it.report.servers.own_line());
+            let has_arrived = self.survey.finds_only_at(member, line)
+                && own_line.is_some_and(|own| own.has_ports_of(&addresses));
+            // No two members may have one address, so even an absent one must make room.
+            let is_in_the_way = self.survey.is_displaced(member)
+                && self.record.lines.values().any(|it| it != line && it.has_quorum_addr_of(member));
+            if (has_arrived || is_in_the_way) && !is_released(member) && must_move(*node, member) {
                 nodes.push(*node);
                 steps.push(ChangeStep::SetAddresses { node: *node, addresses });
             }
@@ -347,6 +372,11 @@ impl<'a> Planner<'a> {
         let parts: Vec<_> = parts.map(|(verb, it)| format!("{verb} {}", self.labels(it))).collect();
         self.change(parts.join(", and "), steps)
     }
+}
+
+fn cancel(running: &ChangeRecord, reason: &str) -> Change {
+    let text = format!("cancelling change {}, because {reason}", running.id.get());
+    Change { request: AdminRequest::Cancel(running.id), text, delay: Duration::ZERO }
 }
 
 fn set_roles(nodes: &[NodeId], role: TargetRole) -> impl Iterator<Item = ChangeStep> {

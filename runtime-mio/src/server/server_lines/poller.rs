@@ -1,5 +1,5 @@
-//! Asks the other servers for their reports, and tests their ports. Each request has its own
-//! thread, so that a dead server delays no other.
+//! Asks the other servers for their reports, and tests their ports. Each address has its own
+//! thread and connection, so that a dead server delays no other.
 
 use super::report::{Peer, Peers, Report, ServerLine, ServerList, Stage};
 use super::survey::{Answer, Survey};
@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_client::parts::is_misconfiguration;
+use zabkeeper_client::parts::{BlockingConn, is_misconfiguration};
 use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
 use zabkeeper_core::zab::{Probe, ProbeReply};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
@@ -23,6 +23,8 @@ pub(crate) const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const UDP_TIMEOUT: Duration = Duration::from_millis(500);
+/// A host name can move to another machine while the former one still answers.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(30);
 /// Limits the threads that the lines of other servers can cause.
 const MAX_ADDRESSES: usize = 256;
 
@@ -34,8 +36,6 @@ pub(crate) struct PollResult {
     pub(crate) failures: Vec<String>,
     /// True if a node runs there, but disagrees with this one about TLS.
     pub(crate) is_refused: bool,
-    /// True if the machine answers that nothing listens at the native port.
-    pub(crate) is_stopped: bool,
     /// From the quorum port of a node that does not accept this machine at its native port.
     pub(crate) probe_replies: Vec<ProbeReply>,
     has_udp: bool,
@@ -46,6 +46,8 @@ struct PollState {
     result: Option<PollResult>,
     /// `None` while a request is running.
     finished_at: Option<Instant>,
+    /// Has the probes for each request. The thread ends when this is dropped.
+    requests: Sender<Vec<Probe>>,
 }
 
 pub(crate) struct Poller {
@@ -95,34 +97,49 @@ impl Poller {
         let first = self.results.recv_timeout(timeout);
         for (addr, result) in first.into_iter().chain(self.results.try_iter()) {
             if let Some(state) = self.states.get_mut(&addr) {
-                *state = PollState { result: Some(result), finished_at: Some(Instant::now()) };
+                (state.result, state.finished_at) = (Some(result), Some(Instant::now()));
             }
         }
     }
 
     fn begin_request(&mut self, addr: String) {
-        let last = self.states.remove(&addr).and_then(|state| state.result);
-        let (has_udp, has_quorum_port) =
-            last.as_ref().map_or((false, false), |it| (it.has_udp, it.has_quorum_port));
-        let mut result = PollResult { has_udp, has_quorum_port, ..PollResult::default() };
-        let (line, probes) = (self.tested_lines.get(&addr).cloned(), self.probes.clone());
-        let (connector, sender, target) =
-            (self.connector.clone(), self.sender.clone(), addr.clone());
-        let request = move || {
-            let is_closed = result.request_report(&connector, &target);
-            if let Some(line) = line {
-                result.test_ports(&line);
-                if is_closed {
-                    result.send_probes(&connector, &line, &probes);
-                }
-            }
-            // The poller may have been dropped.
-            let _ = sender.send((target, result));
-        };
         // If the thread cannot start, the next update tries again.
-        if thread::Builder::new().name("poller".to_owned()).spawn(request).is_ok() {
-            self.states.insert(addr, PollState { result: last, finished_at: None });
+        if !self.states.contains_key(&addr)
+            && let Ok(requests) = self.spawn_thread(&addr)
+        {
+            self.states
+                .insert(addr.clone(), PollState { result: None, finished_at: None, requests });
         }
+        if let Some(state) = self.states.get_mut(&addr) {
+            state.finished_at = None;
+            // The thread runs as long as this sender exists.
+            let _ = state.requests.send(self.probes.clone());
+        }
+    }
+
+    fn spawn_thread(&self, addr: &str) -> io::Result<Sender<Vec<Probe>>> {
+        let (request_sender, requests) = channel::<Vec<Probe>>();
+        let (line, sender) = (self.tested_lines.get(addr).cloned(), self.sender.clone());
+        let mut client =
+            ReportClient { connector: self.connector.clone(), addr: addr.to_owned(), conn: None };
+        let serve = move || {
+            let (mut has_udp, mut has_quorum_port) = (false, false);
+            for probes in requests {
+                let mut result = PollResult { has_udp, has_quorum_port, ..PollResult::default() };
+                let is_closed = result.request_report(&mut client);
+                if let Some(line) = &line {
+                    result.test_ports(line);
+                    if is_closed {
+                        result.send_probes(&client.connector, line, &probes);
+                    }
+                }
+                (has_udp, has_quorum_port) = (result.has_udp, result.has_quorum_port);
+                // The poller may have been dropped.
+                let _ = sender.send((client.addr.clone(), result));
+            }
+        };
+        thread::Builder::new().name("poller".to_owned()).spawn(serve)?;
+        Ok(request_sender)
     }
 
     pub(crate) fn results(&self) -> impl Iterator<Item = &PollResult> {
@@ -159,8 +176,9 @@ impl Poller {
 
 impl PollResult {
     /// Returns true if the port has closed the connection, as it does for an unknown host.
-    fn request_report(&mut self, connector: &Connector, addr: &str) -> bool {
-        let error = match request_answer(connector, addr) {
+    fn request_report(&mut self, client: &mut ReportClient) -> bool {
+        let addr = client.addr.clone();
+        let error = match client.request_answer() {
             Ok(answer) => {
                 self.answer = Some(answer);
                 return false;
@@ -169,7 +187,6 @@ impl PollResult {
         };
         self.is_refused =
             is_misconfiguration(&error) || error.kind() == ErrorKind::PermissionDenied;
-        self.is_stopped = error.kind() == ErrorKind::ConnectionRefused;
         let is_closed =
             [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe]
                 .contains(&error.kind());
@@ -217,8 +234,37 @@ impl PollResult {
     }
 }
 
-fn request_answer(connector: &Connector, addr: &str) -> io::Result<Answer> {
-    let request = |op| {
+/// Keeps its connection, so that an idle ensemble needs no lookups and no handshakes.
+struct ReportClient {
+    connector: Connector,
+    addr: String,
+    /// With the time at which it was opened.
+    conn: Option<(BlockingConn, Instant)>,
+}
+
+impl ReportClient {
+    fn request_answer(&mut self) -> io::Result<Answer> {
+        if let Some((conn, opened_at)) = self.conn.take()
+            && opened_at.elapsed() < MAX_CONNECTION_AGE
+        {
+            match self.request_on(conn, opened_at) {
+                // The server may have restarted, so only a new connection tells whether it runs.
+                Err(error) if error.kind() != ErrorKind::TimedOut => {}
+                result => return result,
+            }
+        }
+        self.request_on(self.connector.connect(&self.addr, TCP_TIMEOUT)?, Instant::now())
+    }
+
+    fn request_on(&mut self, mut conn: BlockingConn, opened_at: Instant) -> io::Result<Answer> {
+        let answer = request_answer(&mut conn)?;
+        self.conn = Some((conn, opened_at));
+        Ok(answer)
+    }
+}
+
+fn request_answer(conn: &mut BlockingConn) -> io::Result<Answer> {
+    let mut request = |op| {
         let mut bytes = Vec::new();
         let timeout_ms = TCP_TIMEOUT.as_millis() as u32;
         encode_request(&ClientRequest { id: 1, timeout_ms, op }, &mut bytes);
@@ -231,7 +277,7 @@ fn request_answer(connector: &Connector, addr: &str) -> io::Result<Answer> {
             let details = decode_status_details(frame).unwrap_or_default().1;
             Some(Some((*status, serde_json::from_str::<Report>(&details.takeover_report).ok())))
         };
-        connector.connect(addr, TCP_TIMEOUT)?.exchange(&bytes, Kind::Reply, TCP_TIMEOUT, decode)
+        conn.exchange(&bytes, Kind::Reply, TCP_TIMEOUT, decode)
     };
     // A member answers only the first request, and a node that waits only the second. The third is
     // for a node that has become a member in between.

@@ -3,7 +3,12 @@
 //! It asks the other servers while the node leads, has no leader, or is starting. Each such node
 //! plans and reports, but only the leader makes the changes.
 
-use super::advice::{ServerPaths, describe_differences, describe_lost_quorum};
+use super::advice::{
+    ServerPaths, describe_differences, describe_lost_quorum, describe_missing_majority,
+    describe_other_ensembles,
+};
+use super::inventory::Inventory;
+use super::native_ports::NativePorts;
 use super::old_directory;
 use super::planner::{Change, Planner, is_planned_change};
 use super::poller::{MIN_POLL_INTERVAL, PollResult, Poller};
@@ -11,10 +16,13 @@ use super::readiness::{is_becoming_voter, is_superseded, may_rejoin};
 use super::record::Record;
 use super::reloader::Reloader;
 use super::report::{Report, ServerLine, ServerList, Stage};
-use super::stored::{self, HOST_FILE, VOTERS_FILE};
+use super::standing::lists_all_members;
+use super::stored::{self, HOST_FILE, UNCONFIRMED_FILE, VOTERS_FILE, save_own_addresses};
 use super::survey::{Answer, Survey};
 use super::target::differing_lines;
+use super::verdict::{has_listed_majority, must_step_back};
 use crate::admin_client::AdminClient;
+use crate::config::request_hosts::HostPattern;
 use crate::engine::exit_reason::ExitReason;
 use crate::engine::handle::EngineRequest;
 use crate::engine::published::Readiness;
@@ -22,20 +30,22 @@ use crate::engine::start_error::StartError;
 use crate::server::handle::{Handle, LoopRequest};
 use crate::tls::node_connector;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{NodeId, Txid};
 use zabkeeper_core::zab::{HaltReason, Member, RoleStatus, Status};
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval while the node serves, and nothing has changed for [`BUSY_PERIOD`].
+const IDLE_STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// After a node has come or gone, or the members have changed, all are asked often for this long.
 const BUSY_PERIOD: Duration = Duration::from_secs(3);
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ABSENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Within this time, every server has been asked again.
-const TENTATIVE_DELAY: Duration = Duration::from_secs(5);
 /// Connections to the ZooKeeper port wait at most this long for the first answers of the others.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 /// A node with its data answers `imok` after this time, even if the ensemble has not settled.
@@ -48,7 +58,10 @@ const RECEIVING_SERVER_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The thread ends with its node.
 #[derive(Debug)]
-pub struct ReconcilerThread(JoinHandle<Reconciler>);
+pub struct ReconcilerThread {
+    thread: JoinHandle<Reconciler>,
+    has_stepped_back: Arc<AtomicBool>,
+}
 
 impl ReconcilerThread {
     /// `servers` is what [`prepare`](crate::server::takeover::prepare) has left.
@@ -58,7 +71,10 @@ impl ReconcilerThread {
         paths: ServerPaths,
         reloader: Option<Reloader>,
     ) -> Result<Self, StartError> {
+        let has_stepped_back = Arc::<AtomicBool>::default();
         let reconciler = Reconciler {
+            has_stepped_back: has_stepped_back.clone(),
+            inventory: None,
             poller: Poller::new(node_connector(handle.tls())),
             is_taking_over: paths.node_dir.join(VOTERS_FILE).exists(),
             handle,
@@ -74,23 +90,31 @@ impl ReconcilerThread {
             busy_since: Instant::now(),
             located: BTreeMap::new(),
             refusals: BTreeMap::new(),
-            tentative: (None, Instant::now()),
+            due_since: BTreeMap::new(),
             warnings: BTreeMap::new(),
         };
         let builder = thread::Builder::new().name("reconciler".to_owned());
-        builder.spawn(move || reconciler.run()).map(Self).map_err(StartError::spawn_failed)
+        let thread = builder.spawn(move || reconciler.run()).map_err(StartError::spawn_failed)?;
+        Ok(Self { thread, has_stepped_back })
     }
 
-    /// Call this after the node has ended. Returns true if the ensemble has refused its directory,
-    /// but wants its server. The next start then sets the data aside, and joins again.
+    /// Call this after the node has ended. Returns true if it must start again: either another
+    /// ensemble runs at its lines, or its own has refused its directory, but wants its server.
     pub fn prepare_rejoin(self, reason: &ExitReason) -> Result<bool, StartError> {
         use HaltReason::{NotMember, OldDisk, WrongDisk};
-        if !matches!(reason, ExitReason::Halted(NotMember | OldDisk | WrongDisk { .. })) {
+        let has_stepped_back = self.has_stepped_back.load(Ordering::Acquire);
+        let is_refused =
+            matches!(reason, ExitReason::Halted(NotMember | OldDisk | WrongDisk { .. }));
+        if !has_stepped_back && !is_refused {
             return Ok(false);
         }
-        let Ok(Reconciler { handle, servers, paths, has_served, .. }) = self.0.join() else {
+        let Ok(Reconciler { handle, servers, paths, has_served, .. }) = self.thread.join() else {
             return Ok(false);
         };
+        if has_stepped_back {
+            stored::write(&paths.node_dir, UNCONFIRMED_FILE, &())?;
+            return Ok(true);
+        }
         let mut poller = Poller::new(node_connector(handle.tls()));
         let survey = loop {
             let addresses = servers.others().map(|(_, line)| line.request_addr());
@@ -103,6 +127,9 @@ impl ReconcilerThread {
         if servers.other_voters().next().is_none() || !may_rejoin(&survey, &servers, has_served) {
             return Ok(false);
         }
+        log::info!(
+            "the lines server.N want this server, so it starts again, and joins without its old data"
+        );
         old_directory::begin(&paths.node_dir)?;
         Ok(true)
     }
@@ -114,6 +141,8 @@ struct Reconciler {
     paths: ServerPaths,
     reloader: Option<Reloader>,
     poller: Poller,
+    inventory: Option<Inventory>,
+    has_stepped_back: Arc<AtomicBool>,
     /// True if this node has converted ZooKeeper's data, and some voters may still lack it.
     is_taking_over: bool,
     readiness: Readiness,
@@ -128,8 +157,8 @@ struct Reconciler {
     located: BTreeMap<NodeId, Member>,
     /// The changes that were refused since the members last changed, with time and reason.
     refusals: BTreeMap<String, (Instant, String)>,
-    /// The text of the tentative change, and since when the planner proposes it.
-    tentative: (Option<String>, Instant),
+    /// Since when the planner proposes each change without a break, by the change's text.
+    due_since: BTreeMap<String, Instant>,
     /// The current warnings, each with the time of its beginning until it has been logged.
     warnings: BTreeMap<String, Option<Instant>>,
 }
@@ -137,27 +166,30 @@ struct Reconciler {
 impl Reconciler {
     fn run(mut self) -> Self {
         let mut survey = Survey::default();
-        while let Ok(status) = self.handle.status() {
+        while let Ok((status, mut usage)) = self.handle.status_and_usage() {
+            let published = self.handle.published().clone();
+            usage.has_writes |= published.lock().has_writes;
+            let first_members = published.lock().first_members.clone();
+            self.inventory = Inventory::of_running_node(&status, first_members.as_deref(), usage);
+            self.maybe_reload();
             self.observe(&status);
-            if let Some(reloader) = &mut self.reloader {
-                reloader.maybe_reload(&self.paths.zoo_cfg, &mut self.servers);
-            }
             let own_addr =
                 self.servers.own_line().map(ServerLine::request_addr).unwrap_or_default();
-            let report = Report::new(&self.servers, Stage::Member);
+            let report = self.report(Vec::new());
             survey.answers.insert(own_addr.clone(), Answer { status: status.clone(), report });
-            let must_ask = self.leading_since.is_some()
-                || !status.role.is_serving()
-                || self.readiness != Readiness::Ready
-                || self.is_taking_over;
+            let is_settled = status.role.is_serving()
+                && self.readiness == Readiness::Ready
+                && !self.is_taking_over
+                && !published.awaits_majority();
             let mut addresses = BTreeSet::new();
-            if must_ask {
+            if self.leading_since.is_some() || !is_settled {
                 addresses = survey.addresses_to_ask(&status.membership, &self.servers);
-                addresses.remove(&own_addr);
+                addresses.retain(|addr| *addr != own_addr && published.may_contact(addr));
                 survey.is_complete &=
                     addresses.iter().all(|addr| self.poller.result(addr).is_some());
                 self.reconcile(&status, &survey);
             } else {
+                self.due_since.clear();
                 self.publish(&status, Vec::new());
             }
             if !self.located.is_empty() {
@@ -169,11 +201,35 @@ impl Reconciler {
                 Some(answer) if answer.is_member() => MEMBER_POLL_INTERVAL,
                 _ => ABSENT_POLL_INTERVAL,
             };
-            self.poller.update(addresses, max_age, STEP_INTERVAL);
+            let interval = if is_settled && !is_busy { IDLE_STEP_INTERVAL } else { STEP_INTERVAL };
+            self.poller.update(addresses, max_age, interval);
             survey = self.poller.survey();
         }
         self.handle.published().set_readiness(Readiness::NotReady);
         self
+    }
+
+    fn report(&self, warnings: Vec<String>) -> Report {
+        Report { warnings, inventory: self.inventory, ..Report::new(&self.servers, Stage::Member) }
+    }
+
+    /// Every guard that is derived from the lines must follow them.
+    fn maybe_reload(&mut self) {
+        let Some(reloader) = &mut self.reloader else { return };
+        let Some(old) = reloader.maybe_reload(&self.paths.zoo_cfg, &mut self.servers) else {
+            return;
+        };
+        let hosts = |servers: &ServerList| -> Vec<_> {
+            let hosts = servers.others().filter_map(|(_, line)| line.host.as_deref());
+            hosts.filter_map(HostPattern::parse).collect()
+        };
+        if let Some(filter) = &self.handle.engine.shared.host_filter {
+            filter.replace(&hosts(&old), &hosts(&self.servers));
+        }
+        if let Some(allowed) = &mut self.handle.published().lock().allowed_addresses {
+            *allowed = self.servers.addresses();
+        }
+        self.last_state = None;
     }
 
     fn send(&self, request: EngineRequest) {
@@ -189,6 +245,7 @@ impl Reconciler {
             (self.last_state, self.busy_since) = (state, Instant::now());
             self.refusals.clear();
             self.follow_own_host(status);
+            self.save_addresses(status);
         }
         self.has_served |= status.role.is_serving();
         let leads = status.role == RoleStatus::Leading { established: true };
@@ -198,7 +255,10 @@ impl Reconciler {
     /// With `0.0.0.0` in its own line, the node learns of a new host name only from the log.
     fn follow_own_host(&mut self, status: &Status) {
         let (id, dir) = (self.servers.own_id, &self.paths.node_dir);
-        let recorded = Record::read(&status.membership).and_then(|mut it| it.lines.remove(&id));
+        let mut lines = Record::read(&status.membership).unwrap_or_default().lines;
+        // Until the log has this node's other lines, its host there may be that of another server.
+        let is_current = differing_lines(&self.servers, &lines, |_| true).is_empty();
+        let recorded = lines.remove(&id).filter(|_| is_current && status.role.is_serving());
         let member = status.membership.members().get(&status.node);
         if let Some(line) = recorded.filter(|line| member.is_some_and(|it| line.is_at(it)))
             && let Some(own) = self.servers.lines.get_mut(&id).filter(|own| own.host != line.host)
@@ -211,6 +271,50 @@ impl Reconciler {
         }
     }
 
+    /// A node that has moved keeps to its own lines until they have the addresses of all members.
+    fn save_addresses(&self, status: &Status) {
+        let (published, dir) = (self.handle.published(), &self.paths.node_dir);
+        if status.role.is_serving() && lists_all_members(&self.servers, &status.membership) {
+            published.lock().allowed_addresses = None;
+        }
+        if published.lock().allowed_addresses.is_none() {
+            save_own_addresses(dir, &self.servers);
+        }
+        let ports =
+            NativePorts::of(self.paths.first_request_port, &self.servers, &status.membership);
+        if let Err(error) = ports.write(dir) {
+            log::warn!("{}: {error}", status.node);
+        }
+    }
+
+    /// Opens the node to clients once a majority of its listed voters belongs to its ensemble.
+    fn await_majority(&self, status: &Status, survey: &Survey) {
+        if status.role.is_serving() && has_listed_majority(status, &self.servers, survey) {
+            self.handle.published().set_awaits_majority(false);
+            // After an error, the next start waits for the same majority.
+            let _ = stored::remove(&self.paths.node_dir, UNCONFIRMED_FILE);
+            return;
+        }
+        // As in ZooKeeper, no session runs out while its client has nowhere to connect.
+        let serves = |it: &Answer| it.status.role.is_serving() && !it.report.awaits_majority;
+        let mut others =
+            survey.answers.values().filter(|it| it.status.incarnation != status.incarnation);
+        if self.leading_since.is_some() && !others.any(serves) {
+            let _ = self.handle.send_request(LoopRequest::KeepAllSessionsAlive);
+        }
+    }
+
+    fn step_back(&self, node: NodeId) {
+        if !self.has_stepped_back.swap(true, Ordering::AcqRel) {
+            log::warn!(
+                "{node}: a listed server has the data of another ensemble, so this node stops \
+                 serving, and starts again to compare the two"
+            );
+            self.handle.published().set_awaits_majority(true);
+            self.handle.stop();
+        }
+    }
+
     fn reconcile(&mut self, status: &Status, survey: &Survey) {
         let members = &status.membership;
         let located = survey.locate(status, &self.servers);
@@ -218,20 +322,36 @@ impl Reconciler {
             self.send(EngineRequest::Located(BTreeMap::new()));
         }
         self.located = located;
-        // A restored node serves alone until a majority of the listed voters has joined it. If two
-        // were restored, at most one gets that far, and the other must halt.
-        let rivals = survey.find_rivals(status, &self.servers);
-        if members.voters().eq([status.node]) && !rivals.is_empty() {
-            return self.send(EngineRequest::ProbeResults(rivals));
+        if let Some(newer) = survey.newer_members(status, &self.servers) {
+            self.send(EngineRequest::Redirect(newer));
         }
+        let mut warnings = Vec::new();
+        if let Some(own) = &self.inventory {
+            warnings.extend(describe_other_ensembles(own, &self.servers, survey));
+            if must_step_back(own, &self.servers, survey) {
+                self.step_back(status.node);
+            }
+        }
+        if self.has_stepped_back.load(Ordering::Acquire) {
+            return;
+        }
+        if self.handle.published().awaits_majority() {
+            self.await_majority(status, survey);
+        }
+        let awaits_majority = self.handle.published().awaits_majority();
         let Some(leader) = survey.leader(Some(members)) else {
             let newest = survey.memberships().find(|it| it.cluster() == members.cluster());
             let members = newest.unwrap_or(members);
             let warning = describe_lost_quorum(status, members, survey, &self.servers, &self.paths);
+            warnings.extend(warning.filter(|_| survey.is_complete));
             self.update_readiness(status, survey, None);
-            return self.publish(status, Vec::from_iter(warning.filter(|_| survey.is_complete)));
+            return self.publish(status, warnings);
         };
-        let lacks_voters = self.is_taking_over && members.voters().eq([status.node]);
+        if awaits_majority {
+            warnings.push(describe_missing_majority(&self.servers));
+        }
+        let lacks_voters =
+            (self.is_taking_over || awaits_majority) && members.voters().eq([status.node]);
         let planner = Planner::new(&leader.status, survey, lacks_voters);
         let changes = planner.changes();
         let progress = planner.members.changes().status.as_ref();
@@ -241,18 +361,18 @@ impl Reconciler {
         self.update_readiness(status, survey, idle);
         self.follow_takeover(&planner);
         if survey.is_complete {
-            let mut warnings = describe_differences(&planner, &self.paths);
+            warnings.extend(describe_differences(&planner, &self.paths));
             let refused = changes.iter().filter_map(|it| Some((it, self.refusals.get(&it.text)?)));
             warnings.extend(refused.map(|(it, (_, why))| format!("{} fails: {why}", it.text)));
             self.publish(status, warnings);
         }
-        let tentative = changes.iter().find(|it| it.is_tentative).map(|it| it.text.clone());
-        if tentative != self.tentative.0 {
-            self.tentative = (tentative, Instant::now());
+        self.due_since.retain(|text, _| changes.iter().any(|change| change.text == *text));
+        for change in &changes {
+            self.due_since.entry(change.text.clone()).or_insert_with(Instant::now);
         }
         let is_due = |it: &Change| {
             self.refusals.get(&it.text).is_none_or(|(at, _)| at.elapsed() >= RETRY_DELAY)
-                && (!it.is_tentative || self.tentative.1.elapsed() >= TENTATIVE_DELAY)
+                && self.due_since.get(&it.text).is_some_and(|since| since.elapsed() >= it.delay)
         };
         if let Some(change) = changes
             .into_iter()
@@ -351,6 +471,6 @@ impl Reconciler {
         let published = self.handle.published();
         let pending = Record::read(&status.membership).unwrap_or_default().pending;
         published.lock().pending_line_count = pending.len();
-        Report { warnings, ..Report::new(&self.servers, Stage::Member) }.publish(published);
+        self.report(warnings).publish(published);
     }
 }

@@ -20,8 +20,8 @@ const PENDING_PREFIX: &str = "pending.";
 pub(super) type Names = BTreeMap<NodeId, u32>;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Record {
-    pub(super) lines: Lines,
+pub(crate) struct Record {
+    pub(crate) lines: Lines,
     /// The lines that were added, changed or removed, and that the members do not match yet. Any
     /// other difference comes from a command `member`, and stays.
     pub(super) pending: BTreeSet<u32>,
@@ -29,7 +29,7 @@ pub(super) struct Record {
 
 impl Record {
     /// `None` if no lines are recorded.
-    pub(super) fn read(members: &Membership) -> Option<Self> {
+    pub(crate) fn read(members: &Membership) -> Option<Self> {
         let mut record = Self::default();
         for (purpose, text) in members.members().values().flat_map(|it| it.addresses.iter()) {
             let number = |prefix| purpose.strip_prefix(prefix)?.parse::<u32>().ok();
@@ -144,7 +144,8 @@ fn parse_line(text: &str) -> Option<ServerLine> {
     let mut parts = address.unwrap_or(text).rsplitn(4, ':');
     let mut port = || parts.next()?.parse().ok();
     let (request_port, election_port, quorum_port) = (port()?, port()?, port()?);
-    let host = parts.next().map(str::to_owned);
+    // A restored server with `0.0.0.0` in its own line does not know its host yet.
+    let host = parts.next().filter(|host| *host != "0.0.0.0").map(str::to_owned);
     Some(ServerLine {
         host,
         quorum_port,

@@ -31,18 +31,26 @@ impl Reloader {
         }
     }
 
-    pub(super) fn maybe_reload(&mut self, zoo_cfg: &Path, servers: &mut ServerList) {
+    /// Returns the previous lines if it has replaced them.
+    pub(super) fn maybe_reload(
+        &mut self,
+        zoo_cfg: &Path,
+        servers: &mut ServerList,
+    ) -> Option<ServerList> {
         if self.read_at.elapsed() < READ_INTERVAL {
-            return;
+            return None;
         }
         self.read_at = Instant::now();
+        let previous = servers.clone();
         match self.apply((self.read)(zoo_cfg), servers) {
             Ok(true) => {
-                log::info!("{} now lists {} servers", zoo_cfg.display(), servers.lines.len())
+                log::info!("{} now lists {} servers", zoo_cfg.display(), servers.lines.len());
+                return Some(previous);
             }
             Ok(false) => {}
             Err(error) => log::warn!("keeping the previous lines server.N: {error}"),
         }
+        None
     }
 
     /// A result counts when it appears for the second time, because the file may be half written.

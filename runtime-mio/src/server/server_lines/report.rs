@@ -1,8 +1,9 @@
 //! What the nodes that run from one `zoo.cfg` tell each other. It travels as JSON in their status.
 
+use super::inventory::Inventory;
 use crate::engine::published::Published;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Addresses, Member, MemberKind};
@@ -31,6 +32,14 @@ pub struct ServerLine {
 impl ServerLine {
     pub(crate) fn addr(&self, port: u16) -> String {
         format!("{}:{port}", self.host.as_deref().unwrap_or("0.0.0.0"))
+    }
+
+    pub(crate) fn quorum_addr(&self) -> String {
+        self.addr(self.quorum_port)
+    }
+
+    pub(crate) fn has_quorum_addr_of(&self, member: &Member) -> bool {
+        self.quorum_addr() == member.message_addr()
     }
 
     pub(crate) fn request_addr(&self) -> String {
@@ -91,9 +100,8 @@ impl ServerList {
 
     /// The line with the member's name, or else with its address.
     pub(crate) fn line_of(&self, member: &Member) -> Option<&ServerLine> {
-        let has_address = |line: &&ServerLine| line.addr(line.quorum_port) == member.message_addr();
         let named = member.server_id().and_then(|id| self.lines.get(&id));
-        named.or_else(|| self.lines.values().find(has_address))
+        named.or_else(|| self.lines.values().find(|line| line.has_quorum_addr_of(member)))
     }
 
     /// The id that a server gets in a new ensemble. Unlike ZooKeeper's, these begin at 1.
@@ -103,6 +111,18 @@ impl ServerList {
 
     pub(crate) fn voter(&self, id: u32) -> Option<&ServerLine> {
         self.lines.get(&id).filter(|line| !line.is_observer)
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &ServerLine> {
+        self.lines.values().filter(|line| !line.is_observer)
+    }
+
+    /// The election, quorum and native addresses of all lines.
+    pub(crate) fn addresses(&self) -> BTreeSet<String> {
+        let addresses = |line: &ServerLine| {
+            [line.addr(line.election_port), line.quorum_addr(), line.request_addr()]
+        };
+        self.lines.values().flat_map(addresses).collect()
     }
 
     pub(crate) fn others(&self) -> impl Iterator<Item = (u32, &ServerLine)> {
@@ -200,6 +220,18 @@ pub(crate) struct Report {
     /// Lets a command tell whether the node runs from its `zoo.cfg`.
     #[serde(default)]
     pub(crate) origin: Option<String>,
+    /// `None` without data. Release 0.5.0 lacks this field, and the following ones.
+    #[serde(default)]
+    pub(crate) inventory: Option<Inventory>,
+    /// True if the node serves no client until a majority of its listed voters has joined.
+    #[serde(default)]
+    pub(crate) awaits_majority: bool,
+    /// True if the node has no data, and its fence shows that its server has been in an ensemble.
+    #[serde(default)]
+    pub(crate) has_lost_data: bool,
+    /// True while the node contacts only the addresses in its own lines.
+    #[serde(default)]
+    pub(crate) has_moved: bool,
 }
 
 /// The origin in the JSON of a node's report.
@@ -217,6 +249,10 @@ impl Report {
             has_zookeeper_data: false,
             warnings,
             origin: None,
+            inventory: None,
+            awaits_majority: false,
+            has_lost_data: false,
+            has_moved: false,
         }
     }
 
@@ -224,11 +260,14 @@ impl Report {
         let mut report = self.clone();
         report.warnings.truncate(MAX_WARNINGS);
         report.origin.clone_from(&published.lock().origin);
+        report.awaits_majority = published.awaits_majority();
+        report.has_moved = published.lock().allowed_addresses.is_some();
         // Numbers and texts can always be serialised.
         let json = serde_json::to_string(&report).unwrap_or_default();
         let mut state = published.lock();
         state.report = json;
         state.server_id = Some(self.servers.own_id);
+        state.lists_other_voters = self.servers.other_voters().next().is_some();
         state.warning_count = self.warnings.len();
     }
 }

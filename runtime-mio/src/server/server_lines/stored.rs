@@ -1,5 +1,7 @@
 //! The small files in which a takeover survives a crash. They lie in the data directory.
 
+use super::report::ServerList;
+use crate::engine::address_change::save_addresses;
 use crate::storage::{self, OpenError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,6 +16,11 @@ pub(crate) const PORTS_FILE: &str = "takeover-ports";
 pub(crate) const PROMISE_FILE: &str = "takeover-promise";
 /// The directories of the other voters. It exists from the conversion until they have the data.
 pub(crate) const VOTERS_FILE: &str = "takeover-voters";
+/// The native ports of all servers.
+pub(crate) const NATIVE_PORTS_FILE: &str = "takeover-native-ports";
+/// Exists while the node must not serve without a majority of its listed voters, although its log
+/// may have recorded their lines.
+pub(crate) const UNCONFIRMED_FILE: &str = "takeover-unconfirmed";
 
 pub(crate) fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>, OpenError> {
     let file = dir.join(name);
@@ -36,5 +43,12 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<(), OpenError> {
         result => {
             result.and_then(|()| storage::sync_dir(dir)).map_err(OpenError::io("remove", file))
         }
+    }
+}
+
+/// Lets the next start tell whether the node has moved.
+pub(crate) fn save_own_addresses(dir: &Path, servers: &ServerList) {
+    if let Some(line) = servers.own_line() {
+        save_addresses(dir, &line.addresses());
     }
 }

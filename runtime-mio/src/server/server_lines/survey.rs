@@ -1,13 +1,12 @@
 //! The latest answers of the servers. Each may be outdated.
 
+use super::inventory::{Inventory, Usage};
 use super::record::Record;
 use super::report::{Report, ServerLine, ServerList, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
-use zabkeeper_core::zab::{
-    Addresses, Member, Membership, Probe, ProbeOrigin, ProbeResult, RoleStatus, Status,
-};
+use zabkeeper_core::zab::{Addresses, Member, Membership, RoleStatus, Status};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
@@ -24,6 +23,13 @@ impl Answer {
         member.incarnation == Some(self.status.incarnation)
     }
 
+    /// `None` if the server has no data. Earlier releases and nodes that run from JSON report none.
+    pub(crate) fn inventory(&self) -> Option<Inventory> {
+        self.report
+            .inventory
+            .or_else(|| Inventory::of_running_node(&self.status, None, Usage::UNKNOWN))
+    }
+
     pub(crate) fn leads(&self) -> bool {
         self.status.role == RoleStatus::Leading { established: true }
     }
@@ -33,7 +39,7 @@ impl Answer {
 pub(crate) struct Survey {
     /// By the address of the native port at which the server was asked.
     pub(crate) answers: BTreeMap<String, Answer>,
-    /// True if every address has been tried, so that a missing answer means something.
+    /// True if every address has been tried. A missing answer proves nothing even then.
     pub(crate) is_complete: bool,
 }
 
@@ -42,13 +48,37 @@ impl Survey {
         self.answers.get(&line.request_addr())
     }
 
+    /// A copy of the member's directory may answer too, so the stored address comes first.
     pub(crate) fn of_member(&self, member: &Member) -> Option<&Answer> {
-        self.answers.values().find(|answer| answer.is_from(member))
+        let at_stored_address = self.answers.get(member.client_addr());
+        at_stored_address.into_iter().chain(self.answers.values()).find(|it| it.is_from(member))
+    }
+
+    /// True if the member's directory answers at this line, and no other process that has it
+    /// answers at the stored address.
+    pub(crate) fn finds_only_at(&self, member: &Member, line: &ServerLine) -> bool {
+        let at_line = self.at_line(line).filter(|answer| answer.is_from(member));
+        let answers = at_line.zip(self.of_member(member));
+        answers.is_some_and(|(one, other)| {
+            one.report.servers.own_line() == other.report.servers.own_line()
+        })
+    }
+
+    /// True if a server with another directory answers at the member's stored address.
+    pub(crate) fn is_displaced(&self, member: &Member) -> bool {
+        // A server that is starting may not have read the id of its directory yet.
+        let answer = self.answers.get(member.client_addr());
+        answer.is_some_and(|it| it.report.stage != Stage::Starting && !it.is_from(member))
     }
 
     /// True if the member answers at this address.
     pub(crate) fn finds(&self, member: &Member, addr: &str) -> bool {
         self.answers.get(addr).is_some_and(|answer| answer.is_from(member))
+    }
+
+    /// True if the members have moved, and their log may still have addresses that are not theirs.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.answers.values().any(|answer| answer.report.has_moved)
     }
 
     /// The server without data that waits at these addresses, if it has this `myid`.
@@ -70,6 +100,24 @@ impl Survey {
             };
             members.cluster().is_some() && !all().any(|other| is_newer(other))
         })
+    }
+
+    /// Newer members of its ensemble that a node without a leader finds at its own lines. If all the
+    /// members in its log have been replaced or have moved, nobody else would tell it.
+    pub(crate) fn newer_members(
+        &self,
+        own: &Status,
+        servers: &ServerList,
+    ) -> Option<Arc<Membership>> {
+        let answers = servers.others().filter_map(|(_, line)| self.at_line(line));
+        let newer = answers.map(|answer| &answer.status.membership).filter(|members| {
+            members.cluster() == own.membership.cluster()
+                && members.version() > own.membership.version()
+        });
+        newer
+            .max_by_key(|members| members.version())
+            .filter(|_| own.role == RoleStatus::Looking)
+            .cloned()
     }
 
     /// The newest leader of the ensemble with these members, or of any if they name none.
@@ -96,37 +144,24 @@ impl Survey {
         let of_voters =
             files.iter().flat_map(|it| files.iter().filter_map(|of| it.lines.get(&of.own_id)));
         let lines = servers.lines.values().chain(recorded.values()).chain(of_voters);
+        let lines = lines.filter(|line| line.host.is_some());
         let stored = members.members().values().map(|member| member.client_addr().to_owned());
         lines.map(ServerLine::request_addr).chain(stored).filter(|it| !it.is_empty()).collect()
     }
 
-    /// The serving nodes of another ensemble whose files list this server too. The core judges
-    /// them like replies to its probes.
-    pub(crate) fn find_rivals(&self, own: &Status, servers: &ServerList) -> Vec<ProbeResult> {
-        let to_result = |(peer, Answer { status, report }): (&String, &Answer)| {
-            let reply = Probe::new(own)?.reply(status);
-            let is_rival = reply.serving
-                && reply.cluster != own.membership.cluster()
-                && report.servers.lines.get(&servers.own_id)?.matches(servers.own_line()?);
-            let origin = ProbeOrigin::Configuration;
-            is_rival.then(|| ProbeResult { peer: peer.clone(), origin, reply })
-        };
-        self.answers.iter().filter_map(to_result).collect()
-    }
-
-    /// The other nodes that run at one of this node's lines, or at a recorded one, although its log
-    /// has them at other addresses.
+    /// The other nodes that run at one of this node's own lines, although its log has them at other
+    /// addresses.
     pub(crate) fn locate(&self, own: &Status, servers: &ServerList) -> BTreeMap<NodeId, Member> {
-        let locate = |(id, line): (&u32, &ServerLine)| {
+        let locate = |(id, line): (u32, &ServerLine)| {
             let Answer { status, report } = self.at_line(line).filter(|it| it.is_member())?;
             let stored = own.membership.members().get(&status.node);
-            let is_known = status.node == own.node || stored.is_some_and(|it| line.is_at(it));
+            let stays = stored.is_some_and(|it| line.is_at(it) || !self.finds_only_at(it, line));
             let incarnation = Some(status.incarnation);
             let member =
                 Member { kind: line.kind(), addresses: line.addresses(), incarnation, life: None };
-            (report.servers.own_id == *id && !is_known).then_some((status.node, member))
+            let is_located = report.servers.own_id == id && status.node != own.node && !stays;
+            is_located.then_some((status.node, member))
         };
-        let recorded = Record::read(&own.membership).unwrap_or_default().lines;
-        recorded.iter().chain(&servers.lines).filter_map(locate).collect()
+        servers.others().filter_map(locate).collect()
     }
 }

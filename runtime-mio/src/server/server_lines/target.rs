@@ -33,6 +33,7 @@ pub(super) fn find_target(
             Some(lines)
         })
     });
+    let recorded = recorded.filter(|lines| lines.values().all(|line| line.host.is_some()));
     recorded.cloned().into_iter().chain(variants).find(has_majority)
 }
 
@@ -65,7 +66,7 @@ pub(super) fn assign_names(members: &Membership, lines: &Lines, survey: &Survey)
     let has_listed_name = |member: &Member| member.server_id().filter(|id| lines.contains_key(id));
     let has_listed_address = |member: &Member| {
         let mut lines = lines.iter();
-        lines.find(|(_, it)| it.addr(it.quorum_port) == member.message_addr()).map(|(id, _)| *id)
+        lines.find(|(_, it)| it.has_quorum_addr_of(member)).map(|(id, _)| *id)
     };
     let rules: [NamingRule<'_>; 5] =
         [&answers_at_its_line, &has_listed_name, &has_listed_address, &Member::server_id, &myid];

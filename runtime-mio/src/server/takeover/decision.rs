@@ -79,8 +79,11 @@ impl Takeover {
     }
 
     fn collect_offers(&self, peers: &Peers) -> Result<BTreeMap<u32, Offer>, Action> {
-        let stage_of = |id| Some(peers.get(&id)?.report.as_ref()?.stage);
-        if self.servers.other_voters().any(|(id, _)| stage_of(id) == Some(Stage::Member)) {
+        let has_node_data = |id| {
+            let report = peers.get(&id).and_then(|peer| peer.report.as_ref());
+            report.is_some_and(|it| it.stage == Stage::Member || it.inventory.is_some())
+        };
+        if self.servers.other_voters().any(|(id, _)| has_node_data(id)) {
             return Err(Action::Join);
         }
         let mut offers = BTreeMap::from([(self.servers.own_id, self.offer)]);

@@ -6,11 +6,15 @@
 
 mod check;
 pub(super) mod decision;
+mod own_data;
+mod own_host;
+mod ports;
 mod room;
 mod start;
 mod waiting;
 
 pub use super::server_lines::advice::ServerPaths;
+pub use super::server_lines::native_ports::NativePorts;
 pub use super::server_lines::old_directory::set_aside;
 pub use super::server_lines::planner::{
     is_planned_change, is_planned_role_change, is_planner_active,
@@ -22,6 +26,7 @@ pub use super::server_lines::report::{
     DataSize, Position, ServerLine, ServerList, StoredData, origin_in,
 };
 pub use check::check_servers;
+pub use ports::learn_native_ports;
 pub use room::check_room;
 pub use start::{has_finished_data, prepare};
 pub use waiting::ZooKeeperFiles;

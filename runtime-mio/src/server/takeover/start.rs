@@ -1,30 +1,34 @@
 //! Carries out the decisions of a takeover, up to the point at which the node can start.
 
 use super::decision::{Action, Directories, Takeover};
-use super::room;
+use super::own_host::OwnHost;
 use super::waiting::{Watcher, ZooKeeperFiles};
+use super::{own_data, room};
 use crate::config::{ServerConfig, ServerOptions};
+use crate::engine::address_change;
 use crate::engine::join::JoiningNode;
 use crate::engine::join::listener::JoinListener;
-use crate::engine::published::Readiness;
+use crate::engine::published::{Published, Readiness};
 use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
 use crate::server::server_lines::advice::ServerPaths;
 use crate::server::server_lines::old_directory;
 use crate::server::server_lines::record::config_with_members;
-use crate::server::server_lines::report::{Report, ServerLine, ServerList, Stage};
-use crate::server::server_lines::stored::{self, HOST_FILE, PORTS_FILE, PROMISE_FILE, VOTERS_FILE};
+use crate::server::server_lines::report::{Report, ServerList, Stage};
+use crate::server::server_lines::standing::StoredMember;
+use crate::server::server_lines::stored::{
+    self, PROMISE_FILE, UNCONFIRMED_FILE, VOTERS_FILE, save_own_addresses,
+};
 use crate::storage::{self, OpenError};
 use std::path::Path;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::zab::{Member, Membership};
+use zabkeeper_core::zab::Addresses;
 
 /// Lets the other nodes find an obstacle too, instead of only missing this node.
 const FAILURE_LINGER: Duration = Duration::from_secs(1);
 
-/// Returns when the node has data or has been added, and ZooKeeper is fenced. The bound `sockets`
+/// Returns when the node may run with its data or has been added, and ZooKeeper is fenced. The bound `sockets`
 /// show that ZooKeeper has stopped. `on_wait` is called before the node waits for others.
 pub fn prepare(
     options: &mut ServerOptions,
@@ -39,50 +43,104 @@ pub fn prepare(
     storage::create_private_dir(&dir).map_err(OpenError::io("create", &dir))?;
     old_directory::finish_if_begun(&dir)?;
     discard_conversion(&dir)?;
-    let has_data = storage::clear_dir_if_never_joined(&dir, None)?;
-    if !has_data {
+    let mut member = own_data::read_member(&dir)?;
+    if member.is_none() {
         storage::check_no_orphaned_data(&dir)?;
         on_wait();
     } else if !files.has_fence()? {
         files.check_no_history(&dir)?;
+        if member.as_ref().is_some_and(|member| member.last_addr.is_some()) {
+            log::warn!(
+                "the fence in version-2 is missing, and is created again. The node's data is not \
+                 there, but in {}. To begin empty, stop all nodes, and remove both on each machine",
+                dir.display()
+            );
+        }
     }
+    let has_host = |servers: &ServerList| servers.own_line().is_some_and(|it| it.host.is_some());
     // A node without data asks again, because a wrong line may have been corrected.
-    if has_data && let Some(host) = stored::read(&dir, HOST_FILE)? {
-        fill_in_host(options.node_mut(), servers, host, stored::read(&dir, PORTS_FILE)?);
+    if let Some(member) = member.as_ref().filter(|_| !has_host(servers))
+        && let Some(host) = OwnHost::read(&dir, member, servers)?
+    {
+        host.fill_in(options.node_mut(), servers);
     }
-    let has_host = servers.own_line().is_some_and(|line| line.host.is_some());
-    if !has_data || !has_host {
+    let can_start = |member: &StoredMember| has_host(servers) && !member.must_be_judged(servers);
+    let mut has_ensemble_moved = false;
+    if !member.as_ref().is_some_and(can_start) {
+        if member.is_some() {
+            on_wait();
+        }
         let promise = stored::read(&dir, PROMISE_FILE)?;
-        let is_outdated = !has_data && !Takeover::may_offer(files.has_fence()?, promise);
+        let is_outdated = member.is_none() && !Takeover::may_offer(files.has_fence()?, promise);
         let mut watcher = Watcher::new(servers, files, &sockets, is_outdated)?;
-        if !has_host {
+        let mut new_host = None;
+        if !has_host(servers) {
+            // Until it knows its host, a server with another `myid` may turn out to have a copy.
+            if let Some(member) = &member {
+                watcher.is_empty = member.has_other_myid(servers);
+            }
             let listener = JoinListener::without_identity(&sockets, options.node())?;
-            let (host, published) = listener.serve_during(|| ask_for_own_host(&mut watcher))?;
-            let ports = servers.own_line().map(|own| [ports_of(own), published]);
-            stored::write(&dir, PORTS_FILE, &ports.unwrap_or_default())?;
-            stored::write(&dir, HOST_FILE, &host)?;
-            fill_in_host(options.node_mut(), servers, host, ports);
+            let host = new_host.insert(listener.serve_during(|| OwnHost::ask(&mut watcher))?);
+            host.fill_in(options.node_mut(), servers);
             watcher.servers.clone_from(servers);
         }
-        if !has_data {
-            let endpoints = options.join_endpoints().to_vec();
-            let node = JoiningNode::with_sockets(options.node().clone(), sockets, endpoints)?;
-            (*options.node_mut(), sockets) = take_over_or_join(node, &mut watcher, paths)?;
+        match &member {
+            None => {
+                let endpoints = options.join_endpoints().to_vec();
+                let node = JoiningNode::with_sockets(options.node().clone(), sockets, endpoints)?;
+                (*options.node_mut(), sockets) = take_over_or_join(node, &mut watcher, paths)?;
+            }
+            Some(stored) if stored.must_be_judged(servers) => {
+                let keeps_data;
+                (sockets, keeps_data) =
+                    own_data::run_or_join(options, sockets, stored, &mut watcher, paths)?;
+                member = member.filter(|_| keeps_data);
+            }
+            Some(_) => {}
         }
+        has_ensemble_moved = watcher.poller.survey().has_moved();
+        // A copy must not change the host in its directory, in case its `myid` is a mistake.
+        new_host.map_or(Ok(()), |host| host.write(&dir))?;
     }
-    if has_data {
-        let is_alone = servers.others().next().is_none();
-        sockets.published.set_readiness(if is_alone {
-            Readiness::Ready
-        } else {
-            Readiness::Loading
-        });
+    let members = member.as_ref().map_or(&options.node().membership, |member| &member.members);
+    sockets.published.lock().first_members = Some(members.clone());
+    if let Some(member) = &member {
+        resume(&dir, member, servers, &sockets.published)?;
+    }
+    if member.as_ref().map_or(has_ensemble_moved, |member| member.has_moved(servers)) {
+        // The log may record this node's address before those of the others, so the next start
+        // must find another one here.
+        if member.is_none_or(|member| member.last_addr.is_none()) {
+            address_change::save_addresses(&dir, &Addresses::default());
+        }
+        sockets.published.lock().allowed_addresses = Some(servers.addresses());
+    } else {
+        save_own_addresses(&dir, servers);
     }
     // The promise ends first, so that the old files are never offered once the node has run.
     stored::remove(&dir, PROMISE_FILE)?;
     files.ensure_fence()?;
     Report::new(servers, Stage::Member).publish(&sockets.published);
     Ok(sockets)
+}
+
+/// Sets the conditions under which a node starts with its data.
+fn resume(
+    dir: &Path,
+    member: &StoredMember,
+    servers: &ServerList,
+    published: &Published,
+) -> Result<(), OpenError> {
+    published.set_awaits_majority(member.awaits_majority(servers));
+    if !published.awaits_majority() {
+        stored::remove(dir, UNCONFIRMED_FILE)?;
+    } else if member.is_sole_voter() {
+        // It records the new lines at once, so its next start would take them for old ones.
+        stored::write(dir, UNCONFIRMED_FILE, &())?;
+    }
+    let is_alone = servers.others().next().is_none();
+    published.set_readiness(if is_alone { Readiness::Ready } else { Readiness::Loading });
+    Ok(())
 }
 
 /// True if a node would start with the data in `dir`, instead of taking over.
@@ -147,9 +205,7 @@ fn negotiate(node: &mut JoiningNode, watcher: &mut Watcher<'_>) -> Result<bool, 
         let action = takeover.step(&watcher.poller.peers(servers));
         watcher.publish(Stage::Offering(takeover.offer()));
         match action {
-            Action::Wait(whom) => {
-                watcher.log_wait(format!("the takeover needs all voters: waiting for {whom}"));
-            }
+            Action::Wait(whom) => watcher.log_wait(describe_missing_voters(watcher, &whom)),
             Action::Fail(text) => {
                 thread::sleep(FAILURE_LINGER);
                 return Err(StartError::Takeover(text));
@@ -202,55 +258,16 @@ fn discard_conversion(dir: &Path) -> Result<(), OpenError> {
     if storage::has_node_data(dir) { Ok(()) } else { stored::remove(dir, VOTERS_FILE) }
 }
 
-type Ports = [u16; 2];
-
-const fn ports_of(line: &ServerLine) -> Ports {
-    [line.quorum_port, line.election_port]
-}
-
-/// Replaces `0.0.0.0` in the node's own line with the host that another server has for it. `ports`
-/// are those of the two lines. The sockets are bound already, so they keep the former ones.
-fn fill_in_host(
-    config: &mut ServerConfig,
-    servers: &mut ServerList,
-    host: String,
-    ports: Option<[Ports; 2]>,
-) {
-    let own = servers.lines.get_mut(&servers.own_id);
-    let Some(own) = own.filter(|line| line.host.is_none()) else { return };
-    own.host = Some(host);
-    if let Some([_, published]) = ports.filter(|[local, _]| *local == ports_of(own)) {
-        [own.quorum_port, own.election_port] = published;
+fn describe_missing_voters(watcher: &Watcher<'_>, whom: &str) -> String {
+    let survey = watcher.poller.survey();
+    let mut others = watcher.servers.other_voters().map(|(_, line)| survey.at_line(line));
+    let has_files = survey.answers.values().any(|answer| answer.report.has_zookeeper_data);
+    if !watcher.is_empty || has_files || others.all(|answer| answer.is_some()) {
+        return format!("the takeover needs all voters: waiting for {whom}");
     }
-    let member = Member::initial(own.addr(own.election_port), own.addr(own.quorum_port));
-    config.membership = Arc::new(Membership::initial([(config.node, member)].into()));
-    config.request_addr = own.request_addr();
-    config.core.client_addr.clone_from(&config.request_addr);
-}
-
-fn ask_for_own_host(watcher: &mut Watcher<'_>) -> Result<(String, Ports), StartError> {
-    let own_id = watcher.servers.own_id;
-    loop {
-        watcher.update(&[])?;
-        let mut missing = Vec::new();
-        for (id, peer) in watcher.poller.peers(&watcher.servers) {
-            let Some(report) = &peer.report else {
-                missing.push(format!("server.{id} ({})", peer.failures.join(", ")));
-                continue;
-            };
-            let line = report.servers.lines.get(&own_id);
-            let host = line.and_then(|it| it.host.clone());
-            let is_valid =
-                |host: &String| ServerConfig::normalize_node_address(&format!("{host}:1")).is_ok();
-            if let Some(found) = host.filter(is_valid).zip(line.map(ports_of)) {
-                return Ok(found);
-            }
-            missing.push(format!(
-                "server.{id} (it has no host for server.{own_id}; check myid, or replace 0.0.0.0 \
-                 with this machine's name)"
-            ));
-        }
-        let missing = missing.join(" and ");
-        watcher.log_wait(format!("this server's own line has no host: waiting for {missing}"));
-    }
+    format!(
+        "the servers that answer are empty, but a silent one may have data. So a new ensemble, like \
+         the takeover, needs all voters once: waiting for {whom}. If a server is new and will not \
+         start soon, leave out its line server.N on all others, and add it later"
+    )
 }

@@ -1,4 +1,5 @@
-//! A node without data watches the other servers, until it takes over or has been added.
+//! A node that does not run yet watches the other servers, until it takes over, has been added, or
+//! may start with its data.
 
 use crate::config::ServerConfig;
 use crate::engine::join::{Admission, JoiningNode};
@@ -6,6 +7,7 @@ use crate::engine::published::{Published, Readiness};
 use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
 use crate::server::server_lines::advice::{ServerPaths, describe_waiting};
+use crate::server::server_lines::inventory::Inventory;
 use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
 use crate::server::server_lines::readiness::replaces_voter;
 use crate::server::server_lines::report::{
@@ -23,7 +25,7 @@ const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A node that waits for a long time asks less often, but at least at this interval.
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const WAITING_TIME_PER_POLL_INTERVAL: u32 = 100;
-/// The network of a new machine may come up late. So an empty server that reaches no majority
+/// The network of a new machine may come up late. So an empty server that misses another voter
 /// concludes only after this time that it is the first one. Common liveness probes allow for that.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -54,13 +56,17 @@ pub(super) struct Watcher<'a> {
     published: Published,
     /// `None` until the node knows its host.
     directory: Option<Incarnation>,
-    /// True if the server began with neither ZooKeeper's files nor a fence.
+    /// `None` if the node has no data.
+    inventory: Option<Inventory>,
+    /// True if the server began with neither ZooKeeper's files nor a fence, or acts as if it had.
     pub(super) is_empty: bool,
     has_zookeeper_data: bool,
     /// True if the fence shows that an ensemble has run, which this node is no member of.
     pub(super) is_outdated: bool,
     /// `None` until a member has answered.
     replaces_voter: Option<bool>,
+    /// With this id, an observer asks a leader of release 0.4.0 to add it.
+    change_id: ChangeId,
     started_at: Instant,
     logged_text: String,
     logged_at: Instant,
@@ -81,10 +87,12 @@ impl<'a> Watcher<'a> {
             poller: Poller::for_lines(node_connector(sockets.tls.as_ref()), servers),
             published: sockets.published.clone(),
             directory: None,
+            inventory: None,
             is_empty,
             has_zookeeper_data: !has_fence && !is_empty,
             is_outdated,
             replaces_voter: None,
+            change_id: ChangeId::new(rand::random::<u64>() >> 16),
             started_at: Instant::now(),
             logged_text: String::new(),
             logged_at: Instant::now(),
@@ -113,6 +121,19 @@ impl<'a> Watcher<'a> {
         let senders = [server_name(self.servers.own_id)].into_iter().chain(second);
         self.poller.probes =
             senders.map(|election_addr| Probe { election_addr, incarnation }).collect();
+    }
+
+    pub(super) const fn set_inventory(&mut self, inventory: Inventory) {
+        self.inventory = Some(inventory);
+        self.has_zookeeper_data = false;
+    }
+
+    /// With the id of a new directory, a node that has data answers probes like an empty server.
+    pub(super) fn act_as_empty(&mut self, new_directory: Option<Incarnation>) {
+        self.is_empty = new_directory.is_some();
+        self.is_outdated &= self.is_empty;
+        let own_directory = self.inventory.map(|it| Incarnation::new(it.directory));
+        self.set_directory(new_directory.or(own_directory));
     }
 
     /// Whether the replies to the probes show that this server takes the place of a voter.
@@ -148,18 +169,29 @@ impl<'a> Watcher<'a> {
         if !self.is_lost_voter() {
             return Some(true);
         }
-        let silent = results.iter().filter(|it| it.answer.is_none() && !it.is_stopped).count();
-        let is_first = 2 * silent <= results.len() || self.started_at.elapsed() >= SILENCE_TIMEOUT;
+        let has_all_answers = results.iter().all(|result| result.answer.is_some());
+        let is_first = has_all_answers || self.started_at.elapsed() >= SILENCE_TIMEOUT;
         let is_refused = self.poller.results().any(|result| result.is_refused);
         self.poller.survey().is_complete.then_some(is_first && !self.is_outdated && !is_refused)
     }
 
     fn report(&self, stage: Stage) -> Report {
-        Report { has_zookeeper_data: self.has_zookeeper_data, ..Report::new(&self.servers, stage) }
+        let Self { has_zookeeper_data, inventory, .. } = *self;
+        let has_lost_data = self.is_outdated && inventory.is_none();
+        Report { has_zookeeper_data, has_lost_data, inventory, ..Report::new(&self.servers, stage) }
     }
 
     pub(super) fn publish(&self, stage: Stage) {
         self.report(stage).publish(&self.published);
+    }
+
+    /// Also shows the `reason` of the wait in the log and in `zabkeeper status`.
+    pub(super) fn publish_wait(&mut self, stage: Stage, reason: Option<String>) {
+        let warnings = Vec::from_iter(reason.clone());
+        Report { warnings, ..self.report(stage) }.publish(&self.published);
+        if let Some(reason) = reason {
+            self.log_wait(reason);
+        }
     }
 
     /// Waits briefly for news from the servers, and from the further `addresses`.
@@ -198,30 +230,35 @@ impl<'a> Watcher<'a> {
         node: &JoiningNode,
         paths: &ServerPaths,
     ) -> Result<Admission, StartError> {
-        let (status, endpoints) = (node.identity_status(), node.other_endpoints());
-        let change_id = ChangeId::new(rand::random::<u64>() >> 16);
-        let mut report = self.report(Stage::Joining);
+        let endpoints = node.other_endpoints();
+        let mut reason = None;
         loop {
-            report.publish(&self.published);
+            self.publish_wait(Stage::Joining, reason);
             self.update(&endpoints)?;
-            let mut survey = self.poller.survey();
-            if let Some(admission) = survey.memberships().find_map(|it| node.find_admission(it)) {
+            if let Some(admission) = self.find_admission(node) {
                 return Ok(admission);
             }
-            let own = Answer { status: status.clone(), report: report.clone() };
-            survey.answers.insert(node.request_addr().to_owned(), own);
-            let mut reason = describe_waiting(&status, &survey, &self.servers, paths);
-            // A leader of release 0.4.0, or one that runs from JSON, adds no observer by itself.
-            let is_observer = self.servers.voter(self.servers.own_id).is_none();
-            if is_observer
-                && survey.leader(None).is_some_and(|leader| !leader.report.follows_lines)
-                && let Err(error) = node.add_learner(change_id)
-            {
-                reason = error.to_string();
-            }
-            let text = format!("waiting to be added to the ensemble: {reason}");
-            report.warnings = vec![text.clone()];
-            self.log_wait(text);
+            reason = Some(self.ask_for_admission(node, paths));
         }
+    }
+
+    pub(super) fn find_admission(&self, node: &JoiningNode) -> Option<Admission> {
+        self.poller.survey().memberships().find_map(|members| node.find_admission(members))
+    }
+
+    /// Returns why the node has not been added yet.
+    pub(super) fn ask_for_admission(&self, node: &JoiningNode, paths: &ServerPaths) -> String {
+        let own = Answer { status: node.identity_status(), report: self.report(Stage::Joining) };
+        let mut survey = self.poller.survey();
+        survey.answers.insert(node.request_addr().to_owned(), own.clone());
+        let mut reason = describe_waiting(&own, &survey, paths);
+        // A leader of release 0.4.0, or one that runs from JSON, adds no observer by itself.
+        if !self.is_voter()
+            && survey.leader(None).is_some_and(|leader| !leader.report.follows_lines)
+            && let Err(error) = node.add_learner(self.change_id)
+        {
+            reason = error.to_string();
+        }
+        format!("waiting to be added to the ensemble: {reason}")
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn check_application(
 }
 
 /// Checks that the directory belongs to the configured node. `members` is the latest membership in
-/// its log.
+/// its log. A configuration without any member accepts every directory.
 pub(crate) fn check_identity(
     dir: &Path,
     bootstrap: &BootstrapConfig,
@@ -61,6 +61,9 @@ pub(crate) fn check_identity(
 ) -> Result<(), OpenError> {
     let stored = head.identity.node;
     let configured = &bootstrap.membership;
+    if configured.members().is_empty() {
+        return Ok(());
+    }
     // The log of a node that joins an existing ensemble is empty at first, and then contains
     // outdated memberships. Until the node has caught up, use the membership in the journal's head.
     let is_catching_up = head.initial_membership.cluster().is_some()

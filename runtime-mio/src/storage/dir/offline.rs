@@ -22,7 +22,8 @@ pub(crate) struct OfflineDir {
     pub identity: Identity,
     /// The protocol's state.
     pub journal_state: JournalState,
-    initial_membership: Arc<Membership>,
+    /// The members with which the directory was created.
+    pub initial_membership: Arc<Membership>,
     _lock: Option<DirLock>,
 }
 
@@ -66,6 +67,14 @@ impl OfflineDir {
             journal_state: scan.state,
             _lock: lock,
         })
+    }
+
+    /// The members at the end of the log, unless the node has joined later ones.
+    pub(crate) fn newest_members(&self) -> Arc<Membership> {
+        let log = &self.journal_state.log;
+        let logged = log.membership_at(log.last().txid);
+        let is_catching_up = self.initial_membership.version() > logged.version();
+        if is_catching_up { self.initial_membership.clone() } else { logged }
     }
 
     /// Opens the application's state, by way of a copy of its files of sled.

@@ -9,30 +9,31 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 
 /// Running servers with the key `a`.
-fn ensemble<const COUNT: usize>() -> [Machine; COUNT] {
+pub(super) fn ensemble<const COUNT: usize>() -> [Machine; COUNT] {
     let mut machines = machines();
     run_all(&mut machines, COUNT);
     machines[0].succeed(&["set", "a", "1", "--config"]);
     machines
 }
 
-fn erase(machine: &mut Machine) {
+pub(super) fn erase(machine: &mut Machine) {
     machine.node.kill();
     fs::remove_dir_all(machine.node.path("zabkeeper")).unwrap();
 }
 
 /// A server that is starting may refuse or reset the connection.
-fn is_ok(machine: &Machine) -> bool {
-    let ask = |mut stream: TcpStream| {
-        stream.write_all(b"ruok")?;
-        io::read_to_string(stream)
-    };
-    let reply = TcpStream::connect(machine.node.addr(Port::ZooKeeper)).and_then(ask);
-    reply.is_ok_and(|reply| reply == "imok")
+fn ask(machine: &Machine, word: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(machine.node.addr(Port::ZooKeeper))?;
+    stream.write_all(word.as_bytes())?;
+    io::read_to_string(stream)
+}
+
+pub(super) fn is_ok(machine: &Machine) -> bool {
+    ask(machine, "ruok").is_ok_and(|reply| reply == "imok")
 }
 
 /// Such as `n1 voter server.1`.
-fn members(machine: &Machine) -> Vec<String> {
+pub(super) fn members(machine: &Machine) -> Vec<String> {
     let list = machine.succeed(&["member", "list", "--config"]);
     let rows = list.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>());
     rows.map(|row| format!("{} {} {}", row[0], row[1], row[row.len() - 1])).collect()
@@ -156,8 +157,14 @@ fn two_restored_servers_do_not_go_on_as_two_ensembles() {
         pair.into_iter().for_each(|index| machines[index].node.pause());
     }
     machines[..4].iter().for_each(|machine| machine.node.resume());
-    let has_halted = |machine: &Machine| machine.node.log().contains("serves another ensemble");
-    wait_until("one of them halts", || machines[..2].iter().any(has_halted));
+    let waits = |machine: &Machine| {
+        machine.node.log().contains("stops serving")
+            && ask(machine, "srvr").is_ok_and(|reply| reply.contains("not currently serving"))
+    };
+    wait_until("one of them stops serving", || machines[..2].iter().any(waits));
+    for machine in &machines[..2] {
+        machine.node.wait_for_log(&["the data of different ensembles"]);
+    }
 }
 
 #[test]

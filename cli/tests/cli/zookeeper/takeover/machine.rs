@@ -18,7 +18,13 @@ pub(crate) struct Machine {
 
 /// Servers without data. The native ports of all lie in the first one's block of ports.
 pub(crate) fn machines<const COUNT: usize>() -> [Machine; COUNT] {
-    let mut machines = [(); COUNT].map(|()| Machine { node: TestNode::new(), flags: None });
+    let new_machines = || [(); COUNT].map(|()| Machine { node: TestNode::new(), flags: None });
+    let mut machines = new_machines();
+    // The native port of a fifth server lies in the next block, which no other test may have.
+    let base_port = |machine: &Machine| machine.node.addresses.base_port;
+    while COUNT > 4 && base_port(&machines[1]) != base_port(&machines[0]) + 40 {
+        machines = new_machines();
+    }
     let lines: String = (1..).zip(&machines).map(|(id, machine)| machine.line(id) + "\n").collect();
     let (host, first_port) = (own_host(), machines[0].node.addresses.port(Port::Request));
     for (index, machine) in (0..).zip(&mut machines) {
@@ -49,6 +55,14 @@ impl Machine {
     pub(crate) fn append(&self, lines: &str) {
         let text = fs::read_to_string(&self.node.config_file).unwrap();
         self.node.write("zoo.cfg", &format!("{text}{lines}\n"));
+    }
+
+    /// Replaces the lines `server.N` in `zoo.cfg`.
+    pub(crate) fn set_lines(&self, lines: &[String]) {
+        let text = fs::read_to_string(&self.node.config_file).unwrap();
+        let settings = text.lines().filter(|line| !line.starts_with("server."));
+        let all: Vec<_> = settings.chain(lines.iter().map(String::as_str)).collect();
+        self.node.write("zoo.cfg", &(all.join("\n") + "\n"));
     }
 
     /// Replaces the file of `zabkeeper.settings`.

@@ -2,6 +2,7 @@
 
 mod check;
 mod closed;
+mod copies;
 mod data;
 mod lines;
 mod local_users;

@@ -107,6 +107,10 @@ fn describe_fault(cx: &Context, fault: ClientFault) -> Option<(Level, String)> {
             Level::Info,
             "this node has no leader, or is catching up with it; see `zabkeeper status`",
         ),
+        ClientFault::Unavailable if cx.shared.published.awaits_majority() => (
+            Level::Info,
+            "this node waits for a majority of the voters in its lines; see `zabkeeper status`",
+        ),
         ClientFault::Unavailable if has_feature_level(cx) => (
             Level::Info,
             "this node has too many clients, has installed a snapshot, or is stopping",

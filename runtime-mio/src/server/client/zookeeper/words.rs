@@ -58,7 +58,8 @@ impl WordSource for NodeFacts<'_> {
 
     fn summary(&self) -> Option<Summary> {
         let replica = &self.cx.replica;
-        if !replica.node().is_serving() || !has_feature_level(self.cx) {
+        let awaits_majority = self.cx.shared.published.awaits_majority();
+        if !replica.node().is_serving() || !has_feature_level(self.cx) || awaits_majority {
             return None;
         }
         let stats = &self.sockets.zookeeper_stats;

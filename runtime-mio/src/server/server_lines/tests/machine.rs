@@ -1,6 +1,8 @@
 //! The disk and the process of a simulated server. The process is a real replica.
 
+use crate::server::server_lines::inventory::{Inventory, LastWrite, Standing, Usage};
 use crate::server::server_lines::report::{Ballot, Lines, Report, ServerList, Stage};
+use crate::server::server_lines::standing::StoredMember;
 use crate::server::server_lines::survey::{Answer, Survey};
 use crate::server::takeover::decision::Takeover;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +15,8 @@ use zabkeeper_core::types::{
     WriteId,
 };
 use zabkeeper_core::zab::{
-    EpochPromise, Identity, ItemChange, JoinInfo, JournalState, LogBase, Membership, Position,
-    Record, RecoveredState, SUPPORTED_VERSIONS, SnapshotItem, Status,
+    EntryBody, EpochPromise, Identity, ItemChange, JoinInfo, JournalState, LogBase, Membership,
+    Position, Record, RecoveredState, SUPPORTED_VERSIONS, SnapshotItem, Status,
 };
 use zabkeeper_core::{Action, Config, Event, Outputs, Replica, StateMachine, StateMachineApp};
 
@@ -46,17 +48,67 @@ impl StateMachine for Numbers {
 
 pub(super) type App = StateMachineApp<Numbers>;
 
+fn usage_of(app: &App) -> Usage {
+    let keys = app.machine().0.len() as u64;
+    Usage { has_writes: keys > 0, keys: Some(keys) }
+}
+
 /// A server's `dataDir`.
+#[derive(Clone)]
 pub(super) struct Disk {
     pub(super) directory: Incarnation,
     pub(super) has_fence: bool,
     pub(super) promise: Option<Ballot>,
     pub(super) data: Option<NodeData>,
+    pub(super) last_addr: Option<String>,
+    pub(super) is_unconfirmed: bool,
+    /// The id with which a server that has data waits to be added.
+    pub(super) new_directory: Option<Incarnation>,
+    /// Only the checks know this.
+    pub(super) is_copy: bool,
 }
 
 impl Disk {
     pub(super) const fn empty(directory: u64) -> Self {
-        Self { directory: Incarnation::new(directory), has_fence: false, promise: None, data: None }
+        Self {
+            directory: Incarnation::new(directory),
+            has_fence: false,
+            promise: None,
+            data: None,
+            last_addr: None,
+            is_unconfirmed: false,
+            new_directory: None,
+            is_copy: false,
+        }
+    }
+
+    pub(super) fn stored_member(&self) -> Option<StoredMember> {
+        let NodeData { identity, first_members, journal, .. } = self.data.as_ref()?;
+        let logged = journal.log.membership_at(journal.log.last().txid);
+        let is_catching_up = first_members.version() > logged.version();
+        Some(StoredMember {
+            node: identity.node,
+            members: if is_catching_up { first_members.clone() } else { logged },
+            first_members: first_members.clone(),
+            last_addr: self.last_addr.clone(),
+            is_unconfirmed: self.is_unconfirmed,
+        })
+    }
+
+    pub(super) fn inventory(&self, standing: Standing) -> Inventory {
+        let (data, member) = (self.data.as_ref().unwrap(), self.stored_member().unwrap());
+        let mut app = data.load_app();
+        for entry in data.journal.log.entries_after(data.applied.txid) {
+            if let EntryBody::Command(command) = &entry.body {
+                app.apply(entry.position().meta(), command);
+            }
+        }
+        let log_end = (data.journal.current, self.last().txid);
+        let inventory =
+            Inventory::new(member.node, self.directory, &member.members, log_end, usage_of(&app));
+        let count = app.machine().0.len() as i64;
+        let last_write = Some(LastWrite { change: count, value: count, ..LastWrite::default() });
+        Inventory { standing, last_write, ..inventory.unwrap() }
     }
 
     /// The end of the log.
@@ -65,7 +117,9 @@ impl Disk {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct NodeData {
+    first_members: Arc<Membership>,
     identity: Identity,
     joined: Option<JoinInfo>,
     pub(super) journal: JournalState,
@@ -82,6 +136,7 @@ impl NodeData {
         let initial = Arc::new(members.to_initial());
         let identity = Identity { list: initial.list_digest(), node, incarnation };
         Self {
+            first_members: Arc::new(members.clone()),
             identity,
             joined: JoinInfo::new(members),
             journal: JournalState::new(RecoveredState::fresh(identity, initial).base),
@@ -115,13 +170,24 @@ impl NodeData {
         data
     }
 
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        self.journal.log.base().membership.cluster().or(self.first_members.cluster())
+    }
+
+    fn load_app(&self) -> App {
+        let mut app = App::empty();
+        for (key, value) in &self.items {
+            app.load(key, value).unwrap();
+        }
+        app.finish_load(self.applied.revision).unwrap();
+        app
+    }
+
     pub(super) fn start(&mut self, seed: u64, now: Now) -> (Replica<App>, Outputs<App>) {
         let node = self.identity.node;
         self.checkpoint_parts.clear();
         self.journal.apply(&self.journal.boot_record(node, BootToken::new(seed))).unwrap();
-        let mut app = App::empty();
-        self.items.iter().for_each(|(key, value)| app.load(key, value).unwrap());
-        app.finish_load(self.applied.revision).unwrap();
+        let app = self.load_app();
         let mut config = Config { joined: self.joined, ..Config::new(node) };
         config.limits.checkpoint_entries = CHECKPOINT_ENTRIES;
         config.limits.retain_entries = CHECKPOINT_ENTRIES;
@@ -176,6 +242,16 @@ impl NodeData {
 pub(super) enum Role {
     Offering(Box<Takeover>),
     Joining,
+    /// The server has data, and waits for the verdict on it.
+    Judged {
+        inventory: Box<Inventory>,
+        stage: Stage,
+        new_directory: Incarnation,
+    },
+    /// The server has been added, and answers nothing while it creates its directory.
+    Creating {
+        until_tick: u32,
+    },
     Member(Box<Replica<App>>),
 }
 
@@ -191,10 +267,41 @@ pub(super) struct Process {
     pub(super) has_served: bool,
     /// True if it answers `imok`.
     pub(super) is_ready: bool,
+    pub(super) has_writes: bool,
+    pub(super) awaits_majority: bool,
+    pub(super) has_moved: bool,
+    /// The tick since which the planner proposes each change, by the change's text.
+    pub(super) due_since: BTreeMap<String, u32>,
+}
+
+impl Process {
+    pub(super) fn new(id: u64, role: Role, servers: ServerList) -> Self {
+        Self {
+            id,
+            role,
+            servers,
+            results: BTreeMap::new(),
+            survey: Survey::default(),
+            has_served: false,
+            is_ready: false,
+            has_writes: false,
+            awaits_majority: false,
+            has_moved: false,
+            due_since: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn may_contact(&self, addr: &str) -> bool {
+        // A host has only one server here, so this need not compare the ports.
+        let host = addr.split_once(':').map(|(host, _)| host);
+        !self.has_moved || self.servers.lines.values().any(|line| line.host.as_deref() == host)
+    }
 }
 
 pub(super) struct Machine {
+    pub(super) myid: u32,
     pub(super) host: String,
+    pub(super) is_slow: bool,
     pub(super) file: Lines,
     pub(super) disk: Disk,
     pub(super) old_disks: Vec<Disk>,
@@ -212,16 +319,34 @@ impl Machine {
     pub(super) fn answer(&self) -> Option<Answer> {
         let process = self.process.as_ref()?;
         let members = || Arc::new(Membership::initial(BTreeMap::new()));
-        let waiting = || Status::initial(NodeId::new(1), self.disk.directory, members());
-        let (status, stage) = match &process.role {
-            Role::Offering(takeover) => (waiting(), Stage::Offering(takeover.offer())),
-            Role::Joining => (waiting(), Stage::Joining),
+        let waiting = |directory| Status::initial(NodeId::new(1), directory, members());
+        let (status, stage, inventory) = match &process.role {
+            Role::Offering(takeover) => {
+                (waiting(self.disk.directory), Stage::Offering(takeover.offer()), None)
+            }
+            Role::Joining => (waiting(self.disk.directory), Stage::Joining, None),
+            Role::Judged { inventory, stage, new_directory } => {
+                (waiting(*new_directory), *stage, Some(**inventory))
+            }
+            Role::Creating { .. } => return None,
             Role::Member(replica) => {
                 let status = replica.status();
+                let mut usage = usage_of(replica.app());
+                usage.has_writes |= process.has_writes;
+                let first_members = self.disk.data.as_ref().map(|data| &*data.first_members);
+                let inventory = Inventory::of_running_node(&status, first_members, usage);
                 let membership = status.membership.clone().without_boot_tokens();
-                (Status { membership, ..status }, Stage::Member)
+                (Status { membership, ..status }, Stage::Member, inventory)
             }
         };
-        Some(Answer { status, report: Report::new(&process.servers, stage) })
+        let Process { servers, has_moved, .. } = process;
+        let has_lost_data = self.disk.has_fence && stage == Stage::Joining && inventory.is_none();
+        let report = Report {
+            inventory,
+            has_lost_data,
+            has_moved: *has_moved,
+            ..Report::new(servers, stage)
+        };
+        Some(Answer { status, report })
     }
 }

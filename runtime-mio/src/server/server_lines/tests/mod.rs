@@ -1,9 +1,17 @@
 mod machine;
 mod planner;
+mod process;
 mod simulation;
+mod verdict;
 mod world;
 
-use super::report::{Lines, ServerLine};
+use super::record::config_with_members;
+use super::report::{Lines, ServerLine, ServerList};
+use crate::config::ServerConfig;
+use crate::server::takeover::decision::Directories;
+use std::sync::Arc;
+use zabkeeper_core::types::NodeId;
+use zabkeeper_core::zab::{Member, Membership};
 
 fn line(host: &str) -> ServerLine {
     ServerLine {
@@ -18,4 +26,13 @@ fn line(host: &str) -> ServerLine {
 /// Voters on the hosts `zkN`.
 pub(crate) fn lines(ids: impl IntoIterator<Item = u32>) -> Lines {
     ids.into_iter().map(|id| (id, line(&format!("zk{id}")))).collect()
+}
+
+/// The configuration from which a takeover creates the first members.
+fn initial_config(servers: &ServerList, others: &Directories) -> ServerConfig {
+    let (node, line) = (NodeId::new(1), servers.own_line().unwrap());
+    let own = Member { addresses: line.addresses(), ..Member::initial("", "") };
+    let members = Arc::new(Membership::initial([(node, own)].into()));
+    let config = ServerConfig::new(node, members, line.request_addr(), "data".into());
+    config_with_members(&config, servers, others)
 }

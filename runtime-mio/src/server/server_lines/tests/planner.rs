@@ -1,7 +1,6 @@
 //! Single decisions of the planner, and what it tells the operator.
 
-use super::world::initial_config;
-use super::{line, lines};
+use super::{initial_config, line, lines};
 use crate::server::server_lines::advice::{
     ServerPaths, describe_differences, describe_lost_quorum,
 };
@@ -144,7 +143,7 @@ impl Ensemble {
 
 fn paths() -> ServerPaths {
     let (zoo_cfg, node_dir) = ("/etc/zoo.cfg".into(), "/my data".into());
-    ServerPaths { zoo_cfg, node_dir, fences: vec!["/fence".into()], origin: String::new() }
+    ServerPaths { zoo_cfg, node_dir, fences: vec!["/fence".into()], ..ServerPaths::default() }
 }
 
 const fn set_role(node: u32, role: TargetRole) -> ChangeStep {
@@ -217,7 +216,7 @@ fn address_of_a_command_gives_way_to_an_unchanged_line_only_after_a_while() {
     addresses.set("server", "server.2");
     ensemble.command(&[ChangeStep::SetAddresses { node: NodeId::new(2), addresses }]);
     let changes = Planner::new(&ensemble.leader(), &ensemble.survey(), false).changes();
-    assert!(matches!(&changes[..], [change] if change.is_tentative), "{changes:?}");
+    assert!(matches!(&changes[..], [change] if !change.delay.is_zero()), "{changes:?}");
     ensemble.servers.insert("zk9".into(), ensemble.servers["zk2"].clone());
     ensemble.assert_waits(&["has the address zk9:2888, but its line has zk2:2888"]);
 }
@@ -309,11 +308,39 @@ fn lost_quorum_is_explained_with_a_command_on_the_newest_node() {
     let text = explain(&ensemble, lines(1..=2)).unwrap();
     for part in [
         "n2 (server.2, zk2:3888), whose servers have no data",
-        "n3 (server.3, zk3:3888), which the lines server.N no longer list",
-        "`zabkeeper recover --data-dir '/my data' --yes --config /etc/zoo.cfg`",
+        "n3 (server.3, zk3:3888), which the lines server.N no longer list; correct the lines",
     ] {
-        assert!(text.contains(part), "{text}");
+        assert!(text.contains(part) && !text.contains("zabkeeper recover"), "{text}");
     }
+    ensemble.run(3, 30, &lines(1..=3));
+    let text = explain(&ensemble, lines(1..=3)).unwrap();
+    let command = "`zabkeeper recover --data-dir '/my data' --yes --config /etc/zoo.cfg`";
+    assert!(text.contains(command), "{text}");
+}
+
+#[test]
+fn line_that_a_renumbered_member_leaves_gets_a_new_member() {
+    let mut ensemble = Ensemble::settled(1);
+    ensemble.run(3, 1, &lines(1..=3));
+    ensemble.run(1, 10, &lines(1..=3));
+    ensemble.run(2, 20, &lines(1..=3));
+    let expected = ["setting the addresses of n1 (server.3)", "adding server.1 and server.2"];
+    assert_eq!(ensemble.settle()[..2], expected);
+}
+
+#[test]
+fn member_does_not_move_to_a_copy_while_it_runs_at_its_address() {
+    let mut ensemble = Ensemble::settled(3);
+    let mut moved = lines(1..=3);
+    moved.insert(3, line("zk9"));
+    ensemble.edit(&[1, 2], &moved);
+    ensemble.run(9, 3, &moved).servers = ServerList { own_id: 3, lines: moved.clone() };
+    let own_file = ServerList { own_id: 1, lines: moved };
+    assert!(ensemble.survey().locate(&ensemble.leader(), &own_file).is_empty());
+    assert_eq!(ensemble.settle(), [""; 0]);
+    ensemble.servers.remove("zk3");
+    assert_eq!(ensemble.survey().locate(&ensemble.leader(), &own_file).len(), 1);
+    assert_eq!(ensemble.settle(), ["setting the addresses of n3 (server.3)"]);
 }
 
 #[test]

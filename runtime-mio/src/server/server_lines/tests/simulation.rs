@@ -2,7 +2,7 @@
 //! begins with a takeover, and ends with a rollout that replaces every machine.
 
 use super::machine::{Disk, Machine};
-use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
+use super::world::{Checked, PlantedBug, STRANGER, TEST_OFFSET, TICKS_PER_SECOND, World};
 use super::{line, lines};
 use crate::server::server_lines::record::Record;
 use crate::server::server_lines::report::{Lines, ServerLine};
@@ -15,7 +15,8 @@ use zabkeeper_core::zab::Membership;
 
 const SEEDS: u64 = 300;
 const MAX_EVENTS: u32 = 70;
-const SETTLE_SECONDS: u32 = 90;
+/// The planner may wait for a silent server first.
+const SETTLE_SECONDS: u32 = 120;
 const MIN_VOTERS: usize = 3;
 
 struct Scenario {
@@ -29,7 +30,7 @@ struct Scenario {
 impl Scenario {
     fn random_event(&mut self) -> Checked {
         let id = self.world.rng.random_range(1..STRANGER);
-        match self.world.rng.random_range(0..100) {
+        match self.world.rng.random_range(0..118) {
             0..25 => (1..=STRANGER).try_for_each(|id| self.world.start(id))?,
             25..33 => self.world.stop(id),
             33..38 => {
@@ -39,6 +40,7 @@ impl Scenario {
             38..46 => self.world.isolate(BTreeSet::new()),
             // Until the takeover has an ensemble, different files are an error.
             _ if self.world.members.is_none() => {}
+            _ if self.wanted.len() == 1 => self.grow()?,
             46..56 => self.edit_wanted_lines(id),
             56..58 => (1..STRANGER).for_each(|id| self.rename_host(id)),
             58..72 => self.deploy(id)?,
@@ -47,12 +49,190 @@ impl Scenario {
                 let empty = Disk::empty(self.world.next_id());
                 self.swap_disk(id, empty)?;
             }
+            100..106 => self.clone_machine(id)?,
+            106..108 => self.copy_for_tests()?,
+            108..111 => self.run_alone(id)?,
+            111..113 => self.swap_addresses(id, id % 5 + 1)?,
+            113..116 => self.take_removal_back(id)?,
+            116..118 => self.mount_volumes_late()?,
             _ => {
                 if let Some(old) = self.world.machine(id).old_disks.pop() {
                     self.swap_disk(id, old)?;
                 }
             }
         }
+        Ok(())
+    }
+
+    fn pass_time(&mut self, max_ticks: u32) -> Checked {
+        (0..self.world.rng.random_range(0..max_ticks)).try_for_each(|_| self.world.tick())
+    }
+
+    /// One server becomes three. The new ones are empty, have run alone, or get its directory.
+    fn grow(&mut self) -> Checked {
+        if self.world.acknowledged.is_empty() {
+            return Ok(());
+        }
+        self.wanted = lines(1..=3);
+        for id in [2, 3] {
+            self.world.stop(id);
+            match self.world.rng.random_range(0..3) {
+                0 => self.clone_single_server(id)?,
+                1 => self.run_alone(id)?,
+                _ => {}
+            }
+        }
+        let first = self.world.rng.random_range(0..3);
+        for id in [0, 1, 2].map(|index| (first + index) % 3 + 1) {
+            self.deploy(id)?;
+            self.pass_time(TICKS_PER_SECOND)?;
+        }
+        Ok(())
+    }
+
+    /// The clone may boot with the file of its original, and then has the newer epoch.
+    fn clone_single_server(&mut self, id: u32) -> Checked {
+        self.world.machine(id).disk = self.copy_of(1);
+        let test = TEST_OFFSET + 1;
+        let (disk, file) = (self.copy_of(1), [(1, line("localhost"))].into());
+        self.world.stop(test);
+        (self.world.machine(test).disk, self.world.machine(test).file) = (disk, file);
+        for _ in 0..self.world.rng.random_range(0..3) {
+            self.world.start(test)?;
+            self.pass_time(TICKS_PER_SECOND)?;
+            self.world.stop(test);
+            self.world.machine(id).disk = self.copy_of(test);
+        }
+        Ok(())
+    }
+
+    fn copy_of(&self, id: u32) -> Disk {
+        Disk { is_copy: true, new_directory: None, ..self.world.machines[&id].disk.clone() }
+    }
+
+    /// The directory of another server comes to this machine, while its original runs.
+    fn clone_machine(&mut self, id: u32) -> Checked {
+        let source = self.world.rng.random_range(1..STRANGER);
+        let copy = self.copy_of(source);
+        let stored = copy.stored_member();
+        let member = stored.as_ref().and_then(|stored| stored.member());
+        let own_line = line(&self.world.machines[&id].host);
+        // With the `myid` or at the address of its member, a directory counts as that member.
+        if member.is_none_or(|it| it.server_id() == Some(id) || own_line.has_quorum_addr_of(it)) {
+            return Ok(());
+        }
+        if self.wanted.len() < 5 && self.world.rng.random_bool(0.7) {
+            self.wanted.entry(id).or_insert(own_line);
+        }
+        self.world.stop(id);
+        self.deploy(id)?;
+        self.swap_disk(id, copy)
+    }
+
+    /// Some servers are copied to other hosts with their `myid`, and get the lines of these hosts.
+    fn copy_for_tests(&mut self) -> Checked {
+        let mut file = self.wanted.clone();
+        for (id, line) in &mut file {
+            line.host = Some(format!("zk{}", TEST_OFFSET + id));
+        }
+        (1..STRANGER).for_each(|id| self.world.stop(TEST_OFFSET + id));
+        for id in 1..STRANGER {
+            let is_empty = self.world.rng.random_bool(0.1) || !self.world.is_in_production(id);
+            let empty = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
+            let disk = if is_empty { empty } else { self.copy_of(id) };
+            let machine = self.world.machine(TEST_OFFSET + id);
+            (machine.disk, machine.file) = (disk, file.clone());
+            if self.world.rng.random_bool(0.8) {
+                self.world.start(TEST_OFFSET + id)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A new machine first runs with the default file of a package, which has no other server.
+    fn run_alone(&mut self, id: u32) -> Checked {
+        if self.world.has_original(id) || self.world.acknowledged.is_empty() {
+            return Ok(());
+        }
+        let empty = Disk::empty(self.world.next_id());
+        let directory = empty.directory;
+        self.swap_disk(id, empty)?;
+        if self.world.machines[&id].disk.directory != directory {
+            return Ok(());
+        }
+        self.world.stop(id);
+        self.world.machine(id).file = [(id, line("localhost"))].into();
+        self.world.start(id)?;
+        self.pass_time(TICKS_PER_SECOND)
+    }
+
+    /// All machines start before their volumes are mounted, and then get them back in turn.
+    fn mount_volumes_late(&mut self) -> Checked {
+        if self.world.acknowledged.is_empty() {
+            return Ok(());
+        }
+        self.world.has_clients = false;
+        (1..=STRANGER).for_each(|id| self.world.stop(id));
+        let mut volumes = Vec::new();
+        for id in 1..STRANGER {
+            let empty = Disk::empty(self.world.next_id());
+            volumes.push((id, mem::replace(&mut self.world.machine(id).disk, empty)));
+            self.world.start(id)?;
+        }
+        for (id, volume) in volumes {
+            self.pass_time(3 * TICKS_PER_SECOND)?;
+            // The ensemble may have replaced the server by now.
+            if self.world.is_in_production(id) {
+                self.world.machine(id).old_disks.push(volume);
+            } else {
+                self.world.stop(id);
+                self.world.machine(id).disk = volume;
+                self.world.start(id)?;
+            }
+        }
+        self.world.has_clients = true;
+        Ok(())
+    }
+
+    fn swap_addresses(&mut self, one: u32, other: u32) -> Checked {
+        let has_copy = |id| {
+            let Machine { disk, old_disks, .. } = &self.world.machines[id];
+            old_disks.iter().chain([disk]).any(|disk| disk.is_copy)
+        };
+        // A copy at the address of its member would count as that member.
+        if [one, other].iter().any(|id| !self.wanted.contains_key(id) || has_copy(id)) {
+            return Ok(());
+        }
+        let hosts = [other, one].map(|id| self.world.machines[&id].host.clone());
+        for (id, host) in [one, other].into_iter().zip(hosts) {
+            self.world.stop(id);
+            self.world.hosts.insert(host.clone(), id);
+            self.wanted.entry(id).and_modify(|line| line.host = Some(host.clone()));
+            self.world.machine(id).host = host;
+        }
+        [one, other].into_iter().try_for_each(|id| self.deploy(id))
+    }
+
+    /// A line is dropped from the running servers, and returns while its removal waits for a port.
+    fn take_removal_back(&mut self, id: u32) -> Checked {
+        let mut without = self.wanted.clone();
+        without.remove(&id);
+        if !self.lists_a_fence(&without) {
+            return Ok(());
+        }
+        self.world.are_ports_closed = true;
+        for lines in [without, self.wanted.clone()] {
+            for machine in (1..STRANGER).filter(|other| *other != id) {
+                let Machine { file, process, .. } = self.world.machine(machine);
+                let has_own_line = file.len() > 1 && file.get(&machine) == lines.get(&machine);
+                if let Some(process) = process.as_mut().filter(|_| has_own_line) {
+                    process.servers.lines.clone_from(&lines);
+                    file.clone_from(&lines);
+                }
+            }
+            self.pass_time(2 * TICKS_PER_SECOND)?;
+        }
+        self.world.are_ports_closed = false;
         Ok(())
     }
 
@@ -103,16 +283,27 @@ impl Scenario {
         self.world.start(id)
     }
 
-    /// Servers that list only empty voters without a fence form a new ensemble, as they should.
+    /// Servers that list only empty or unused voters form a new ensemble, as they should.
     fn lists_a_fence(&self, file: &Lines) -> bool {
-        file.iter().any(|(id, line)| !line.is_observer && self.world.machines[id].disk.has_fence)
+        let has_fence = |id: &u32| {
+            let disk = &self.world.machines[id].disk;
+            disk.has_fence && (disk.data.is_none() || self.world.is_in_production(*id))
+        };
+        // Copies of a single server that do not list it are a new ensemble too.
+        let is_single = self.world.members.as_ref().is_some_and(|it| it.voters().count() == 1);
+        let lists_single = file.get(&1).is_some_and(|line| !line.is_observer);
+        (!is_single || lists_single)
+            && file.iter().any(|(id, line)| !line.is_observer && has_fence(id))
     }
 
     /// Does nothing unless a majority of the disks survives.
     fn swap_disk(&mut self, id: u32, disk: Disk) -> Checked {
+        // With only its own line, a copy of a single server would be a new ensemble.
+        let runs_alone = disk.data.is_some() && self.world.machines[&id].file.len() == 1;
         let old = mem::replace(&mut self.world.machine(id).disk, disk);
-        let survives = self.has_majority_of_disks(|_| true)
-            && self.world.machines.values().all(|machine| self.lists_a_fence(&machine.file));
+        let survives = !runs_alone
+            && self.has_majority_of_disks(|_| true)
+            && self.servers().all(|(_, it)| it.file.len() == 1 || self.lists_a_fence(&it.file));
         let machine = self.world.machine(id);
         if !survives {
             let unused = mem::replace(&mut machine.disk, old);
@@ -124,14 +315,22 @@ impl Scenario {
         self.world.start(id)
     }
 
+    fn servers(&self) -> impl Iterator<Item = (&u32, &Machine)> {
+        self.world.machines.range(..TEST_OFFSET)
+    }
+
     /// The newest committed membership, and those that may yet be committed.
     fn memberships(&self) -> Vec<Arc<Membership>> {
         let committed = self.world.members.clone().unwrap();
-        let disks =
-            self.world.machines.values().flat_map(|it| it.old_disks.iter().chain([&it.disk]));
-        let logs = disks.filter_map(|disk| Some(&disk.data.as_ref()?.journal.log));
+        let disks = self.servers().flat_map(|(_, it)| it.old_disks.iter().chain([&it.disk]));
+        let logs = disks
+            .filter(|disk| !disk.is_copy)
+            .filter_map(|disk| Some(&disk.data.as_ref()?.journal.log));
         let latest = logs.map(|log| log.membership_at(log.last().txid));
+        let latest = latest.filter(|it| it.cluster() == committed.cluster());
         let mut all: Vec<_> = latest.filter(|it| it.version() > committed.version()).collect();
+        // A leader may complete a removal before it notices that a disk has just been lost.
+        all.push(Arc::new(committed.finish_change(committed.version())));
         all.push(committed);
         all
     }
@@ -140,9 +339,10 @@ impl Scenario {
     fn has_majority_of_disks(&self, counts: impl Fn(u32) -> bool) -> bool {
         self.memberships().iter().all(|members| {
             members.is_quorum(|node| {
-                self.world.machines.iter().any(|(id, Machine { disk, .. })| {
+                self.servers().any(|(id, Machine { disk, .. })| {
                     members.members()[&node].incarnation == Some(disk.directory)
                         && !disk.last().txid.is_zero()
+                        && !disk.is_copy
                         && counts(*id)
                 })
             })
@@ -151,6 +351,10 @@ impl Scenario {
 
     fn end_faults(&mut self) -> Checked {
         self.world.isolate(BTreeSet::new());
+        if self.wanted.len() == 1 {
+            self.run_until("no write", |scenario| !scenario.world.acknowledged.is_empty())?;
+            self.grow()?;
+        }
         // Servers without a line cannot agree to their removal, so a majority must keep its lines.
         for id in 1..STRANGER {
             if self.world.members.is_some()
@@ -163,7 +367,9 @@ impl Scenario {
             self.world.stop(id);
             self.world.machine(id).file.clone_from(&self.wanted);
         }
-        self.run_until("the members differ from the lines", Self::is_settled)
+        self.run_until("the members differ from the lines", Self::is_settled)?;
+        (1..STRANGER).for_each(|id| self.world.stop(TEST_OFFSET + id));
+        Ok(())
     }
 
     /// Like a supervisor, starts the servers again whenever they have ended.
@@ -227,13 +433,18 @@ impl Scenario {
 
 fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
     let mut world = World::new(seed, bug);
-    let careless = world.rng.random_range(1..STRANGER);
-    let mut scenario = Scenario { world, wanted: lines(1..=3), careless };
+
+    let count = if world.rng.random_bool(0.2) { 1 } else { 3 };
+    world.machine(1).file = lines(1..=count);
+    // The file of a single server is that of a majority.
+    let careless = world.rng.random_range(if count == 1 { 2 } else { 1 }..STRANGER);
+    let slow = world.rng.random_range(1..=2 * STRANGER);
+    world.machines.entry(slow).and_modify(|machine| machine.is_slow = true);
+    let mut scenario = Scenario { world, wanted: lines(1..=count), careless };
     (1..=3).try_for_each(|id| scenario.world.start(id))?;
     for _ in 0..scenario.world.rng.random_range(0..MAX_EVENTS) {
         let max_ticks = [3, 20, 3 * TICKS_PER_SECOND][scenario.world.rng.random_range(0..3)];
-        (0..scenario.world.rng.random_range(0..max_ticks))
-            .try_for_each(|_| scenario.world.tick())?;
+        scenario.pass_time(max_ticks)?;
         scenario.random_event()?;
     }
     scenario.end_faults()?;
@@ -270,8 +481,8 @@ fn no_order_of_edits_and_faults_loses_a_write_or_leaves_other_members() {
     let range = std::env::var("SERVER_LINES_SEEDS").unwrap_or(format!("0..{SEEDS}"));
     let (from, to) = range.split_once("..").unwrap();
     let changes = simulate_all(from.parse().unwrap()..to.parse().unwrap());
-    let expected =
-        "adding cancelling demoting promoting recording rejoining removing replacing setting";
+    let expected = "adding cancelling copying demoting promoting recording rejoining removing replacing \
+         setting stepping yielding";
     assert_eq!(Vec::from_iter(changes).join(" "), expected);
 }
 
@@ -284,6 +495,13 @@ fn simulation_finds_planted_bugs() {
         (PlantedBug::FounderVotesAlone, "only one disk has an acknowledged write"),
         (PlantedBug::NeverCancel, "the members differ from the lines"),
         (PlantedBug::NeverLocate, "the members differ from the lines"),
+        (PlantedBug::CopyIsMember, "two histories"),
+        (PlantedBug::CopyIsMember, "an original has halted"),
+        (PlantedBug::ContactsOldHosts, "a copy for tests has reached production"),
+        (PlantedBug::SoleVoterServes, "two ensembles"),
+        (PlantedBug::SoleVoterServes, "only one disk has an acknowledged write"),
+        (PlantedBug::CancelsOnSilence, "the rollout is stuck"),
+        (PlantedBug::RecordsDuringChange, "the members differ from the lines"),
     ] {
         let is_found = |seed| simulate(seed, Some(bug)).is_err_and(|it| it == violation);
         assert!((0..SEEDS).any(is_found), "{bug:?}");
