@@ -133,7 +133,9 @@ impl Recorder {
                 self.prune(&mut dir)?;
                 time = self.catch_up()?.unwrap_or_default();
             }
+            self.node.unpark_on_change();
             let status = self.status()?;
+            let has_news = recording.end().revision() != status.revision.get();
             let deadline = Instant::now() + POLL_INTERVAL;
             let lags =
                 recording.copy_entries(&mut dir, &mut self.journal, &status, time, deadline)?;
@@ -141,8 +143,10 @@ impl Recorder {
             self.gauges.revision = Some(recording.end().revision());
             self.gauges.is_recording |= !writes_base;
             self.publish_gauges(&dir);
-            if !lags {
+            if !lags && (has_news || writes_base) {
                 thread::sleep(deadline.saturating_duration_since(Instant::now()));
+            } else if !lags {
+                thread::park_timeout(MAINTENANCE_INTERVAL.saturating_sub(maintained_at.elapsed()));
             }
         }
     }
