@@ -261,6 +261,7 @@ DROP_IN_SUITES = [
     drop_in(
         "drop-in/million", "server_lines", "3.8.0", "--only-replace", "--znodes=1000000"
     ),
+    drop_in("drop-in/slow-machines", "slow_machines", "3.8.0"),
     drop_in("drop-in/ports", "ports", "3.8.0"),
     drop_in("drop-in/solr", "solr", "3.9.4"),
     with_packages_of(moving("patroni"), drop_in("drop-in/patroni", "patroni", "3.8.0")),
