@@ -322,11 +322,11 @@ impl Reconciler {
             self.send(EngineRequest::Located(BTreeMap::new()));
         }
         self.located = located;
-        if let Some(newer) = survey.newer_members(status, &self.servers) {
-            self.send(EngineRequest::Redirect(newer));
-        }
         let mut warnings = Vec::new();
         if let Some(own) = &self.inventory {
+            if let Some(newer) = survey.newer_members(status, own, &self.servers) {
+                self.send(EngineRequest::Redirect(newer));
+            }
             warnings.extend(describe_other_ensembles(own, &self.servers, survey));
             if must_step_back(own, &self.servers, survey) {
                 self.step_back(status.node);

@@ -103,15 +103,17 @@ impl Survey {
     }
 
     /// Newer members of its ensemble that a node without a leader finds at its own lines. If all the
-    /// members in its log have been replaced or have moved, nobody else would tell it.
+    /// members in its log have been replaced or have moved, nobody else would tell it. The ensemble
+    /// is that of the `inventory`, because the log of a node that has just joined names none.
     pub(crate) fn newer_members(
         &self,
         own: &Status,
+        inventory: &Inventory,
         servers: &ServerList,
     ) -> Option<Arc<Membership>> {
         let answers = servers.others().filter_map(|(_, line)| self.at_line(line));
         let newer = answers.map(|answer| &answer.status.membership).filter(|members| {
-            members.cluster() == own.membership.cluster()
+            members.cluster().is_some_and(|cluster| cluster.get() == inventory.cluster)
                 && members.version() > own.membership.version()
         });
         newer

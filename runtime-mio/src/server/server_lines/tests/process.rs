@@ -273,7 +273,9 @@ impl World {
         }
         if !replica.node().is_established() {
             process.due_since.clear();
-            if let Some(newer) = survey.newer_members(status, servers) {
+            if let Some(newer) =
+                own.inventory().and_then(|it| survey.newer_members(status, &it, servers))
+            {
                 self.send(id, id, Event::Redirected(newer));
             }
             return Ok(());

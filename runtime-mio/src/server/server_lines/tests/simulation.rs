@@ -322,16 +322,23 @@ impl Scenario {
     /// The newest committed membership, and those that may yet be committed.
     fn memberships(&self) -> Vec<Arc<Membership>> {
         let committed = self.world.members.clone().unwrap();
+        let cluster = committed.cluster();
         let disks = self.servers().flat_map(|(_, it)| it.old_disks.iter().chain([&it.disk]));
         let logs = disks
             .filter(|disk| !disk.is_copy)
             .filter_map(|disk| Some(&disk.data.as_ref()?.journal.log));
         let latest = logs.map(|log| log.membership_at(log.last().txid));
-        let latest = latest.filter(|it| it.cluster() == committed.cluster());
+        let latest = latest.filter(|it| it.cluster() == cluster);
         let mut all: Vec<_> = latest.filter(|it| it.version() > committed.version()).collect();
         // A leader may complete a removal before it notices that a disk has just been lost.
         all.push(Arc::new(committed.finish_change(committed.version())));
         all.push(committed);
+        // The servers also need the old majority until one of their disks knows of the commit.
+        let installed = self.servers().map(|(_, it)| &it.disk).filter(|disk| !disk.is_copy);
+        let journals = installed.filter_map(|disk| Some(&disk.data.as_ref()?.journal));
+        let known =
+            journals.map(|it| it.log.membership_at(it.committed.max(it.log.base().at.txid)));
+        all.extend(known.filter(|it| it.cluster() == cluster).max_by_key(|it| it.version()));
         all
     }
 
