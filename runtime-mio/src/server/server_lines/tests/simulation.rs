@@ -302,7 +302,7 @@ impl Scenario {
         let runs_alone = disk.data.is_some() && self.world.machines[&id].file.len() == 1;
         let old = mem::replace(&mut self.world.machine(id).disk, disk);
         let survives = !runs_alone
-            && self.has_majority_of_disks(|_| true)
+            && self.can_restart(|_| true)
             && self.servers().all(|(_, it)| it.file.len() == 1 || self.lists_a_fence(&it.file));
         let machine = self.world.machine(id);
         if !survives {
@@ -333,18 +333,29 @@ impl Scenario {
         // A leader may complete a removal before it notices that a disk has just been lost.
         all.push(Arc::new(committed.finish_change(committed.version())));
         all.push(committed);
-        // The servers also need the old majority until one of their disks knows of the commit.
+        all
+    }
+
+    /// After a restart, the servers also need the majority of the newest members that one of their
+    /// disks records as committed.
+    fn can_restart(&self, counts: impl Fn(u32) -> bool) -> bool {
+        let cluster = self.world.members.as_ref().and_then(|members| members.cluster());
         let installed = self.servers().map(|(_, it)| &it.disk).filter(|disk| !disk.is_copy);
         let journals = installed.filter_map(|disk| Some(&disk.data.as_ref()?.journal));
         let known =
             journals.map(|it| it.log.membership_at(it.committed.max(it.log.base().at.txid)));
+        let mut all = self.memberships();
         all.extend(known.filter(|it| it.cluster() == cluster).max_by_key(|it| it.version()));
-        all
+        self.has_majority_of_disks(&all, counts)
     }
 
     /// True if the servers that `counts` selects have the data of a majority of the voters.
-    fn has_majority_of_disks(&self, counts: impl Fn(u32) -> bool) -> bool {
-        self.memberships().iter().all(|members| {
+    fn has_majority_of_disks(
+        &self,
+        memberships: &[Arc<Membership>],
+        counts: impl Fn(u32) -> bool,
+    ) -> bool {
+        memberships.iter().all(|members| {
             members.is_quorum(|node| {
                 self.servers().any(|(id, Machine { disk, .. })| {
                     members.members()[&node].incarnation == Some(disk.directory)
@@ -364,8 +375,7 @@ impl Scenario {
         }
         // Servers without a line cannot agree to their removal, so a majority must keep its lines.
         for id in 1..STRANGER {
-            if self.world.members.is_some()
-                && !self.has_majority_of_disks(|id| self.wanted.contains_key(&id))
+            if self.world.members.is_some() && !self.can_restart(|id| self.wanted.contains_key(&id))
             {
                 self.wanted.entry(id).or_insert(line(&self.world.machines[&id].host));
             }
@@ -417,7 +427,7 @@ impl Scenario {
             let empty = Disk::empty(self.world.next_id());
             let machine = self.world.machine(id);
             machine.old_disks.push(mem::replace(&mut machine.disk, empty));
-            if !self.has_majority_of_disks(|_| true) {
+            if !self.has_majority_of_disks(&self.memberships(), |_| true) {
                 return Err("the rollout has destroyed a majority".into());
             }
             let is_ready =
