@@ -377,7 +377,7 @@ pub(crate) fn describe_copy(
 ) -> String {
     format!(
         "{} belongs to {} at {}, but this is {} at {}, so it counts as a copy. It stays unchanged \
-         until the ensemble has added this server. If myid or the own line is a mistake, correct it",
+         until the ensemble has added this server. If its myid or its line is wrong, correct it",
         paths.node_dir.display(),
         stored.myid(servers).map(server_name).unwrap_or_default(),
         stored.member().map_or("", Member::message_addr),

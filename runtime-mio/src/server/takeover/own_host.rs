@@ -35,7 +35,7 @@ impl OwnHost {
     ) -> Result<Option<Self>, OpenError> {
         let Some(host) = stored::read(dir, HOST_FILE)? else { return Ok(None) };
         let own_host = Self { host, ports: stored::read(dir, PORTS_FILE)? };
-        // The copied host would make the own line that of the directory.
+        // A clone has the stored host of its original, which would give it the same address.
         if member.has_other_myid(servers) {
             return Ok(None);
         }
