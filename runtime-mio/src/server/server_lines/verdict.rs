@@ -20,7 +20,7 @@ pub(crate) enum Verdict {
 pub(crate) enum Obstacle {
     /// These voters have not said yet which data they have.
     Absent(Vec<u32>),
-    /// The node has a copy, and the listed servers lack the directories of some voters.
+    /// The node has a copy, and the listed servers do not show that the whole ensemble has moved.
     MissingVoters,
     /// Another listed server has the data of another ensemble.
     OtherEnsemble,
@@ -44,6 +44,15 @@ impl Holder<'_> {
         let Status { node, membership, .. } = &self.answer.status;
         let place = servers.lines.get(&self.id).zip(membership.members().get(node));
         self.answer.is_member() && place.is_some_and(|(line, it)| line.has_quorum_addr_of(it))
+    }
+
+    /// True if its directory is known to start with the `myid` or the address that it had before.
+    fn is_original(&self) -> bool {
+        if !self.answer.is_member() {
+            return self.inventory.standing >= Standing::NewLines;
+        }
+        let Status { node, membership, .. } = &self.answer.status;
+        membership.members().get(node).is_some_and(|member| member.server_id() == Some(self.id))
     }
 
     /// True if the ensemble goes on without the directory `own`. A copy takes the place of its
@@ -218,11 +227,25 @@ fn find_obstacle(
     if !has_enough {
         return Some(Obstacle::Absent(absent));
     }
-    // The original of a copy may be running, unless the whole ensemble has come here.
-    let inventories = holders.same_ensemble.iter().map(|holder| &holder.inventory).chain([own]);
-    let voters: BTreeSet<_> = inventories.filter(|it| it.is_voter).map(|it| it.directory).collect();
-    let is_incomplete = own.standing == Standing::Copy && voters.len() < own.voter_count;
-    is_incomplete.then_some(Obstacle::MissingVoters)
+    let may_be_clone = own.standing == Standing::Copy && !is_renumbered_ensemble(own, holders);
+    may_be_clone.then_some(Obstacle::MissingVoters)
+}
+
+/// True if the directories of all voters are at the lines, and most of them under new numbers.
+/// Otherwise, the original of a copy may be running, or may return.
+fn is_renumbered_ensemble(own: &Inventory, holders: &Holders<'_>) -> bool {
+    let (mut voters, mut originals) = (BTreeSet::new(), BTreeSet::new());
+    if own.is_voter {
+        voters.insert(own.directory);
+    }
+    for holder in holders.same_ensemble.iter().filter(|holder| holder.inventory.is_voter) {
+        let directory = holder.inventory.directory;
+        voters.insert(directory);
+        if holder.is_original() && directory != own.directory {
+            originals.insert(directory);
+        }
+    }
+    voters.len() >= own.voter_count && 2 * originals.len() < own.voter_count
 }
 
 /// True if a running node must start again, so that [`judge`] decides about its directory.

@@ -165,6 +165,14 @@ fn copy_of_one_of_several_voters_runs_only_if_all_their_directories_are_listed()
 }
 
 #[test]
+fn copy_does_not_stand_in_for_the_silent_one_of_two_voters() {
+    let copy = |directory| Inventory { directory, voter_count: 2, ..COPY };
+    let moved = Inventory { standing: Standing::NewLines, ..copy(2) };
+    assert_eq!(verdict(copy(1), [Waits(moved), Empty]), Verdict::Wait(Obstacle::MissingVoters));
+    assert_eq!(verdict(copy(1), [Waits(copy(2)), Empty]), Verdict::Run);
+}
+
+#[test]
 fn ensemble_without_writes_counts_as_empty() {
     assert_eq!(verdict(UNUSED, [Empty, Silent]), waits_for(&[3]));
     assert_eq!(verdict(UNUSED, [Waits(SINGLE), Silent]), Verdict::Join);
