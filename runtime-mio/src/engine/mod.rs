@@ -15,7 +15,7 @@
 
 pub(crate) mod address_change;
 pub(crate) mod context;
-mod diagnostics;
+pub(crate) mod diagnostics;
 mod disk;
 mod election;
 mod event_loop;

@@ -3,7 +3,7 @@
 //! Each probe runs on a thread of its own. The event loop never waits for one: it refuses a request
 //! as busy until the result is there, and the client repeats the request.
 
-mod gate;
+pub(crate) mod gate;
 mod ports;
 
 use super::shared::EngineShared;

@@ -72,6 +72,7 @@ impl Takeover {
     pub(crate) fn step(&mut self, peers: &Peers) -> Action {
         let result = self.collect_offers(peers).and_then(|offers| {
             let ballot = self.choose_ballot(&offers).map_err(Action::Fail)?;
+            self.check_promised_server(ballot)?;
             Ok(self.advance(ballot, &offers))
         });
         self.offer.is_ready = result.is_ok();
@@ -125,6 +126,19 @@ impl Takeover {
             )),
             _ => Ok(ballot),
         }
+    }
+
+    /// The server that has got the promise may have created its ensemble before its line changed.
+    fn check_promised_server(&self, ballot: Ballot) -> Result<(), Action> {
+        let Some(promise) = self.offer.promise else { return Ok(()) };
+        if self.servers.voter(promise.server_id).is_some() || ballot.position > promise.position {
+            return Ok(());
+        }
+        Err(Action::Wait(format!(
+            "server.{} (it began the takeover, so list it as a voter again. If it is lost for \
+             good, stop all nodes, and delete version-2/*.7fffffffffffff* on every machine)",
+            promise.server_id
+        )))
     }
 
     fn advance(&self, ballot: Ballot, offers: &BTreeMap<u32, Offer>) -> Action {

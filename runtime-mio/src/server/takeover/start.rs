@@ -193,14 +193,17 @@ fn negotiate(node: &mut JoiningNode, watcher: &mut Watcher<'_>) -> Result<bool, 
     watcher.files.flush()?;
     let mut takeover =
         Takeover::new(servers.clone(), node.incarnation().get(), data, has_fence, promise);
-    // An empty server may belong to a running ensemble, of which only an observer answers.
-    while watcher.is_empty && !watcher.is_outdated {
+    // The server may belong to a running ensemble, of which only an observer answers.
+    while (watcher.is_empty || promise.is_some()) && !watcher.is_outdated {
         watcher.update(&[])?;
         if watcher.poller.survey().is_complete {
             break;
         }
     }
     while !watcher.is_outdated {
+        if takeover.offer().promise.is_some() && watcher.find_admission(node).is_some() {
+            break;
+        }
         takeover.set_room(room::measure(&node.config));
         let action = takeover.step(&watcher.poller.peers(servers));
         watcher.publish(Stage::Offering(takeover.offer()));

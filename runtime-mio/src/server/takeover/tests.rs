@@ -312,3 +312,19 @@ fn nobody_promises_unless_all_voters_have_room_and_are_named_in_the_data() {
     assert!(step(size, Some(DataSize { disk_bytes: 99, ..size }), 7).contains("server.0 has room"));
     assert!(step(DataSize { keys: 9, ..size }, Some(size), 7).contains("Limits.TreeKeys"));
 }
+
+#[test]
+fn promise_holds_when_the_line_of_its_server_is_dropped() {
+    let promise = Ballot { position: None, server_id: 1, incarnation: 1 };
+    let listed = |own_id| {
+        let mut listed = servers(own_id, 3);
+        listed.lines.remove(&1);
+        listed
+    };
+    let mut first = Takeover::new(listed(0), 7, StoredData::Empty, true, Some(promise));
+    let other = Takeover::new(listed(2), 8, StoredData::Empty, false, None);
+    let report = Some(Report::new(&listed(2), Stage::Offering(other.offer())));
+    let action = first.step(&[(2, Peer { report, failures: Vec::new() })].into());
+    assert!(matches!(&action, Action::Wait(whom) if whom.starts_with("server.1 ")), "{action:?}");
+    assert!(!first.offer().is_ready);
+}

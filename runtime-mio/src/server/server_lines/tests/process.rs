@@ -3,6 +3,7 @@
 use super::initial_config;
 use super::machine::{Disk, Machine, NodeData, Process, Role};
 use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
+use crate::engine::diagnostics::gate::ready_future_voters;
 use crate::server::server_lines::inventory::Standing;
 use crate::server::server_lines::planner::{Change, Planner, is_planned_change};
 use crate::server::server_lines::readiness::{is_becoming_voter, may_rejoin, replaces_voter};
@@ -165,11 +166,13 @@ impl World {
         if replaces_voter.is_some() && !disk.has_fence {
             (disk.has_fence, process.role) = (true, Role::Joining);
         }
-        if matches!(process.role, Role::Offering(_)) {
-            return if survey.is_complete { self.negotiate(id, &survey) } else { Ok(()) };
-        }
-        if self.maybe_join(id, directory, &survey)? {
+        let (is_offering, has_promised) =
+            (matches!(process.role, Role::Offering(_)), disk.promise.is_some());
+        if (!is_offering || has_promised) && self.maybe_join(id, directory, &survey)? {
             return Ok(());
+        }
+        if is_offering {
+            return if survey.is_complete { self.negotiate(id, &survey) } else { Ok(()) };
         }
         let Process { role: Role::Judged { inventory, stage, .. }, servers, .. } = self.process(id)
         else {
@@ -280,7 +283,7 @@ impl World {
             }
             return Ok(());
         }
-        let reachable = status.membership.members().keys().copied().filter(|_| !are_ports_closed);
+        let reachable = ready_future_voters(status).into_iter().filter(|_| !are_ports_closed);
         replica.report_reachable(status.membership.version(), reachable);
         self.make_change(id, plan(status, survey, bug));
         Ok(())
