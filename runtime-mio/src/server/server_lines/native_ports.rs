@@ -45,6 +45,10 @@ impl NativePorts {
         Self::new(first_port, is_current.then_some(&recorded).into_iter().chain([&servers.lines]))
     }
 
+    pub(crate) fn is_single_server(&self) -> bool {
+        self.lines.windows(2).all(|pair| pair[0].0 == pair[1].0) && !self.lines.is_empty()
+    }
+
     pub(crate) fn write(&self, dir: &Path) -> Result<(), OpenError> {
         if Self::read(dir, self.first_port) == *self {
             return Ok(());

@@ -23,7 +23,15 @@ pub fn learn_native_ports(
     paths: &ServerPaths,
 ) -> Result<bool, StartError> {
     let dir = &paths.node_dir;
-    if dir.join(NATIVE_PORTS_FILE).exists() || servers.others().next().is_none() {
+    if servers.others().next().is_none() {
+        return Ok(false);
+    }
+    // No other server knows the port of one that has run alone, and a neighbour may have the same.
+    if NativePorts::read(dir, paths.first_request_port).is_single_server() {
+        ask_members(options, servers, paths.first_request_port).write(dir)?;
+        return Ok(true);
+    }
+    if dir.join(NATIVE_PORTS_FILE).exists() {
         return Ok(false);
     }
     let ports = if storage::has_node_data(dir) {
@@ -53,7 +61,9 @@ fn read_from_log(paths: &ServerPaths) -> NativePorts {
         offline.and_then(|dir| Record::read(&dir.newest_members())).unwrap_or_default().lines;
     // That release gave the first server of each host the port in `zabkeeper.requestPort`.
     match lines.values().map(|line| line.request_port).min() {
-        Some(port) if port == paths.first_request_port => NativePorts::new(port, [&lines]),
+        Some(port) if port == paths.first_request_port && lines.len() > 1 => {
+            NativePorts::new(port, [&lines])
+        }
         _ => NativePorts::default(),
     }
 }
@@ -61,7 +71,7 @@ fn read_from_log(paths: &ServerPaths) -> NativePorts {
 fn ask_members(options: &ServerOptions, servers: &ServerList, first_port: u16) -> NativePorts {
     // The start reports it if the certificates cannot be read.
     let Ok(tls) = options.tls().map(TlsConfig::open).transpose() else {
-        return NativePorts::default();
+        return NativePorts::new(first_port, []);
     };
     let mut poller = Poller::new(node_connector(tls.as_ref()));
     let started_at = Instant::now();
@@ -78,7 +88,7 @@ fn ask_members(options: &ServerOptions, servers: &ServerList, first_port: u16) -
             }
         }
         if survey.is_complete || started_at.elapsed() >= ASK_TIMEOUT {
-            return NativePorts::default();
+            return NativePorts::new(first_port, []);
         }
     }
 }

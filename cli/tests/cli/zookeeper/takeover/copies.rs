@@ -120,12 +120,8 @@ fn newest_copy_of_a_single_server_wins_even_with_another_myid() {
 fn machine_that_ran_alone_joins_only_if_no_client_has_written_to_it() {
     let mut machines = machines::<3>();
     let three = lines(&machines, 1);
-    let first_port = machines[0].node.addresses.port(Port::Request);
     for (id, machine) in (1..).zip(&mut machines) {
         machine.set_lines(&[machine.line(id)]);
-        // A server keeps its native port, so servers on one host must not all begin with the first.
-        machine
-            .append(&format!("zabkeeper.requestPort={}", usize::from(first_port) + 10 * (id - 1)));
         machine.spawn();
         machine.node.wait_until_ready();
         wait_until("a session opens", || {
@@ -135,7 +131,6 @@ fn machine_that_ran_alone_joins_only_if_no_client_has_written_to_it() {
             machine.succeed(&["set", "a", &id.to_string(), "--config"]);
         }
         machine.node.stop();
-        machine.append(&format!("zabkeeper.requestPort={first_port}"));
         machine.set_lines(&three);
     }
     machines[1].spawn();
