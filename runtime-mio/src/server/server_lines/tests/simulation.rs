@@ -340,7 +340,8 @@ impl Scenario {
     /// disks records as committed.
     fn can_restart(&self, counts: impl Fn(u32) -> bool) -> bool {
         let cluster = self.world.members.as_ref().and_then(|members| members.cluster());
-        let installed = self.servers().map(|(_, it)| &it.disk).filter(|disk| !disk.is_copy);
+        let restarted = self.servers().filter(|(id, _)| counts(**id));
+        let installed = restarted.map(|(_, it)| &it.disk).filter(|disk| !disk.is_copy);
         let journals = installed.filter_map(|disk| Some(&disk.data.as_ref()?.journal));
         let known =
             journals.map(|it| it.log.membership_at(it.committed.max(it.log.base().at.txid)));
