@@ -5,6 +5,7 @@ use std::path::Path;
 use zabkeeper_sim::mutants;
 use zabkeeper_sim::panics::suppress_panic_output;
 use zabkeeper_sim::plan::Plan;
+use zabkeeper_sim::plan::fault::Fault;
 use zabkeeper_sim::run::mutant_search::find_killing_seed;
 use zabkeeper_sim::run::shrink::shrink;
 use zabkeeper_sim::run::sweep::{SweepOptions, sweep};
@@ -52,6 +53,19 @@ fn no_seed_breaks_an_invariant() {
             summary.event_counts.contains_key(name),
             "{name} never happened: the world is too tame"
         );
+    }
+}
+
+/// In the even seeds from 2,000 on, ZooKeeper's clients wait for a leader as with `zoo.cfg`.
+#[test]
+#[ignore = "needs time"]
+fn longer_wait_for_a_leader_breaks_no_invariant() {
+    suppress_panic_output();
+    let isolates_a_node = |plan: &Plan| {
+        plan.faults.iter().any(|it| matches!(it.fault, Fault::IsolateZooKeeperNode { .. }))
+    };
+    for plan in (2_000..).step_by(2).map(Plan::generate).filter(isolates_a_node).take(10) {
+        assert_eq!(run(&plan, false).violation, None, "seed {}", plan.seed);
     }
 }
 

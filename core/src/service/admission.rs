@@ -95,6 +95,10 @@ impl Service {
         let op = request.inbound.op.as_ref().ok();
         if !op.is_some_and(Op::is_about_node) {
             self.try_upgrade_status_only(conn_id);
+            // A probe or a refused request is answered without a slot.
+            if op.is_some() {
+                self.take_slot_of_busiest_addr(conn_id, transport);
+            }
         }
         let lost_session =
             op.filter(|op| is_resume(op)).and_then(|op| self.on_resume(conn_id, op, transport));

@@ -3,6 +3,7 @@
 use super::Service;
 use super::conn::ServiceLevel;
 use super::transport::{ClientFault, Transport};
+use crate::api::Refusal;
 use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -129,7 +130,7 @@ impl Service {
         for (conn_id, conn) in self.conns.iter_mut() {
             if let Some(duration) = leaderless_for
                 && findings.conn_and_watch_close_count < MAX_CLOSED_PER_SWEEP
-                && conn.has_waited_too_long_for_leader(duration, &self.limits)
+                && conn.has_waited_too_long_for_leader(self.now, duration, &self.limits)
             {
                 findings.conn_and_watch_close_count += 1;
                 findings.faulty_conns.push((conn_id, ClientFault::Unavailable));
@@ -220,10 +221,35 @@ impl Service {
         }
     }
 
+    /// If the node is full, and this status-only connection comes from an address with few
+    /// connections, gives it the slot of the newest connection of the address that has the most.
+    /// ZooKeeper would have refused that one. Returns true if the connection has got the slot.
+    pub(super) fn take_slot_of_busiest_addr(
+        &mut self,
+        conn_id: ConnId,
+        transport: &mut impl Transport,
+    ) -> bool {
+        let conn = self.conns.get(conn_id).filter(|conn| conn.is_status_only());
+        let busiest = conn.and_then(|conn| self.slots.addr_that_yields_to(conn.client_ip));
+        let Some(busiest) = busiest else { return false };
+        let holders = self
+            .conns
+            .iter()
+            .filter(|(_, conn)| conn.client_ip == busiest && conn.level == ServiceLevel::Full);
+        let Some(newest) = holders.map(|(conn_id, _)| conn_id).max() else { return false };
+        self.close(newest, Some(ClientFault::Refused(Refusal::Full)), transport);
+        self.try_upgrade_status_only(conn_id);
+        true
+    }
+
     /// Closes the oldest status-only connections if there are too many.
     pub(super) fn close_excess_status_only_conns(&mut self, transport: &mut impl Transport) {
         while let Some(oldest) = self.slots.excess_status_only(self.limits.status_only) {
-            self.close_with_fault(oldest, ClientFault::TooManyStatusOnly, transport);
+            // Otherwise, the attempts of the busiest address could push out every other client
+            // before its first request has arrived.
+            if !self.take_slot_of_busiest_addr(oldest, transport) {
+                self.close_with_fault(oldest, ClientFault::TooManyStatusOnly, transport);
+            }
         }
     }
 

@@ -5,7 +5,7 @@
 //!
 //! 1. A node serves up to [`Limits::max_clients`] connections, and a limited number for each IP
 //!    address. It also accepts a few status-only connections, on which clients can only ask for the
-//!    node's status.
+//!    node's status. With [`Service::set_fair_share`], a full node makes room for new addresses.
 //! 2. In each iteration of the event loop, every connection gets a limited share of the work.
 //!    Watches with a backlog of changes come last.
 //! 3. The node stops reading a connection that has too many unanswered requests, too many unsent
@@ -147,6 +147,17 @@ impl Service {
             limits,
             ..Self::default()
         }
+    }
+
+    /// Guarantees each address this number of connections, at the expense of addresses that have
+    /// more: if the node is full, it closes a connection of the address that has the most.
+    pub const fn set_fair_share(&mut self, conns_per_addr: usize) {
+        self.slots.fair_share = Some(conns_per_addr);
+    }
+
+    /// True if the node is full, but would make room for a client of this address.
+    pub fn makes_room_for(&self, addr: IpAddr) -> bool {
+        self.slots.addr_that_yields_to(addr).is_some()
     }
 
     /// Registers a new connection. Returns its id, and false if it is a status-only connection: the

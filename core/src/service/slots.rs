@@ -13,6 +13,8 @@ const RESERVED_SLOTS_DIVISOR: usize = 16;
 pub(super) struct ClientSlots {
     pub(super) capacity: usize,
     pub(super) max_per_addr: usize,
+    /// See [`Service::set_fair_share`](super::Service::set_fair_share).
+    pub(super) fair_share: Option<usize>,
     pub(super) used_slot_count: usize,
     slot_count_by_addr: BTreeMap<IpAddr, usize>,
     /// The connections that have got no slot, oldest first.
@@ -37,6 +39,17 @@ impl ClientSlots {
         self.slot_count_by_addr.insert(addr, addr_count + 1);
         self.used_slot_count += 1;
         true
+    }
+
+    /// The address that must give up a slot for a client of `addr`, if there is one.
+    pub(super) fn addr_that_yields_to(&self, addr: IpAddr) -> Option<IpAddr> {
+        let fair_share = self.fair_share?;
+        let addr_count = self.slot_count_by_addr.get(&addr).copied().unwrap_or_default();
+        if self.used_slot_count < self.capacity || addr_count >= fair_share {
+            return None;
+        }
+        let (busiest, count) = self.slot_count_by_addr.iter().max_by_key(|(_, count)| **count)?;
+        (*count > fair_share).then_some(*busiest)
     }
 
     /// Frees a slot of this address.

@@ -38,6 +38,10 @@ pub struct Now {
 }
 
 impl Instant {
+    /// The deadline of a request that waits until it is cancelled, even if the node has no leader.
+    /// It is not the last instant, because callers use that for requests that do not wait so long.
+    pub(crate) const UNTIL_CANCELLED: Self = Self(u64::MAX - 1);
+
     /// The earliest of the given times. `None` if all are `None`.
     #[inline]
     pub fn earliest<const N: usize>(times: [Option<Self>; N]) -> Option<Self> {

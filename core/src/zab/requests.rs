@@ -368,10 +368,11 @@ impl PendingRequests {
     }
 
     /// Refuses the writes that wait for a leader, and the waiting linearizable reads, because this
-    /// node cannot serve them.
+    /// node cannot serve them. Requests that wait until they are cancelled stay.
     pub(crate) fn refuse_queued_requests(&mut self, out: &mut Actions) {
         let why = RefuseReason::NoLeader;
         let unsent = self.writes.range(self.first_unsent_seq..);
+        let unsent = unsent.filter(|(_, write)| write.deadline != Instant::UNTIL_CANCELLED);
         for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
             let request_id = self.remove_write(seq).and_then(|write| write.request_id);
             if let Some(request_id) = request_id {
@@ -380,7 +381,9 @@ impl PendingRequests {
         }
         let is_waiting =
             |read: &ReadState| matches!(read, ReadState::Queued | ReadState::AwaitingApply(_));
-        let waiting_reads = self.reads.iter().filter(|(_, (read, _))| is_waiting(read));
+        let waiting_reads = self.reads.iter().filter(|(_, (read, deadlines))| {
+            is_waiting(read) && deadlines.deadline != Instant::UNTIL_CANCELLED
+        });
         for request_id in waiting_reads.map(|(request_id, _)| *request_id).collect::<Vec<_>>() {
             self.remove_read(request_id);
             out.upcall(Upcall::Refuse { ticket: request_id, why });

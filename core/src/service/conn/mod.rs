@@ -274,6 +274,10 @@ impl Conn {
         if is_drained {
             conn.last_served_at = now;
         }
+        // The refusal of a request would close the connection before its wait for a leader ends.
+        if conn.sync_limit.is_some() && !matches!(conn.stage, ZkStage::Accepted(_)) {
+            return Instant::UNTIL_CANCELLED;
+        }
         now.after(MAX_REQUEST_TIMEOUT)
     }
 
@@ -320,9 +324,21 @@ impl Conn {
 
     /// True if a ZooKeeper client should try another node, since this one has had no leader for
     /// `duration`.
-    pub(super) fn has_waited_too_long_for_leader(&self, duration: Micros, limits: &Limits) -> bool {
+    pub(super) fn has_waited_too_long_for_leader(
+        &self,
+        now: Instant,
+        duration: Micros,
+        limits: &Limits,
+    ) -> bool {
         mutant!(PingWithoutLeader => return false);
         let Protocol::ZooKeeper(conn) = &self.protocol else { return false };
+        if let (ZkStage::Established(_), Some(sync_limit)) = (conn.stage, conn.sync_limit) {
+            // A reply vouches for the session for two ping intervals. A client that has no timer of
+            // its own must learn then that it cannot rely on the session any more.
+            let is_session_in_doubt = duration >= conn.ping_interval()
+                && now.since(conn.last_answered_at).get() >= 2 * conn.ping_interval().get();
+            return is_session_in_doubt || duration >= sync_limit;
+        }
         let has_sent_handshake =
             !matches!(conn.stage, ZkStage::Accepted(_)) || self.input.has_waiting_request();
         has_sent_handshake && duration >= limits.leader_wait.min(conn.ping_interval())

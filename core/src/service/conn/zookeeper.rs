@@ -55,6 +55,10 @@ pub(crate) struct ZkConn {
     pub(crate) confirmed_at: Instant,
     /// When the node last sent data to the client, or got a request while it owed no reply.
     pub(crate) last_served_at: Instant,
+    /// When the last request got its result.
+    pub(crate) last_answered_at: Instant,
+    /// See [`Service::set_zookeeper_sync_limit`](crate::service::Service::set_zookeeper_sync_limit).
+    pub(crate) sync_limit: Option<Micros>,
     pub(crate) ids: ZkIds,
     /// What the client's certificate proves to the node. It never affects ACLs.
     pub(crate) certificate: VerifiedIdentity,
@@ -77,12 +81,14 @@ pub(crate) struct ZkConn {
 }
 
 impl ZkConn {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant, sync_limit: Option<Micros>) -> Self {
         Self {
             stage: ZkStage::Accepted(now),
             session_timeout: Micros::millis(MIN_SESSION_MILLIS),
             confirmed_at: now,
             last_served_at: now,
+            last_answered_at: now,
+            sync_limit,
             ids: ZkIds::default(),
             certificate: VerifiedIdentity::Anonymous,
             last_sequence: 0,

@@ -18,6 +18,7 @@ use core::net::Ipv4Addr;
 
 mod access;
 mod deadlines;
+mod fair_share;
 mod fairness;
 mod memory;
 mod operators;

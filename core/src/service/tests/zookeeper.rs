@@ -12,6 +12,7 @@ use alloc::string::String;
 
 mod feature_levels;
 mod load;
+mod sync_limit;
 
 const SESSION_TIMEOUT_MILLIS: u64 = 3_000;
 const LEADERLESS: NodeBacklog = NodeBacklog { is_leaderless: true, ..NO_BACKLOG };

@@ -12,6 +12,7 @@ pub(in crate::service) struct ZkAvailability {
     /// Connections whose next request waits for a leader.
     pub(super) leader_waiters: Vec<ConnId>,
     pub(super) leaderless_since: Option<Instant>,
+    pub(super) sync_limit: Option<Micros>,
     pub(super) clock_jumps: ClockJumpDetector,
 }
 

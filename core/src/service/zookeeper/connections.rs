@@ -5,7 +5,7 @@ use crate::api::ZkWatchCounts;
 use crate::service::Service;
 use crate::service::conn::{Protocol, ZkConn};
 use crate::service::transport::ClientFault;
-use crate::types::{ConnId, Now};
+use crate::types::{ConnId, Micros, Now};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
@@ -16,10 +16,19 @@ impl Service {
     pub fn mark_zookeeper(&mut self, conn_id: ConnId) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         if !conn.protocol.is_zookeeper() {
-            conn.protocol = Protocol::ZooKeeper(Box::new(ZkConn::new(conn.last_progress_at)));
+            let sync_limit = self.zookeeper_availability.sync_limit;
+            let zookeeper = ZkConn::new(conn.last_progress_at, sync_limit);
+            conn.protocol = Protocol::ZooKeeper(Box::new(zookeeper));
             self.zookeeper_availability.conn_count += 1;
             self.identify_zookeeper_conn(conn_id);
         }
+    }
+
+    /// Lets ZooKeeper's clients that have a session, and their requests, wait this long for a
+    /// leader, as far as their session timeout allows. Other clients still wait for
+    /// [`Limits::leader_wait`](crate::service::Limits::leader_wait). Applies to new connections.
+    pub fn set_zookeeper_sync_limit(&mut self, limit: Micros) {
+        self.zookeeper_availability.sync_limit = Some(limit.max(self.limits.leader_wait));
     }
 
     /// Lets the service notice that the machine was suspended. Must precede

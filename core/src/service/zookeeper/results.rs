@@ -44,7 +44,9 @@ impl Service {
         };
         match response {
             Ok(response) => {
-                self.conns.get_mut(conn_id)?.protocol.zookeeper_mut()?.last_answered = request_id;
+                let conn = self.conns.get_mut(conn_id)?.protocol.zookeeper_mut()?;
+                conn.last_answered = request_id;
+                conn.last_answered_at = self.now;
                 Some(RequestResult::Done { revision, response: Response::ZooKeeper(response) })
             }
             Err(fault) => {

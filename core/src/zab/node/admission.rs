@@ -7,7 +7,8 @@ use crate::zab::event::{Actions, Event, Submission, Upcall};
 use alloc::vec::Vec;
 
 /// Queues client writes, but refuses those that exceed a limit. `is_unavailable` is true if the
-/// node has no leader and its disk hangs. In that case, all writes are refused.
+/// node has no leader and its disk hangs. In that case, only the writes that wait until they are
+/// cancelled are queued.
 pub(super) fn admit_writes(
     cx: &mut Context<'_>,
     submissions: Vec<Submission>,
@@ -15,7 +16,7 @@ pub(super) fn admit_writes(
 ) {
     for submission in submissions {
         let limits = &cx.state.cfg.limits;
-        let why = if is_unavailable {
+        let why = if is_unavailable && submission.deadline != Instant::UNTIL_CANCELLED {
             RefuseReason::NoLeader
         } else if submission.body.len() > limits.command_bytes {
             RefuseReason::TooLarge
@@ -26,7 +27,7 @@ pub(super) fn admit_writes(
         {
             RefuseReason::Busy
         } else {
-            let leader_deadline = cx.now.at.after(cx.state.cfg.timeouts.hold);
+            let leader_deadline = leader_deadline(cx, submission.deadline);
             cx.state.requests.queue_write(submission, leader_deadline);
             continue;
         };
@@ -35,23 +36,32 @@ pub(super) fn admit_writes(
 }
 
 /// Queues linearizable reads, or refuses them if too many requests wait. `is_unavailable` is true
-/// if the node has no leader and its disk hangs. In that case, all reads are refused.
+/// if the node has no leader and its disk hangs. In that case, only the reads that wait until they
+/// are cancelled are queued.
 pub(super) fn admit_reads(
     cx: &mut Context<'_>,
     reads: Vec<(RequestId, Instant)>,
     is_unavailable: bool,
 ) {
     for (request_id, deadline) in reads {
-        if is_unavailable {
+        if is_unavailable && deadline != Instant::UNTIL_CANCELLED {
             let why = RefuseReason::NoLeader;
             cx.out.upcall(Upcall::Refuse { ticket: request_id, why });
         } else if cx.state.is_request_queue_full() {
             cx.out.upcall(Upcall::Refuse { ticket: request_id, why: RefuseReason::Busy });
         } else {
-            let leader_deadline = cx.now.at.after(cx.state.cfg.timeouts.hold);
+            let leader_deadline = leader_deadline(cx, deadline);
             cx.state.requests.queue_read(request_id, leader_deadline, deadline);
         }
     }
+}
+
+/// The time until which a new request with this deadline waits for a leader.
+fn leader_deadline(cx: &Context<'_>, deadline: Instant) -> Instant {
+    if deadline == Instant::UNTIL_CANCELLED {
+        return deadline;
+    }
+    cx.now.at.after(cx.state.cfg.timeouts.hold)
 }
 
 /// Handles local reads. Each read waits until this node has applied the newest revision that the

@@ -59,6 +59,37 @@ fn a_leader_whose_disk_stalls_steps_down() {
 }
 
 #[test]
+fn only_requests_that_wait_until_they_are_cancelled_outlast_a_stalled_disk() {
+    // The deadline that the service gives the requests of ZooKeeper's clients with a sync limit.
+    let until_cancelled = Instant::from_micros(u64::MAX - 1);
+    let submit = |harness: &mut NodeHarness, first_id: u64| {
+        let waiting = Submission { deadline: until_cancelled, ..submission(first_id) };
+        harness.handle_event(Event::Submit(vec![waiting, submission(first_id + 1)]));
+        harness.handle_event(Event::Read(vec![
+            (RequestId::new(first_id + 2), until_cancelled),
+            (RequestId::new(first_id + 3), Instant::from_micros(u64::MAX)),
+        ]));
+    };
+    let mut harness = NodeHarness::established_leader();
+    harness.defer_writes = true;
+    harness.handle_event(Event::Submit(vec![submission(1)]));
+    for _ in 0..49 {
+        harness.answer_ping();
+        harness.advance(Micros::millis(100));
+    }
+    submit(&mut harness, 10);
+    harness.advance(Micros::millis(200));
+    assert!(harness.has_note(&Note::SteppedDown { epoch: Some(e(2)), why: LeaveReason::SlowDisk }));
+    submit(&mut harness, 20);
+    harness.advance(Micros::millis(60_000));
+    let refused = harness.upcalls.iter().filter_map(|upcall| match upcall {
+        Upcall::Refuse { ticket, .. } => Some(ticket.get()),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(refused), [11, 13, 21, 23]);
+}
+
+#[test]
 fn process_suspension_is_not_counted_as_disk_stall() {
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;

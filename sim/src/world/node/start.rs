@@ -10,8 +10,12 @@ use crate::violation::{CheckResult, Violation};
 use crate::world::World;
 use zabkeeper_core::api::{DERIVED_PASSWORDS_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
 use zabkeeper_core::replica::{Outputs, Replica};
-use zabkeeper_core::types::{BootToken, NodeId, Version, VersionRange};
+use zabkeeper_core::types::{BootToken, Micros, NodeId, Version, VersionRange};
 use zabkeeper_core::zab::{HaltReason, MIN_RECONFIG_LEVEL};
+
+/// From this seed on, every second run treats ZooKeeper's clients like a node that runs from
+/// `zoo.cfg`. The lower seeds keep the runs that `hashes.txt` and `mutants.txt` record.
+const FIRST_SEED_WITH_ZOO_CFG: u64 = 2_000;
 
 impl World {
     /// Starts the process of a node. Does nothing if the machine has been started since this start
@@ -79,6 +83,13 @@ impl World {
             connections.service.set_requires_authentication(options.requires_authentication());
             connections.service.set_authenticates_members(true);
             connections.service.set_zookeeper_user(Some(access_name(ZOOKEEPER_USER)));
+        }
+        if let Some(zookeeper) = &options.zookeeper
+            && self.plan.seed >= FIRST_SEED_WITH_ZOO_CFG
+            && self.plan.seed.is_multiple_of(2)
+        {
+            // With this limit, only the session timeout ends the wait for a leader.
+            connections.service.set_zookeeper_sync_limit(Micros::new(zookeeper.session_timeout));
         }
         // A new ensemble reuses the ids of sessions, so only random passwords keep old clients out.
         let mut faults = self.plan.faults.iter();
