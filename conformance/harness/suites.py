@@ -262,6 +262,10 @@ DROP_IN_SUITES = [
         "drop-in/million", "server_lines", "3.8.0", "--only-replace", "--znodes=1000000"
     ),
     drop_in("drop-in/slow-machines", "slow_machines", "3.8.0"),
+    replace(
+        drop_in("drop-in/stalls", "stalls", "3.8.0"),
+        debian_packages=(*network.DEBIAN_PACKAGES, *CURATOR, "gcc", "libc6-dev"),
+    ),
     drop_in("drop-in/ports", "ports", "3.8.0"),
     drop_in("drop-in/solr", "solr", "3.9.4"),
     with_packages_of(moving("patroni"), drop_in("drop-in/patroni", "patroni", "3.8.0")),

@@ -3,6 +3,7 @@
 
 use super::members::{Members, OwnHost, first_request_port};
 use super::node_config::{NodeConfig, Purpose};
+use super::remarks::remarks_on_options;
 use super::server_config::{ZkLayout, ZkServerConfig, is_zoo_cfg};
 use crate::exit::Failure;
 use crate::files::fence::Fence;
@@ -94,7 +95,9 @@ impl Translation {
             has_quorum_security: !config.quorum_security.is_empty(),
             requests_admin_server: config.http.requests_admin_server,
         };
-        let options = translated.load(overrides)?;
+        let mut options = translated.load(overrides)?;
+        options.add_zoo_cfg(config);
+        self.remarks.extend(remarks_on_options(&server, &options)?);
         if options.tls().is_none_or(|tls| !tls.mode().requires_node_tls()) {
             self.errors.extend(config.quorum_security.iter().map(ToString::to_string));
             if node.requires_login() {

@@ -9,4 +9,5 @@ pub(crate) mod members;
 pub(crate) mod node_config;
 pub(crate) mod own_ensemble;
 mod realm;
+pub(crate) mod remarks;
 pub(crate) mod server_config;

@@ -7,9 +7,7 @@ use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
-use zabkeeper_core::service::Limits;
 use zabkeeper_core::store::MAX_VALUE_BYTES;
-use zabkeeper_zookeeper::words::Whitelist;
 use zabkeeper_zookeeper::zoo_cfg::{
     Diagnostic, Host, HttpPort, Location, Property, Server, TlsPort, ZooConfig,
 };
@@ -160,7 +158,7 @@ impl NodeConfig {
             admin_addr: own.admin_addr(),
             zoo_keeper_addr,
             zoo_keeper: ZooKeeperFields::new(server, tls.as_ref(), is_run, remarks)?,
-            limits: LimitFields::new(server, remarks)?,
+            limits: LimitFields::new(server)?,
             history: HistoryFields { hours: 24 },
         })
     }
@@ -200,29 +198,13 @@ fn add_remarks_on_defaults(
 }
 
 impl LimitFields {
-    fn new(
-        server: &ZkServerConfig,
-        remarks: &mut Vec<Diagnostic>,
-    ) -> Result<Option<Self>, Diagnostic> {
-        let ZkServerConfig { config, file, flags, .. } = server;
+    fn new(server: &ZkServerConfig) -> Result<Option<Self>, Diagnostic> {
+        let ZkServerConfig { config, flags, .. } = server;
         let max_buffer =
             flags.requested_buffer_bytes()?.filter(|bytes| *bytes > MAX_VALUE_BYTES as u64);
         let value_bytes = max_buffer.map(|bytes| bytes.min(MAX_LARGE_VALUE_BYTES as u64));
-        if value_bytes != max_buffer {
-            let text = "jute.maxbuffer counts as 16 MiB, so a larger value or multi is refused";
-            remarks.push(file.diagnostic(text));
-        }
         let [clients, clients_per_address] = [config.max_clients, config.max_clients_per_address]
             .map(|limit| limit.map(|count| count.min(MAX_CLIENTS)));
-        let per_address = match clients_per_address {
-            Some(_) => "",
-            None => ", 15/16 of them from one address,",
-        };
-        remarks.push(file.diagnostic(format!(
-            "a node accepts {} connections{per_address} and about a million watches; if the whole \
-             ensemble has more, raise Limits.Clients or ZooKeeper.WatchBytes",
-            clients.unwrap_or(Limits::default().max_clients as u64)
-        )));
         let any_limit = clients.or(clients_per_address).or(value_bytes);
         Ok(any_limit.map(|_| Self { clients, clients_per_address, value_bytes }))
     }
@@ -236,13 +218,6 @@ impl ZooKeeperFields {
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
         let config = &server.config;
-        if config.words.is_none() {
-            remarks.push(server.file.diagnostic(format!(
-                "without a whitelist, the node answers {}; if your monitoring needs stat, cons, \
-                 wchs or dump, which ZooKeeper 3.4 answered, list all words in ZooKeeper.Words",
-                Whitelist::default()
-            )));
-        }
         if !is_run && config.http.is_explicit {
             remarks.push(server.file.diagnostic(
                 "admin.* and metricsProvider.*: probes and metrics are at AdminAddr; to open \

@@ -9,13 +9,14 @@ use super::json::ObjectFields;
 use super::request_hosts::{HostPattern, take_request_hosts};
 use super::server::{JoinConfig, ServerConfig};
 use super::tls::take_tls;
-use super::zookeeper::ZooKeeperConfig;
+use super::zookeeper::{ZooCfgSettings, ZooKeeperConfig};
 use crate::storage::StorageEngine;
 use crate::tls::{TlsConfig, TlsError, ZOOKEEPER_PORT_CONFLICT, ZooKeeperCertificate};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Membership;
+use zabkeeper_zookeeper::zoo_cfg::ZooConfig;
 
 /// The options of a server: the settings of its node, the ensemble that it joins, its admin port,
 /// its ZooKeeper port and its TLS.
@@ -207,6 +208,16 @@ impl ServerOptions {
     #[must_use]
     pub fn with_zookeeper(self, zookeeper: ZooKeeperConfig) -> Self {
         Self { zookeeper: Some(zookeeper), ..self }
+    }
+
+    /// Adds the settings of the `zoo.cfg` from which these options were translated.
+    #[doc(hidden)]
+    pub fn add_zoo_cfg(&mut self, config: &ZooConfig) {
+        if let Some(port) = &mut self.zookeeper {
+            let address_limit = self.node.net.clients_of_one;
+            port.zoo_cfg =
+                Some(ZooCfgSettings::new(config, address_limit, port.max_session_millis));
+        }
     }
 
     /// The setting `Storage`. Without it, a data directory keeps its engine.

@@ -82,8 +82,7 @@ pub fn default_tree_bytes() -> Option<usize> {
 /// get up to half of those of the connected clients.
 pub(crate) fn fit_handshakes_to_host(config: &mut ServerConfig) -> usize {
     let available = max_clients(usize::MAX, raise_fd_limit());
-    let spare = available.saturating_sub(config.net.clients).max(available / 2);
-    let descriptors = spare.min(MAX_WAITING_HANDSHAKES + HANDSHAKE_RESERVED_FDS);
+    let descriptors = handshake_descriptors(available, config.net.clients);
     let clients = available - descriptors;
     if clients < config.net.clients {
         log::warn!(
@@ -95,6 +94,25 @@ pub(crate) fn fit_handshakes_to_host(config: &mut ServerConfig) -> usize {
         config.net.clients = clients;
     }
     descriptors.saturating_sub(HANDSHAKE_RESERVED_FDS).max(MIN_WAITING_HANDSHAKES)
+}
+
+fn handshake_descriptors(available: usize, clients: usize) -> usize {
+    let spare = available.saturating_sub(clients).max(available / 2);
+    spare.min(MAX_WAITING_HANDSHAKES + HANDSHAKE_RESERVED_FDS)
+}
+
+/// The number of clients that remains after all adaptations of a start, without their warnings.
+pub(crate) fn fit_clients(configured: usize, has_key_api: bool, has_tls: bool) -> usize {
+    let fd_limit = raise_fd_limit();
+    let available = max_clients(usize::MAX, fd_limit);
+    let mut clients = configured.min(available);
+    if has_key_api {
+        clients = clients.min(max_clients_with_key_api(fd_limit));
+    }
+    if has_tls {
+        clients = clients.min(available - handshake_descriptors(available, clients));
+    }
+    clients
 }
 
 /// Leaves descriptors for clients over HTTP, each of which has two more than other clients.

@@ -6,6 +6,7 @@
 mod access_mode;
 mod backup;
 mod client;
+mod client_limits;
 mod context;
 mod frontend;
 mod gauges;
@@ -31,6 +32,8 @@ pub(crate) use crate::engine::sockets::listen_like_zookeeper;
 pub use crate::engine::start_error::StartError;
 pub(crate) use client::load_sampler::SampleResult;
 pub(crate) use client::sockets::InProcessClient;
+#[doc(hidden)]
+pub use client_limits::ClientLimits;
 pub use handle::Handle;
 #[doc(hidden)]
 pub use start::check_data_dir;

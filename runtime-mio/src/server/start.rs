@@ -107,12 +107,20 @@ fn build_client_handler(
     };
     let mut service = Service::new(limits, RequestId::new(0));
     service.set_zookeeper_user(zookeeper.user.clone());
+    if let Some(zoo_cfg) = &zookeeper.zoo_cfg {
+        if let Some(limit) = zoo_cfg.sync_limit {
+            service.set_zookeeper_sync_limit(limit);
+        }
+        if let Some(conn_count) = zoo_cfg.fair_share {
+            service.set_fair_share(conn_count);
+        }
+    }
     let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, &ports, now)?;
     Ok(ClientHandler::new(service, Some(port), shared))
 }
 
 /// The limits for clients, from the configuration.
-fn service_limits(config: &ServerConfig) -> Limits {
+pub(super) fn service_limits(config: &ServerConfig) -> Limits {
     let net = &config.net;
     Limits {
         max_value_bytes: net.value_bytes,

@@ -22,6 +22,11 @@ pub trait WordSource {
     /// The node's configuration.
     fn settings(&self) -> Settings;
 
+    /// The value of `dataLogDir`, if it is not [`Settings::data_dir`].
+    fn log_dir(&self) -> Option<&str> {
+        None
+    }
+
     /// The members of the ensemble.
     fn membership(&self) -> &Membership;
 
@@ -105,7 +110,7 @@ pub struct Settings {
     pub listen_backlog: i32,
     pub min_session_millis: u64,
     pub max_session_millis: u64,
-    /// The interval between a leader's heartbeats, which stands for ZooKeeper's tick.
+    /// `tickTime`. Without a `zoo.cfg`, the interval between a leader's heartbeats.
     pub tick_millis: u64,
     pub init_millis: u64,
     pub sync_millis: u64,

@@ -124,7 +124,7 @@ pub(super) fn write_settings(
         ("clientPort", &port_number(settings.client_port)),
         ("secureClientPort", &port_number(settings.secure_client_port)),
         ("dataDir", &settings.data_dir),
-        ("dataLogDir", &settings.data_dir),
+        ("dataLogDir", &source.log_dir().unwrap_or(&settings.data_dir)),
         ("tickTime", &settings.tick_millis),
         ("maxClientCnxns", &settings.max_clients_per_address),
         ("minSessionTimeout", &settings.min_session_millis),

@@ -4,16 +4,16 @@ use super::diagnostic::Diagnostic;
 use super::properties::Properties;
 
 /// The beginnings of keys, and what differs without them.
-const DIFFERENCES: [(&[&str], &str); 15] = [
+const DIFFERENCES: [(&[&str], &str); 14] = [
     (
         &["jute.maxbuffer"],
-        "a packet has at most 1,048,575 bytes, since ZooKeeper ignores this key too; to raise the \
-         limit, pass -Djute.maxbuffer in SERVER_JVMFLAGS",
+        "ZooKeeper ignores this key in the file, and so does a node; to raise the limit, pass \
+         -Djute.maxbuffer in SERVER_JVMFLAGS",
     ),
     (
         &["audit."],
         "there is no audit log file of writes; `zabkeeper history KEY` shows who has changed a znode \
-         in the last 24 hours (History.Hours)",
+         within History.Hours",
     ),
     (
         &["requireClientAuthScheme"],
@@ -25,11 +25,6 @@ const DIFFERENCES: [(&[&str], &str); 15] = [
          of AdminAddr",
     ),
     (&["observerMasterPort"], "observers get the writes from the leader, at its quorum port"),
-    (
-        &["syncLimit"],
-        "by default, a silent node counts as failed after 800 ms; on a slow network, raise \
-         Timeouts.SyncMs",
-    ),
     (&["dataLogDir"], "the log is in DataDir, with the other data; put that on the faster disk"),
     (&["readonlymode."], "there is no read-only mode, so a node without a majority serves nobody"),
     (&["localSessions"], "there are no local sessions, so opening a session is always a write"),
@@ -39,7 +34,7 @@ const DIFFERENCES: [(&[&str], &str); 15] = [
     (&["letAnySaslUserDoX"], "an ACL entry with this id admits only the SASL user of that name"),
     (&["allowSaslFailedClients"], "a failed login closes the connection"),
     (
-        &["ssl.ciphersuites"],
+        &["ssl.ciphersuites", "ssl.enabledProtocols", "ssl.protocol"],
         "the TLS port offers TLS 1.3, and TLS 1.2 with ECDHE and AES-GCM or ChaCha20",
     ),
 ];

@@ -33,12 +33,22 @@ pub struct HttpSettings {
 }
 
 impl HttpSettings {
-    pub(super) fn take(main: &mut Properties) -> Result<Self, Diagnostic> {
+    pub(super) fn take(
+        main: &mut Properties,
+        remarks: &mut Vec<Diagnostic>,
+    ) -> Result<Self, Diagnostic> {
         let is_explicit = main
             .iter()
             .any(|it| it.key.starts_with("admin.") || it.key.starts_with("metricsProvider."));
         let enable_key = main.take("admin.enableServer");
         let is_enabled = enable_key.as_ref().is_none_or(|property| !property.is_off());
+        if let Some(key) = enable_key.as_ref().filter(|key| !is_enabled && key.value != "false") {
+            remarks.push(key.location.diagnostic(format!(
+                "admin.enableServer: a node reads {} as false, but ZooKeeper does not; write true \
+                 or false in lower case",
+                key.value
+            )));
+        }
         let admin = take_port(main, "admin.serverAddress", "admin.serverPort", DEFAULT_ADMIN_PORT)?;
         let admin_server = admin.filter(|_| is_enabled);
         let path = main.take("admin.commandURL").filter(|_| admin_server.is_some());

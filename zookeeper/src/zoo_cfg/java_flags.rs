@@ -20,11 +20,12 @@ const UNPREFIXED_KEYS: [&str; 2] = ["readonlymode.", "znode.container."];
 const LOG_FLAGS: [&str; 3] = ["zookeeper.log.", "zookeeper.root.logger", "zookeeper.jmx.log4j."];
 
 /// The beginnings of the keys that ZooKeeper reads only from the file.
-const FILE_ONLY_KEYS: [&str; 12] = [
+const FILE_ONLY_KEYS: [&str; 14] = [
     "clientPort",
     "dataDir",
     "dataLogDir",
     "dynamicConfigFile",
+    "initLimit",
     "maxClientCnxns",
     "maxSessionTimeout",
     "metricsProvider.",
@@ -32,6 +33,7 @@ const FILE_ONLY_KEYS: [&str; 12] = [
     "quorumListenOnAllIPs",
     "secureClientPort",
     "server.",
+    "syncLimit",
     "tickTime",
 ];
 

@@ -10,11 +10,12 @@ use super::server::{Host, SERVER_KEY_PREFIX, Server, parse_tls_address};
 use super::tls::TlsPort;
 use super::unsupported::{
     AUTH_PROVIDER_KEY_PREFIX, SASL_PROVIDER_CLASS, X509_PROVIDER_CLASS, ambiguous_key_error,
-    keys_in_effect, lost_restriction_error, quorum_security_error, unsupported_key_error,
+    is_refused, keys_in_effect, lost_restriction_error, quorum_security_error,
+    unsupported_key_error,
 };
 use crate::codec::FOUR_LETTER_WORDS;
 use crate::words::{ALTERNATIVES, is_implemented};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
 
@@ -45,10 +46,20 @@ pub struct ZooConfig {
     pub sasl_provider: Option<Location>,
     /// The range of session timeouts, within the range that Zabkeeper allows.
     pub session_millis: RangeInclusive<u64>,
+    /// `tickTime`, or its default.
+    pub tick_millis: u64,
+    /// `initLimit`, which a node only reports.
+    pub init_ticks: Option<u64>,
+    /// `syncLimit`.
+    pub sync_ticks: Option<u64>,
+    /// `clientPortListenBacklog`, which a node only reports.
+    pub listen_backlog: Option<i32>,
     /// The allowed four-letter words, or `*`. `None` if the file does not list them.
     pub words: Option<Vec<String>>,
     /// `maxClientCnxns`, unless it is absent or unlimited.
     pub max_clients_per_address: Option<u64>,
+    /// True if the file has `maxClientCnxns`, even if that removes the limit.
+    pub has_max_clients_per_address: bool,
     /// `maxCnxns`, unless it is absent or unlimited.
     pub max_clients: Option<u64>,
     /// `quorumListenOnAllIPs`.
@@ -103,6 +114,11 @@ impl ZooConfig {
     ) -> Result<Self, Diagnostic> {
         let keys = keys_in_effect(&main, dynamic.as_ref());
         let quorum_security = Vec::from_iter(quorum_security_error(&keys));
+        let refused_keys: BTreeSet<String> = keys
+            .iter()
+            .filter(|property| is_refused(property))
+            .map(|property| property.key.clone())
+            .collect();
         let [unsupported, lost_restrictions, ambiguous_keys] =
             [unsupported_key_error, lost_restriction_error, ambiguous_key_error]
                 .map(|error_for| keys.iter().copied().filter_map(error_for).collect());
@@ -113,7 +129,7 @@ impl ZooConfig {
         let mut remarks = main.take_remarks();
         let data_dir = main.take("dataDir").ok_or_else(|| missing_data_dir_error(&main))?;
         let servers = match dynamic {
-            Some(dynamic) => dynamic_servers(dynamic, &mut remarks)?,
+            Some(dynamic) => dynamic_servers(dynamic, &refused_keys, &mut remarks)?,
             None => take_servers(&mut main, &mut remarks)?,
         };
         main.take(DYNAMIC_FILE_KEY);
@@ -121,6 +137,8 @@ impl ZooConfig {
             .take("clientPortAddress")
             .map(|property| property.value.parse().map_err(|error| property.invalid(error)));
         let client_port = take_number(&mut main, "clientPort", 0..=u16::MAX.into())?;
+        let has_max_clients_per_address =
+            main.get("maxClientCnxns").is_some_and(|property| !property.value.is_empty());
         let max_clients_per_address = take_connection_limit(&mut main, "maxClientCnxns")?;
         let max_clients = take_connection_limit(&mut main, "maxCnxns")?;
         let tls = TlsPort::take(&mut main, tls_line)?;
@@ -128,15 +146,29 @@ impl ZooConfig {
         // Unlike other keys, this one has an effect if it is empty.
         let whitelist = main.get("4lw.commands.whitelist").cloned();
         main.take("4lw.commands.whitelist");
+        let tick_millis =
+            take_number(&mut main, "tickTime", 1..=MAX_JAVA_INT)?.unwrap_or(DEFAULT_TICK_MILLIS);
+        let sync_ticks = peek_ticks(&main, "syncLimit");
+        if sync_ticks.is_some() {
+            main.take("syncLimit");
+        }
+        let http = HttpSettings::take(&mut main, &mut remarks)?;
         let mut config = Self {
             data_dir,
             client_host: client_host.transpose()?,
             client_port: client_port.and_then(|it| u16::try_from(it).ok()).filter(|it| *it > 0),
             tls,
             sasl_provider,
-            session_millis: take_session_millis(&mut main, &mut remarks)?,
+            session_millis: take_session_millis(&mut main, tick_millis, &mut remarks)?,
+            tick_millis: tick_millis.cast_unsigned(),
+            init_ticks: peek_ticks(&main, "initLimit"),
+            sync_ticks,
+            listen_backlog: main
+                .get("clientPortListenBacklog")
+                .and_then(|property| property.value.parse().ok()),
             words: whitelist.map(|it| parse_words(&it, &mut remarks)),
             max_clients_per_address,
+            has_max_clients_per_address,
             max_clients,
             listens_on_all_ips: main
                 .take("quorumListenOnAllIPs")
@@ -148,7 +180,7 @@ impl ZooConfig {
                 .take("extendedTypesEnabled")
                 .is_some_and(|it| it.value.eq_ignore_ascii_case("true")),
             logins: LoginSettings::take(&mut main)?,
-            http: HttpSettings::take(&mut main)?,
+            http,
             settings_file: main.take("zabkeeper.settings").map(|property| property.value),
             request_port: take_number(&mut main, "zabkeeper.requestPort", REQUEST_PORTS)?
                 .map(|port| port as u16),
@@ -165,6 +197,7 @@ impl ZooConfig {
                 format!("{}: write zabkeeper.settings, .requestPort or .reloadServers", it.key);
             it.location.diagnostic(text)
         }));
+        drop_keys(&mut main, &refused_keys);
         config.remarks.extend(take_differences(&mut main));
         config.remarks.extend(ignored_keys_remark(&main));
         Ok(config)
@@ -211,6 +244,11 @@ fn take_number(
     properties.take(key).map(|property| property.number(range)).transpose()
 }
 
+/// An invalid value counts as absent, because earlier releases have started with it.
+fn peek_ticks(main: &Properties, key: &str) -> Option<u64> {
+    main.get(key)?.number(1..=MAX_JAVA_INT).ok().map(i64::cast_unsigned)
+}
+
 fn take_connection_limit(main: &mut Properties, key: &str) -> Result<Option<u64>, Diagnostic> {
     let limit = take_number(main, key, -MAX_JAVA_INT..=MAX_JAVA_INT)?;
     Ok(limit.filter(|it| *it > 0).map(i64::cast_unsigned))
@@ -218,6 +256,7 @@ fn take_connection_limit(main: &mut Properties, key: &str) -> Result<Option<u64>
 
 fn dynamic_servers(
     mut dynamic: Properties,
+    refused_keys: &BTreeSet<String>,
     remarks: &mut Vec<Diagnostic>,
 ) -> Result<Vec<Server>, Diagnostic> {
     remarks.extend(dynamic.take_remarks());
@@ -227,6 +266,7 @@ fn dynamic_servers(
         return Err(dynamic.file().diagnostic(text));
     }
     dynamic.take("version");
+    drop_keys(&mut dynamic, refused_keys);
     remarks.extend(ignored_keys_remark(&dynamic));
     Ok(servers)
 }
@@ -263,13 +303,13 @@ fn take_auth_providers(
 
 fn take_session_millis(
     main: &mut Properties,
+    tick_millis: i64,
     remarks: &mut Vec<Diagnostic>,
 ) -> Result<RangeInclusive<u64>, Diagnostic> {
-    let tick = take_number(main, "tickTime", 1..=MAX_JAVA_INT)?.unwrap_or(DEFAULT_TICK_MILLIS);
     let mut take_millis = |key: &str, default_ticks: i64| {
         // -1 selects the default.
         let millis = take_number(main, key, -1..=MAX_JAVA_INT)?.filter(|millis| *millis >= 0);
-        Ok(millis.unwrap_or(default_ticks * tick).cast_unsigned())
+        Ok(millis.unwrap_or(default_ticks * tick_millis).cast_unsigned())
     };
     let min = take_millis("minSessionTimeout", MIN_SESSION_TICKS)?;
     let max = take_millis("maxSessionTimeout", MAX_SESSION_TICKS)?;
@@ -282,8 +322,8 @@ fn take_session_millis(
     let [low, high] = [min, max].map(|millis| millis.clamp(MIN_SESSION_MILLIS, MAX_SESSION_MILLIS));
     if (low, high) != (min, max) {
         remarks.push(main.file().diagnostic(format!(
-            "session timeouts are {low} to {high} ms instead of {min} to {max} ms, because they \
-             must be between a second and a day"
+            "session timeouts of {min} to {max} ms count as {low} to {high} ms, because they must \
+             be between a second and a day"
         )));
     }
     Ok(low..=high)
@@ -310,6 +350,13 @@ fn parse_words(property: &Property, remarks: &mut Vec<Diagnostic>) -> Vec<String
     // ZooKeeper always allows srvr, because its start script needs it.
     let is_allowed = |word: &&str| *word == "srvr" || is_listed(word);
     FOUR_LETTER_WORDS.into_iter().filter(is_allowed).map(str::to_owned).collect()
+}
+
+/// A key that has an error of its own must not also count as ignored.
+fn drop_keys(properties: &mut Properties, keys: &BTreeSet<String>) {
+    for key in keys {
+        properties.take(key);
+    }
 }
 
 fn ignored_keys_remark(properties: &Properties) -> Option<Diagnostic> {
@@ -348,6 +395,29 @@ mod tests {
         assert!(
             parse("maxSessionTimeout=5000", None).unwrap_err()[0].contains("(6000 ms) is above")
         );
+    }
+
+    #[test]
+    fn ticks_and_an_absent_limit_carry_over() {
+        let config = parse("tickTime=2000\ninitLimit=10\nsyncLimit=5", None).unwrap();
+        assert_eq!(
+            (config.tick_millis, config.init_ticks, config.sync_ticks),
+            (2000, Some(10), Some(5))
+        );
+        assert_eq!(texts(&config.remarks), ["f: ignored keys: initLimit"]);
+        assert!(!config.has_max_clients_per_address);
+        assert!(parse("maxClientCnxns=0", None).unwrap().has_max_clients_per_address);
+    }
+
+    #[test]
+    fn refused_keys_are_not_listed_as_ignored() {
+        let main =
+            "dataDir=/d\nsslQuorum=true\nportUnification=false\nenforceQuota=true\noraclePath=/o";
+        let dynamic = "server.1=a:1:2\nserver.2=b:1:2\nweight.1=2";
+        let [main, dynamic] =
+            [main, dynamic].map(|it| Properties::parse("f", it.as_bytes()).unwrap());
+        let config = ZooConfig::with_unsupported_keys(main, Some(dynamic)).unwrap();
+        assert_eq!(texts(&config.remarks), ["f: ignored keys: portUnification"]);
     }
 
     #[test]
@@ -433,7 +503,10 @@ mod tests {
     #[test]
     fn key_whose_effect_is_lost_gets_its_own_remark() {
         for (line, expected) in [
-            ("jute.maxbuffer=4000000", "f:1: jute.maxbuffer: a packet has at most"),
+            ("jute.maxbuffer=4000000", "f:1: jute.maxbuffer: ZooKeeper ignores"),
+            ("syncLimit=5 # ticks", "f: ignored keys: syncLimit"),
+            ("admin.enableServer=False", "f:1: admin.enableServer: a node reads False as false"),
+            ("secureClientPort=1\nssl.enabledProtocols=TLSv1.1,TLSv1.2", "offers TLS 1.3, and"),
             ("audit.enable=true", "no audit log"),
             ("audit.enable=false", "f: ignored keys: audit.enable"),
             ("requireClientAuthScheme=sasl", "may connect without"),

@@ -107,13 +107,14 @@ fn take_client_auth(main: &mut Properties) -> Result<&'static str, Diagnostic> {
 }
 
 /// The port always accepts TLS 1.2, so it would be weaker than one that demands TLS 1.3.
-fn check_protocols(main: &mut Properties) -> Result<(), Diagnostic> {
-    let [enabled, default] = ["ssl.enabledProtocols", "ssl.protocol"].map(|key| main.take(key));
+fn check_protocols(main: &Properties) -> Result<(), Diagnostic> {
+    let [enabled, default] = ["ssl.enabledProtocols", "ssl.protocol"].map(|key| main.get(key));
+    let enabled = enabled.filter(|property| !property.value.is_empty());
     let versions = enabled.or(default).filter(|it| lists_only(it, |name| name == "TLSv1.3"));
     // Only the suites of older versions name a key exchange, which `_WITH_` follows.
     let is_tls13_suite = |name: &str| name.starts_with("TLS_") && !name.contains("_WITH_");
     let suites = main.get("ssl.ciphersuites").filter(|it| lists_only(it, is_tls13_suite));
-    versions.as_ref().or(suites).map_or(Ok(()), |property| {
+    versions.or(suites).map_or(Ok(()), |property| {
         Err(property.invalid("the port also accepts TLS 1.2; remove the key if that is enough"))
     })
 }

@@ -5,6 +5,7 @@ use super::diagnostic::Diagnostic;
 use super::groups::is_simple_majority;
 use super::properties::{Properties, Property};
 use super::server::parse_tls_address;
+use std::cell::LazyCell;
 
 pub(super) const AUTH_PROVIDER_KEY_PREFIX: &str = "authProvider.";
 const AUTH_PROVIDER_PACKAGE: &str = "org.apache.zookeeper.server.auth.";
@@ -135,20 +136,32 @@ pub(super) fn keys_in_effect<'a>(
         || is_on("client.portUnification")
         || all().any(|it| parse_tls_address(it).is_some());
     let has_admin_server = main.get("admin.enableServer").is_none_or(|it| it.value != "false");
-    let has_hierarchy = |file: &Properties| !is_simple_majority(file);
+    // The comparison is costly, so it runs at most once.
+    let has_hierarchy = LazyCell::new(|| !is_simple_majority(dynamic.unwrap_or(main)));
     let is_in_effect = |property: &&Property| match property.key.split('.').next() {
         Some("ssl") => has_tls_port,
         Some("admin") => has_admin_server,
         Some("metricsProvider") => is_on("metricsProvider.className"),
-        Some("group" | "weight") => has_hierarchy(dynamic.unwrap_or(main)),
+        Some("group" | "weight") => *has_hierarchy,
         _ => true,
     };
     all().filter(is_in_effect).collect()
 }
 
+/// True if a key that is in effect gets an error.
+pub(super) fn is_refused(property: &Property) -> bool {
+    secures_quorum(property)
+        || unsupported_key_error(property).is_some()
+        || lost_restriction_error(property).is_some()
+}
+
+fn secures_quorum(property: &Property) -> bool {
+    QUORUM_SECURITY_KEYS.contains(&property.name()) && !property.is_off()
+}
+
 /// One error for all of these keys.
 pub(super) fn quorum_security_error(properties: &[&Property]) -> Option<Diagnostic> {
-    let is_match = |it: &&&Property| QUORUM_SECURITY_KEYS.contains(&it.name()) && !it.is_off();
+    let is_match = |it: &&&Property| secures_quorum(it);
     let keys: Vec<_> = properties.iter().filter(is_match).map(|it| it.key.as_str()).collect();
     Some(properties.iter().find(is_match)?.location.diagnostic(format!(
         "{}: nodes need their own kind of certificates to authenticate each other. Create them with \

@@ -3,6 +3,7 @@
 use super::args::ServerArgs;
 use super::config::{admin_config, load_config};
 use super::listeners::{Listener, check_distinct};
+use crate::config::drop_in::ReplacedServer;
 use rustix::fs::{Access, access};
 use std::ffi::OsStr;
 use std::io;
@@ -24,7 +25,7 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
         load_config(args, Duration::ZERO).map_err(|failure| failure.message)?;
     let admin = admin_config(args, &options)?;
     let Findings { mut text, mut warnings, listener_problems, data_dir } =
-        check_options(&options, admin.as_ref(), replaced.is_some())?;
+        check_options(&options, admin.as_ref(), replaced.as_ref())?;
     warnings.extend(listener_problems);
     let is_ok = warnings.is_empty() && data_dir.is_ok();
     let (Ok(mut state) | Err(mut state)) = data_dir;
@@ -52,7 +53,7 @@ pub(crate) struct Findings {
 pub(crate) fn check_options(
     options: &ServerOptions,
     admin: Option<&AdminConfig>,
-    is_from_zoo_cfg: bool,
+    replaced: Option<&ReplacedServer>,
 ) -> Result<Findings, String> {
     let config = options.node();
     let endpoints = options.join_endpoints();
@@ -85,7 +86,7 @@ pub(crate) fn check_options(
         let majority = voters / 2 + 1;
         text += &format!("an ensemble of {voters} nodes: serves requests while {majority} run\n");
     }
-    let mut warnings = config_warnings(config);
+    let mut warnings = config_warnings(config, replaced);
     let listeners = Listener::all(options, admin);
     check_distinct(&listeners)?;
     if let Some(port) = admin {
@@ -105,7 +106,7 @@ pub(crate) fn check_options(
         text += &describe_zookeeper_tls(port, options.tls(), &mut warnings)?;
     }
     let data_dir = data_dir_state(&config.data_dir);
-    let takes_over = is_from_zoo_cfg && !has_finished_data(&config.data_dir);
+    let takes_over = replaced.is_some() && !has_finished_data(&config.data_dir);
     let is_running = !takes_over && check_stored_data(options, data_dir.is_ok(), &mut warnings)?;
     let listener_problems = listeners.iter().filter_map(|it| it.warning(is_running)).collect();
     Ok(Findings { text, warnings, listener_problems, data_dir })
@@ -165,7 +166,10 @@ fn describe_zookeeper_tls(
 
 /// Settings that are probably mistakes. They are not errors, because nodes may already run with
 /// them.
-pub(super) fn config_warnings(config: &ServerConfig) -> Vec<String> {
+pub(super) fn config_warnings(
+    config: &ServerConfig,
+    replaced: Option<&ReplacedServer>,
+) -> Vec<String> {
     let mut warnings = Vec::new();
     let is_unexpanded = |name: &&OsStr| matches!(name.as_bytes().first(), Some(b'~' | b'$'));
     if let Some(name) = config.data_dir.iter().find(is_unexpanded) {
@@ -175,7 +179,10 @@ pub(super) fn config_warnings(config: &ServerConfig) -> Vec<String> {
              as an absolute path"
         ));
     }
-    let voters = config.membership.voters().count();
+    let voters = match replaced {
+        Some(server) => server.servers.lines.values().filter(|line| !line.is_observer).count(),
+        None => config.membership.voters().count(),
+    };
     if voters > MAX_VOTERS {
         warnings.push(format!(
             "the configuration lists {voters} voters, but the members can only be changed with at \

@@ -114,7 +114,7 @@ fn run_node(
         (options, replaced) = load_config(args, BIND_TIMEOUT)?;
     }
     let config = options.node();
-    for warning in check::config_warnings(config) {
+    for warning in check::config_warnings(config, replaced.as_ref()) {
         warn!("{warning}");
     }
     // Report bad files before any port is opened.

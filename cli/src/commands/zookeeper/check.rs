@@ -113,7 +113,7 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
 
 impl CheckReport {
     fn check_node(&mut self, options: &ServerOptions, server: &ReplacedServer, wait: Duration) {
-        match check_options(options, options.admin(), true) {
+        match check_options(options, options.admin(), Some(server)) {
             Ok(findings) => {
                 self.remarks.extend(findings.warnings);
                 self.obstacles.extend(findings.listener_problems);

@@ -2,6 +2,7 @@
 
 use crate::config::members::{Members, OwnHost};
 use crate::config::node_config::{NodeConfig, Purpose};
+use crate::config::remarks::remarks_on_options;
 use crate::config::server_config::ZkServerConfig;
 use crate::exit::Failure;
 use crate::output;
@@ -76,7 +77,8 @@ fn node_config_json(
     let json =
         serde_json::to_string_pretty(&node).map_err(|error| file.diagnostic(error.to_string()))?;
     // The server's parser knows the remaining rules, such as that no port has two purposes.
-    ServerOptions::parse("its equivalent is invalid", &json)
+    let options = ServerOptions::parse("its equivalent is invalid", &json)
         .map_err(|error| file.diagnostic(error.to_string()))?;
+    remarks.extend(remarks_on_options(server, &options)?);
     Ok(json)
 }

@@ -2,6 +2,7 @@
 
 mod logins;
 mod tls;
+mod zoo_cfg;
 
 use super::admin::{AdminConfig, read_single_line, take_listen_address};
 use super::error::{ConfigError, ConfigErrorKind};
@@ -25,6 +26,7 @@ use zabkeeper_core::service::Limits;
 use zabkeeper_core::zab::Member;
 use zabkeeper_zookeeper::CodecConfig;
 use zabkeeper_zookeeper::words::Whitelist;
+pub(super) use zoo_cfg::ZooCfgSettings;
 
 const KNOWN_FIELDS: [&str; 18] = [
     "MinSessionMs",
@@ -96,6 +98,8 @@ pub struct ZooKeeperConfig {
     pub(crate) is_admin_server_requested: bool,
     pub(crate) kerberos: Option<KerberosConfig>,
     pub(crate) derives_session_passwords: bool,
+    /// `None` unless the node runs from a `zoo.cfg`.
+    pub(crate) zoo_cfg: Option<ZooCfgSettings>,
     jaas_file: Option<PathBuf>,
     super_users: SuperUsers,
     skips_acls: bool,
@@ -131,6 +135,7 @@ impl ZooKeeperConfig {
             is_admin_server_requested: true,
             kerberos: None,
             derives_session_passwords: false,
+            zoo_cfg: None,
             jaas_file: None,
             super_users: SuperUsers::default(),
             skips_acls: false,

@@ -291,6 +291,9 @@ impl ClientHandler {
             // soon be disconnected. Read from its connection without waiting for an event, so that
             // a request that has already arrived is still answered.
             self.service.on_readable(cx.now.at, id);
+            if self.service.makes_room_for(from.ip()) {
+                return;
+            }
             let text = format!(
                 "too many clients; {from} is redirected to another node. This node serves {} \
                  (Limits.Clients), and {} from one address (Limits.ClientsPerAddress): raise the \

@@ -15,7 +15,8 @@ use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_client::parts::tls::digest_token;
 use zabkeeper_core::api::{
-    Op, OperatorRequest, RequestResult, Response, SessionClient, Token, TokenDigest, ZkWatchCounts,
+    Op, OperatorRequest, Refusal, RequestResult, Response, SessionClient, Token, TokenDigest,
+    ZkWatchCounts,
 };
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::{
@@ -311,6 +312,9 @@ fn log_disconnect(cx: &mut Context, socket: &ClientSocket, fault: ClientFault) {
         // Log nothing, because the node already warned about too many clients when this client
         // connected.
         ClientFault::TooManyStatusOnly => return,
+        ClientFault::Refused(Refusal::Full) if matches!(socket.protocol, Protocol::Native(_)) => {
+            (Counter::ClientTooMany, Level::Warn, faults::BUSIEST_ADDRESS)
+        }
         // `faults::report_close` logs these.
         ClientFault::ZxidAhead
         | ClientFault::Unavailable

@@ -4,6 +4,7 @@ mod check;
 mod closed;
 mod copies;
 mod data;
+mod limits;
 mod lines;
 mod local_users;
 pub(crate) mod machine;

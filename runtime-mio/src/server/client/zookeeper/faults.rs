@@ -12,6 +12,10 @@ use zabkeeper_core::service::ClientFault;
 use zabkeeper_core::store::MAX_KEYS_PER_DELETE;
 use zabkeeper_zookeeper::AuthFailure;
 
+/// Why a full node closes a connection, to admit a client of another address.
+pub(crate) const BUSIEST_ADDRESS: &str = "the node is full, and this address has the most \
+    connections; close those that it does not need, or raise Limits.Clients";
+
 /// Counts a closed connection once, and logs the faults that only ZooKeeper's clients have.
 pub(crate) fn report_close(
     cx: &mut Context,
@@ -147,7 +151,7 @@ const fn describe_refusal(refusal: Refusal) -> (Level, &'static str) {
             "its write is too large for one log entry; split the multi, or raise Limits.ValueBytes \
              on all nodes. More than 1 MiB needs feature level 5: see `zabkeeper upgrade`",
         ),
-        Refusal::Full => (Level::Warn, "there are too many clients; raise Limits.Clients"),
+        Refusal::Full => (Level::Warn, BUSIEST_ADDRESS),
         Refusal::NoSpace => (
             Level::Warn,
             "the disk or the tree is full; delete nodes, free disk space, or raise \

@@ -33,6 +33,7 @@ pub(crate) struct ZooKeeperPort {
     pub(crate) derives_session_passwords: bool,
     pub(super) whitelist: Whitelist,
     pub(super) settings: Settings,
+    pub(super) log_dir: Option<String>,
     pub(super) host: Host,
     pub(super) started_at: Instant,
     /// `None` once the ensemble has the feature level that the port's settings need.
@@ -61,7 +62,7 @@ impl ZooKeeperPort {
         now: Instant,
     ) -> io::Result<Self> {
         let timeouts = &node.core.timeouts;
-        let settings = Settings {
+        let mut settings = Settings {
             server_id: node.node.get(),
             client_port: ports.zookeeper,
             secure_client_port: ports.zookeeper_tls,
@@ -76,6 +77,9 @@ impl ZooKeeperPort {
             init_millis: timeouts.init.get() / 1000,
             sync_millis: timeouts.sync.get() / 1000,
         };
+        if let Some(zoo_cfg) = &config.zoo_cfg {
+            zoo_cfg.apply_to(&mut settings);
+        }
         if node.net.value_bytes > MAX_VALUE_BYTES {
             codec_config.max_packet_bytes = node.net.value_bytes + Limits::COMMAND_OVERHEAD;
         }
@@ -92,6 +96,7 @@ impl ZooKeeperPort {
             derives_session_passwords: config.derives_session_passwords,
             whitelist: config.words.clone(),
             settings,
+            log_dir: config.zoo_cfg.as_ref().and_then(|zoo_cfg| zoo_cfg.log_dir.clone()),
             host: Host::inspect(),
             started_at: now,
             next_level_check_at: Some(now),

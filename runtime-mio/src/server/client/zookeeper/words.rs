@@ -98,6 +98,10 @@ impl WordSource for NodeFacts<'_> {
         Settings { server_id, ..settings }
     }
 
+    fn log_dir(&self) -> Option<&str> {
+        self.port.log_dir.as_deref()
+    }
+
     fn membership(&self) -> &Membership {
         self.cx.latest_members()
     }
