@@ -218,6 +218,13 @@ impl ZooKeeperFields {
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
         let config = &server.config;
+        remarks.push(server.file.diagnostic(
+            "mntr, /commands/monitor and the metrics for Prometheus have fewer figures than \
+             ZooKeeper's. Alerts on the JVM, pending_syncs, unrecoverable errors, digest mismatches, \
+             throttling, proposal sizes or the epoch in the zxid never fire, and an election does \
+             not reset uptime. With a full disk or tree, the node keeps running and answers imok, \
+             so allow the word isro and alert on its answer ro",
+        ));
         if !is_run && config.http.is_explicit {
             remarks.push(server.file.diagnostic(
                 "admin.* and metricsProvider.*: probes and metrics are at AdminAddr; to open \
@@ -229,8 +236,8 @@ impl ZooKeeperFields {
         {
             remarks.push(server.file.diagnostic(format!(
                 "the node's AdminServer listens on {}, without TLS or logins. It has only the commands \
-                 ruok and monitor, not stat, srvr, leader or snapshot. To close it, set \
-                 admin.enableServer=false",
+                 ruok, isro and monitor, not stat, srvr, connections, leader or snapshot. To close \
+                 it, set admin.enableServer=false",
                 listen_addr(host, *port)
             )));
         }

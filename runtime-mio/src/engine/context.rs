@@ -97,7 +97,7 @@ impl<R: AnyReplica + ?Sized> Context<R> {
 
     /// Logs and counts a [`Note`]. The core reports transitions and problems as notes.
     pub(crate) fn log_note(&mut self, note: &Note) {
-        self.telemetry.log_note(self.now, note, self.replica.node().ensemble().latest());
+        self.telemetry.log_note(self.now, note, self.replica.node());
     }
 
     /// The current status of the node, without the secret numbers with which members prove that

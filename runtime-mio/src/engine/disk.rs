@@ -16,6 +16,8 @@ pub(crate) struct DiskQueue {
     storage: StorageHandle,
     pending_commands: Vec<StorageCommand>,
     unflushed_submissions: VecDeque<Submission>,
+    last_flush_at: Option<Instant>,
+    checkpoint_started_at: Option<Instant>,
 }
 
 /// Journal records that were submitted together.
@@ -26,7 +28,13 @@ struct Submission {
 
 impl DiskQueue {
     pub(super) fn new(storage: StorageHandle) -> Self {
-        Self { storage, pending_commands: Vec::new(), unflushed_submissions: VecDeque::new() }
+        Self {
+            storage,
+            pending_commands: Vec::new(),
+            unflushed_submissions: VecDeque::new(),
+            last_flush_at: None,
+            checkpoint_started_at: None,
+        }
     }
 
     /// Collects a command for the next [`DiskQueue::submit_pending`].
@@ -48,6 +56,9 @@ impl DiskQueue {
         let mut entries = 0;
         let mut last_id = None;
         for command in &self.pending_commands {
+            if let StorageCommand::CheckpointPart { .. } | StorageCommand::Checkpoint(_) = command {
+                self.checkpoint_started_at.get_or_insert(cx.now.at);
+            }
             let StorageCommand::Persist { id, record } = command else { continue };
             records += 1;
             last_id = Some(*id);
@@ -88,18 +99,30 @@ impl DiskQueue {
         for completion in &completions {
             match completion {
                 StorageCompletion::Persisted(id) => self.on_flushed(cx, *id),
-                StorageCompletion::Checkpointed(_) => {
-                    cx.telemetry.metrics().increment(Counter::DiskCheckpoints)
-                }
+                StorageCompletion::Checkpointed(_) => self.on_checkpointed(cx),
                 _ => {}
             }
         }
         completions.into_iter().map(to_event)
     }
 
+    fn on_checkpointed(&mut self, cx: &Context) {
+        let metrics = cx.telemetry.metrics();
+        metrics.increment(Counter::DiskCheckpoints);
+        if let Some(started_at) = self.checkpoint_started_at.take() {
+            metrics.record_duration(Timer::DiskCheckpoint, cx.now.at.since(started_at));
+        }
+    }
+
     /// Updates the metrics after a flush of the journal up to the record `id`.
     fn on_flushed(&mut self, cx: &Context, id: WriteId) {
         cx.telemetry.metrics().increment(Counter::DiskFlushes);
+        if let Some(Submission { submitted_at, .. }) = self.unflushed_submissions.front() {
+            // A flush begins when it has a record to write, and the previous flush has ended.
+            let started_at = self.last_flush_at.map_or(*submitted_at, |at| at.max(*submitted_at));
+            cx.telemetry.metrics().record_duration(Timer::DiskFsync, cx.now.at.since(started_at));
+        }
+        self.last_flush_at = Some(cx.now.at);
         while let Some(Submission { submitted_at, .. }) =
             self.unflushed_submissions.pop_front_if(|submission| submission.last_id <= id)
         {

@@ -418,6 +418,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             }
         }
         self.outputs.actions = actions;
+        self.cx.telemetry.count_entries(self.cx.replica.node(), self.cx.replica.applied_revision());
         let Outputs { news: client_outputs, effects, .. } = &mut self.outputs;
         for output in client_outputs.drain(..) {
             self.handlers.clients.on_output(&self.cx.replica, output, effects);

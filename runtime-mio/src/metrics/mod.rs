@@ -12,6 +12,7 @@
 //! ```
 
 mod table;
+mod zookeeper;
 
 pub use table::{Counter, Gauge, MetricInfo, Timer, Unit};
 
@@ -43,6 +44,8 @@ pub struct Metrics {
 struct AtomicDurationHistogram {
     buckets: AtomicHistogram,
     sum_micros: AtomicU64,
+    min_micros: AtomicU64,
+    max_micros: AtomicU64,
 }
 
 /// The distribution of a measured duration.
@@ -50,6 +53,8 @@ struct AtomicDurationHistogram {
 pub struct DurationHistogram {
     buckets: Histogram,
     sum: Duration,
+    min: Duration,
+    max: Duration,
 }
 
 impl Default for Metrics {
@@ -57,6 +62,8 @@ impl Default for Metrics {
         let new_histogram = |_| AtomicDurationHistogram {
             buckets: AtomicHistogram::with_config(&HISTOGRAM_CONFIG),
             sum_micros: AtomicU64::new(0),
+            min_micros: AtomicU64::new(u64::MAX),
+            max_micros: AtomicU64::new(0),
         };
         Self {
             counters: array::from_fn(|_| AtomicU64::new(0)),
@@ -81,10 +88,16 @@ impl Metrics {
         let empty = || DurationHistogram {
             buckets: Histogram::with_config(&HISTOGRAM_CONFIG),
             sum: Duration::ZERO,
+            min: Duration::ZERO,
+            max: Duration::ZERO,
         };
+        let load = |micros: &AtomicU64| Duration::from_micros(micros.load(Ordering::Relaxed));
         self.histograms.get(timer as usize).map_or_else(empty, |histogram| DurationHistogram {
             buckets: histogram.buckets.load(),
-            sum: Duration::from_micros(histogram.sum_micros.load(Ordering::Relaxed)),
+            sum: load(&histogram.sum_micros),
+            // Until the first duration is recorded, the minimum is above the maximum.
+            min: load(&histogram.min_micros).min(load(&histogram.max_micros)),
+            max: load(&histogram.max_micros),
         })
     }
 
@@ -113,6 +126,12 @@ impl Metrics {
             // cannot fail.
             let _ = histogram.buckets.increment(micros);
             add_single_writer(&histogram.sum_micros, micros);
+            if micros < histogram.min_micros.load(Ordering::Relaxed) {
+                histogram.min_micros.store(micros, Ordering::Relaxed);
+            }
+            if micros > histogram.max_micros.load(Ordering::Relaxed) {
+                histogram.max_micros.store(micros, Ordering::Relaxed);
+            }
         }
     }
 }

@@ -220,6 +220,15 @@ table! {
         AuditRecursiveDeletes "audit.recursive_deletes" Times "Requests of native and HTTP clients to delete a subtree."
         HistoryGaps "history.gaps" Times "Times that the history had to skip entries."
         HistoryWarnings "history.warnings" Times "Warnings about the history in the log."
+
+        LeaderProposals "leader.proposals" Times "Log entries that this node has proposed as the leader."
+        LeaderCommits "leader.commits" Times "Log entries that this node has committed as the leader."
+        LeaderLogSyncs "leader.log_syncs" Times "Times that this node began to bring a follower up to date from its log."
+        LeaderSnapshotSyncs "leader.snapshot_syncs" Times "Times that this node began to bring a follower up to date with a snapshot."
+
+        ZooKeeperHandshakes "zookeeper.handshakes" Times "Requests on the ZooKeeper port to open or resume a session."
+        ZooKeeperResumes "zookeeper.resumes" Times "Requests on the ZooKeeper port to resume a session."
+        ZooKeeperDropped "zookeeper.dropped" Times "Connections of the ZooKeeper port that the client ended without closing its session."
     }
 }
 
@@ -234,6 +243,9 @@ table! {
         ClientWrite "client.write" Seconds "Time from accepting a write to sending its reply."
         ZooKeeperRequest "zookeeper.request" Seconds "Time from accepting a request on the ZooKeeper port to sending its reply."
         ClientMonitoring "client.monitoring" Seconds "Time from accepting a status request, an operator's request, a login or a read of the console to sending its reply."
+        Election "leader.election" Seconds "Time that the node looked for a leader before it began to serve, without the time to catch up."
+        DiskFsync "disk.fsync" Seconds "Duration of a flush of the journal, without the wait for earlier flushes."
+        DiskCheckpoint "disk.checkpoint" Seconds "Time from the start of a checkpoint until it is durable."
     }
 }
 

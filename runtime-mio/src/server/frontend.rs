@@ -83,8 +83,8 @@ impl TreeFrontend {
             LoopRequest::Observe(reply_sender) => {
                 let _ = reply_sender.try_send(gauges::observe(cx, &self.shared, &self.clients));
             }
-            LoopRequest::ZooKeeperFigures(reply_sender) => {
-                let _ = reply_sender.send(self.clients.zookeeper_figures(cx));
+            LoopRequest::ZooKeeperReport(reply_sender) => {
+                let _ = reply_sender.send(self.clients.zookeeper_report(cx));
             }
             LoopRequest::SampleLoad(request) => self.clients.begin_load_sample(cx.now.at, request),
             LoopRequest::KeepImportedSessionsAlive => {

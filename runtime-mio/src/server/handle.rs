@@ -22,7 +22,7 @@ use zabkeeper_core::api::{
 };
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::Status;
-use zabkeeper_zookeeper::words::Figures;
+use zabkeeper_zookeeper::words::MonitorReport;
 
 /// Pause before retrying a request that was refused because there was no leader.
 const NO_LEADER_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -40,7 +40,7 @@ pub struct Handle {
 pub(super) enum LoopRequest {
     Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
     Observe(SyncSender<Observation>),
-    ZooKeeperFigures(oneshot::Sender<Option<Figures>>),
+    ZooKeeperReport(oneshot::Sender<Option<MonitorReport>>),
     Authenticate(VerifiedIdentity, oneshot::Sender<Result<Authentication, AccessError>>),
     Connect(InProcessClient, oneshot::Sender<()>),
     Copy(CopyPurpose, CopyRequest),
@@ -193,10 +193,9 @@ impl Handle {
         self.request_without_blocking(|reply| LoopRequest::Authenticate(identity, reply))
     }
 
-    /// What `mntr` reports, or `None` if the node does not serve. The channel closes if the node
-    /// cannot take the request.
-    pub(crate) fn zookeeper_figures(&self) -> oneshot::Receiver<Option<Figures>> {
-        self.request_without_blocking(LoopRequest::ZooKeeperFigures)
+    /// `None` if the node does not serve. The channel closes if the node cannot take the request.
+    pub(crate) fn zookeeper_report(&self) -> oneshot::Receiver<Option<MonitorReport>> {
+        self.request_without_blocking(LoopRequest::ZooKeeperReport)
     }
 
     /// Counts the requests of clients. The channel closes if the node cannot take the request.

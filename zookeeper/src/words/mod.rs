@@ -3,16 +3,18 @@
 //! [`render`] formats the facts that a [`WordSource`] provides. The agents parse the replies line
 //! by line, so their keys, order and spacing are ZooKeeper's.
 
+mod figures;
 mod lists;
 mod source;
 mod summaries;
 mod whitelist;
 
+pub use figures::{Durations, Figure, Figures, MonitorReport, flatten};
 pub use source::{
     Client, ClientSession, Environment, FollowerCounts, Latency, Mode, Resources, Settings,
     Summary, WordSource,
 };
-pub use summaries::{Figures, monitor_figures};
+pub use summaries::monitor_figures;
 pub use whitelist::{UnknownWord, Whitelist};
 
 use std::fmt::{self, Write};
@@ -80,6 +82,8 @@ fn write_reply(word: Word, source: &impl WordSource, out: &mut String) -> fmt::R
     match (word, source.summary()) {
         (Word::Envi, _) => summaries::write_environment(source, out),
         (Word::Ruok, _) | (_, None) => out.write_str(reply_without_state(word)),
+        // Clients send this word only during a read-only session, which this server never opens.
+        (Word::Isro, Some(summary)) if summary.refuses_writes => out.write_str("ro"),
         (Word::Isro, Some(_)) => out.write_str("rw"),
         (Word::Srvr, Some(summary)) => {
             summaries::write_version(source, out)?;

@@ -1,5 +1,6 @@
 //! The facts that the four-letter words report.
 
+use super::figures::Figures;
 use crate::ConnStats;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,6 +19,9 @@ pub trait WordSource {
 
     /// The figures that only `mntr` reports.
     fn resources(&self) -> Resources;
+
+    /// The counters and summaries of `mntr`.
+    fn counted_figures(&self) -> Figures;
 
     /// The node's configuration.
     fn settings(&self) -> Settings;
@@ -61,6 +65,8 @@ pub enum Mode {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct Summary {
     pub mode: Mode,
+    /// True while a disk or the tree is full.
+    pub refuses_writes: bool,
     pub zxid: Revision,
     pub latency: Latency,
     pub packets_received: u64,
@@ -78,6 +84,7 @@ pub struct Summary {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct Resources {
     pub uptime: Duration,
+    pub leader_uptime: Duration,
     pub ephemerals: usize,
     pub data_bytes: usize,
     pub open_file_descriptors: usize,

@@ -1,5 +1,6 @@
 //! The replies of a fixed size.
 
+use super::figures::{Figure, Figures, flatten};
 use super::source::{FollowerCounts, Mode, Summary, WordSource};
 use std::fmt::{self, Display, Write};
 use zabkeeper_core::zab::Membership;
@@ -53,17 +54,15 @@ pub(super) fn write_monitor(
     summary: &Summary,
     out: &mut String,
 ) -> fmt::Result {
-    let figures = monitor_figures(source, summary);
+    let figures = flatten(monitor_figures(source, summary));
     figures.iter().try_for_each(|(key, value)| writeln!(out, "zk_{key}\t{value}"))
 }
 
-/// The keys of `mntr` without the prefix `zk_`, and their values.
-pub type Figures = Vec<(&'static str, String)>;
-
-/// What `mntr` reports.
+/// What `mntr`, the AdminServer and the port for Prometheus report.
 pub fn monitor_figures(source: &impl WordSource, summary: &Summary) -> Figures {
-    let mut out =
-        vec![("version", version(source)), ("server_state", mode_name(summary.mode).into())];
+    let mut out = Figures::new();
+    let state = mode_name(summary.mode);
+    add_figures(&mut out, &[("version", &version(source)), ("server_state", &state)]);
     let peer_state = match summary.mode {
         Mode::Standalone => None,
         Mode::Leader => Some("leading - broadcast"),
@@ -75,7 +74,7 @@ pub fn monitor_figures(source: &impl WordSource, summary: &Summary) -> Figures {
         add_figures(&mut out, &[("peer_state", &state), ("quorum_size", &voter_count)]);
     }
     let resources = source.resources();
-    let figures: [Entry<'_>; 16] = [
+    let figures: [Entry<'_>; 17] = [
         ("avg_latency", &format!("{:.3}", summary.latency.average_millis())),
         ("max_latency", &summary.latency.max_millis()),
         ("min_latency", &summary.latency.min_millis()),
@@ -91,12 +90,16 @@ pub fn monitor_figures(source: &impl WordSource, summary: &Summary) -> Figures {
         ("open_file_descriptor_count", &resources.open_file_descriptors),
         ("max_file_descriptor_count", &resources.max_file_descriptors),
         ("global_sessions", &summary.sessions),
+        // The ensemble knows every session.
+        ("local_sessions", &0),
         ("uptime", &resources.uptime.as_millis()),
     ];
     add_figures(&mut out, &figures);
     if summary.mode == Mode::Leader {
         add_followers(&mut out, resources.followers);
+        add_figures(&mut out, &[("leader_uptime", &resources.leader_uptime.as_millis())]);
     }
+    out.extend(source.counted_figures());
     out
 }
 
@@ -195,7 +198,7 @@ pub(super) fn write_watches(summary: &Summary, out: &mut String) -> fmt::Result 
 type Entry<'a> = (&'static str, &'a dyn Display);
 
 fn add_figures(out: &mut Figures, entries: &[Entry<'_>]) {
-    out.extend(entries.iter().map(|(key, value)| (*key, value.to_string())));
+    out.extend(entries.iter().map(|(key, value)| (*key, Figure::Gauge(value.to_string()))));
 }
 
 fn write_properties(out: &mut String, entries: &[Entry<'_>]) -> fmt::Result {

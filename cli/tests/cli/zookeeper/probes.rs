@@ -2,9 +2,10 @@
 
 use crate::cli_support::wait_until;
 use crate::support::{Addresses, Http, Port, TestEnsemble, TestNode};
-use crate::zookeeper_client::send_word;
+use crate::zookeeper_client::{ZkClient, create_request, send_word};
 use serde_json::json;
 use std::net::TcpListener;
+use zabkeeper_zookeeper::client::{ConnectRequest, CreateFlags, Request};
 
 const RUOK: &str = "{\n  \"command\" : \"ruok\",\n  \"error\" : null\n}\n";
 
@@ -29,6 +30,7 @@ fn probes_answer_without_a_quorum_and_figures_follow_with_one() {
     ensemble[0].restart();
     assert!(commands.get("/commands/ruok").expect(200).text().contains("not currently serving"));
     assert!(commands.get("/commands/monitor").text().contains("not currently serving"));
+    assert!(commands.get("/commands/isro").text().contains("not currently serving"));
     assert_eq!(metric(&metrics, "election_time_count"), Some(0.0));
     assert_eq!(metric(&metrics, "znode_count"), None);
 
@@ -52,6 +54,124 @@ fn probes_answer_without_a_quorum_and_figures_follow_with_one() {
     }
     let settings = send_word(ensemble[0].addr(Port::ZooKeeper), "conf");
     assert_eq!(settings.matches(":participant\n").count(), 3, "{settings}");
+}
+
+/// A whole number in the reply to `mntr`.
+fn figure(addr: &str, name: &str) -> Option<u64> {
+    let prefix = format!("zk_{name}\t");
+    send_word(addr, "mntr").lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok())
+}
+
+#[test]
+fn all_ports_report_the_same_figures() {
+    let spare = Addresses::reserve();
+    let mut node = TestNode::new().with(json!({"Limits": {"CheckpointEntries": 1}}));
+    let [commands, metrics] = open_ports(&mut node, &spare);
+    let node = node.start();
+    let addr = node.addr(Port::ZooKeeper);
+    wait_until("a checkpoint is measured", || metric(&metrics, "snapshottime_count") > Some(0.0));
+    wait_until("the node serves", || commands.get("/commands/mntr").json()["error"].is_null());
+
+    let (json, text) = (commands.get("/commands/mntr").json(), send_word(&addr, "mntr"));
+    for line in text.lines() {
+        let (key, _) = line.strip_prefix("zk_").unwrap().split_once('\t').unwrap();
+        assert!(!json[key].is_null(), "{key}");
+        let name = match key.split_once('_') {
+            Some(("cnt", name)) => format!("{name}_count"),
+            Some(("sum", name)) => format!("{name}_sum"),
+            // On the port for Prometheus, a summary has only a count and a sum.
+            Some((_, name)) if json[format!("cnt_{name}")].is_number() => continue,
+            _ => key.to_owned(),
+        };
+        assert_eq!(metric(&metrics, &name).is_some(), json[key].is_number(), "{name}");
+    }
+    assert_eq!(json.as_object().unwrap().len(), text.lines().count() + ["command", "error"].len());
+    assert_eq!(figure(&addr, "cnt_election_time"), Some(1));
+    assert!(figure(&addr, "cnt_fsynctime") > Some(0));
+}
+
+#[test]
+fn only_a_session_that_was_not_closed_counts_as_a_dropped_connection() {
+    let node = TestNode::new().with_port(Port::ZooKeeper).start();
+    let addr = node.addr(Port::ZooKeeper);
+    wait_until("the node serves", || send_word(&addr, "isro") == "rw");
+    let first = ZkClient::connect(&addr);
+    let request = ConnectRequest::resume(&first.session, first.last_zxid);
+    drop(first);
+    // The connection of `mntr` counts too.
+    let are_all_closed = || figure(&addr, "num_alive_connections") == Some(1);
+    wait_until("the first connection ends", are_all_closed);
+    ZkClient::handshake(&addr, &request).unwrap().call(&Request::CloseSession);
+    wait_until("the second connection ends", are_all_closed);
+    let names =
+        ["connection_request_count", "connection_revalidate_count", "connection_drop_count"];
+    assert_eq!(names.map(|name| figure(&addr, name)), [Some(2), Some(1), Some(1)]);
+}
+
+#[test]
+fn leader_counts_proposals_commits_and_syncs() {
+    let ensemble = TestEnsemble::builder().default_timeouts().port(Port::ZooKeeper).start();
+    ensemble.wait_until_converged();
+    let leader = ensemble.leader();
+    let [addr, follower] =
+        [leader, (leader + 1) % 3].map(|node| ensemble[node].addr(Port::ZooKeeper));
+    wait_until("the follower serves", || send_word(&follower, "isro") == "rw");
+    let mut client = ZkClient::connect(&follower);
+    let counts = |addr| ["proposal_count", "commit_count"].map(|name| figure(addr, name).unwrap());
+    let (before, of_follower) = (counts(&addr), counts(&follower));
+    client.create("/a", b"", CreateFlags::Persistent);
+    client.create("/b", b"", CreateFlags::Persistent);
+    let after = counts(&addr);
+    // The leader also proposes entries of its own, so the length of the log is the upper bound.
+    client.create("/c", b"", CreateFlags::Persistent);
+    for (before, after) in before.into_iter().zip(after) {
+        assert!((before + 2..client.last_zxid as u64).contains(&after), "{before}, then {after}");
+    }
+    assert_eq!(counts(&follower), of_follower);
+    assert!(figure(&addr, "diff_count") >= Some(2) && figure(&addr, "leader_uptime").is_some());
+    assert_eq!(figure(&follower, "leader_uptime"), None);
+}
+
+#[test]
+fn node_with_a_full_tree_is_read_only_until_nodes_are_deleted() {
+    let spare = Addresses::reserve();
+    let mut node = TestNode::new().with(json!({"Limits": {"TreeBytes": 1 << 20}}));
+    let [commands, _] = open_ports(&mut node, &spare);
+    let node = node.start();
+    let addr = node.addr(Port::ZooKeeper);
+    let is_read_only = || commands.get("/commands/is_read_only").json()["read_only"].as_bool();
+    wait_until("the node accepts writes", || is_read_only() == Some(false));
+    let mut client = ZkClient::connect(&addr);
+    client.create("/a", &[0; 600_000], CreateFlags::Persistent);
+    client.create("/b", &[0; 600_000], CreateFlags::Persistent);
+    assert_eq!(client.try_call(&create_request("/c", b"", CreateFlags::Persistent)), None);
+    assert_eq!(["isro", "ruok"].map(|word| send_word(&addr, word)), ["ro", "imok"]);
+    wait_until("the AdminServer says so too", || is_read_only() == Some(true));
+    assert_eq!(commands.get("/commands/ruok").text(), RUOK);
+
+    ZkClient::connect(&addr).call(&Request::Delete { path: "/b".into(), version: -1 });
+    // The node compares the tree with its limit at its next step, which may follow this word.
+    wait_until("the node accepts writes again", || send_word(&addr, "isro") == "rw");
+}
+
+#[test]
+fn full_node_is_read_only_and_a_full_majority_makes_all_nodes_read_only() {
+    let mut ensemble = TestEnsemble::builder().port(Port::ZooKeeper).start();
+    let observer = ensemble.add_node();
+    ensemble[observer].open_port(Port::ZooKeeper);
+    ensemble[observer].add_options(&["--learner"]);
+    ensemble[observer].restart();
+    let addrs = [0, 1, 2, observer].map(|node| ensemble[node].addr(Port::ZooKeeper));
+    wait_until("the node serves", || send_word(&addrs[0], "isro") == "rw");
+    let mut client = ZkClient::connect(&addrs[0]);
+    client.create("/a", &[0; 600_000], CreateFlags::Persistent);
+    client.create("/b", &[0; 600_000], CreateFlags::Persistent);
+    for (node, expected) in [(0, ["ro", "rw", "rw", "rw"]), (1, ["ro"; 4])] {
+        ensemble[node].configure(json!({"Limits": {"TreeBytes": 1 << 20}}));
+        ensemble[node].restart();
+        let answers = || addrs.each_ref().map(|addr| send_word(addr, "isro"));
+        wait_until("the nodes that refuse writes say so", || answers() == expected);
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The figures of `mntr`, as last received from the node.
+//! The figures of `mntr` and the answer of `isro`, as last received from the node.
 
 use crate::metrics::Metrics;
 use crate::server::Handle;
@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
-use zabkeeper_zookeeper::words::Figures;
+use zabkeeper_zookeeper::words::MonitorReport;
 
 /// Time for which figures are reused, so that frequent requests do not burden the node.
 const CACHE_TTL: Duration = Duration::from_millis(250);
@@ -15,7 +15,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct FigureCache {
     node: OnceLock<Handle>,
-    last: Mutex<Option<(Instant, Option<Figures>)>>,
+    last: Mutex<Option<(Instant, Option<MonitorReport>)>>,
 }
 
 impl FigureCache {
@@ -33,17 +33,17 @@ impl FigureCache {
     }
 
     /// `None` if the node does not serve, or does not answer.
-    pub(super) async fn current(&self) -> Option<Figures> {
+    pub(super) async fn current(&self) -> Option<MonitorReport> {
         let node = self.node.get()?;
         let mut last = self.last.lock().await;
-        if let Some((received_at, figures)) = &*last
+        if let Some((received_at, report)) = &*last
             && received_at.elapsed() < CACHE_TTL
         {
-            return figures.clone();
+            return report.clone();
         }
-        let reply = timeout(NODE_TIMEOUT, node.zookeeper_figures()).await;
-        let figures = reply.ok().and_then(Result::ok).flatten();
-        *last = Some((Instant::now(), figures.clone()));
-        figures
+        let reply = timeout(NODE_TIMEOUT, node.zookeeper_report()).await;
+        let report = reply.ok().and_then(Result::ok).flatten();
+        *last = Some((Instant::now(), report.clone()));
+        report
     }
 }

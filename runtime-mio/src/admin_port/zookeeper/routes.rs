@@ -3,12 +3,11 @@
 use super::figures::FigureCache;
 use crate::admin_port::response::{self, HttpResponse};
 use crate::engine::published::{Published, Readiness};
-use crate::metrics::{Counter, Metrics, Timer};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use serde_json::{Number, Value};
 use std::time::Duration;
-use zabkeeper_zookeeper::words::{Figures, NOT_SERVING};
+use zabkeeper_zookeeper::words::{Figure, Figures, MonitorReport, NOT_SERVING, flatten};
 
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -35,8 +34,11 @@ impl Routes {
         let path = head.uri.path().trim_end_matches('/');
         match self {
             Self::Metrics if path == "/metrics" => {
-                let figures = cache.current().await.unwrap_or_default();
-                response::metrics(render_metrics(&figures, &cache.metrics()))
+                let figures = match cache.current().await {
+                    Some(report) => report.figures,
+                    None => cache.metrics().zookeeper_figures(),
+                };
+                response::metrics(render_metrics(&figures))
             }
             Self::Metrics => response::plain_text(StatusCode::NOT_FOUND, "use /metrics\n".into()),
             Self::Commands { prefix, published, is_requested } => {
@@ -65,42 +67,58 @@ async fn is_ready(published: &Published) -> bool {
     published.readiness() == Readiness::Ready
 }
 
+/// The fields of a command's response.
+type Fields = Vec<(String, Value)>;
+
 async fn run_command(name: &str, cache: &FigureCache, is_requested: bool) -> String {
+    let report = async { cache.current().await.ok_or(NOT_SERVING.trim_end()) };
     match name {
-        "ruok" => {
-            let result = cache.current().await.map(|_| Figures::new());
-            render_command(name, result.ok_or(NOT_SERVING.trim_end()))
+        "ruok" => render_command(name, report.await.map(|_| Fields::new())),
+        "is_read_only" | "isro" => {
+            let fields =
+                |report: MonitorReport| vec![("read_only".into(), report.refuses_writes.into())];
+            render_command("is_read_only", report.await.map(fields))
         }
         "monitor" | "mntr" if !is_requested && cache.is_restricted() => {
             render_command("monitor", Err(RESTRICTED))
         }
-        "monitor" | "mntr" => {
-            render_command("monitor", cache.current().await.ok_or(NOT_SERVING.trim_end()))
-        }
+        "monitor" | "mntr" => render_command("monitor", report.await.map(monitor_fields)),
         _ => render_command(name, Err(&format!("Unknown command: {name}"))),
     }
 }
 
+fn monitor_fields(report: MonitorReport) -> Fields {
+    let mut fields = Fields::new();
+    for (key, text) in flatten(report.figures) {
+        fields.push((key, text.parse().map_or(Value::String(text), Value::Number)));
+    }
+    fields
+}
+
 /// Probes search for whole lines, so the spacing is ZooKeeper's.
-fn render_command(name: &str, result: Result<Figures, &str>) -> String {
+fn render_command(name: &str, result: Result<Fields, &str>) -> String {
     let error = Value::from(result.as_ref().err().copied());
-    let figures = result
-        .unwrap_or_default()
-        .into_iter()
-        .map(|(key, text)| (key, text.parse().map_or(Value::String(text), Value::Number)));
-    let fields = figures.chain([("command", name.into()), ("error", error)]);
-    let lines: Vec<_> = fields.map(|(key, value)| format!("  \"{key}\" : {value}")).collect();
+    let mut fields = result.unwrap_or_default();
+    fields.extend([("command".into(), name.into()), ("error".into(), error)]);
+    let lines: Vec<_> =
+        fields.iter().map(|(key, value)| format!("  \"{key}\" : {value}")).collect();
     format!("{{\n{}\n}}\n", lines.join(",\n"))
 }
 
-fn render_metrics(figures: &Figures, metrics: &Metrics) -> String {
+fn render_metrics(figures: &Figures) -> String {
     let mut text = String::new();
-    for (name, value) in figures.iter().filter(|(_, value)| value.parse::<Number>().is_ok()) {
-        text += &format!("# TYPE {name} gauge\n{name} {value}\n");
+    for (name, figure) in figures {
+        text += &match figure {
+            Figure::Gauge(value) if value.parse::<Number>().is_err() => continue,
+            Figure::Gauge(value) => format!("# TYPE {name} gauge\n{name} {value}\n"),
+            Figure::Counter(count) => format!("# TYPE {name} counter\n{name} {count}\n"),
+            // ZooKeeper's quantiles on this port cover only the last minutes. The node's cover its
+            // whole run, and would hide a current problem, so they are omitted.
+            Figure::Summary(durations) => {
+                let (count, millis) = (durations.count, durations.sum.as_millis());
+                format!("# TYPE {name} summary\n{name}_count {count}\n{name}_sum {millis}\n")
+            }
+        };
     }
-    let elections = metrics.count(Counter::NoteEstablished) + metrics.count(Counter::NoteServing);
-    text += &format!("# TYPE election_time summary\nelection_time_count {elections}\n");
-    let flushes = metrics.histogram(Timer::DiskFlush);
-    let (count, millis) = (flushes.count(), flushes.sum().as_millis());
-    text + &format!("# TYPE fsynctime summary\nfsynctime_count {count}\nfsynctime_sum {millis}\n")
+    text
 }

@@ -4,4 +4,5 @@ pub(crate) mod details;
 pub(crate) mod disk_space;
 pub(crate) mod loop_timing;
 pub(crate) mod observation;
+mod role_stats;
 pub(crate) mod telemetry;

@@ -3,6 +3,7 @@
 
 use super::loop_timing::{LoopPhase, LoopTimer};
 use super::observation::LogLine;
+use super::role_stats::RoleStats;
 use crate::event_log::{self, LogRateLimiter, NoteLine};
 use crate::metrics::{Counter, Metrics, Timer};
 use log::Level;
@@ -10,8 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use zabkeeper_core::api::SessionInfo;
-use zabkeeper_core::types::{Instant, Micros, NodeId, Now};
-use zabkeeper_core::zab::{Membership, MisaddressedVotes, Note, Status};
+use zabkeeper_core::types::{Instant, Micros, NodeId, Now, Revision};
+use zabkeeper_core::zab::{MisaddressedVotes, Node, Note, Status};
 
 /// Pause before the same line is logged again. The pause doubles each time.
 const MIN_REPEAT_PAUSE: Micros = Micros::millis(10_000);
@@ -23,6 +24,7 @@ pub(crate) struct Telemetry {
     metrics: Arc<Metrics>,
     rate_limiter: LogRateLimiter,
     loop_timer: LoopTimer,
+    role_stats: RoleStats,
     last_role_line: Option<RoleLine>,
     /// The votes that arrived from unexpected addresses, grouped by the node that they name as
     /// sender.
@@ -57,6 +59,7 @@ impl Telemetry {
             metrics,
             rate_limiter: LogRateLimiter::default(),
             loop_timer: LoopTimer::default(),
+            role_stats: RoleStats::default(),
             last_role_line: None,
             misaddressed_votes_by_node: BTreeMap::new(),
             recent_lines: VecDeque::new(),
@@ -118,7 +121,9 @@ impl Telemetry {
 
     /// Counts and logs a transition or a problem of the node. Limits how often warnings and
     /// repeated lines are logged.
-    pub(crate) fn log_note(&mut self, now: Now, note: &Note, members: &Membership) {
+    pub(crate) fn log_note(&mut self, now: Now, note: &Note, node: &Node) {
+        self.role_stats.on_note(now.at, note, node.log().last().revision, &self.metrics);
+        let members = node.ensemble().latest();
         let NoteLine { counter, level, text } = event_log::describe_note(note, members);
         if let Some(loss_counter) = event_log::leader_loss_counter(note) {
             self.metrics.increment(loss_counter);
@@ -134,6 +139,16 @@ impl Telemetry {
         } else {
             log::debug!("{text}");
         }
+    }
+
+    /// Counts the entries that a leader has proposed and committed since the last call.
+    pub(crate) fn count_entries(&mut self, node: &Node, applied: Revision) {
+        self.role_stats.count_entries(node, applied, &self.metrics);
+    }
+
+    /// The time since the node last became the leader.
+    pub(crate) fn leader_uptime(&self, now: Now) -> Micros {
+        self.role_stats.leader_uptime(now.at)
     }
 
     /// Logs a line at the level `info`, or at `debug` if it has only just been logged.

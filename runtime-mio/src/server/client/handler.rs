@@ -36,7 +36,7 @@ use zabkeeper_core::service::{InboundRequest, Service};
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, SessionId};
 use zabkeeper_proto::StatusDetails;
-use zabkeeper_zookeeper::words::Figures;
+use zabkeeper_zookeeper::words::MonitorReport;
 
 /// Time for which requests from a client may remain unread before a warning is logged.
 const OVERLOAD_WARNING_DELAY: Micros = Micros::millis(1_000);
@@ -207,8 +207,8 @@ impl ClientHandler {
         }
     }
 
-    pub(crate) fn zookeeper_figures(&self, cx: &Context) -> Option<Figures> {
-        words::figures(cx, &self.sockets, self.service.zookeeper_watch_counts())
+    pub(crate) fn zookeeper_report(&self, cx: &Context) -> Option<MonitorReport> {
+        words::report(cx, &self.sockets, self.service.zookeeper_watch_counts())
     }
 
     pub(crate) fn begin_load_sample(&mut self, now: Instant, request: SampleRequest) {

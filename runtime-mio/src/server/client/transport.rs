@@ -218,7 +218,8 @@ impl Transport for ClientTransport<'_> {
         let Some(mut socket) = self.sockets.remove(id) else { return };
         socket.conn.deregister(self.cx.registry());
         if let Protocol::ZooKeeper { codec, stats } = &socket.protocol {
-            faults::report_close(self.cx, socket.conn.peer(), stats, fault);
+            let has_session = codec.session().is_some();
+            faults::report_close(self.cx, socket.conn.peer(), stats, has_session, fault);
             if let Some(failure) = codec.auth_failure() {
                 faults::report_auth_failure(self.cx, socket.conn.peer(), failure);
             }

@@ -48,6 +48,7 @@ fn flags_of_the_running_server_are_needed_printed_or_listed() {
     assert_lists(&report["obstacles"], &["-Dzookeeper.skipACL", "-Djute.maxbuffer"]);
     let remarks = ["read-only", "-Dx.y", "a.jar", "not stat, srvr", "a copy of it is no backup"];
     assert_lists(&report["remarks"], &remarks);
+    assert_lists(&report["remarks"], &["fewer figures", "pending_syncs", "isro"]);
     machine.flags = report["server_jvmflags"].as_str().map(str::to_owned);
     assert_eq!(check(&machine)["obstacles"], json!([]));
     java.wait().unwrap();

@@ -140,6 +140,7 @@ fn admin_server_that_is_on_by_default_shows_no_figures_once_access_is_on() {
     machines[0].node.succeed(&["access", "on"]);
     assert_eq!(shows_figures(), [false, true]);
     assert!(http_get(&commands, "/commands/ruok").1.contains("\"error\" : null"));
+    assert!(http_get(&commands, "/commands/isro").1.contains("\"read_only\" : false"));
 
     machines[0].node.stop();
     machines[0].append("admin.enableServer=true");

@@ -21,9 +21,13 @@ pub(crate) fn report_close(
     cx: &mut Context,
     client: SocketAddr,
     stats: &SocketStats,
+    has_session: bool,
     fault: Option<ClientFault>,
 ) {
     let counter = close_counter(stats, fault);
+    if counter == Counter::ZooKeeperCloseNormal && has_session && !stats.has_sent_last_request {
+        cx.telemetry.metrics().increment(Counter::ZooKeeperDropped);
+    }
     match fault.and_then(|fault| describe_fault(cx, fault)) {
         Some((level, reason)) => {
             let text = format!("disconnected the ZooKeeper client {client}: {reason}");

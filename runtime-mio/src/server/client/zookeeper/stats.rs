@@ -22,6 +22,8 @@ pub(crate) struct SocketStats {
     pub(super) latency: Latency,
     outstanding_requests: u64,
     pub(crate) has_sent_invalid_packet: bool,
+    /// True after a request whose reply ends the connection.
+    pub(super) has_sent_last_request: bool,
 }
 
 impl SocketStats {
@@ -32,6 +34,7 @@ impl SocketStats {
             latency: Latency::default(),
             outstanding_requests: 0,
             has_sent_invalid_packet: false,
+            has_sent_last_request: false,
         }
     }
 }
@@ -47,6 +50,18 @@ impl PortStats {
         if matches!(request.op, Ok(Op::ZooKeeper(ZkRequest::FourLetterWord(_)))) {
             metrics.increment(Counter::ZooKeeperWords);
             return;
+        }
+        match &request.op {
+            Ok(Op::ZooKeeper(ZkRequest::Connect(connect))) => {
+                metrics.increment(Counter::ZooKeeperHandshakes);
+                if connect.session.is_some() {
+                    metrics.increment(Counter::ZooKeeperResumes);
+                }
+            }
+            Ok(Op::ZooKeeper(ZkRequest::CloseSession | ZkRequest::Disconnect)) => {
+                socket.has_sent_last_request = true;
+            }
+            _ => {}
         }
         metrics.increment(Counter::ZooKeeperRequests);
         socket.outstanding_requests += 1;

@@ -12,8 +12,8 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::SessionId;
 use zabkeeper_core::zab::Membership;
 use zabkeeper_zookeeper::words::{
-    self, Client, ClientSession, Environment, Figures, FollowerCounts, Mode, Resources, Settings,
-    Summary, WordSource,
+    self, Client, ClientSession, Environment, Figures, FollowerCounts, Mode, MonitorReport,
+    Resources, Settings, Summary, WordSource,
 };
 
 /// `/zookeeper` and its two children, which the store does not count.
@@ -35,13 +35,15 @@ pub(crate) fn answer(
 }
 
 /// `None` if the node does not serve ZooKeeper's clients.
-pub(crate) fn figures(
+pub(crate) fn report(
     cx: &Context,
     sockets: &ClientSockets,
     watches: ZkWatchCounts,
-) -> Option<Figures> {
+) -> Option<MonitorReport> {
     let facts = NodeFacts { cx, port: sockets.zookeeper_port.as_ref()?, sockets, watches };
-    Some(words::monitor_figures(&facts, &facts.summary()?))
+    let summary = facts.summary()?;
+    let figures = words::monitor_figures(&facts, &summary);
+    Some(MonitorReport { figures, refuses_writes: summary.refuses_writes })
 }
 
 struct NodeFacts<'a> {
@@ -66,6 +68,7 @@ impl WordSource for NodeFacts<'_> {
         let metrics = self.cx.telemetry.metrics();
         Some(Summary {
             mode: self.mode(),
+            refuses_writes: replica.node().is_out_of_space(),
             zxid: replica.applied_revision(),
             latency: stats.latency,
             packets_received: metrics.count(Counter::ZooKeeperRequests),
@@ -83,12 +86,19 @@ impl WordSource for NodeFacts<'_> {
         let store = self.cx.replica.app();
         Resources {
             uptime: Duration::from_micros(now.since(self.port.started_at).get()),
+            leader_uptime: Duration::from_micros(
+                self.cx.telemetry.leader_uptime(self.cx.now).get(),
+            ),
             ephemerals: store.ephemeral_keys().map(|(_, paths)| paths.len()).sum(),
             data_bytes: store.memory_bytes(),
             open_file_descriptors: self.port.host.open_descriptors(now),
             max_file_descriptors: self.port.host.max_descriptors,
             followers: self.follower_counts(),
         }
+    }
+
+    fn counted_figures(&self) -> Figures {
+        self.cx.telemetry.metrics().zookeeper_figures()
     }
 
     fn settings(&self) -> Settings {
