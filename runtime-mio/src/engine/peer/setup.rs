@@ -84,6 +84,13 @@ impl PeerHandler {
         from: SocketAddr,
     ) {
         if self.tls.as_ref().is_some_and(|tls| !tls.allows_plain_text()) {
+            // Health checks and the nodes of a takeover test the port, and close without a byte.
+            if stream
+                .peek(&mut [0])
+                .map_or_else(|error| error.kind() != ErrorKind::WouldBlock, |count| count == 0)
+            {
+                return;
+            }
             let text = format!(
                 "audit: refused the peer connection of {from}: it does not use TLS, which \
                  Tls.Mode requires; if it is a node, give it Tls settings"

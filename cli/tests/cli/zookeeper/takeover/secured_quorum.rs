@@ -9,6 +9,8 @@ use crate::support::Port;
 use crate::zookeeper::acls;
 use crate::zookeeper_client::ZkClient;
 use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 use zabkeeper_client::{Client, Operations, kv};
 use zabkeeper_core::api::{
     Command, Op, Response, Secret, SessionCommand, SessionError, session_password,
@@ -31,6 +33,23 @@ fn secured<const COUNT: usize>(
     }
     run_all(&mut machines, COUNT);
     machines
+}
+
+#[test]
+fn only_a_connection_that_sends_plain_text_is_audited() {
+    let certs = Certificates::new();
+    let [Machine { node, .. }] = secured(&certs, "sslQuorum=true", json!({}));
+    let connect_and_send = |bytes: &[u8]| {
+        let mut stream = TcpStream::connect(node.addr(Port::Message)).unwrap();
+        stream.write_all(bytes).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        // The node closes or resets the connection once it has judged it.
+        let _ = stream.read(&mut [0]);
+        format!("{}: it does not use TLS", stream.local_addr().unwrap())
+    };
+    let (silent, plain) = (connect_and_send(b""), connect_and_send(b"plain text"));
+    node.wait_for_log(&[&plain]);
+    assert!(!node.log().contains(&silent), "{}", node.log());
 }
 
 #[test]
