@@ -67,6 +67,12 @@ impl Fence {
         })
     }
 
+    /// True if the main file is gone, but its directory is not. A missing directory may be a volume
+    /// that is not mounted.
+    pub(crate) fn is_deleted(&self) -> bool {
+        matches!(self.main_file().try_exists(), Ok(false)) && self.log_dir.is_dir()
+    }
+
     /// Makes the fence durable. `last_zxid` is the end of the logs, if the caller knows it. Needs no
     /// disk space if the fence exists.
     pub(crate) fn ensure(&self, last_zxid: Option<i64>) -> io::Result<()> {

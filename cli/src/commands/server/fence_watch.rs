@@ -1,4 +1,5 @@
-//! Stops a node if ZooKeeper writes behind its fence, because both systems then serve.
+//! Stops a node if ZooKeeper writes behind its fence, because both systems then serve. Also restores
+//! a fence that a job for old logs has deleted.
 
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::files::fence::Fence;
@@ -14,16 +15,34 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn spawn(fence: Fence, node: Handle) -> Result<Receiver<String>, Failure> {
     let (sender, receiver) = mpsc::channel();
     let watch = move || {
-        let mut checked_at = None;
+        let (mut checked_at, mut has_failed) = (None, false);
         loop {
             let changed_at = fence.log_changed_at();
-            if changed_at != checked_at
+            let is_deleted = fence.is_deleted();
+            if (changed_at != checked_at || is_deleted && !has_failed)
                 && let Some(error) = fence.find_later_writes()
             {
                 let _ = sender.send(error);
                 return node.stop();
             }
             checked_at = changed_at;
+            if is_deleted {
+                let file = fence.main_file();
+                let result = fence.ensure(None);
+                match &result {
+                    Ok(()) => log::warn!(
+                        "the fence {} was deleted, and has been created again; remove the job that \
+                         deletes ZooKeeper's logs",
+                        file.display()
+                    ),
+                    Err(_) if has_failed => {}
+                    Err(error) => log::warn!(
+                        "the fence {} was deleted, so ZooKeeper could start with outdated data: {error}",
+                        file.display()
+                    ),
+                }
+                has_failed = result.is_err();
+            }
             thread::sleep(CHECK_INTERVAL);
         }
     };

@@ -167,6 +167,16 @@ fn outdated_data_of_either_system_is_never_served() {
 }
 
 #[test]
+fn running_node_restores_a_deleted_fence() {
+    let mut machines = machines::<1>();
+    machines[0].add_data();
+    run_all(&mut machines, 1);
+    fs::remove_file(machines[0].file(FENCE_NAME)).unwrap();
+    machines[0].node.wait_for_log(&["WARN", "was deleted, and has been created again"]);
+    assert!(machines[0].has_fence());
+}
+
+#[test]
 fn first_snapshot_alone_is_no_data_unless_the_log_directory_is_missing() {
     let mut machines = machines::<1>();
     let node = &machines[0].node;
