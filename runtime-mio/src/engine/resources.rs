@@ -196,13 +196,32 @@ pub fn available_memory_bytes() -> Option<u64> {
     [memory_limit_bytes(), of_machine, of_groups].into_iter().flatten().min()
 }
 
+/// The lines of `memory.stat`, in versions 2 and 1 of control groups, with memory that the kernel
+/// cannot free on demand. `shmem` includes the files in a tmpfs.
+const USED_MEMORY_FIELDS: [&str; 8] = [
+    "anon",
+    "shmem",
+    "kernel_stack",
+    "pagetables",
+    "slab_unreclaimable",
+    "sock",
+    "total_rss",
+    "total_shmem",
+];
+
 /// The page cache counts as unused, because the kernel frees it on demand.
 fn unused_cgroup_bytes(limit_file: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit: u64 = read(limit_file)?.trim().parse().ok()?;
     let stat = read(&limit_file.with_file_name("memory.stat"))?;
-    let used =
-        stat.lines().find_map(|it| it.strip_prefix("anon ").or(it.strip_prefix("total_rss ")))?;
-    Some(limit.saturating_sub(used.parse().ok()?))
+    let mut used_bytes = 0_u64;
+    for (name, bytes) in stat.lines().filter_map(|line| line.split_once(' ')) {
+        // Version 1 has `shmem` too, but its `total_shmem` includes that.
+        let is_repeated = name == "shmem" && stat.contains("total_shmem ");
+        if USED_MEMORY_FIELDS.contains(&name) && !is_repeated {
+            used_bytes = used_bytes.saturating_add(bytes.parse().ok()?);
+        }
+    }
+    Some(limit.saturating_sub(used_bytes))
 }
 
 /// Bytes of memory that this process uses, without its program file.
@@ -276,7 +295,12 @@ mod tests {
 
     #[test]
     fn other_processes_of_a_cgroup_reduce_its_unused_memory() {
-        for stat in ["anon 30\nfile 60\n", "rss 5\ntotal_cache 60\ntotal_rss 30\n"] {
+        for stat in [
+            "anon 30\nfile 60\n",
+            "rss 5\ntotal_cache 60\ntotal_rss 30\n",
+            "anon 10\nfile 60\nshmem 15\nshmem_thp 9\nsock 5\n",
+            "shmem 5\ntotal_rss 10\ntotal_shmem 20\n",
+        ] {
             let read = |path: &Path| {
                 Some(if path.ends_with("memory.stat") { stat } else { "100\n" }.into())
             };
