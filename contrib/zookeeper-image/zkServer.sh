@@ -19,7 +19,12 @@ for file in "$ZOOCFGDIR"/{zookeeper-env.sh,java.env}; do
     . "$file"
 done
 set -euo pipefail
-export SERVER_JVMFLAGS=${SERVER_JVMFLAGS:-} JVMFLAGS=${JVMFLAGS:-}
+# The scripts have run, so these variables have all flags, unless Java would read more from a file.
+case " ${JAVA_TOOL_OPTIONS:-} ${JDK_JAVA_OPTIONS:-} ${_JAVA_OPTIONS:-}" in
+*[[:space:]\"\']@* | *-XX:VMOptionsFile=* | *-XX:Flags=*) ;;
+*) SERVER_JVMFLAGS=${SERVER_JVMFLAGS:-} ;;
+esac
+export SERVER_JVMFLAGS JVMFLAGS=${JVMFLAGS:-}
 # Kerberos needs a replay cache, but the root file system may be read-only.
 [ -w /var/tmp ] || export KRB5RCACHEDIR=${KRB5RCACHEDIR:-$ZOO_DATA_DIR}
 

@@ -137,21 +137,26 @@ impl LoginFields {
                 let line = removes_host.as_ref().or(removes_realm.as_ref());
                 let realm = line.map(|_| default_realm(&server.flags));
                 let is_shortened = realm != Some(DefaultRealm::Unset);
-                let (local_realm, problem) = match realm {
+                let (local_realm, outcome) = match realm {
                     None => (None, None),
-                    Some(DefaultRealm::Known(realm)) => (Some(realm), None),
-                    Some(DefaultRealm::Unset) => (
-                        None,
-                        Some("has no default_realm, so as in ZooKeeper, no name is shortened"),
-                    ),
-                    Some(DefaultRealm::Unknown) => (
-                        None,
-                        Some("cannot be read, so names in the service's realm are shortened"),
-                    ),
+                    Some(DefaultRealm::Known { realm, source }) => {
+                        let text = format!(
+                            "only names in {realm}, the default realm of {source}, are shortened"
+                        );
+                        (Some(realm), Some(text))
+                    }
+                    Some(DefaultRealm::Unset) => {
+                        let text = "krb5.conf has no default_realm, so as in ZooKeeper, no name is shortened";
+                        (None, Some(text.to_owned()))
+                    }
+                    Some(DefaultRealm::Unknown) => {
+                        let text = "krb5.conf cannot be read, so names in the service's realm are shortened";
+                        (None, Some(text.to_owned()))
+                    }
                 };
-                remarks.extend(line.zip(problem).map(|(line, problem)| {
+                remarks.extend(line.zip(outcome).map(|(line, outcome)| {
                     line.diagnostic(format!(
-                        "krb5.conf {problem}; name ZooKeeper's file or default realm with \
+                        "{outcome}; if ZooKeeper has another file or default realm, name it with \
                          -Djava.security.krb5.conf or .realm"
                     ))
                 }));

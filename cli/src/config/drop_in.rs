@@ -2,7 +2,7 @@
 //! addresses at which commands reach it.
 
 use super::members::{Members, OwnHost, first_request_port};
-use super::node_config::{NodeConfig, Purpose};
+use super::node_config::{NodeConfig, Purpose, listen_addr};
 use super::remarks::remarks_on_options;
 use super::server_config::{ZkLayout, ZkServerConfig, is_zoo_cfg};
 use crate::exit::Failure;
@@ -24,6 +24,8 @@ pub(crate) struct ReplacedServer {
     pub(crate) zoo_cfg: PathBuf,
     pub(crate) origin: String,
     pub(crate) reloads_servers: bool,
+    /// Names each of Java's flags that the node uses, and where it comes from.
+    pub(crate) flag_sources: String,
     first_request_port: u16,
 }
 
@@ -122,6 +124,7 @@ impl Translation {
             zoo_cfg,
             origin,
             reloads_servers,
+            flag_sources: server.flag_sources,
             first_request_port,
         };
         Ok((options, replaced))
@@ -150,6 +153,19 @@ pub(super) fn read_members(server: &ZkServerConfig) -> Result<Members, Diagnosti
         NativePorts::read(&layout.node_dir, first_request_port(config))
     });
     Members::new(config, own_id, OwnHost::FromOthers, &known_ports, file, &mut Vec::new())
+}
+
+/// The address at which ZooKeeper accepts clients, with TLS only if it has no other. It is known even
+/// if the file cannot be translated without the flags of the running process.
+pub(crate) fn read_client_addr(path: &Path) -> Option<String> {
+    let server = ZkServerConfig::read(path).ok()?;
+    let (config, own_id) = (&server.config, server.own_id().ok()?);
+    let own = config.servers.iter().find(|line| line.id == own_id);
+    let own_host = own.and_then(|line| line.client_host.as_ref());
+    match own.and_then(|line| line.client_port).or(config.client_port) {
+        Some(port) => Some(listen_addr(own_host.into_iter().chain(&config.client_host), port)),
+        None => config.tls_of(own_id).map(|tls| listen_addr(&tls.host, tls.port)),
+    }
 }
 
 /// The lines `server.N` that a `zoo.cfg` has now.

@@ -4,7 +4,7 @@
 mod credentials;
 pub(crate) mod drop_in;
 pub(crate) mod file;
-mod flags;
+pub(crate) mod flags;
 pub(crate) mod members;
 pub(crate) mod node_config;
 pub(crate) mod own_ensemble;

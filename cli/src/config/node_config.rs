@@ -328,7 +328,7 @@ fn client_address(
 }
 
 /// Without a specific host, ZooKeeper listens on IPv4 and IPv6, even for `0.0.0.0`.
-fn listen_addr<'a>(hosts: impl IntoIterator<Item = &'a Host>, port: u16) -> String {
+pub(super) fn listen_addr<'a>(hosts: impl IntoIterator<Item = &'a Host>, port: u16) -> String {
     let any_host = Host::Ip(Ipv6Addr::UNSPECIFIED.into());
     format!("{}:{port}", hosts.into_iter().find(|host| !host.is_wildcard()).unwrap_or(&any_host))
 }

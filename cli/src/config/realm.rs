@@ -10,7 +10,11 @@ const MAX_INCLUDE_DEPTH: usize = 4;
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum DefaultRealm {
-    Known(String),
+    /// `source` is the file or the flag that names it.
+    Known {
+        realm: String,
+        source: String,
+    },
     Unset,
     /// ZooKeeper may have had a file that the node cannot read.
     Unknown,
@@ -18,15 +22,16 @@ pub(super) enum DefaultRealm {
 
 pub(super) fn default_realm(flags: &JavaFlags) -> DefaultRealm {
     if let Some(realm) = flags.value("java.security.krb5.realm") {
-        return DefaultRealm::Known(realm.to_owned());
+        let source = "-Djava.security.krb5.realm".to_owned();
+        return DefaultRealm::Known { realm: realm.to_owned(), source };
     }
     let files: Vec<PathBuf> = match flags.value("java.security.krb5.conf") {
         Some(file) => vec![file.into()],
         None => env::split_paths(&env::var_os("KRB5_CONFIG").unwrap_or("/etc/krb5.conf".into()))
             .collect(),
     };
-    match files.iter().find_map(|file| find_in_file(file, MAX_INCLUDE_DEPTH)) {
-        Some(realm) => DefaultRealm::Known(realm),
+    match files.iter().find_map(|file| Some((find_in_file(file, MAX_INCLUDE_DEPTH)?, file))) {
+        Some((realm, file)) => DefaultRealm::Known { realm, source: file.display().to_string() },
         None if files.iter().any(|file| read_file(file).is_ok()) => DefaultRealm::Unset,
         None => DefaultRealm::Unknown,
     }
@@ -75,7 +80,14 @@ mod tests {
         fs::write(parts.join("a.old"), "[libdefaults]\ndefault_realm = OLD").unwrap();
         fs::write(parts.join("b"), "[libdefaults]\n#default_realm = NO\n default_realm = CORP")
             .unwrap();
-        assert_eq!(realm(""), DefaultRealm::Known("CORP".into()));
-        assert_eq!(realm("-Djava.security.krb5.realm=FLAG"), DefaultRealm::Known("FLAG".into()));
+        let known = |realm: &str, source: &str| DefaultRealm::Known {
+            realm: realm.into(),
+            source: source.into(),
+        };
+        assert_eq!(realm(""), known("CORP", main.to_str().unwrap()));
+        assert_eq!(
+            realm("-Djava.security.krb5.realm=FLAG"),
+            known("FLAG", "-Djava.security.krb5.realm")
+        );
     }
 }

@@ -2,7 +2,7 @@
 //! flags.
 
 use super::file::{file_error, location_of, read_file};
-use super::flags::read_flags;
+use super::flags::{FoundFlags, read_flags};
 use crate::exit::Failure;
 use crate::files::fence::Fence;
 use serde_json::Value;
@@ -21,6 +21,8 @@ pub(crate) struct ZkServerConfig {
     pub(crate) file: Location,
     pub(crate) config: ZooConfig,
     pub(super) flags: JavaFlags,
+    /// Where the node's own flags come from.
+    pub(super) flag_sources: String,
     /// Flags that ZooKeeper gets, or probably gets, but that a node would lack.
     pub(crate) unseen_flags: Vec<Diagnostic>,
     /// The file of `zabkeeper.settings`.
@@ -59,18 +61,23 @@ impl ZkServerConfig {
         let mut remarks = Vec::new();
         let key = main.get(DYNAMIC_FILE_KEY).filter(|property| !property.value.is_empty());
         let dynamic = key.map(|key| read_dynamic_file(key, path, &mut remarks)).transpose()?;
-        let (mut flags, mut unseen_flags) = read_flags(path, &main);
+        let FoundFlags { mut flags, errors: mut unseen_flags, remarks: doubts } =
+            read_flags(path, &main);
+        remarks.extend(doubts);
+        let flag_sources = flags.describe_sources();
         if let Some(running) = running {
             flags.resolve_paths(&env::current_dir().unwrap_or_default());
             unseen_flags.extend(flags.compare_with_running(running, &main));
-            flags.extend(running);
+            if running.doubt().is_none() {
+                flags.extend(running);
+            }
         }
         flags.apply_to(&mut main);
         remarks.extend(flags.remarks());
         let mut config = ZooConfig::with_unsupported_keys(main, dynamic)?;
         config.remarks.splice(..0, remarks);
         let settings = config.settings_file.as_ref().map(|it| path.with_file_name("").join(it));
-        Ok(Self { file: location_of(path), config, flags, unseen_flags, settings })
+        Ok(Self { file: location_of(path), config, flags, flag_sources, unseen_flags, settings })
     }
 
     pub(crate) fn read_layout(path: &Path) -> Result<ZkLayout, Failure> {

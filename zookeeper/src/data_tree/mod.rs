@@ -85,6 +85,11 @@ impl DataTree {
         self.nodes.iter().map(|(path, node)| (&**path, unpack(node, &self.acls)))
     }
 
+    /// The different ACLs, including those that no node has any more.
+    pub fn acls(&self) -> &[RawAcl] {
+        &self.acls
+    }
+
     pub(crate) fn intern_acl(&mut self, entries: &[RawAclEntry]) -> AclIndex {
         if let Some(index) = self.acl_indexes.get(entries) {
             return *index;

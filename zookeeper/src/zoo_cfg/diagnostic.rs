@@ -42,6 +42,13 @@ pub struct Diagnostic {
     text: String,
 }
 
+impl Diagnostic {
+    /// Adds what to do about it.
+    pub fn with_remedy(&self, remedy: &str) -> Self {
+        self.location.diagnostic(format!("{}; {remedy}", self.text))
+    }
+}
+
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.location, self.text)

@@ -3,7 +3,7 @@
 use super::diagnostic::{Diagnostic, Location};
 use super::encoding::decode_text;
 use super::properties::{Properties, Property};
-use super::script::{ScriptVariables, UNKNOWN};
+use super::script::{OR, ScriptVariables, UNKNOWN};
 use super::unsupported::is_security_key;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,6 +14,12 @@ const MAX_BUFFER_FLAG: &str = "jute.maxbuffer";
 const KERBEROS_FILE_FLAG: &str = "java.security.krb5.conf";
 const KERBEROS_REALM_FLAG: &str = "java.security.krb5.realm";
 const AGENT_PREFIX: &str = "-javaagent:";
+/// The beginnings of the arguments with which Java reads further options from a file.
+const OPTIONS_FILE_PREFIXES: [&str; 3] = ["@", "-XX:VMOptionsFile=", "-XX:Flags="];
+/// The beginnings of options that no continuation turns into a system property or a file of options.
+const MEMORY_AND_LOG_PREFIXES: [&str; 4] = ["-Xm", "-Xss", "-Xlog", AGENT_PREFIX];
+/// Parts of the names of the flags that exempt clients from ACLs.
+const EXEMPTING_FLAGS: [&str; 3] = ["skipACL", "superUser", "superDigest"];
 /// The beginnings of ZooKeeper's settings that have no prefix, and work only as flags.
 const UNPREFIXED_KEYS: [&str; 2] = ["readonlymode.", "znode.container."];
 /// The beginnings of the flags with which the start scripts configure the log.
@@ -47,6 +53,9 @@ pub struct JavaFlags {
     by_name: BTreeMap<String, Property>,
     /// The options `-javaagent:JAR`, with the jar as their key.
     agents: BTreeMap<String, Location>,
+    /// The relevant flags of scripts that ZooKeeper may not get, or gets with an unknown value.
+    uncertain: BTreeMap<String, Property>,
+    doubt: Option<Diagnostic>,
 }
 
 impl JavaFlags {
@@ -62,11 +71,50 @@ impl JavaFlags {
         self.insert(argument, &Location::file(source));
     }
 
-    /// Adds those flags of a script's variable whose values are known.
-    pub fn add_from_script(&mut self, variables: &ScriptVariables, name: &str) {
-        let Some((text, location)) = variables.get(name) else { return };
-        for word in text.split_whitespace().filter(|word| !word.contains(UNKNOWN)) {
-            self.insert(word, location);
+    /// The flags in those variables of scripts that `names` lists. A later variable wins. The flags
+    /// of security count only if `is_used` confirms that ZooKeeper gets their variable.
+    pub fn from_scripts(
+        variables: &ScriptVariables,
+        names: &[&str],
+        is_used: impl Fn(&str) -> bool,
+    ) -> Self {
+        let mut flags = Self::default();
+        if let Some(location) = &variables.opaque_command {
+            flags
+                .add_doubt(location.diagnostic("only a shell can tell which flags this line sets"));
+        }
+        for name in names {
+            if let Some((text, location)) = variables.values.get(*name) {
+                flags.add_script_variable(name, text, location, is_used(name));
+            }
+        }
+        // What is unknown may override any flag.
+        let is_uncertain = |key: &String, _: &mut Property| {
+            flags.uncertain.contains_key(key) || flags.doubt.is_some() && is_relevant(key)
+        };
+        let overridden: Vec<_> = flags.by_name.extract_if(.., is_uncertain).collect();
+        flags.uncertain.extend(overridden);
+        flags
+    }
+
+    fn add_script_variable(&mut self, name: &str, text: &str, location: &Location, is_used: bool) {
+        let is_conditional = text.contains(OR);
+        for word in text.split_ascii_whitespace() {
+            let start = word.split(UNKNOWN).next().unwrap_or_default();
+            let is_complete = start == word;
+            let is_uncertain = |flag: &Property| {
+                let is_security = key_in_file(&flag.key).is_some_and(is_security_key);
+                is_relevant(&flag.key)
+                    && (!is_complete || is_conditional || is_security && !is_used)
+            };
+            if !is_complete && !names_its_option(start) {
+                let text = format!("only a shell can tell which flags {name} has");
+                self.add_doubt(location.diagnostic(text));
+            } else if let Some(flag) = parse_flag(start, location).filter(is_uncertain) {
+                self.uncertain.insert(flag.key.clone(), flag);
+            } else if is_complete {
+                self.insert(word, location);
+            }
         }
     }
 
@@ -76,13 +124,38 @@ impl JavaFlags {
         } else if let Some(agent) = argument.strip_prefix(AGENT_PREFIX) {
             let jar = agent.split('=').next().unwrap_or(agent);
             self.agents.insert(jar.to_owned(), location.clone());
+        } else if starts_with_any(argument, &OPTIONS_FILE_PREFIXES) {
+            self.add_doubt(
+                location.diagnostic(format!("Java reads further flags from {argument}")),
+            );
         }
+    }
+
+    /// Records a reason why Java may have got other flags than these.
+    pub fn add_doubt(&mut self, reason: Diagnostic) {
+        self.doubt.get_or_insert(reason);
+    }
+
+    /// The first reason why Java may have got other flags than these.
+    pub const fn doubt(&self) -> Option<&Diagnostic> {
+        self.doubt.as_ref()
     }
 
     /// Adds the flags of `other`, which win.
     pub fn extend(&mut self, other: &Self) {
         self.by_name.extend(other.by_name.clone());
         self.agents.extend(other.agents.clone());
+        self.uncertain.extend(other.uncertain.clone());
+        self.doubt = self.doubt.take().or(other.doubt.clone());
+    }
+
+    /// Names the flags that a node reads, and the origin of each. Values may be passwords, so they
+    /// are left out.
+    pub fn describe_sources(&self) -> String {
+        let flags = self.by_name.values().filter(|flag| is_read(&flag.key));
+        let sources: Vec<_> =
+            flags.map(|flag| format!("-D{} from {}", flag.key, flag.location)).collect();
+        if sources.is_empty() { "none that a node reads".to_owned() } else { sources.join(", ") }
     }
 
     /// Makes the paths in the flags independent of the working directory, which was `dir`.
@@ -111,21 +184,24 @@ impl JavaFlags {
     /// Returns an error for each difference from the flags of a running ZooKeeper that changes what
     /// clients may do.
     pub fn compare_with_running(&self, running: &Self, main: &Properties) -> Vec<Diagnostic> {
-        let matters = |flag: &&Property| {
-            matters(flag, main) || [KERBEROS_FILE_FLAG, KERBEROS_REALM_FLAG].contains(&&*flag.key)
+        let matters = |flag: &&Property| matters(flag, main);
+        // The flags that are hidden may add to the visible ones, and override them.
+        let is_complete = running.doubt.is_none();
+        let is_missing = |flag: &&Property| {
+            self.value(&flag.key).is_none_or(|value| is_complete && value != flag.value)
         };
-        let missing = running.by_name.values().filter(matters);
-        let missing =
-            missing.filter(|flag| self.value(&flag.key) != Some(&flag.value)).map(|flag| {
-                let remedy = match key_in_file(&flag.key) {
-                    _ if fits_variable(flag) => "set SERVER_JVMFLAGS as shown".to_owned(),
-                    Some(key) => format!("write it into the configuration file as {key}=VALUE"),
-                    None => "use a path without spaces and quotes".to_owned(),
-                };
-                let text = format!("the node would lack ZooKeeper's -D{}; {remedy}", flag.key);
-                flag.location.diagnostic(text)
-            });
-        let extra = self.by_name.values().filter(|flag| running.value(&flag.key).is_none());
+        let missing = running.by_name.values().filter(matters).filter(is_missing).map(|flag| {
+            let remedy = match key_in_file(&flag.key) {
+                _ if fits_variable(flag) && !is_complete => "add it to SERVER_JVMFLAGS".into(),
+                _ if fits_variable(flag) => "set SERVER_JVMFLAGS as shown".to_owned(),
+                Some(key) => format!("write it into the configuration file as {key}=VALUE"),
+                None => "use a path without spaces and quotes".to_owned(),
+            };
+            let text = format!("the node would lack ZooKeeper's -D{}; {remedy}", flag.key);
+            flag.location.diagnostic(text)
+        });
+        let extra =
+            self.by_name.values().filter(|flag| is_complete && running.value(&flag.key).is_none());
         let extra =
             extra.filter(matters).filter(|it| key_in_file(&it.key).is_some_and(is_security_key));
         let extra = extra.map(|flag| {
@@ -200,9 +276,8 @@ impl JavaFlags {
         bytes.and_then(Result::ok).map(Some).ok_or_else(invalid)
     }
 
-    /// Finds the flags in a shell script that matter, but that neither these nor `main` have.
-    pub fn find_unseen(&self, main: &Properties, name: &str, script: &[u8]) -> Vec<Diagnostic> {
-        let mut unseen = Vec::new();
+    /// Finds the flags in a shell script that are relevant, but that are not among these.
+    pub fn add_unseen(&mut self, name: &str, script: &[u8]) {
         for (number, line) in (1..).zip(decode_text(script).lines()) {
             let location = Location::file(name).at_line(number);
             let words = line
@@ -210,16 +285,31 @@ impl JavaFlags {
                 .take_while(|word| !word.starts_with('#') && !word.starts_with("CLIENT_JVMFLAGS="));
             let words = words.map(|word| word.replace(['"', '\''], ""));
             let flags = words.filter_map(|word| parse_flag(&word[word.find("-D")?..], &location));
-            for flag in flags.filter(|it| matters(it, main) && !self.by_name.contains_key(&it.key))
-            {
-                unseen.push(location.diagnostic(format!(
-                    "only a shell can tell whether and how -D{} applies; pass it in the variable \
-                     SERVER_JVMFLAGS, or remove it if ZooKeeper runs without it",
-                    flag.key
-                )));
+            for flag in flags.filter(|flag| is_relevant(&flag.key)) {
+                if !self.by_name.contains_key(&flag.key) {
+                    self.uncertain.insert(flag.key.clone(), flag);
+                }
             }
         }
-        unseen
+    }
+
+    /// Describes the flags of scripts that ZooKeeper may get, but that neither these nor `main` have.
+    /// Returns first those that only exempt clients from ACLs, and then the others.
+    pub fn find_uncertain(&self, main: &Properties) -> (Vec<Diagnostic>, Vec<Diagnostic>) {
+        let (mut exempting, mut others) = (Vec::new(), Vec::new());
+        for flag in self.uncertain.values() {
+            if self.by_name.contains_key(&flag.key) || !matters(flag, main) {
+                continue;
+            }
+            let is_exempting = EXEMPTING_FLAGS.iter().any(|part| flag.key.contains(part));
+            let list = if is_exempting { &mut exempting } else { &mut others };
+            list.push(flag.location.diagnostic(format!(
+                "only a shell can tell whether and how -D{} applies; pass it in the variable \
+                 SERVER_JVMFLAGS, or remove it if ZooKeeper runs without it",
+                flag.key
+            )));
+        }
+        (exempting, others)
     }
 }
 
@@ -239,8 +329,18 @@ fn fits_variable(flag: &Property) -> bool {
     !flag.value.contains(|it: char| it.is_whitespace() || it == '"' || it == '\'')
 }
 
+fn starts_with_any(text: &str, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| text.starts_with(prefix))
+}
+
+/// True if only the value of an option that begins with `start` is missing.
+fn names_its_option(start: &str) -> bool {
+    let has_name = start.starts_with('-') && start.contains('=');
+    has_name && !starts_with_any(start, &OPTIONS_FILE_PREFIXES)
+        || starts_with_any(start, &MEMORY_AND_LOG_PREFIXES)
+}
+
 fn key_in_file(flag: &str) -> Option<&str> {
-    let starts_with_any = |text: &str, list: &[&str]| list.iter().any(|it| text.starts_with(it));
     if starts_with_any(flag, &UNPREFIXED_KEYS) {
         return Some(flag);
     }
@@ -253,13 +353,17 @@ fn is_read(flag: &str) -> bool {
         || [JAAS_FLAG, MAX_BUFFER_FLAG, KERBEROS_FILE_FLAG, KERBEROS_REALM_FLAG].contains(&flag)
 }
 
-/// True if a node that lacks this flag treats its clients differently.
-fn matters(flag: &Property, main: &Properties) -> bool {
-    match key_in_file(&flag.key) {
-        Some(key) if main.get(key).is_some() => false,
-        Some(key) => is_security_key(key) || EFFECTIVE_KEYS.iter().any(|it| key.starts_with(it)),
-        None => [JAAS_FLAG, MAX_BUFFER_FLAG].contains(&flag.key.as_str()),
+/// True if this flag changes how a node treats its clients.
+fn is_relevant(flag: &str) -> bool {
+    match key_in_file(flag) {
+        Some(key) => is_security_key(key) || starts_with_any(key, &EFFECTIVE_KEYS),
+        None => is_read(flag),
     }
+}
+
+/// True if this flag is relevant, and the file does not override it.
+fn matters(flag: &Property, main: &Properties) -> bool {
+    is_relevant(&flag.key) && key_in_file(&flag.key).is_none_or(|key| main.get(key).is_none())
 }
 
 #[cfg(test)]
@@ -299,8 +403,10 @@ mod tests {
         let script = "# -Dzookeeper.skipACL=yes\nA=\"-Djute.maxbuffer=5 -Dzookeeper.log.dir=/x\"\n\
                       export B='-Dzookeeper.superUser=secret -Dzookeeper.maxCnxns=1'";
         let main = Properties::parse("f", b"maxCnxns=2").unwrap();
-        let unseen = flags("-Djute.maxbuffer=5").find_unseen(&main, "env", script.as_bytes());
-        let [only] = &unseen[..] else { panic!("{unseen:?}") };
+        let mut flags = flags("-Djute.maxbuffer=5");
+        flags.add_unseen("env", script.as_bytes());
+        let unseen = flags.find_uncertain(&main);
+        let ([only], []) = (&unseen.0[..], &unseen.1[..]) else { panic!("{unseen:?}") };
         assert!(only.to_string().starts_with("env:3: only a shell can tell"), "{only}");
     }
 

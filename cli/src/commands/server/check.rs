@@ -1,7 +1,7 @@
 //! `zabkeeper server --check`: checks a configuration without starting the node.
 
 use super::args::ServerArgs;
-use super::config::{admin_config, load_config};
+use super::config::{admin_config, load_config, log_security};
 use super::listeners::{Listener, check_distinct};
 use crate::config::drop_in::ReplacedServer;
 use rustix::fs::{Access, access};
@@ -23,6 +23,7 @@ use zabkeeper_runtime_mio::storage::OpenError;
 pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
     let (options, replaced) =
         load_config(args, Duration::ZERO).map_err(|failure| failure.message)?;
+    log_security(&options, replaced.as_ref());
     let admin = admin_config(args, &options)?;
     let Findings { mut text, mut warnings, listener_problems, data_dir } =
         check_options(&options, admin.as_ref(), replaced.as_ref())?;

@@ -4,10 +4,24 @@ use super::address::find_own_address;
 use super::args::ServerArgs;
 use crate::config::drop_in::{ReplacedServer, load_server_options};
 use crate::exit::{Failure, OTHER_FAILURE};
+use crate::output::escape_controls;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zabkeeper_runtime_mio::client::endpoint_list;
 use zabkeeper_runtime_mio::config::{AdminConfig, ConfigOverrides, ServerOptions, TlsConfig};
+
+pub(crate) const ACLS_ARE_OFF: &str = "ACLs are off because of skipACL=yes or ZooKeeper.SkipAcl: every \
+                                       client of the ZooKeeper port may read and change every znode";
+
+/// Logs the settings of security that a look at the configuration file may not reveal.
+pub(super) fn log_security(options: &ServerOptions, replaced: Option<&ReplacedServer>) {
+    if let Some(server) = replaced {
+        log::info!("Java's flags: {}", escape_controls(&server.flag_sources));
+    }
+    if options.zookeeper().is_some_and(|port| port.skips_acls()) {
+        log::warn!("{ACLS_ARE_OFF}");
+    }
+}
 
 /// Loads the configuration. `timeout` is the maximum time to find this machine's address, if the
 /// command line does not contain it.

@@ -3,7 +3,7 @@
 mod address;
 pub(crate) mod args;
 pub(crate) mod check;
-mod config;
+pub(crate) mod config;
 mod fence_watch;
 mod listeners;
 mod logging;
@@ -113,6 +113,7 @@ fn run_node(
     {
         (options, replaced) = load_config(args, BIND_TIMEOUT)?;
     }
+    config::log_security(&options, replaced.as_ref());
     let config = options.node();
     for warning in check::config_warnings(config, replaced.as_ref()) {
         warn!("{warning}");

@@ -1,10 +1,13 @@
 //! `zookeeper check`: finds everything that would prevent a takeover, and changes nothing.
 
-use super::comparison::{self, port_of};
+use super::comparison;
 use super::convert::local::{LocalFiles, OUTDATED_COPIES};
-use super::running::{Process, Srvr};
+use super::convert::memory::MemoryBudget;
+use super::running::{Process, Srvr, has_listener};
 use crate::commands::server::check::check_options;
-use crate::config::drop_in::{ReplacedServer, Translation};
+use crate::commands::server::config::ACLS_ARE_OFF;
+use crate::config::drop_in::{ReplacedServer, Translation, read_client_addr};
+use crate::config::flags::{ASK_FOR_FLAGS, has_stated_flags};
 use crate::config::server_config::is_zoo_cfg;
 use crate::duration;
 use crate::exit::{Failure, OTHER_FAILURE, ignore_broken_pipe};
@@ -20,6 +23,7 @@ use zabkeeper_runtime_mio::server::StartError;
 use zabkeeper_runtime_mio::server::takeover::{
     DataSize, StoredData, ZooKeeperFiles, check_room, check_servers, has_finished_data,
 };
+use zabkeeper_zookeeper::zoo_cfg::JavaFlags;
 
 /// A file that ZooKeeper is writing can look damaged.
 const MAX_READ_ATTEMPTS: usize = 5;
@@ -34,9 +38,10 @@ const MIN_STOP: Duration = Duration::from_secs(2);
 Example, on all machines at about the same time, while ZooKeeper runs:
   zabkeeper zookeeper check /etc/zookeeper/conf/zoo.cfg
 
-Run it as ZooKeeper's user. It reads the flags and directories of the running process, and prints the
-SERVER_JVMFLAGS that the node needs. It converts the data in memory, and needs about 400 bytes for
-each small znode.
+Run it as ZooKeeper's user. It reads the flags and directories of the process at the client port, and
+prints the SERVER_JVMFLAGS that the node needs. It converts the data in memory, and needs about 400
+bytes for each small znode. If that may take more than half of the free memory, it skips the
+conversion, and says so.
 
 Exit codes: 0 no obstacle   1 obstacles   2 wrong command line")]
 pub(super) struct CheckArgs {
@@ -58,8 +63,11 @@ struct CheckReport {
     remarks: Vec<String>,
     /// The process of ZooKeeper, unless it was not found.
     pid: Option<u32>,
+    /// `None` unless all flags of that process are known.
     server_jvmflags: Option<String>,
     data: Option<String>,
+    /// True if the data was not converted, because that might have taken ZooKeeper's memory.
+    conversion_skipped: bool,
     expected_stop_ms: Option<u128>,
     shortest_session_ms: Option<u128>,
 }
@@ -68,32 +76,37 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
     // The warnings name the addresses of refused servers.
     let mut logger = env_logger::Builder::new();
     let _ = logger.filter_level(log::LevelFilter::Warn).format_target(false).try_init();
-    let translate = |flags| Translation::of(&args.file, &ConfigOverrides::default(), flags);
-    let process = Process::with_config(&args.file).or_else(|| {
-        let (options, _) = translate(None).node?;
-        Process::on_port(port_of(options.zookeeper()?.addr.as_deref()?)?)
-    });
+    let client_addr = read_client_addr(&args.file);
+    let process = client_addr.as_deref().and_then(Process::listening_on);
     let flags = process.as_ref().map(Process::flags);
     let Translation { node, errors, takeover_errors, remarks } =
-        translate(flags.as_ref().map(|(flags, _)| flags));
+        Translation::of(&args.file, &ConfigOverrides::default(), flags.as_ref());
+    let complete_flags = flags.as_ref().filter(|flags| flags.doubt().is_none());
     let mut report = CheckReport {
         obstacles: [errors, takeover_errors].concat(),
         remarks: remarks.iter().map(ToString::to_string).collect(),
         pid: process.as_ref().map(|process| process.pid),
-        server_jvmflags: flags.as_ref().map(|(flags, _)| flags.to_variable()),
+        server_jvmflags: complete_flags.map(JavaFlags::to_variable),
         ..CheckReport::default()
     };
-    match flags {
-        None => report.remarks.push(
-            "no running ZooKeeper was found in /proc, so its flags and directories were not compared; \
-             run this beside it, in a container with its process namespace"
-                .to_owned(),
-        ),
-        Some((_, Some(error))) => report.remarks.push(format!(
-            "ZooKeeper's environment or a file of its flags cannot be read ({error}), so flags and \
-             directories may differ unnoticed; run this as its user"
-        )),
-        Some(_) => {}
+    if let Some(doubt) = flags.as_ref().and_then(JavaFlags::doubt) {
+        report.add_doubt_about_flags(&doubt.to_string());
+    }
+    if process.is_none() {
+        // A firewall can forward the port into a container, without a listener in this network.
+        match client_addr.filter(|addr| has_listener(addr) || Srvr::request(addr).is_ok()) {
+            Some(addr) => report.add_doubt_about_flags(&format!(
+                "the process at {addr} is not a Java process that this user can examine in /proc, so \
+                 its flags and directories were not compared. Run this with ZooKeeper's user, group \
+                 and process namespace"
+            )),
+            None => report.remarks.push(
+                "no running ZooKeeper was found at the client port, so its flags and directories were \
+                 not compared; run this beside it, in a container with its network and process \
+                 namespaces"
+                    .to_owned(),
+            ),
+        }
     }
     if let Some((options, server)) = &node {
         if !is_zoo_cfg(&args.file) {
@@ -105,6 +118,9 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
             report.remarks.extend(comparison::compare_ports(process, options, server));
         }
         report.remarks.extend(comparison::unit_remarks(server));
+        if options.zookeeper().is_some_and(|port| port.skips_acls()) {
+            report.remarks.push(ACLS_ARE_OFF.to_owned());
+        }
         report.check_node(options, server, args.wait);
     }
     ignore_broken_pipe(report.print(args.output).map_err(Failure::from))?;
@@ -112,6 +128,14 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
 }
 
 impl CheckReport {
+    fn add_doubt_about_flags(&mut self, reason: &str) {
+        if has_stated_flags() {
+            self.remarks.push(format!("{reason}; SERVER_JVMFLAGS was not verified"));
+        } else {
+            self.obstacles.push(format!("{reason}; to go on, {ASK_FOR_FLAGS}"));
+        }
+    }
+
     fn check_node(&mut self, options: &ServerOptions, server: &ReplacedServer, wait: Duration) {
         match check_options(options, options.admin(), Some(server)) {
             Ok(findings) => {
@@ -192,7 +216,20 @@ impl CheckReport {
                 Some("no transactions; if all voters have none, the tree begins empty".into());
             return Ok(data);
         }
-        let conversion = files.read_tree()?;
+        let budget = MemoryBudget::beside_server();
+        let Some(conversion) = files.read_tree_within(&budget)? else {
+            self.conversion_skipped = true;
+            self.remarks.push(format!(
+                "the conversion was skipped, because it may need more than half of the {} MiB of free \
+                 memory. So it was not verified that the files are intact, that all znodes and ACLs \
+                 carry over, that they fit into the node's memory and disk, and how long the stop \
+                 takes. Run this check with more memory, or try `zabkeeper zookeeper convert` on a \
+                 copy of the files",
+                budget.free_bytes() >> 20
+            ));
+            self.remarks.push(OUTDATED_COPIES.to_owned());
+            return Ok(data);
+        };
         let stop = MIN_STOP + started_at.elapsed() * STOP_PER_CONVERSION_TIME;
         self.remarks.extend(conversion.warnings);
         self.remarks.push(OUTDATED_COPIES.to_owned());
@@ -237,6 +274,9 @@ impl CheckReport {
         let stop =
             self.expected_stop_ms.map(|millis| format!("about {}; {session}", seconds(millis)));
         let result = match self.obstacles.len() {
+            0 if self.conversion_skipped => {
+                "no obstacles on this server, but its data was not verified".to_owned()
+            }
             0 if self.pid.is_some() => "no obstacles on this server".to_owned(),
             0 => "no obstacles on this server, as far as its files show".to_owned(),
             count => pluralize(count, "obstacle"),

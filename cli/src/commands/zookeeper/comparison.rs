@@ -23,7 +23,7 @@ const HIDDEN_DIRS: [(&str, &str); 5] = [
     ("/var/tmp", "PrivateTmp=no"),
 ];
 
-pub(super) fn port_of(addr: &str) -> Option<u16> {
+fn port_of(addr: &str) -> Option<u16> {
     addr.rsplit(':').next()?.parse().ok()
 }
 

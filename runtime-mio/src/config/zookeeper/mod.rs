@@ -111,6 +111,11 @@ impl ZooKeeperConfig {
         Self::with_listeners(Some(addr.into()), None)
     }
 
+    /// True if every client is a super user.
+    pub const fn skips_acls(&self) -> bool {
+        self.skips_acls
+    }
+
     /// Like [`Self::new`], for a port that accepts only TLS.
     pub fn tls_only(tls: ZooKeeperTlsConfig) -> Self {
         Self::with_listeners(None, Some(tls))

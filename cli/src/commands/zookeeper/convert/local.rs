@@ -1,6 +1,7 @@
 //! Converts the files of this machine's server, for a takeover or its check.
 
 use super::import::build_tree;
+use super::memory::{BudgetedFiles, MemoryBudget, is_over_budget};
 use super::progress::Progress;
 use super::server_files::ServerFiles;
 use super::source::{self, SourceState};
@@ -42,6 +43,21 @@ pub(in crate::commands::zookeeper) struct Conversion {
     pub(in crate::commands::zookeeper) shortest_session: Option<Duration>,
 }
 
+impl Conversion {
+    fn of(
+        state: SourceState,
+        mut progress: Progress,
+        mut summary: Summary,
+    ) -> Result<Self, StartError> {
+        let timeouts = state.tree.sessions().map(|session| session.timeout_ms.unsigned_abs());
+        let shortest_session = timeouts.min().map(|millis| Duration::from_millis(millis.into()));
+        let tree = build_tree(state, &mut progress, &mut summary).map_err(refused)?;
+        summary.set_memory_bytes(tree.store.memory_bytes());
+        let description = format!("{}, up to zxid {:#x}", summary.kept.text(), summary.last_zxid);
+        Ok(Self { tree, description, warnings: summary.warnings, shortest_session })
+    }
+}
+
 impl LocalFiles {
     pub(crate) fn of(server: &ReplacedServer) -> Self {
         let layout = &server.layout;
@@ -49,20 +65,34 @@ impl LocalFiles {
     }
 
     /// Converts the scanned files. Without a history, the result is an empty tree.
-    pub(in crate::commands::zookeeper) fn read_tree(&self) -> Result<Conversion, StartError> {
+    fn read_tree(&self) -> Result<Conversion, StartError> {
         let (mut progress, mut summary) = (Progress::new(), Summary::default());
         let state = match &self.scanned {
             Some((server, StoredData::Complete(_))) => {
-                source::read(server, &mut progress, &mut summary).map_err(damaged)?
+                source::read(server, server, &mut progress, &mut summary).map_err(damaged)?
             }
             _ => empty_state(),
         };
-        let timeouts = state.tree.sessions().map(|session| session.timeout_ms.unsigned_abs());
-        let shortest_session = timeouts.min().map(|millis| Duration::from_millis(millis.into()));
-        let tree = build_tree(state, &mut progress, &mut summary).map_err(refused)?;
-        summary.set_memory_bytes(tree.store.memory_bytes());
-        let description = format!("{}, up to zxid {:#x}", summary.kept.text(), summary.last_zxid);
-        Ok(Conversion { tree, description, warnings: summary.warnings, shortest_session })
+        Conversion::of(state, progress, summary)
+    }
+
+    /// Like [`Self::read_tree`], but `None` if the conversion may exceed the budget.
+    pub(in crate::commands::zookeeper) fn read_tree_within(
+        &self,
+        budget: &MemoryBudget,
+    ) -> Result<Option<Conversion>, StartError> {
+        let Some((server, StoredData::Complete(_))) = &self.scanned else {
+            return self.read_tree().map(Some);
+        };
+        let (mut progress, mut summary) = (Progress::new(), Summary::default());
+        let opener = BudgetedFiles { files: server, budget };
+        match source::read(server, &opener, &mut progress, &mut summary) {
+            Ok(state) if budget.allows_conversion(&state.tree) => {
+                Conversion::of(state, progress, summary).map(Some)
+            }
+            Err(error) if !is_over_budget(&error) => Err(damaged(error)),
+            _ => Ok(None),
+        }
     }
 
     fn list(&self) -> Result<ServerFiles, StartError> {

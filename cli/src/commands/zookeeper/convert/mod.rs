@@ -4,6 +4,7 @@ mod acls;
 mod import;
 mod lists;
 pub(crate) mod local;
+pub(super) mod memory;
 pub(super) mod progress;
 mod server_files;
 mod source;

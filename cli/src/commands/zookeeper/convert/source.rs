@@ -10,7 +10,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_zookeeper::data_tree::DataTree;
-use zabkeeper_zookeeper::files::{self, FileError, Problem};
+use zabkeeper_zookeeper::files::{self, FileError, FileOpener, Problem};
 
 const OMISSION_ADVICE: &str = "or leave this server out; you then lose the writes that only it \
                                has, which can include acknowledged ones unless the remaining \
@@ -109,7 +109,8 @@ pub(super) fn read_newest(
     progress: &mut Progress,
     summary: &mut Summary,
 ) -> Result<SourceState, Failure> {
-    let state = pick_newest(servers, summary).and_then(|server| read(server, progress, summary));
+    let state =
+        pick_newest(servers, summary).and_then(|server| read(server, server, progress, summary));
     state.or_else(|error| {
         // The files of a running server can look damaged.
         check_unchanged(servers, allow_changes, summary)?;
@@ -190,8 +191,10 @@ fn pick_newest<'a>(
     Ok(newest.expect("the command line has at least one source").0)
 }
 
+/// Reads the files of `server` through `opener`.
 pub(super) fn read(
     server: &ServerFiles,
+    opener: &dyn FileOpener,
     progress: &mut Progress,
     summary: &mut Summary,
 ) -> Result<SourceState, FileError> {
@@ -202,7 +205,7 @@ pub(super) fn read(
             .report(format_args!("reading {file}: {nodes} znodes, {transactions} transactions"));
     };
     let (tree, report) =
-        files::load(&server.names(), server, MAX_LARGE_VALUE_BYTES, &mut on_progress)?;
+        files::load(&server.names(), opener, MAX_LARGE_VALUE_BYTES, &mut on_progress)?;
     summary.source = server.source.display().to_string();
     summary.snapshot = report.snapshot;
     summary.logs = report.logs;

@@ -115,6 +115,8 @@ fn move_logs_away(machine: &Machine) -> String {
 fn damaged_files_and_a_running_zookeeper_are_errors_that_leave_no_fence() {
     let [mut machine] = with_data();
     let zookeeper = TcpListener::bind(machine.node.addr(Port::ZooKeeper)).unwrap();
+    // This listener is no Java process, so `check` cannot read its flags.
+    machine.flags = Some(String::new());
     assert!(machine.succeed(&["zookeeper", "check"]).contains("the shortest session timeout is"));
     assert!(machine.run(&["server", "--config"]).stderr.contains("If ZooKeeper runs, stop it"));
     drop(zookeeper);

@@ -8,6 +8,7 @@ mod limits;
 mod lines;
 mod local_users;
 pub(crate) mod machine;
+mod scripts;
 mod secured_quorum;
 mod settings;
 mod way_back;

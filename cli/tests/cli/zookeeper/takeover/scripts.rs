@@ -1,0 +1,171 @@
+//! Java's flags in the scripts beside `zoo.cfg`, and in the environment.
+
+use super::machine::{Machine, machines, run_all};
+use crate::cli_support::{RunOutput, run_with_input, to_run_output, zabkeeper_command};
+use std::fs;
+
+const ACLS_ARE_OFF: &str = "ACLs are off";
+/// From Debian's package `zookeeper`.
+const DEBIAN_ENVIRONMENT: &str = "\
+ZOOMAIN=org.apache.zookeeper.server.quorum.QuorumPeerMain
+ZOOCFGDIR=/etc/zookeeper/conf
+ZOO_LOG4J_PROP=INFO,ROLLINGFILE
+JAVA_OPTS=\"\"
+
+# If ZooKeeper is started through systemd, this will only be used for command
+# line tools such as `zkCli.sh` and not for the actual server
+JAVA=/usr/bin/java
+CLASSPATH=\"$ZOOCFGDIR:/usr/share/java/zookeeper.jar\"
+";
+
+/// Runs `server --check`. In the scripts, `SKIP` stands for the flag that turns the ACLs off.
+fn check(machine: &Machine, scripts: &[(&str, &str)], variables: &[(&str, &str)]) -> RunOutput {
+    for (name, text) in scripts {
+        machine.node.write(name, &text.replace("SKIP", "-Dzookeeper.skipACL=yes"));
+    }
+    let mut command = zabkeeper_command(&["server", "--check", "--config"]);
+    command.arg(&machine.node.config_file).envs(variables.iter().copied());
+    let output = to_run_output(&run_with_input(&mut command, b""));
+    for (name, _) in scripts {
+        fs::remove_file(machine.node.path(name)).unwrap();
+    }
+    output
+}
+
+#[track_caller]
+fn assert_asks_for_flags(output: &RunOutput, case: &str) {
+    let asks = output.exit_code == 2 && output.stderr.contains("SERVER_JVMFLAGS");
+    assert!(asks, "{case}: {output:#?}");
+}
+
+#[track_caller]
+fn assert_passes(output: &RunOutput, has_acls: bool, case: &str) {
+    let outcome = (output.exit_code, !output.stderr.contains(ACLS_ARE_OFF));
+    assert_eq!(outcome, (0, has_acls), "{case}: {output:#?}");
+}
+
+#[test]
+fn script_that_may_change_a_relevant_flag_needs_the_variable() {
+    let [machine] = machines();
+    for script in [
+        "JVMFLAGS=SKIP\nif [ \"$STAGE\" != test ]; then\n JVMFLAGS=-Xmx1g\nfi",
+        "SERVER_JVMFLAGS=SKIP\n[ -f /a ] && JVMFLAGS=-Dzookeeper.skipACL=no",
+        "[ -f /run/repair ] &&\n JVMFLAGS=SKIP",
+        "[ -f /run/repair ] || return 0\nJVMFLAGS=SKIP",
+        "A=SKIP\ncase $B in a) A=;; esac\nJVMFLAGS=$A",
+        "repair() {\n JVMFLAGS=SKIP\n}",
+        "JVMFLAGS=SKIP\nunset JVMFLAGS",
+        "JVMFLAGS=SKIP\nJVMFLAGS+=' -Dzookeeper.skipACL=no'",
+        "JVMFLAGS=SKIP true",
+        "JVMFLAGS=SKIP &",
+        "echo JVMFLAGS=SKIP",
+        "cat <<END\nJVMFLAGS=SKIP\nEND",
+        "JVMFLAGS=SKIP\r\n",
+        "\u{feff}JVMFLAGS=SKIP",
+        "JVMFLAGS=\"SKIP",
+        "JAVA_OPTS=SKIP",
+        "KAFKA_OPTS=SKIP",
+        "JAVA_TOOL_OPTIONS=SKIP",
+        "JVMFLAGS=SKIP\n. /etc/site.sh",
+        "source /etc/site.sh",
+        "eval \"$(site-flags)\"",
+        "export $(cat /etc/site)",
+        "read JVMFLAGS </etc/site",
+        "JVMFLAGS=$(cat /etc/site)",
+        "A=`cat /etc/site`\nJVMFLAGS=\"-Xmx1g $A\"",
+        "JVMFLAGS=\"$SITE_FLAGS -Xmx1g\"",
+        "JVMFLAGS=-D$NAME=true",
+        "JVMFLAGS=@/etc/jvm.options",
+        "export JDK_JAVA_OPTIONS=@$HOME/jvm.options",
+        "JVMFLAGS=-XX:VMOptionsFile=$HOME/jvm.options",
+    ] {
+        let scripts = [("java.env", script)];
+        assert_asks_for_flags(&check(&machine, &scripts, &[]), script);
+        let stated = [("SERVER_JVMFLAGS", "-Djute.maxbuffer=2000000")];
+        assert_passes(&check(&machine, &scripts, &stated), true, script);
+    }
+}
+
+#[test]
+fn variable_with_other_flags_does_not_hide_a_required_login() {
+    let [machine] = machines();
+    let script = "[ -f /a ] && JVMFLAGS=-Dzookeeper.sessionRequireClientSASLAuth=true";
+    let scripts = [("java.env", script)];
+    assert_asks_for_flags(&check(&machine, &scripts, &[("SERVER_JVMFLAGS", "-Xmx1g")]), script);
+    assert_passes(&check(&machine, &scripts, &[("SERVER_JVMFLAGS", "")]), true, script);
+}
+
+#[test]
+fn plain_assignments_apply_and_harmless_commands_pass() {
+    let [machine] = machines();
+    for script in [
+        "export JVMFLAGS=\" -Xmx1024m -Xms1024m SKIP\" # it's Bitnami's form",
+        "A='SKIP'; SERVER_JVMFLAGS=\"${SERVER_JVMFLAGS:-} \\\n ${A}\"\nexport SERVER_JVMFLAGS",
+        "ulimit -n 8192\nif [ -z \"$JAVA_HOME\" ]; then\n JAVA_HOME=/a\nfi\nJVMFLAGS=SKIP",
+        "DIR=\"$(cd \"$(dirname \"$0\")\"; pwd)\"\nJVMFLAGS=\"SKIP -Xloggc:$DIR/gc-`date +%s`\"",
+        "JVMFLAGS=\"SKIP -Xmx${HEAP:-1000}m -Dhost=$(hostname -f)\"\n[ -d /a ] || mkdir /a",
+    ] {
+        assert_passes(&check(&machine, &[("java.env", script)], &[]), false, script);
+    }
+    for script in [
+        "[ -f /big ] && export JVMFLAGS=\"$JVMFLAGS -Xmx8g\"",
+        "JVMFLAGS=\"${JVMFLAGS:--Xmx512m}\"\r\n\r\n",
+        "# JVMFLAGS=SKIP\nfor jar in /a/*.jar; do CLASSPATH=$jar:$CLASSPATH; done",
+        "export CLIENT_JVMFLAGS=\"$CLIENT_JVMFLAGS $(cat /etc/site)\"",
+    ] {
+        assert_passes(&check(&machine, &[("zookeeper-env.sh", script)], &[]), true, script);
+    }
+}
+
+#[test]
+fn debians_service_uses_only_its_own_variable_and_script() {
+    let [machine] = machines();
+    let with_line = |line: &str| {
+        check(&machine, &[("environment", &format!("{DEBIAN_ENVIRONMENT}{line}"))], &[])
+    };
+    assert_passes(&with_line(""), true, "the stock script");
+    assert_passes(&with_line("JAVA_OPTS=\"$JAVA_OPTS SKIP\""), false, "JAVA_OPTS");
+    assert_passes(&with_line("JVMFLAGS=-Djute.maxbuffer=2000000"), true, "no flag of security");
+    assert_asks_for_flags(&with_line("JVMFLAGS=SKIP"), "JVMFLAGS");
+    let scripts = [("environment", DEBIAN_ENVIRONMENT), ("java.env", "JVMFLAGS=SKIP")];
+    assert_asks_for_flags(&check(&machine, &scripts, &[]), "java.env");
+}
+
+#[test]
+fn file_of_options_in_the_environment_needs_the_variable() {
+    let [machine] = machines();
+    for variable in [
+        ("JDK_JAVA_OPTIONS", "@jvm.options"),
+        ("JAVA_TOOL_OPTIONS", "-XX:VMOptionsFile=jvm.options"),
+        ("_JAVA_OPTIONS", "-XX:Flags=.hotspotrc"),
+        ("KAFKA_OPTS", "-Xmx1g @jvm.options"),
+    ] {
+        assert_asks_for_flags(&check(&machine, &[], &[variable]), variable.0);
+        let stated = [variable, ("SERVER_JVMFLAGS", "")];
+        assert_passes(&check(&machine, &[], &stated), true, variable.0);
+    }
+    for name in ["SERVER_JVMFLAGS", "JVMFLAGS"] {
+        let variables = [("SERVER_JVMFLAGS", ""), (name, "@jvm.options")];
+        assert_asks_for_flags(&check(&machine, &[], &variables), name);
+    }
+}
+
+#[test]
+fn copies_of_a_long_variable_are_limited() {
+    let [machine] = machines();
+    let copies: String = (0..100).map(|index| format!("A{index}=$A\n")).collect();
+    let script = format!("A={}\n{copies}JVMFLAGS=$A", "x".repeat(60_000));
+    assert_asks_for_flags(&check(&machine, &[("java.env", &script)], &[]), "6 MB of copies");
+}
+
+#[test]
+fn start_logs_the_origin_of_each_flag_and_that_acls_are_off() {
+    let mut machines = machines::<1>();
+    machines[0].node.write("java.env", "\nJVMFLAGS=-Dzookeeper.skipACL=yes");
+    machines[0].flags = Some("-Dzookeeper.superUser=secret".to_owned());
+    run_all(&mut machines, 1);
+    let node = &machines[0].node;
+    node.wait_for_log(&["skipACL from", "java.env:2", "superUser from SERVER_JVMFLAGS"]);
+    node.wait_for_log(&["WARN", ACLS_ARE_OFF]);
+    assert!(!node.log().contains("secret"));
+}
