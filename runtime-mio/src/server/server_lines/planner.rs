@@ -5,6 +5,7 @@ use super::record::{Names, Record};
 use super::report::{ServerLine, server_name};
 use super::survey::{Answer, Survey};
 use super::target::{assign_names, find_target};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use zabkeeper_core::types::{ChangeId, NodeId};
 use zabkeeper_core::zab::{
@@ -229,7 +230,7 @@ impl<'a> Planner<'a> {
     }
 
     fn move_members(&self, must_move: impl Fn(NodeId, &Member) -> bool) -> Option<Change> {
-        let (mut nodes, mut steps) = (Vec::new(), Vec::new());
+        let mut moves = BTreeMap::new();
         for (node, member) in self.members.members() {
             let Some(line) = self.line_of(*node).filter(|line| !line.is_at(member)) else {
                 continue;
@@ -245,11 +246,27 @@ impl<'a> Planner<'a> {
             let is_in_the_way = self.survey.is_displaced(member)
                 && self.record.lines.values().any(|it| it != line && it.has_quorum_addr_of(member));
             if (has_arrived || is_in_the_way) && !is_released(member) && must_move(*node, member) {
-                nodes.push(*node);
-                steps.push(ChangeStep::SetAddresses { node: *node, addresses });
+                moves.insert(*node, (line, addresses));
             }
         }
+        // The leader would refuse all moves if one led to the address of a member that stays.
+        while let Some((&blocked, _)) = moves.iter().find(|(_, (line, _))| {
+            self.member_at(line).is_some_and(|holder| !moves.contains_key(&holder))
+        }) {
+            moves.remove(&blocked);
+        }
+        let nodes: Vec<_> = moves.keys().copied().collect();
+        let mut steps = Vec::new();
+        for (node, (_, addresses)) in moves {
+            steps.push(ChangeStep::SetAddresses { node, addresses });
+        }
         self.change(format!("setting the addresses of {}", self.labels(&nodes)), steps)
+    }
+
+    /// The member that has the quorum address of this line.
+    fn member_at(&self, line: &ServerLine) -> Option<NodeId> {
+        let mut members = self.members.members().iter();
+        members.find(|(_, member)| line.has_quorum_addr_of(member)).map(|(node, _)| *node)
     }
 
     /// The empty server that waits in the place of a member, and the addresses of that place. A
@@ -323,6 +340,7 @@ impl<'a> Planner<'a> {
             // As in release 0.4.0, an observer without data needs no changed line.
             if !record.pending.contains(&id) && !line.is_observer
                 || self.member_of(id).is_some()
+                || self.member_at(line).is_some()
                 || self.has_directory_of(server)
                 || self.may_have_other_writes(server)
             {
