@@ -1,5 +1,6 @@
 //! What a server tells the others about its data directory.
 
+use super::record::Record;
 use serde::{Deserialize, Serialize};
 use zabkeeper_core::store::{ImportedLifetime, Store};
 use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Txid};
@@ -91,6 +92,8 @@ pub(crate) struct Inventory {
     pub(crate) members_version: [u64; 2],
     pub(crate) voter_count: usize,
     pub(crate) is_voter: bool,
+    /// True if its members had not finished following the recorded lines.
+    pub(crate) has_pending_lines: bool,
     /// `None` for a node that runs, and for a state that cannot be read.
     pub(crate) last_write: Option<LastWrite>,
     pub(crate) has_writes: bool,
@@ -116,6 +119,7 @@ impl Inventory {
             voter_count: members.voters().count(),
             last_write: None,
             is_voter: members.is_voter(node),
+            has_pending_lines: Record::read(members).is_some_and(|it| !it.pending.is_empty()),
             has_writes,
             keys,
         })

@@ -28,7 +28,7 @@ pub(crate) enum Obstacle {
     EarlierData(u32),
 }
 
-/// Another listed voter that has data.
+/// Another listed server that has data.
 pub(super) struct Holder<'a> {
     pub(super) id: u32,
     pub(super) inventory: Inventory,
@@ -96,7 +96,7 @@ impl Holder<'_> {
     }
 }
 
-/// The other listed voters that have data.
+/// The other listed servers that have data. Of other ensembles, only voters count.
 pub(super) struct Holders<'a> {
     same_ensemble: Vec<Holder<'a>>,
     pub(super) other_ensembles: Vec<Holder<'a>>,
@@ -107,7 +107,7 @@ pub(super) struct Holders<'a> {
 impl<'a> Holders<'a> {
     pub(super) fn find(own: &Inventory, servers: &ServerList, survey: &'a Survey) -> Self {
         let (mut same_ensemble, mut other_ensembles) = (Vec::new(), Vec::new());
-        for (id, line) in servers.other_voters() {
+        for (id, line) in servers.others() {
             // A wrong host name can lead back to this server.
             let answer = survey.at_line(line);
             let answer = answer.filter(|it| it.report.servers.own_id != servers.own_id);
@@ -119,7 +119,7 @@ impl<'a> Holders<'a> {
             let holder = Holder { id, inventory, answer };
             if inventory.cluster == own.cluster && !has_diverged {
                 same_ensemble.push(holder);
-            } else if lists_server(answer, servers) {
+            } else if !line.is_observer && lists_server(answer, servers) {
                 other_ensembles.push(holder);
             }
         }
@@ -204,9 +204,14 @@ fn find_obstacle(
         return Some(Obstacle::EarlierData(id));
     }
     let (mut absent, mut is_any_starting) = (Vec::new(), false);
-    for (id, line) in servers.other_voters() {
-        let answer = survey.at_line(line);
-        let is_holder = holders.all().any(|holder| holder.id == id);
+    for (id, line) in servers.others() {
+        // The original of a copy may be listed as an observer.
+        if line.is_observer && own.standing != Standing::Copy {
+            continue;
+        }
+        // If servers have swapped addresses, one that answers here says nothing about `server.id`.
+        let answer = survey.at_line(line).filter(|it| it.report.servers.own_id == id);
+        let is_holder = answer.is_some() && holders.all().any(|holder| holder.id == id);
         let is_starting = answer.is_some_and(|it| it.report.stage == Stage::Starting);
         let is_empty =
             !is_starting && answer.is_some_and(|it| !it.is_member() && it.inventory().is_none());
@@ -231,21 +236,26 @@ fn find_obstacle(
     may_be_clone.then_some(Obstacle::MissingVoters)
 }
 
-/// True if the directories of all voters are at the lines, and most of them under new numbers.
-/// Otherwise, the original of a copy may be running, or may return.
+/// True if the directories of all voters are at the lines, and all under new numbers.
+/// Otherwise, the original of a copy may be running, or may return. A copy that was made during a
+/// change of the members does not know the voters.
 fn is_renumbered_ensemble(own: &Inventory, holders: &Holders<'_>) -> bool {
-    let (mut voters, mut originals) = (BTreeSet::new(), BTreeSet::new());
+    let mut voters = BTreeSet::new();
     if own.is_voter {
         voters.insert(own.directory);
     }
-    for holder in holders.same_ensemble.iter().filter(|holder| holder.inventory.is_voter) {
-        let directory = holder.inventory.directory;
-        voters.insert(directory);
-        if holder.is_original() && directory != own.directory {
-            originals.insert(directory);
+    for holder in &holders.same_ensemble {
+        let Inventory { directory, is_voter, members_version, .. } = holder.inventory;
+        // An older directory may be that of a voter that has been replaced since.
+        if !is_voter || members_version < own.members_version {
+            continue;
         }
+        if holder.is_original() && directory != own.directory {
+            return false;
+        }
+        voters.insert(directory);
     }
-    voters.len() >= own.voter_count && 2 * originals.len() < own.voter_count
+    !own.has_pending_lines && voters.len() >= own.voter_count
 }
 
 /// True if a running node must start again, so that [`judge`] decides about its directory.

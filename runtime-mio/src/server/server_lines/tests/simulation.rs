@@ -179,6 +179,10 @@ impl Scenario {
             volumes.push((id, mem::replace(&mut self.world.machine(id).disk, empty)));
             self.world.start(id)?;
         }
+        // Beside empty servers, the copy of a single server is a quorum, for ZooKeeper too.
+        volumes.sort_by_key(|(_, volume)| {
+            volume.is_copy && volume.stored_member().is_some_and(|stored| stored.is_sole_voter())
+        });
         for (id, volume) in volumes {
             self.pass_time(3 * TICKS_PER_SECOND)?;
             // The ensemble may have replaced the server by now.

@@ -61,6 +61,7 @@ const SINGLE: Inventory = Inventory {
     members_version: [1, 1],
     voter_count: 1,
     is_voter: true,
+    has_pending_lines: false,
     last_write: Some(LastWrite { change: 9, value: 9, value_millis: 900, acl_changes: 0 }),
     has_writes: true,
     keys: Some(5),
@@ -165,11 +166,32 @@ fn copy_of_one_of_several_voters_runs_only_if_all_their_directories_are_listed()
 }
 
 #[test]
-fn copy_does_not_stand_in_for_the_silent_one_of_two_voters() {
-    let copy = |directory| Inventory { directory, voter_count: 2, ..COPY };
+fn copies_do_not_run_with_a_voter_that_has_kept_its_myid() {
+    let copy = |directory| Inventory { directory, voter_count: 3, ..COPY };
     let moved = Inventory { standing: Standing::NewLines, ..copy(2) };
-    assert_eq!(verdict(copy(1), [Waits(moved), Empty]), Verdict::Wait(Obstacle::MissingVoters));
-    assert_eq!(verdict(copy(1), [Waits(copy(2)), Empty]), Verdict::Run);
+    let others = [Waits(moved), Waits(copy(3))];
+    assert_eq!(verdict(copy(1), others), Verdict::Wait(Obstacle::MissingVoters));
+}
+
+#[test]
+fn copy_waits_unless_the_answers_rule_out_its_original() {
+    let missing_voters = Verdict::Wait(Obstacle::MissingVoters);
+    assert_eq!(verdict(COPY, [Empty, Empty]), Verdict::Run);
+    let growing = Inventory { has_pending_lines: true, ..COPY };
+    assert_eq!(verdict(growing, [Empty, Empty]), missing_voters);
+
+    let copy = |directory| Inventory { directory, voter_count: 3, members_version: [4, 1], ..COPY };
+    let replaced = Inventory { members_version: [1, 1], ..copy(3) };
+    assert_eq!(verdict(copy(1), [Waits(copy(2)), Waits(replaced)]), missing_voters);
+
+    let mut swapped = survey([Empty, Empty]);
+    swapped.answers.get_mut("zk2:5003").unwrap().report.servers.own_id = 5;
+    assert_eq!(judge(&COPY, &servers(1, lines(1..=3)), &swapped), waits_for(&[2]));
+
+    let mut with_observer = servers(1, lines(1..=3));
+    with_observer.lines.get_mut(&2).unwrap().is_observer = true;
+    assert_eq!(judge(&COPY, &with_observer, &survey([Silent, Empty])), waits_for(&[2]));
+    assert_eq!(judge(&COPY, &with_observer, &survey([Waits(SINGLE), Empty])), Verdict::Join);
 }
 
 #[test]
