@@ -231,16 +231,6 @@ impl ZooKeeperFields {
                  ZooKeeper's HTTP ports too, set ZooKeeper.AdminServerAddr and MetricsAddr",
             ));
         }
-        if let Some(HttpPort { host, port, .. }) =
-            config.http.admin_server.as_ref().filter(|_| is_run)
-        {
-            remarks.push(server.file.diagnostic(format!(
-                "the node's AdminServer listens on {}, without TLS or logins. It has only the commands \
-                 ruok, isro and monitor, not stat, srvr, connections, leader or snapshot. To close \
-                 it, set admin.enableServer=false",
-                listen_addr(host, *port)
-            )));
-        }
         let tls = tls_port.map(|tls| {
             TlsFields::new(tls, (tls.port > 0).then(|| listen_addr(&tls.host, tls.port)), remarks)
         });

@@ -15,6 +15,7 @@ pub(crate) fn remarks_on_options(
     let limits = ClientLimits::of(options);
     let texts = [
         words_remark(config, options),
+        admin_server_remark(options),
         (!config.has_extended_types)
             .then(|| "extendedTypesEnabled is off, but clients can create TTL nodes".to_owned()),
         value_remark(server.flags.requested_buffer_bytes()?, options.node().net.value_bytes),
@@ -30,6 +31,15 @@ fn words_remark(config: &ZooConfig, options: &ServerOptions) -> Option<String> {
     Some(format!(
         "without a whitelist, the node answers {words}; if your monitoring needs stat, cons, wchs \
          or dump, which ZooKeeper 3.4 answered, list all words in ZooKeeper.Words"
+    ))
+}
+
+fn admin_server_remark(options: &ServerOptions) -> Option<String> {
+    let addr = options.zookeeper()?.admin_server_addr.as_ref()?;
+    Some(format!(
+        "the node's AdminServer listens on {addr}, without TLS or logins. It has only the commands \
+         ruok, isro and monitor, not stat, srvr, connections, leader or snapshot. To close it, set \
+         admin.enableServer=false"
     ))
 }
 

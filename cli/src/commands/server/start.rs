@@ -69,7 +69,7 @@ pub(super) fn start_in_place_of(
         _ => failure.into(),
     })?;
     let zookeeper_http = start_zookeeper_http(&options, Some(&sockets))?;
-    let mut files = LocalFiles::of(&replaced);
+    let mut files = LocalFiles::of(&replaced, &options);
     let node_dir = options.node().data_dir.clone();
     let fence = files.fence();
     if !takeover::has_finished_data(&node_dir) {

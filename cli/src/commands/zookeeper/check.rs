@@ -149,7 +149,7 @@ impl CheckReport {
         }
         self.obstacles.extend(server.layout.check_data_dir_is_visible().err());
         let srvr = self.request_srvr(options);
-        let mut files = LocalFiles::of(server);
+        let mut files = LocalFiles::of(server, options);
         let mut result = self.check_files(&mut files, options, server);
         for _ in 1..MAX_READ_ATTEMPTS {
             if result.is_err() && files.check_unchanged().is_err() {

@@ -9,7 +9,6 @@ use crate::exit::Failure;
 use crate::output::{excerpt, pluralize};
 use std::time::{SystemTime, UNIX_EPOCH};
 use zabkeeper_core::api::Secret;
-use zabkeeper_core::service::Limits;
 use zabkeeper_core::store::{
     ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder,
 };
@@ -112,12 +111,12 @@ pub(super) fn build_tree(
     let mut dropped = DroppedNodes::default();
     let mut refused = BoundedList::default();
     let mut large_values = BoundedList::default();
-    let limits = Limits::default();
-    let mut lists = ListSizes::new(limits.memory_bytes / 4 * 3);
+    let limits = summary.limits.net.clone();
+    let mut lists = ListSizes::new(limits.clients_memory / 4 * 3);
     for (index, (path, node)) in tree.into_iter().enumerate() {
         progress.report(format_args!("converting: {index} of {total} znodes"));
         lists.add(&path);
-        if let Some(data) = node.data.as_ref().filter(|it| it.len() > limits.max_value_bytes) {
+        if let Some(data) = node.data.as_ref().filter(|it| it.len() > limits.value_bytes) {
             large_values.push(|| format!("{} ({} bytes)", excerpt(&path), data.len()));
         }
         let acl = acls.convert(&path, node.acl.clone());
@@ -139,16 +138,17 @@ pub(super) fn build_tree(
     report_oversized_lists(lists, summary);
     if large_values.count > 0 {
         summary.warnings.push(format!(
-            "values above 1 MiB are kept, but clients can write such values only with a raised \
+            "values above {} bytes are kept, but clients can write such values only with a raised \
              Limits.ValueBytes (jute.maxbuffer): {}",
+            limits.value_bytes,
             large_values.join(", ")
         ));
     }
-    if summary.kept.sessions > limits.max_clients {
+    if summary.kept.sessions > limits.clients {
         summary.warnings.push(format!(
-            "there are {} sessions, but by default a node accepts {} connections, and the first \
-             one serves all clients; raise Limits.Clients",
-            summary.kept.sessions, limits.max_clients
+            "there are {} sessions, but a node accepts {} connections, and the first one serves \
+             all clients; raise Limits.Clients",
+            summary.kept.sessions, limits.clients
         ));
     }
     summary.warnings.extend(acls.warnings());

@@ -5,7 +5,7 @@ use super::memory::{BudgetedFiles, MemoryBudget, is_over_budget};
 use super::progress::Progress;
 use super::server_files::ServerFiles;
 use super::source::{self, SourceState};
-use super::summary::Summary;
+use super::summary::{NodeLimits, Summary};
 use crate::config::drop_in::ReplacedServer;
 use crate::exit::Failure;
 use crate::files::durable;
@@ -17,7 +17,7 @@ use std::{fs, io};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::ImportedTree;
 use zabkeeper_runtime_mio::backup::stage_imported_tree;
-use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
 use zabkeeper_runtime_mio::server::StartError;
 use zabkeeper_runtime_mio::server::takeover::{DataSize, Position, StoredData, ZooKeeperFiles};
 use zabkeeper_zookeeper::data_tree::{DataNode, DataTree, PersistedStat, RawAclEntry};
@@ -33,6 +33,7 @@ pub(in crate::commands::zookeeper) const OUTDATED_COPIES: &str = "after the swit
 pub(crate) struct LocalFiles {
     data_dir: PathBuf,
     log_dir: PathBuf,
+    limits: NodeLimits,
     scanned: Option<(ServerFiles, StoredData)>,
 }
 
@@ -59,14 +60,19 @@ impl Conversion {
 }
 
 impl LocalFiles {
-    pub(crate) fn of(server: &ReplacedServer) -> Self {
+    pub(crate) fn of(server: &ReplacedServer, options: &ServerOptions) -> Self {
         let layout = &server.layout;
-        Self { data_dir: layout.data_dir.clone(), log_dir: layout.log_dir.clone(), scanned: None }
+        Self {
+            data_dir: layout.data_dir.clone(),
+            log_dir: layout.log_dir.clone(),
+            limits: NodeLimits::of(options),
+            scanned: None,
+        }
     }
 
     /// Converts the scanned files. Without a history, the result is an empty tree.
     fn read_tree(&self) -> Result<Conversion, StartError> {
-        let (mut progress, mut summary) = (Progress::new(), Summary::default());
+        let (mut progress, mut summary) = (Progress::new(), Summary::for_node(self.limits.clone()));
         let state = match &self.scanned {
             Some((server, StoredData::Complete(_))) => {
                 source::read(server, server, &mut progress, &mut summary).map_err(damaged)?
@@ -84,7 +90,7 @@ impl LocalFiles {
         let Some((server, StoredData::Complete(_))) = &self.scanned else {
             return self.read_tree().map(Some);
         };
-        let (mut progress, mut summary) = (Progress::new(), Summary::default());
+        let (mut progress, mut summary) = (Progress::new(), Summary::for_node(self.limits.clone()));
         let opener = BudgetedFiles { files: server, budget };
         match source::read(server, &opener, &mut progress, &mut summary) {
             Ok(state) if budget.allows_conversion(&state.tree) => {

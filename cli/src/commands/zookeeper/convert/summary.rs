@@ -4,9 +4,28 @@ use crate::output::{OutputFormat, escape_controls, pluralize, print_json, shell_
 use serde::Serialize;
 use std::io::{self, Write};
 use std::path::Path;
-use zabkeeper_runtime_mio::server::default_tree_bytes;
+use zabkeeper_runtime_mio::config::{NetLimits, ServerOptions};
+use zabkeeper_runtime_mio::server::{ClientLimits, default_tree_bytes};
 
 const BYTES_PER_MEGABYTE: usize = 1_000_000;
+
+/// The limits with which the warnings compare the data. Without a node, these are the defaults.
+#[derive(Clone, Default)]
+pub(super) struct NodeLimits {
+    pub(super) net: NetLimits,
+    /// `None` if it depends on the memory of the machine.
+    tree_bytes: Option<usize>,
+}
+
+impl NodeLimits {
+    pub(super) fn of(options: &ServerOptions) -> Self {
+        let node = options.node();
+        Self {
+            net: NetLimits { clients: ClientLimits::of(options).connections, ..node.net.clone() },
+            tree_bytes: Some(node.core.limits.state_bytes).filter(|bytes| *bytes != usize::MAX),
+        }
+    }
+}
 
 /// The fields are those of the JSON output.
 #[derive(Default, Serialize)]
@@ -27,6 +46,8 @@ pub(super) struct Summary {
     /// The size of the tree, as `Limits.TreeBytes` counts it.
     memory_bytes: usize,
     next_command: String,
+    #[serde(skip)]
+    pub(super) limits: NodeLimits,
 }
 
 #[derive(Serialize)]
@@ -63,9 +84,14 @@ impl Summary {
         Self { file, next_command, ..Self::default() }
     }
 
+    pub(super) fn for_node(limits: NodeLimits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
     pub(super) fn set_memory_bytes(&mut self, bytes: usize) {
         self.memory_bytes = bytes;
-        if let Some(limit) = default_tree_bytes().filter(|limit| bytes >= *limit) {
+        let limit = self.limits.tree_bytes.or_else(default_tree_bytes);
+        if let Some(limit) = limit.filter(|limit| bytes >= *limit) {
             self.warnings.push(format!(
                 "the tree needs {} MB, but on this machine, a node refuses writes from {} MB on; \
                  give the nodes more memory, or raise Limits.TreeBytes",

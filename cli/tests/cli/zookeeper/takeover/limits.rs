@@ -74,6 +74,21 @@ fn remarks_state_the_limits_that_the_node_gets() {
 }
 
 #[test]
+fn check_compares_the_data_with_the_limits_of_the_settings() {
+    let [machine] = machines();
+    machine.add_data();
+    let settings = json!({
+        "Limits": {"ValueBytes": 2, "FreeBytes": 0},
+        "ZooKeeper": {"AdminServerAddr": machine.node.admin_addr},
+    });
+    machine.node.write("settings.json", &settings.to_string());
+    let report = machine.run(&["zookeeper", "check"]).stdout;
+    assert!(report.contains("values above 2 bytes are kept"), "{report}");
+    let admin_server = format!("AdminServer listens on {}", machine.node.admin_addr);
+    assert!(report.contains(&admin_server), "{report}");
+}
+
+#[test]
 fn too_many_voters_get_a_warning() {
     let [machine] = machines();
     for id in 2..=16 {
