@@ -1,7 +1,7 @@
 //! The counters and durations that ZooKeeper has too, with its names for them.
 
 use super::{Counter, Metrics, Timer};
-use zabkeeper_zookeeper::words::{Durations, Figure, Figures};
+use zabkeeper_zookeeper::words::{Durations, Figure, TypedFigures};
 
 /// Each figure is the sum of its counters.
 const COUNTERS: &[(&str, &[Counter])] = &[
@@ -35,8 +35,8 @@ const SUMMARIES: &[(&str, Timer, Percentiles)] = &[
 
 impl Metrics {
     /// The part of ZooKeeper's figures that a node has even while it does not serve.
-    pub(crate) fn zookeeper_figures(&self) -> Figures {
-        let mut figures = Figures::new();
+    pub(crate) fn zookeeper_figures(&self) -> TypedFigures {
+        let mut figures = TypedFigures::new();
         for (name, counters) in COUNTERS {
             let sum = counters.iter().map(|counter| self.count(*counter)).sum();
             figures.push((name, Figure::Counter(sum)));

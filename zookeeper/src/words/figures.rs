@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 /// Figures with their names in ZooKeeper, without the prefix `zk_` that `mntr` adds.
-pub type Figures = Vec<(&'static str, Figure)>;
+pub type TypedFigures = Vec<(&'static str, Figure)>;
 
 /// What `mntr` and `isro` report, for ZooKeeper's HTTP ports.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct MonitorReport {
-    pub figures: Figures,
+    pub figures: TypedFigures,
     pub refuses_writes: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct Durations {
 }
 
 /// The keys and values of `mntr` and the AdminServer, where a summary has a key for each statistic.
-pub fn flatten(figures: Figures) -> Vec<(String, String)> {
+pub fn flatten(figures: TypedFigures) -> Vec<(String, String)> {
     let mut entries = Vec::new();
     for (name, figure) in figures {
         match figure {

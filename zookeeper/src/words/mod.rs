@@ -9,12 +9,12 @@ mod source;
 mod summaries;
 mod whitelist;
 
-pub use figures::{Durations, Figure, Figures, MonitorReport, flatten};
+pub use figures::{Durations, Figure, MonitorReport, TypedFigures, flatten};
 pub use source::{
     Client, ClientSession, Environment, FollowerCounts, Latency, Mode, Resources, Settings,
     Summary, WordSource,
 };
-pub use summaries::monitor_figures;
+pub use summaries::{Figures, all_figures, monitor_figures};
 pub use whitelist::{UnknownWord, Whitelist};
 
 use std::fmt::{self, Write};
@@ -83,7 +83,7 @@ fn write_reply(word: Word, source: &impl WordSource, out: &mut String) -> fmt::R
         (Word::Envi, _) => summaries::write_environment(source, out),
         (Word::Ruok, _) | (_, None) => out.write_str(reply_without_state(word)),
         // Clients send this word only during a read-only session, which this server never opens.
-        (Word::Isro, Some(summary)) if summary.refuses_writes => out.write_str("ro"),
+        (Word::Isro, Some(_)) if source.refuses_writes() => out.write_str("ro"),
         (Word::Isro, Some(_)) => out.write_str("rw"),
         (Word::Srvr, Some(summary)) => {
             summaries::write_version(source, out)?;

@@ -1,6 +1,6 @@
 //! The facts that the four-letter words report.
 
-use super::figures::Figures;
+use super::figures::TypedFigures;
 use crate::ConnStats;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,7 +21,19 @@ pub trait WordSource {
     fn resources(&self) -> Resources;
 
     /// The counters and summaries of `mntr`.
-    fn counted_figures(&self) -> Figures;
+    fn counted_figures(&self) -> TypedFigures {
+        TypedFigures::new()
+    }
+
+    /// True while a disk or the tree is full.
+    fn refuses_writes(&self) -> bool {
+        false
+    }
+
+    /// The time for which the node has been the leader.
+    fn leader_uptime(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// The node's configuration.
     fn settings(&self) -> Settings;
@@ -65,8 +77,6 @@ pub enum Mode {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct Summary {
     pub mode: Mode,
-    /// True while a disk or the tree is full.
-    pub refuses_writes: bool,
     pub zxid: Revision,
     pub latency: Latency,
     pub packets_received: u64,
@@ -84,7 +94,6 @@ pub struct Summary {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct Resources {
     pub uptime: Duration,
-    pub leader_uptime: Duration,
     pub ephemerals: usize,
     pub data_bytes: usize,
     pub open_file_descriptors: usize,

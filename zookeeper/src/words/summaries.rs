@@ -1,6 +1,6 @@
 //! The replies of a fixed size.
 
-use super::figures::{Figure, Figures, flatten};
+use super::figures::{Figure, TypedFigures, flatten};
 use super::source::{FollowerCounts, Mode, Summary, WordSource};
 use std::fmt::{self, Display, Write};
 use zabkeeper_core::zab::Membership;
@@ -54,13 +54,28 @@ pub(super) fn write_monitor(
     summary: &Summary,
     out: &mut String,
 ) -> fmt::Result {
-    let figures = flatten(monitor_figures(source, summary));
+    let figures = flatten(all_figures(source, summary));
     figures.iter().try_for_each(|(key, value)| writeln!(out, "zk_{key}\t{value}"))
 }
 
-/// What `mntr`, the AdminServer and the port for Prometheus report.
+/// The keys of `mntr` without the prefix `zk_`, and their values.
+#[doc(hidden)]
+pub type Figures = Vec<(&'static str, String)>;
+
+/// The result of [`all_figures`] as text, without the summaries.
+#[doc(hidden)]
 pub fn monitor_figures(source: &impl WordSource, summary: &Summary) -> Figures {
-    let mut out = Figures::new();
+    let to_text = |(name, figure)| match figure {
+        Figure::Gauge(text) => Some((name, text)),
+        Figure::Counter(count) => Some((name, count.to_string())),
+        Figure::Summary(_) => None,
+    };
+    all_figures(source, summary).into_iter().filter_map(to_text).collect()
+}
+
+/// What `mntr`, the AdminServer and the port for Prometheus report.
+pub fn all_figures(source: &impl WordSource, summary: &Summary) -> TypedFigures {
+    let mut out = TypedFigures::new();
     let state = mode_name(summary.mode);
     add_figures(&mut out, &[("version", &version(source)), ("server_state", &state)]);
     let peer_state = match summary.mode {
@@ -97,13 +112,13 @@ pub fn monitor_figures(source: &impl WordSource, summary: &Summary) -> Figures {
     add_figures(&mut out, &figures);
     if summary.mode == Mode::Leader {
         add_followers(&mut out, resources.followers);
-        add_figures(&mut out, &[("leader_uptime", &resources.leader_uptime.as_millis())]);
+        add_figures(&mut out, &[("leader_uptime", &source.leader_uptime().as_millis())]);
     }
     out.extend(source.counted_figures());
     out
 }
 
-fn add_followers(out: &mut Figures, followers: FollowerCounts) {
+fn add_followers(out: &mut TypedFigures, followers: FollowerCounts) {
     let figures: [Entry<'_>; 6] = [
         ("learners", &followers.connected),
         ("followers", &followers.connected_voters),
@@ -197,7 +212,7 @@ pub(super) fn write_watches(summary: &Summary, out: &mut String) -> fmt::Result 
 /// A key and its value.
 type Entry<'a> = (&'static str, &'a dyn Display);
 
-fn add_figures(out: &mut Figures, entries: &[Entry<'_>]) {
+fn add_figures(out: &mut TypedFigures, entries: &[Entry<'_>]) {
     out.extend(entries.iter().map(|(key, value)| (*key, Figure::Gauge(value.to_string()))));
 }
 

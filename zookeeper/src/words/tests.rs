@@ -45,7 +45,6 @@ impl WordSource for TestNode {
     fn summary(&self) -> Option<Summary> {
         Some(Summary {
             mode: self.mode?,
-            refuses_writes: false,
             zxid: Revision::new(255),
             latency: latency(),
             packets_received: 5,
@@ -66,10 +65,6 @@ impl WordSource for TestNode {
             synced_learners: 1,
         };
         Resources { followers, ..Resources::default() }
-    }
-
-    fn counted_figures(&self) -> Figures {
-        Figures::new()
     }
 
     fn settings(&self) -> Settings {

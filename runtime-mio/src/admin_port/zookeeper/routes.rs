@@ -7,7 +7,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use serde_json::{Number, Value};
 use std::time::Duration;
-use zabkeeper_zookeeper::words::{Figure, Figures, MonitorReport, NOT_SERVING, flatten};
+use zabkeeper_zookeeper::words::{Figure, MonitorReport, NOT_SERVING, TypedFigures, flatten};
 
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -105,7 +105,7 @@ fn render_command(name: &str, result: Result<Fields, &str>) -> String {
     format!("{{\n{}\n}}\n", lines.join(",\n"))
 }
 
-fn render_metrics(figures: &Figures) -> String {
+fn render_metrics(figures: &TypedFigures) -> String {
     let mut text = String::new();
     for (name, figure) in figures {
         text += &match figure {

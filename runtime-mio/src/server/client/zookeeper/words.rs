@@ -12,8 +12,8 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::SessionId;
 use zabkeeper_core::zab::Membership;
 use zabkeeper_zookeeper::words::{
-    self, Client, ClientSession, Environment, Figures, FollowerCounts, Mode, MonitorReport,
-    Resources, Settings, Summary, WordSource,
+    self, Client, ClientSession, Environment, FollowerCounts, Mode, MonitorReport, Resources,
+    Settings, Summary, TypedFigures, WordSource,
 };
 
 /// `/zookeeper` and its two children, which the store does not count.
@@ -42,8 +42,8 @@ pub(crate) fn report(
 ) -> Option<MonitorReport> {
     let facts = NodeFacts { cx, port: sockets.zookeeper_port.as_ref()?, sockets, watches };
     let summary = facts.summary()?;
-    let figures = words::monitor_figures(&facts, &summary);
-    Some(MonitorReport { figures, refuses_writes: summary.refuses_writes })
+    let figures = words::all_figures(&facts, &summary);
+    Some(MonitorReport { figures, refuses_writes: facts.refuses_writes() })
 }
 
 struct NodeFacts<'a> {
@@ -68,7 +68,6 @@ impl WordSource for NodeFacts<'_> {
         let metrics = self.cx.telemetry.metrics();
         Some(Summary {
             mode: self.mode(),
-            refuses_writes: replica.node().is_out_of_space(),
             zxid: replica.applied_revision(),
             latency: stats.latency,
             packets_received: metrics.count(Counter::ZooKeeperRequests),
@@ -86,9 +85,6 @@ impl WordSource for NodeFacts<'_> {
         let store = self.cx.replica.app();
         Resources {
             uptime: Duration::from_micros(now.since(self.port.started_at).get()),
-            leader_uptime: Duration::from_micros(
-                self.cx.telemetry.leader_uptime(self.cx.now).get(),
-            ),
             ephemerals: store.ephemeral_keys().map(|(_, paths)| paths.len()).sum(),
             data_bytes: store.memory_bytes(),
             open_file_descriptors: self.port.host.open_descriptors(now),
@@ -97,7 +93,15 @@ impl WordSource for NodeFacts<'_> {
         }
     }
 
-    fn counted_figures(&self) -> Figures {
+    fn refuses_writes(&self) -> bool {
+        self.cx.replica.node().is_out_of_space()
+    }
+
+    fn leader_uptime(&self) -> Duration {
+        Duration::from_micros(self.cx.telemetry.leader_uptime(self.cx.now).get())
+    }
+
+    fn counted_figures(&self) -> TypedFigures {
         self.cx.telemetry.metrics().zookeeper_figures()
     }
 
