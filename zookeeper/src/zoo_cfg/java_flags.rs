@@ -3,7 +3,8 @@
 use super::diagnostic::{Diagnostic, Location};
 use super::encoding::decode_text;
 use super::properties::{Properties, Property};
-use super::script::{OR, ScriptVariables, UNKNOWN};
+use super::script::ScriptVariables;
+use super::script_words::{MAYBE, UNKNOWN};
 use super::unsupported::is_security_key;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -84,7 +85,7 @@ impl JavaFlags {
                 .add_doubt(location.diagnostic("only a shell can tell which flags this line sets"));
         }
         for name in names {
-            if let Some((text, location)) = variables.values.get(*name) {
+            if let Some((text, location)) = variables.scope.values.get(*name) {
                 flags.add_script_variable(name, text, location, is_used(name));
             }
         }
@@ -97,9 +98,15 @@ impl JavaFlags {
         flags
     }
 
+    /// Adds the certain flags in the variable `name` of scripts.
+    #[doc(hidden)]
+    pub fn add_from_script(&mut self, variables: &ScriptVariables, name: &str) {
+        self.extend(&Self::from_scripts(variables, &[name], |_| true));
+    }
+
     fn add_script_variable(&mut self, name: &str, text: &str, location: &Location, is_used: bool) {
-        let is_conditional = text.contains(OR);
         for word in text.split_ascii_whitespace() {
+            let (is_conditional, word) = (word.contains(MAYBE), &word.replace(MAYBE, ""));
             let start = word.split(UNKNOWN).next().unwrap_or_default();
             let is_complete = start == word;
             let is_uncertain = |flag: &Property| {
@@ -291,6 +298,15 @@ impl JavaFlags {
                 }
             }
         }
+    }
+
+    /// [`Self::add_unseen`] and [`Self::find_uncertain`] in one step, for a single script.
+    #[doc(hidden)]
+    pub fn find_unseen(&self, main: &Properties, name: &str, script: &[u8]) -> Vec<Diagnostic> {
+        let mut flags = Self { by_name: self.by_name.clone(), ..Self::default() };
+        flags.add_unseen(name, script);
+        let (exempting, others) = flags.find_uncertain(main);
+        [exempting, others].concat()
     }
 
     /// Describes the flags of scripts that ZooKeeper may get, but that neither these nor `main` have.

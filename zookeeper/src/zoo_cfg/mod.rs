@@ -9,6 +9,7 @@ mod java_flags;
 mod logins;
 mod properties;
 mod script;
+mod script_words;
 mod server;
 mod settings;
 mod tls;

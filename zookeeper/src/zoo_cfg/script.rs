@@ -1,127 +1,124 @@
 //! The variables that shell scripts such as `java.env` set. Only plain assignments are certain.
 
 use super::diagnostic::Location;
-use std::collections::BTreeMap;
-use std::str::Chars;
+use super::script_words::{MAX_EXPANDED_BYTES, MAYBE, Scope, UNKNOWN, split_name};
 
-/// Stands in a value for what only a shell can know.
-pub(super) const UNKNOWN: &str = "$";
-/// Separates the values that a variable may have if an assignment to it may not run.
-pub(super) const OR: &str = " \0 ";
-/// A script that copies long variables must not fill the memory.
-const MAX_EXPANDED_BYTES: usize = 4 << 20;
+const BLOCK_STARTS: &str = "if case for select while until {";
+const BLOCK_ENDS: &str = "fi esac done }";
+/// The arguments of these commands set no variable, whatever they look like.
+const HARMLESS_COMMANDS: &str = "echo cd [ [[ test :";
+/// The arguments of these commands name variables.
+const NAMING_COMMANDS: &str = "export declare typeset local readonly unset read mapfile readarray";
+/// These commands run code that is not in the script, or that is in quotes.
+const OPAQUE_COMMANDS: &str = ". source eval trap alias";
+/// After these words, an assignment may not run, may fail, or may be undone.
+const SKIPPING_WORDS: &str = "return exit exec noexec function readonly declare typeset";
 
 /// The variables of the scripts that were read so far.
 #[derive(Clone, Debug, Default)]
 pub struct ScriptVariables {
-    pub(super) values: BTreeMap<String, (String, Location)>,
+    pub(super) scope: Scope,
     /// A command that may set any variable to anything, such as `source`.
     pub(super) opaque_command: Option<Location>,
-    /// True after a command that may skip later ones, such as `return` or `&&`.
+    /// True if no further assignment is certain, as after `return` or a function.
     may_skip: bool,
-    open_ifs: usize,
-    expanded_bytes: usize,
+    open_blocks: usize,
 }
 
 impl ScriptVariables {
     /// Sets a variable that the scripts can use.
     pub fn set(&mut self, name: &str, value: &str) {
-        self.values.insert(name.to_owned(), (value.to_owned(), Location::file(name)));
+        self.scope.values.insert(name.to_owned(), (value.to_owned(), Location::file(name)));
     }
 
     /// Executes the assignments of a script.
     pub fn read(&mut self, file_name: &str, script: &[u8]) {
-        let text = String::from_utf8_lossy(script);
         // A shell keeps a carriage return in a value, but systemd does not.
-        self.may_skip |= text.contains('\r');
+        let text = String::from_utf8_lossy(script).replace('\r', MAYBE);
         let (mut rest, mut line) = (text.chars(), 1);
         while !rest.as_str().is_empty() {
-            let start = rest.as_str();
-            let words = self.read_command(&mut rest).unwrap_or(vec![UNKNOWN.to_owned()]);
+            let (start, location) = (rest.as_str(), Location::file(file_name).at_line(line));
+            let words = self.scope.read_command(&mut rest).unwrap_or(vec![UNKNOWN.to_owned()]);
             let words = words.iter().map(String::as_str);
-            let words: Vec<_> = words.filter(|word| !["", "then", "else"].contains(word)).collect();
-            self.run(&words, &Location::file(file_name).at_line(line));
+            let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+            self.may_skip |= matches!(words[..], [.., "&" | "|"]) || words.contains(&"(");
+            if words.first().is_some_and(|word| is_among(word, BLOCK_ENDS)) {
+                self.may_skip |= self.open_blocks == 0 || words.contains(&")");
+                self.open_blocks = self.open_blocks.saturating_sub(1);
+            }
+            let mut is_in_test = false;
+            for command in words.split(|word| is_among(word, "& | ( )")) {
+                if !is_in_test {
+                    self.run(command, command.len() == words.len(), &location);
+                }
+                is_in_test = (is_in_test || command.contains(&"[[")) && !command.contains(&"]]");
+            }
             line += start[..start.len() - rest.as_str().len()].matches('\n').count();
         }
     }
 
-    fn run(&mut self, words: &[&str], location: &Location) {
-        match words {
-            _ if words.iter().any(|word| "&|()<>".contains(word)) => self.may_skip = true,
-            ["if", "[" | "[[" | "test", ..] => self.open_ifs += 1,
-            ["fi"] => self.open_ifs = self.open_ifs.saturating_sub(1),
-            ["echo" | "mkdir" | "ulimit" | "umask", ..] | ["set", "-e" | "-a"] => return,
-            ["export", ..] => {}
-            _ => self.may_skip |= !words.iter().all(|word| split_name(word).1.starts_with('=')),
+    /// `is_alone` is false if an operator such as `&&` joins the command to another one.
+    fn run(&mut self, mut words: &[&str], is_alone: bool, location: &Location) {
+        while let ["if" | "elif" | "then" | "else" | "do" | "{" | "!", others @ ..] = words {
+            self.open_blocks += usize::from(is_among(words[0], BLOCK_STARTS));
+            self.may_skip |= self.open_blocks == 0;
+            words = others;
         }
-        let mut is_exported = false;
-        for (index, word) in words.iter().enumerate() {
-            is_exported |= ["export", "declare", "typeset"].contains(word);
-            let is_computed = word.starts_with(UNKNOWN) && (index == 0 || is_exported);
-            if is_computed || [".", "source", "eval", "<", ":"].contains(word) {
-                self.opaque_command = Some(location.clone());
-            }
-            let (name, rest) = split_name(word);
-            let value = match rest.strip_prefix('=').or(rest.strip_prefix("+=")) {
-                Some(value) => value,
+        let command_index = words.iter().position(|word| !split_name(word).1.starts_with('='));
+        let command = command_index.map_or("", |index| words[index]);
+        let is_plain = command.is_empty() || words[0] == "export";
+        let is_harmless = command_index == Some(0) && is_among(command, HARMLESS_COMMANDS);
+        let is_computed = command.contains(UNKNOWN) && !command.contains(['/', '=']);
+        let mut is_opaque = is_computed || words.windows(2).any(|pair| pair == ["<", "<"]);
+        let mut takes_names = false;
+        for word in words.iter().filter(|_| !is_harmless) {
+            let unquoted = word.replace(MAYBE, "");
+            let (name, rest) = split_name(&unquoted);
+            is_opaque |= is_among(&unquoted, OPAQUE_COMMANDS) || name == "IFS";
+            is_opaque |= takes_names && (rest.starts_with(UNKNOWN) || rest == "-n");
+            is_opaque |= command == "printf" && rest.starts_with("-v");
+            takes_names |= is_among(word, NAMING_COMMANDS);
+            self.open_blocks += usize::from(is_among(word, BLOCK_STARTS));
+            self.may_skip |= is_among(&unquoted, SKIPPING_WORDS);
+            self.may_skip |= command == "set" && rest.contains('n');
+            let is_certain = is_plain && is_alone && !self.may_skip && self.open_blocks == 0;
+            match (rest.chars().next(), word.split_once('=')) {
+                (Some('='), Some((_, value))) => self.assign(name, value, is_certain, location),
+                (Some('+'), Some((_, value))) => {
+                    let old = self.scope.values.get(name).map_or(UNKNOWN, |(old, _)| old);
+                    self.assign(name, &format!("{old}{value}"), false, location);
+                }
                 // Commands such as `unset` and `for` take the name of a variable.
-                None if !is_exported && self.values.contains_key(*word) => UNKNOWN,
-                None => continue,
-            };
-            let is_certain = rest.starts_with('=') && !self.may_skip && self.open_ifs == 0;
-            let old = self.values.remove(name).map_or(UNKNOWN.to_owned(), |(old, _)| old);
-            let value = if is_certain { value.to_owned() } else { old + OR + value };
-            self.values.insert(name.to_owned(), (value, location.clone()));
-        }
-    }
-
-    /// The words up to the next line break or semicolon, without quotes, and with their variables
-    /// expanded. `None` if a quote or a substitution does not end.
-    fn read_command(&mut self, rest: &mut Chars<'_>) -> Option<Vec<String>> {
-        let (mut words, mut quote) = (vec![String::new()], None);
-        while let (Some(character), Some(word)) = (rest.next(), words.last_mut()) {
-            match (character, quote) {
-                ('"' | '\'', None) => quote = Some(character),
-                _ if quote == Some(character) => quote = None,
-                (_, Some('\'')) => word.push(character),
-                ('\\', _) => word.extend(rest.next().filter(|next| *next != '\n')),
-                ('`', _) => word.push_str(rest.find(|next| *next == '`').and(Some(UNKNOWN))?),
-                ('$', _) => word.push_str(&self.expand(rest)?),
-                ('\n' | ';', None) => break,
-                ('#', None) if word.is_empty() => {
-                    rest.find(|next| *next == '\n');
-                    break;
-                }
-                (' ' | '\t', None) => words.push(String::new()),
-                ('&' | '|' | '(' | ')' | '<' | '>', None) => {
-                    words.extend([character.to_string(), String::new()]);
-                }
-                _ => word.push(character),
+                (None, _) if !is_plain => self.assign(name, UNKNOWN, false, location),
+                (Some('['), _) => self.assign(name, UNKNOWN, false, location),
+                _ => {}
             }
         }
-        quote.is_none().then_some(words)
+        if is_opaque {
+            self.opaque_command = Some(location.clone());
+        }
     }
 
-    fn expand(&mut self, rest: &mut Chars<'_>) -> Option<String> {
-        let (text, mut depth) = (rest.as_str(), 0);
-        let (mut name, after_name) = split_name(text);
-        *rest = after_name.chars();
-        if text.starts_with(['{', '(']) {
-            rest.find(|next| {
-                depth += i32::from("{(".contains(*next)) - i32::from("})".contains(*next));
-                depth == 0
-            })?;
-            name = text[..text.len() - rest.as_str().len()].trim_matches(['{', '}']);
-        }
-        let (name, default) = name.split_once(":-").unwrap_or((name, ""));
-        let value = self.values.get(name).map_or(UNKNOWN, |(value, _)| value);
-        let value = if value.is_empty() { default.trim_matches('"') } else { value };
-        self.expanded_bytes += value.len();
-        Some(if self.expanded_bytes < MAX_EXPANDED_BYTES { value } else { UNKNOWN }.to_owned())
+    fn assign(&mut self, name: &str, new: &str, is_certain: bool, location: &Location) {
+        let old = self.scope.values.remove(name).map_or(UNKNOWN.to_owned(), |(old, _)| old);
+        self.scope.expanded_bytes += old.len();
+        // An assignment that only adds words leaves the former ones certain.
+        let added = new.strip_prefix(&format!("{old} ")).or(new.strip_suffix(&format!(" {old}")));
+        let value = match added {
+            _ if self.scope.expanded_bytes >= MAX_EXPANDED_BYTES => UNKNOWN.to_owned(),
+            _ if is_certain => new.to_owned(),
+            Some(added) => format!("{old} {}", mark_words(added)),
+            None => mark_words(&format!("{old} {new}")),
+        };
+        self.scope.values.insert(name.to_owned(), (value, location.clone()));
     }
 }
 
-fn split_name(text: &str) -> (&str, &str) {
-    let is_end = |character: char| !character.is_ascii_alphanumeric() && character != '_';
-    text.split_at(text.find(is_end).unwrap_or(text.len()))
+fn mark_words(text: &str) -> String {
+    let words = text.split([' ', '\t', '\n']).map(|word| word.trim_end_matches(MAYBE));
+    words.map(|word| format!("{word}{MAYBE}")).collect::<Vec<_>>().join(" ")
+}
+
+fn is_among(word: &str, list: &str) -> bool {
+    list.split(' ').any(|listed| listed == word)
 }

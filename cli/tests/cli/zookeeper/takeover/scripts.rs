@@ -86,6 +86,72 @@ fn script_that_may_change_a_relevant_flag_needs_the_variable() {
     }
 }
 
+/// The scripts for which `is_right` does not hold.
+fn find_wrong<'a>(scripts: &[&'a str], is_right: impl Fn(&RunOutput) -> bool) -> Vec<&'a str> {
+    let [machine] = machines();
+    let is_wrong = |script: &&str| !is_right(&check(&machine, &[("java.env", script)], &[]));
+    scripts.iter().copied().filter(is_wrong).collect()
+}
+
+#[test]
+fn indirect_ways_to_change_a_flag_need_the_variable() {
+    let scripts = [
+        "JVMFLAGS=($(cat /etc/site))",
+        "JVMFLAGS=SKIP\nJVMFLAGS[0]=-Xmx1g",
+        "JVMFLAGS=${JVMFLAGS:-`cat /etc/site`}",
+        "[ -f /a ] && JVMFLAGS=-Xmx1g\nJVMFLAGS=${JVMFLAGS:-$(cat /etc/site)}",
+        "echo \"${JVMFLAGS:=$(cat /etc/site)}\"",
+        ": \"${JVMFLAGS=$(cat /etc/site)}\"",
+        "[ -f /a ] && $(site-command)",
+        "[ -f /a ] && \\. /etc/site.sh",
+        "JVMFLAGS=SKIP\nunset $(site-names)",
+        "JVMFLAGS=SKIP\nunset 'JVMFLAGS'",
+        "JVMFLAGS=SKIP\nprintf -vJVMFLAGS %s -Xmx1g",
+        "JVMFLAGS=SKIP\ndeclare -n A=JVMFLAGS\nA=-Xmx1g",
+        "JVMFLAGS=SKIP\ntrap 'A=; JVMFLAGS=' RETURN",
+        "JVMFLAGS='-Da=b SKIP'\nIFS=,",
+        "\"JVMFLAGS=SKIP\"",
+        "A='JVMFLAGS=SKIP'\n$A",
+        "fi\nJVMFLAGS=SKIP",
+        "set -n\nJVMFLAGS=SKIP",
+        "readonly JVMFLAGS\nJVMFLAGS=SKIP",
+        "(\nJVMFLAGS=SKIP\n)",
+        "[ -f /a ] && {\nJVMFLAGS=SKIP\n}",
+        "case $A in\ndone)\nJVMFLAGS=SKIP\nesac",
+        "for a in $A; do\nJVMFLAGS=SKIP\ndone",
+        "if [ -f /a ]; then return; fi\nJVMFLAGS=SKIP",
+        "function reset { JVMFLAGS=; }\nJVMFLAGS=SKIP\nreset",
+        "A=a\n[ -f /a ] && A=skipACL\nJVMFLAGS=-Dzookeeper.$A=yes",
+        "JVMFLAGS=SKIP\n[ -f /a ] && JVMFLAGS=\"$JVMFLAGS -Dzookeeper.skipACL=no\"",
+        "JVMFLAGS=SKIP\n[ -f /a ] && JVMFLAGS=${JVMFLAGS}no",
+        "JVMFLAGS=\"\\SKIP\"",
+        "\\JVMFLAGS=SKIP",
+    ];
+    let asks = |output: &RunOutput| output.exit_code == 2 && output.stderr.contains("JVMFLAGS");
+    assert_eq!(find_wrong(&scripts, asks), [""; 0]);
+}
+
+#[test]
+fn commands_that_cannot_change_a_flag_leave_it_in_effect() {
+    let scripts = [
+        "[ -z \"$JAVA_HOME\" ] && export JAVA_HOME=/a\nJVMFLAGS=SKIP",
+        "set -eux\n[ -d /a ] || mkdir /a 2>/dev/null\nchown zk /a\ncd .\nJVMFLAGS=SKIP",
+        ": \"${ZOO_LOG_DIR:=/a}\"\nunset CDPATH\nread ID </a\nJVMFLAGS=SKIP",
+        "for jar in /a/*.jar; do\n CLASSPATH+=:$jar\ndone\nJVMFLAGS=SKIP",
+        "case $(uname) in\n Linux) JAVA=/a ;;\n *) JAVA=/b ;;\nesac\nJVMFLAGS=SKIP",
+        "if grep -q a /b; then HEAP=1g; else HEAP=2g; fi\nJVMFLAGS=\"-Xmx$HEAP SKIP\"",
+        "JVMFLAGS=SKIP\nif [ -f /a ]; then\n JVMFLAGS=\"$JVMFLAGS -XX:+UseG1GC\"\nfi",
+        "JVMFLAGS=SKIP\n[ -f /a ] && JVMFLAGS=\"-Xmx1g $JVMFLAGS\"",
+        "if [[ -n $A && $B == b ]]; then\n \"$JAVA_HOME\"/bin/java -version\nfi\nJVMFLAGS=SKIP",
+        "JVMFLAGS=SKIP\nJVMFLAGS+=' -Xmx1g'",
+        "# Windows\r\n\r\nexport JVMFLAGS=\"SKIP -Da=b\"\r\n",
+        "\u{feff}#!/bin/sh\nexport \"JVMFLAGS=SKIP\"",
+    ];
+    let applies =
+        |output: &RunOutput| output.exit_code == 0 && output.stderr.contains(ACLS_ARE_OFF);
+    assert_eq!(find_wrong(&scripts, applies), [""; 0]);
+}
+
 #[test]
 fn variable_with_other_flags_does_not_hide_a_required_login() {
     let [machine] = machines();
