@@ -1,6 +1,5 @@
 //! What a server tells the others about its data directory.
 
-use super::record::Record;
 use serde::{Deserialize, Serialize};
 use zabkeeper_core::store::{ImportedLifetime, Store};
 use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Txid};
@@ -92,7 +91,7 @@ pub(crate) struct Inventory {
     pub(crate) members_version: [u64; 2],
     pub(crate) voter_count: usize,
     pub(crate) is_voter: bool,
-    /// True if its members had not finished following the recorded lines.
+    /// True if its node does not run, and its members had not finished following the lines.
     pub(crate) has_pending_lines: bool,
     /// `None` for a node that runs, and for a state that cannot be read.
     pub(crate) last_write: Option<LastWrite>,
@@ -119,7 +118,7 @@ impl Inventory {
             voter_count: members.voters().count(),
             last_write: None,
             is_voter: members.is_voter(node),
-            has_pending_lines: Record::read(members).is_some_and(|it| !it.pending.is_empty()),
+            has_pending_lines: false,
             has_writes,
             keys,
         })

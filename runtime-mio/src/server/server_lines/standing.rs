@@ -47,6 +47,10 @@ impl StoredMember {
         self.members.voters().eq([self.node])
     }
 
+    pub(crate) fn has_pending_lines(&self) -> bool {
+        Record::read(&self.members).is_some_and(|record| !record.pending.is_empty())
+    }
+
     fn is_at_stored_address(&self, servers: &ServerList) -> bool {
         let own = servers.own_line().zip(self.member());
         own.is_some_and(|(line, member)| line.has_quorum_addr_of(member))

@@ -84,7 +84,13 @@ fn take_inventory(
     let log_end = (stopped.highest_epoch(), stopped.last_position().txid);
     let (node, directory) = (member.node, stopped.incarnation());
     let inventory = Inventory::new(node, directory, &member.members, log_end, usage);
-    Ok(inventory.map(|inventory| Inventory { standing, last_write, ..inventory }))
+    let has_pending_lines = member.has_pending_lines();
+    Ok(inventory.map(|inventory| Inventory {
+        standing,
+        last_write,
+        has_pending_lines,
+        ..inventory
+    }))
 }
 
 /// `None` if the node may run with its data.

@@ -108,7 +108,8 @@ impl Disk {
             Inventory::new(member.node, self.directory, &member.members, log_end, usage_of(&app));
         let count = app.machine().0.len() as i64;
         let last_write = Some(LastWrite { change: count, value: count, ..LastWrite::default() });
-        Inventory { standing, last_write, ..inventory.unwrap() }
+        let has_pending_lines = member.has_pending_lines();
+        Inventory { standing, last_write, has_pending_lines, ..inventory.unwrap() }
     }
 
     /// The end of the log.
