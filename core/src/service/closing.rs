@@ -111,7 +111,9 @@ impl Service {
     fn keep_delayed_sessions_alive(&mut self) {
         for (_, conn) in self.conns.iter_mut() {
             // A client sends no pings before its handshake is answered.
-            let is_delayed = conn.input.may_have_unhandled_data() || conn.protocol.is_connecting();
+            let is_delayed = conn.input.may_have_unhandled_data()
+                || conn.protocol.is_connecting()
+                || conn.may_get_late_reply();
             mutant!(EndUnreadSessions: is_delayed = false);
             if !is_delayed {
                 continue;

@@ -322,6 +322,13 @@ impl Conn {
         }
     }
 
+    /// True if a request of a ZooKeeper client may wait through a stall. The client will rely on its
+    /// session from the time of the reply, and may send no ping until then.
+    pub(super) fn may_get_late_reply(&self) -> bool {
+        let Protocol::ZooKeeper(conn) = &self.protocol else { return false };
+        conn.sync_limit.is_some() && self.pipeline.unanswered_requests().next().is_some()
+    }
+
     /// True if a ZooKeeper client should try another node, since this one has had no leader for
     /// `duration`.
     pub(super) fn has_waited_too_long_for_leader(

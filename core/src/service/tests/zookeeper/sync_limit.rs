@@ -66,3 +66,22 @@ fn only_the_requests_of_a_session_wait_longer() {
     harness.read_all();
     assert_eq!(harness.advance_and_sweep(500), [(connecting, Some(ClientFault::Unavailable))]);
 }
+
+#[test]
+fn request_that_waits_keeps_its_session_alive_until_its_reply() {
+    let mut harness = harness_with_sync_limit(60_000);
+    let conn = harness.open_zookeeper_session();
+    let requests = harness.submit(conn, [set_data(1)]);
+    harness.backlog = LEADERLESS;
+    harness.read_all();
+    harness.service.take_keepalives();
+    assert_eq!(harness.advance_and_sweep(1_500), []);
+    assert_eq!(harness.service.take_keepalives(), [SessionId::new(1)]);
+
+    harness.backlog = NO_BACKLOG;
+    harness.deliver_result_to_all(&requests, &reply(ZkResponse::Empty));
+    assert_eq!(harness.packets(conn).len(), 1);
+    harness.service.take_keepalives();
+    assert_eq!(harness.advance_and_sweep(100), []);
+    assert_eq!(harness.service.take_keepalives(), []);
+}
