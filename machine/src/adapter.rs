@@ -5,7 +5,7 @@
 
 use crate::machine::Machine;
 use crate::proposal::take_number;
-use crate::responses::RecentResponses;
+use crate::responses::{Lookup, RecentResponses};
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 use zabkeeper_core::replica::{LoadError, StateMachine, StateMachineApp};
@@ -17,13 +17,25 @@ const FORMAT_VERSION: u8 = 1;
 
 pub type MachineApp<M> = StateMachineApp<MachineState<M>>;
 
+/// The reason why a request has no response of the machine. The request has changed nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum NoResponse {
+    /// The request was a read, whose caller looks at the machine itself.
+    Read,
+    /// The command cannot be decoded. A replica never applies such a command.
+    Unsupported,
+    /// The id is older than all that are remembered. An earlier attempt may have been applied.
+    IdExpired,
+    /// An earlier attempt was applied, but its response is no longer known.
+    ResponseLost,
+}
+
 /// What has happened on this thread, and does not fit through the core's interface.
 #[derive(Default)]
 pub struct ThreadReport {
     /// The duration and the size of the last serialization.
     pub last_snapshot: Option<(Duration, usize)>,
-    /// Why the last state could not be decoded.
-    pub decode_error: Option<String>,
 }
 
 thread_local! {
@@ -72,13 +84,17 @@ impl<M: Machine> MachineState<M> {
 impl<M: Machine> StateMachine for MachineState<M> {
     /// The caller reads the machine itself, once the read is confirmed.
     type Query = ();
-    /// `None` for a read, and for a repeated command whose response is no longer known.
-    type Response = Option<M::Response>;
+    type Response = Result<M::Response, NoResponse>;
 
-    fn apply(&mut self, meta: EntryMeta, bytes: &[u8]) -> Option<M::Response> {
-        let (id, command) = decode_command(bytes)?;
-        if let Some(known) = id.and_then(|id| self.responses.find(id)) {
-            return ciborium::from_reader(known).ok();
+    fn apply(&mut self, meta: EntryMeta, bytes: &[u8]) -> Self::Response {
+        let (id, command) = decode_command(bytes).ok_or(NoResponse::Unsupported)?;
+        match id.map_or(Lookup::NotApplied, |id| self.responses.find(id)) {
+            Lookup::NotApplied => {}
+            Lookup::Applied(response) => {
+                return ciborium::from_reader(response).map_err(|_| NoResponse::ResponseLost);
+            }
+            Lookup::ResponseDropped => return Err(NoResponse::ResponseLost),
+            Lookup::Unknown => return Err(NoResponse::IdExpired),
         }
         let response = self.machine.apply(meta, command);
         let mut encoded = Vec::new();
@@ -92,11 +108,11 @@ impl<M: Machine> StateMachine for MachineState<M> {
         let sum =
             encoded.iter().map(|byte| (u64::from(*byte) + 1).pow(3)).fold(0, u64::wrapping_add);
         self.digest = Digester::after(self.digest).bytes(bytes).number(sum).finish();
-        Some(response)
+        Ok(response)
     }
 
-    fn query(&self, (): &()) -> Option<M::Response> {
-        None
+    fn query(&self, (): &()) -> Self::Response {
+        Err(NoResponse::Read)
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -124,9 +140,7 @@ impl<M: Machine> StateMachine for MachineState<M> {
                 error => error.to_string(),
             };
             log::error!("this version of {} cannot decode a state: {reason}", M::NAME);
-            REPORT.with_borrow_mut(|report| report.decode_error = Some(reason));
-            // Checksums have verified the bytes, so another version must have written them.
-            LoadError::Unsupported(DESCRIPTION)
+            LoadError::Undecodable { name: M::NAME, reason }
         })?;
         Ok(Self { machine, responses, digest: Digest::new(digest) })
     }

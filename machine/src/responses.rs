@@ -5,10 +5,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use zabkeeper_core::types::Revision;
 
+/// This decides which commands are applied, so all nodes and all releases must use the same number.
 pub(crate) const MAX_RESPONSES: usize = 10_000;
 /// Beyond this total, the oldest commands keep only their ids. Ids are never forgotten because of
 /// sizes, which may differ between two versions of a machine.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
+
+/// What the state knows about the command with some id.
+pub(crate) enum Lookup<'a> {
+    NotApplied,
+    /// Contains the encoded response.
+    Applied(&'a [u8]),
+    /// The command was applied, but its response could not be kept.
+    ResponseDropped,
+    /// The id is so old that its command may be among the forgotten ones.
+    Unknown,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentResponses {
@@ -28,11 +40,14 @@ impl RecentResponses {
         Self { forgotten, ..Self::default() }
     }
 
-    /// `None` if the command was certainly not applied. Otherwise, its response, or nothing.
-    pub(crate) fn find(&self, id: ProposalId) -> Option<&[u8]> {
-        // An earlier copy has a higher revision than the one that its proposer had seen.
-        let may_be_forgotten = id.seen() < self.forgotten;
-        self.by_id.get(&id.key()).map(Vec::as_slice).or(may_be_forgotten.then_some(&[]))
+    pub(crate) fn find(&self, id: ProposalId) -> Lookup<'_> {
+        match self.by_id.get(&id.key()) {
+            Some(response) if response.is_empty() => Lookup::ResponseDropped,
+            Some(response) => Lookup::Applied(response),
+            // An earlier copy has a higher revision than the one that its proposer had seen.
+            None if id.seen() < self.forgotten => Lookup::Unknown,
+            None => Lookup::NotApplied,
+        }
     }
 
     pub(crate) fn insert(&mut self, key: [u64; 2], revision: Revision, response: &[u8]) {

@@ -1,4 +1,4 @@
-use crate::adapter::{MachineState, encode_command, new_proposal_id, take_thread_report};
+use crate::adapter::{MachineState, NoResponse, encode_command, new_proposal_id};
 use crate::responses::MAX_RESPONSES;
 use crate::{EntryMeta, Machine, ProposalId, Revision, WallTime};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ fn apply<M: Machine>(
     revision: u64,
     id: Option<ProposalId>,
     command: M::Command,
-) -> Option<M::Response> {
+) -> Result<M::Response, NoResponse> {
     let meta = EntryMeta { revision: Revision::new(revision), time: WallTime::default() };
     state.apply(meta, &encode_command(id, &command).unwrap())
 }
@@ -62,8 +62,8 @@ fn digest_begins_at_zero_and_does_not_depend_on_the_order_of_a_hash_map() {
     assert_eq!(state.digest(), Digest::ZERO);
     for number in 0..30 {
         let (mut restored, before) = (copy(&state), state.digest());
-        apply(&mut state, 1, None, (number, 1));
-        apply(&mut restored, 1, None, (number, 1));
+        apply(&mut state, 1, None, (number, 1)).unwrap();
+        apply(&mut restored, 1, None, (number, 1)).unwrap();
         assert_eq!((restored.digest(), restored.get()), (state.digest(), state.get()));
         assert_ne!(state.digest(), before);
     }
@@ -89,8 +89,8 @@ fn repeated_id_gets_its_first_response_until_that_is_forgotten() {
     apply(&mut state, 20_001, id(20_001, 0), 0).unwrap();
 
     let mut state = copy(&state);
-    assert_eq!(apply(&mut state, 20_002, id(0, 0), 5), None);
-    assert_eq!(apply(&mut state, 20_003, id(20_003, 0), 5), None);
+    assert_eq!(apply(&mut state, 20_002, id(0, 0), 5), Err(NoResponse::IdExpired));
+    assert_eq!(apply(&mut state, 20_003, id(20_003, 0), 5), Err(NoResponse::IdExpired));
     assert_eq!(state.get().applied, MAX_RESPONSES as u32 + 1);
     assert_eq!(apply(&mut state, 20_004, id(20_004, 1), 2).unwrap(), "xx");
 }
@@ -98,8 +98,8 @@ fn repeated_id_gets_its_first_response_until_that_is_forgotten() {
 #[test]
 fn response_that_is_too_large_to_keep_is_not_produced_again() {
     let mut state = MachineState::<Filler>::default();
-    assert!(apply(&mut state, 1, id(1, 0), 9 << 20).is_some());
-    assert_eq!(apply(&mut state, 2, id(1, 0), 9 << 20), None);
+    assert!(apply(&mut state, 1, id(1, 0), 9 << 20).is_ok());
+    assert_eq!(apply(&mut state, 2, id(1, 0), 9 << 20), Err(NoResponse::ResponseLost));
     assert!(state.get().applied == 1 && state.snapshot().len() < 100);
 }
 
@@ -109,7 +109,7 @@ fn large_responses_displace_the_oldest() {
     for number in 1..=5 {
         apply(&mut state, number, id(number, 0), 3 << 20).unwrap();
     }
-    let kept: Vec<_> = (1..=5).map(|it| apply(&mut state, 6, id(it, 0), 0).is_some()).collect();
+    let kept: Vec<_> = (1..=5).map(|it| apply(&mut state, 6, id(it, 0), 0).is_ok()).collect();
     assert_eq!((kept, state.get().applied), (vec![false, false, false, true, true], 5));
 }
 
@@ -136,8 +136,8 @@ fn deeply_nested_state_is_restored() {
 #[test]
 fn ids_from_before_a_restore_are_not_applied() {
     let mut state = MachineState::restored(Filler::default(), Revision::new(100));
-    assert_eq!(apply(&mut state, 101, id(1, 99), 1), None);
-    assert!(apply(&mut state, 102, id(2, 100), 1).is_some());
+    assert_eq!(apply(&mut state, 101, id(1, 99), 1), Err(NoResponse::IdExpired));
+    assert!(apply(&mut state, 102, id(2, 100), 1).is_ok());
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn formats_are_stable() {
     let once = encode_command(id(3, 4), &1).unwrap();
     assert_eq!(hex(&once), format!("1 {zeros}3 {zeros}7 {zeros}4 1 "));
     let mut state = MachineState::restored(Filler::default(), Revision::new(2));
-    apply(&mut state, 5, id(3, 4), 1);
+    apply(&mut state, 5, id(3, 4), 1).unwrap();
     let numbers = [2, 1, 3, 7, 5, 2].map(|number| format!("{zeros}{number} ")).concat();
     let machine = "a1 67 61 70 70 6c 69 65 64 1 ";
     assert_eq!(
@@ -160,7 +160,7 @@ fn formats_are_stable() {
 #[test]
 fn foreign_and_damaged_bytes_are_errors() {
     let mut state = MachineState::<Pairs>::default();
-    apply(&mut state, 1, id(1, 0), (1, 2));
+    apply(&mut state, 1, id(1, 0), (1, 2)).unwrap();
     let (snapshot, command) = (state.snapshot(), encode_command(id(1, 0), &(1, 2)).unwrap());
     for end in 0..snapshot.len() {
         assert!(MachineState::<Pairs>::restore(&snapshot[..end]).is_err());
@@ -168,6 +168,6 @@ fn foreign_and_damaged_bytes_are_errors() {
     assert!((0..command.len()).all(|end| !MachineState::<Pairs>::supports(&command[..end])));
     assert!(!MachineState::<Filler>::supports(&command));
     let error = MachineState::<Filler>::restore(&snapshot).unwrap_err();
-    assert!(matches!(error, LoadError::Unsupported(_)));
-    assert!(take_thread_report().decode_error.unwrap().contains("invalid type"));
+    let LoadError::Undecodable { name: "filler", reason } = error else { panic!("{error}") };
+    assert!(reason.contains("invalid type"), "{reason}");
 }

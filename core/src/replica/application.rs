@@ -5,6 +5,7 @@ use crate::types::{
     ConnId, Digest, EntryMeta, Instant, Now, Payload, Revision, SessionId, Version,
 };
 use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -18,6 +19,13 @@ pub enum LoadError {
     Unsupported(&'static str),
     /// The elements contradict each other.
     Inconsistent(&'static str),
+    /// The elements are undamaged, but this version of the application cannot decode its state.
+    Undecodable {
+        /// The name of the application.
+        name: &'static str,
+        /// The decoder's message.
+        reason: String,
+    },
 }
 
 impl fmt::Display for LoadError {
@@ -29,6 +37,9 @@ impl fmt::Display for LoadError {
             }
             Self::Inconsistent(description) => {
                 write!(f, "the elements do not fit together: {description}")
+            }
+            Self::Undecodable { name, reason } => {
+                write!(f, "this version of {name} cannot decode the state: {reason}")
             }
         }
     }

@@ -2,11 +2,13 @@
 
 use std::fmt;
 use zabkeeper_core::types::{RefuseReason, ReplicaResult};
+use zabkeeper_machine::adapter::NoResponse;
 
 /// The reason why a proposal or a read has no result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CallError {
-    /// This call has not applied the command, and never will.
+    /// This call has not applied the command, and never will. After `propose_once`, that says
+    /// nothing about other attempts with the same id: one of them may have been applied.
     Refused(Refusal),
     /// The command may have been applied, or may still be. A read never has this error.
     Unknown,
@@ -30,6 +32,12 @@ pub enum Refusal {
     Unsupported,
     /// The node has stopped, or is stopping.
     Stopped,
+    /// The id of `propose_once` is older than all that the ensemble remembers. An earlier attempt
+    /// may have been applied. Every later attempt fails in the same way.
+    IdExpired,
+    /// An earlier attempt of `propose_once` was applied, but its response is no longer known: it was
+    /// dropped to save memory, or cannot be decoded. Do not try again.
+    ResponseLost,
 }
 
 impl From<Refusal> for CallError {
@@ -56,9 +64,18 @@ pub(super) fn to_call_result<T>(result: ReplicaResult<T>) -> Result<T, CallError
     Err(refusal.into())
 }
 
+pub(super) const fn to_refusal(reason: NoResponse) -> Refusal {
+    match reason {
+        NoResponse::IdExpired => Refusal::IdExpired,
+        NoResponse::ResponseLost => Refusal::ResponseLost,
+        _ => Refusal::Unsupported,
+    }
+}
+
 impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Refused(refusal @ (Refusal::IdExpired | Refusal::ResponseLost)) => refusal.fmt(f),
             Self::Refused(refusal) => write!(f, "not executed: {refusal}"),
             Self::Unknown => f.write_str(
                 "the command may or may not have been applied; read the state to find out, or use \
@@ -86,6 +103,14 @@ impl fmt::Display for Refusal {
                  upgrade all nodes before you send a new kind of command"
             }
             Self::Stopped => "the node has stopped; `wait` returns the reason",
+            Self::IdExpired => {
+                "the id is too old, so this attempt was not executed, but an earlier attempt may \
+                 have been applied; do not retry, and read the state to find out"
+            }
+            Self::ResponseLost => {
+                "an earlier attempt with this id was applied, but its response is no longer known; \
+                 do not retry, and read the state instead"
+            }
         })
     }
 }

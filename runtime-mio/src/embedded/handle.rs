@@ -1,7 +1,7 @@
 //! The handle of a node that replicates a [`Machine`].
 
 use super::application_handle::ApplicationHandle;
-use super::error::{CallError, Refusal};
+use super::error::{Refusal, to_refusal};
 use super::pending::Pending;
 use super::queue::NodeState;
 use crate::engine::handle::NotRunningError;
@@ -27,12 +27,17 @@ impl<M: Machine> NodeHandle<M> {
         self.send(None, &command)
     }
 
-    /// Like [`Self::propose`], but you can repeat the call after [`CallError::Unknown`], with the
+    /// Like [`Self::propose`], but you can repeat the call after [`Unknown`], with the
     /// same id and on any node. The command is applied once, and each call gets that response.
-    /// [`CallError::Refused`] concerns only this attempt: an earlier one may have been applied.
+    /// [`Refused`] concerns only this attempt: an earlier one may have been applied.
     ///
     /// The ensemble remembers the last 10,000 of these commands. A call whose id is older than all
-    /// of them is not applied, and always fails with [`CallError::Unknown`].
+    /// of them is not applied, and always fails with [`Refusal::IdExpired`]. If the command was
+    /// applied but its response is gone, the call fails with [`Refusal::ResponseLost`]. Stop
+    /// retrying after either.
+    ///
+    /// [`Unknown`]: super::CallError::Unknown
+    /// [`Refused`]: super::CallError::Refused
     pub fn propose_once(&self, id: ProposalId, command: M::Command) -> Pending<M::Response> {
         self.send(Some(id), &command)
     }
@@ -51,7 +56,9 @@ impl<M: Machine> NodeHandle<M> {
 
     fn send(&self, id: Option<ProposalId>, command: &M::Command) -> Pending<M::Response> {
         match encode_command(id, command) {
-            Ok(bytes) => self.0.call(Request::Write(bytes), |_, it| it.ok_or(CallError::Unknown)),
+            Ok(bytes) => self.0.call(Request::Write(bytes), |_, response| {
+                response.map_err(|reason| to_refusal(reason).into())
+            }),
             Err(reason) => Pending::ready(Err(Refusal::Unencodable(reason).into())),
         }
     }

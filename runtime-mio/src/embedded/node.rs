@@ -9,7 +9,7 @@ use crate::engine::start_error::StartError;
 use zabkeeper_core::StateMachine;
 use zabkeeper_core::types::Revision;
 use zabkeeper_machine::Machine;
-use zabkeeper_machine::adapter::{MachineApp, MachineState, take_thread_report};
+use zabkeeper_machine::adapter::{MachineApp, MachineState};
 
 /// A running member of an ensemble that replicates the machine `M`. It has its own threads. Dropping
 /// this value stops the node, and waits until it has ended.
@@ -25,11 +25,7 @@ impl<M: Machine> Node<M> {
     /// # Panics
     /// If [`Machine::NAME`] has other characters than it may.
     pub fn start(options: ServerOptions) -> Result<Self, StartError> {
-        take_thread_report();
-        ApplicationNode::start(M::NAME, options).map(Self).map_err(|error| {
-            let reason = take_thread_report().decode_error;
-            reason.map_or(error, |reason| StartError::UndecodableState { name: M::NAME, reason })
-        })
+        ApplicationNode::start(M::NAME, options).map(Self)
     }
 
     /// Creates the data directory of a node that begins with this state, such as one from a backup.
@@ -37,9 +33,8 @@ impl<M: Machine> Node<M> {
     pub fn restore(options: &ServerOptions, machine: M) -> Result<(), RestoreFailure> {
         let state = MachineState::restored(machine, backup::first_revision(Revision::ZERO));
         let bytes = state.try_snapshot().map_err(RestoreFailure::Unencodable)?;
-        if MachineState::<M>::restore(&bytes).is_err() {
-            let reason = take_thread_report().decode_error.unwrap_or_default();
-            return Err(RestoreFailure::Unencodable(format!("it does not read back: {reason}")));
+        if let Err(error) = MachineState::<M>::restore(&bytes) {
+            return Err(RestoreFailure::Unencodable(format!("it does not read back: {error}")));
         }
         ApplicationNode::restore(M::NAME, options, MachineApp::from(state))
     }

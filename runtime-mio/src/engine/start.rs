@@ -33,7 +33,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::replica::{Outputs, Replica};
+use zabkeeper_core::replica::{LoadError, Outputs, Replica};
 use zabkeeper_core::types::{BootToken, Digest, Incarnation, Instant, NodeId};
 use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position, RecoveredState};
 
@@ -389,7 +389,10 @@ pub(crate) fn load_state<A: Application>(
 ) -> Result<A, StartError> {
     let mut app = A::empty();
     let at = applied.txid;
-    let state_error = |error| StartError::State { at, error };
+    let state_error = |error| match error {
+        LoadError::Undecodable { name, reason } => StartError::UndecodableState { name, reason },
+        error => StartError::State { at, error },
+    };
     while let Some((key, value)) = items.read_next()? {
         app.load(key, value).map_err(state_error)?;
     }

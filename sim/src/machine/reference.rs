@@ -11,13 +11,11 @@ use std::any::Any;
 use std::sync::Arc;
 use std::{fmt, mem};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::replica::{Replica, StateMachine};
+use zabkeeper_core::replica::{LoadError, Replica, StateMachine};
 use zabkeeper_core::types::{Digest, EntryMeta, Now, Payload, Revision, Rng};
 use zabkeeper_core::zab::{Action, Config, Limits, RecoveredState};
 use zabkeeper_machine::Machine;
-use zabkeeper_machine::adapter::{
-    MachineApp, MachineState, decode_command, encode_command, take_thread_report,
-};
+use zabkeeper_machine::adapter::{MachineApp, MachineState, decode_command, encode_command};
 
 const SNAPSHOT_CHECK: &str = "a restored snapshot equals the state";
 const COMMAND_CHECK: &str = "commands can be stored";
@@ -53,8 +51,9 @@ impl<M: Simulated> Reference<M> {
             Violation::new(SNAPSHOT_CHECK, detail)
         };
         let snapshot = self.state.try_snapshot().map_err(|it| failure("serialized", it))?;
-        let copy = MachineState::<Guarded<M>>::restore(&snapshot).map_err(|_| {
-            failure("deserialized", take_thread_report().decode_error.unwrap_or_default())
+        let copy = MachineState::<Guarded<M>>::restore(&snapshot).map_err(|error| match error {
+            LoadError::Undecodable { reason, .. } => failure("deserialized", reason),
+            error => failure("deserialized", error.to_string()),
         })?;
         ensure!(
             is_same(self.machine(), &copy.get().0),
@@ -87,7 +86,7 @@ impl<M: Simulated> ReferenceMachine for Reference<M> {
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> CheckResult {
         self.commands.push((meta.revision, command.clone()));
         let mut copy = mem::take(&mut self.copy);
-        let [response, other] = [&mut self.state, &mut copy].map(|it| it.apply(meta, command));
+        let [response, other] = [&mut self.state, &mut copy].map(|it| it.apply(meta, command).ok());
         ensure!(
             is_same(&response, &other),
             DETERMINISM_CHECK,

@@ -103,10 +103,10 @@ impl<M: Simulated> MachineReplica for SimulatedReplica<M> {
     fn check_replies(&mut self, history: &dyn Any) -> Result<MachineReplies, Violation> {
         let history = history.downcast_ref::<History<M>>().expect("one machine in a run");
         let replies = mem::take(&mut self.outputs.news).into_iter();
-        let check = |(ticket, result): (RequestId, _)| {
+        let check = |(ticket, result): (RequestId, ReplicaResult<Result<_, _>>)| {
             let result = match result {
                 ReplicaResult::Done { revision, answer } => {
-                    self.check_answer(history, revision, answer)?;
+                    self.check_answer(history, revision, answer.ok())?;
                     // From here on, only the revision matters.
                     ReplicaResult::Done { revision, answer: Response::KeyValue(None) }
                 }

@@ -14,7 +14,7 @@ use zabkeeper_core::types::ReadLevel;
 use zabkeeper_machine::{EntryMeta, Machine};
 use zabkeeper_runtime_mio::Node;
 use zabkeeper_runtime_mio::backup::EnsembleRecovery;
-use zabkeeper_runtime_mio::embedded::{ApplicationNode, CallError};
+use zabkeeper_runtime_mio::embedded::{ApplicationNode, CallError, Refusal};
 
 /// The next version of [`Words`], with a further field.
 macro_rules! next_version {
@@ -148,7 +148,9 @@ fn restored_state_begins_an_ensemble_that_a_learner_joins() {
     let joining = TestNode::new().with(json!({"Join": [restored.endpoint]}));
     let learner = Node::<Words>::start(options(&joining).with_learner(true)).unwrap();
     assert!(words(&learner) == saved.list);
-    assert_eq!(handle(&learner).propose_once(old_id, "old".into()).wait(), Err(CallError::Unknown));
+    let error = handle(&learner).propose_once(old_id, "old".into()).wait().unwrap_err();
+    assert_eq!(error, CallError::Refused(Refusal::IdExpired));
+    assert!(error.to_string().contains("an earlier attempt may have been applied"), "{error}");
     let id = handle(&learner).new_proposal_id().wait().unwrap();
     assert_eq!(handle(&learner).propose_once(id, "new".into()).wait(), Ok(3));
 }
