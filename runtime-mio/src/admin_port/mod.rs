@@ -32,7 +32,6 @@ mod leader;
 mod listener;
 mod lookup;
 mod node;
-mod prometheus;
 mod response;
 mod routes;
 mod safe_to_stop;
@@ -44,8 +43,6 @@ mod undelete;
 mod zookeeper;
 
 pub use crate::server::undelete_token::{UNDELETE_TOKEN_FILE, read_undelete_token};
-#[doc(hidden)]
-pub(crate) use prometheus::render_metrics;
 pub use zookeeper::ZooKeeperHttp;
 
 use crate::config::{AdminConfig, TlsConfig};

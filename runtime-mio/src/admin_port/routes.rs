@@ -3,10 +3,12 @@
 use super::access::{HttpClient, Operation, Permit};
 use super::api::{self, QueryParams};
 use super::client_timer::wait_for_client;
+use super::node::NodeState;
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
 use super::undelete::{UNDELETE_PATH, post_undelete};
-use super::{changes, console, download, health, keys, prometheus, safe_to_stop, top};
+use super::{changes, console, download, health, keys, safe_to_stop, top};
+use crate::engine::monitoring::prometheus;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
@@ -106,7 +108,12 @@ pub(super) async fn route_request(
         "/metrics" => match node.attached_node() {
             Some(running) => {
                 let node_state = node.uncached_state().await;
-                response::metrics(prometheus::render(&node_state, &running.handle.metrics()))
+                let observation = match &node_state {
+                    NodeState::Running(observation) => Some(&**observation),
+                    _ => None,
+                };
+                let metrics = running.handle.metrics();
+                response::metrics(prometheus::render_metrics(observation, &metrics))
             }
             None => response::metrics(prometheus::render_starting()),
         },

@@ -24,12 +24,13 @@ mod split_brain;
 mod summary;
 mod text;
 
+pub use crate::engine::monitoring::role_name::role_name;
 pub use json::members_json;
 pub use reports::{NO_ADDRESS_ERROR, NodeReport};
 #[doc(hidden)]
 pub use session_clients::SessionClients;
 pub use summary::ClusterStatus;
-pub use text::{describe_issue, role_name};
+pub use text::describe_issue;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::cluster_status::*;

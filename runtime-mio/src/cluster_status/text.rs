@@ -1,21 +1,7 @@
 //! The status of a node in words, for people.
 
 use zabkeeper_core::types::NodeId;
-use zabkeeper_core::zab::{HealthIssue, Membership, RoleStatus, Status};
-
-/// The role of a node, as one or two words for people.
-pub fn role_name(status: &Status) -> &'static str {
-    let is_forming = |issue: &HealthIssue| matches!(issue, HealthIssue::Forming { .. });
-    match status.role {
-        RoleStatus::Looking if status.obstacles.iter().any(is_forming) => "forming",
-        RoleStatus::Looking => "looking",
-        RoleStatus::Following { serving: true, .. } => "following",
-        RoleStatus::Following { serving: false, .. } => "catching up",
-        RoleStatus::Leading { established: true } => "leading",
-        RoleStatus::Leading { established: false } => "taking over",
-        RoleStatus::Halted => "halted",
-    }
-}
+use zabkeeper_core::zab::{HealthIssue, Membership};
 
 /// Describes a problem of a node in words.
 pub fn describe_issue(issue: &HealthIssue, members: &Membership) -> String {

@@ -3,8 +3,8 @@
 use super::error::CallError;
 use super::pending::{self, Pending, assert_may_block};
 use super::queue::{Call, CallQueue, NodeState, Outcome};
-use crate::admin_port::render_metrics;
 use crate::engine::handle::{EngineHandle, NotRunningError};
+use crate::engine::monitoring::prometheus::render_metrics;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;

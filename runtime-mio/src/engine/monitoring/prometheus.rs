@@ -1,10 +1,9 @@
 //! The metrics of a node in the text format of Prometheus.
 
-use super::node::NodeState;
+use super::observation::Observation;
+use super::role_name::role_name;
 use crate::build_info;
-use crate::cluster_status::role_name;
 use crate::metrics::{DurationHistogram, MetricInfo, Metrics, Timer, Unit};
-use crate::server::Observation;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use zabkeeper_core::types::{Micros, NodeId};
@@ -51,13 +50,6 @@ const COUNTER_FAMILIES: [CounterFamily; 4] = [
 ];
 
 /// All metrics. If the node does not answer, those that describe its current state are missing.
-pub(super) fn render(node_state: &NodeState, metrics: &Metrics) -> String {
-    match node_state {
-        NodeState::Running(observation) => render_metrics(Some(observation), metrics),
-        _ => render_metrics(None, metrics),
-    }
-}
-
 pub(crate) fn render_metrics(observation: Option<&Observation>, metrics: &Metrics) -> String {
     let mut out = MetricsWriter::default();
     out.write_build_info();
@@ -74,7 +66,7 @@ pub(crate) fn render_metrics(observation: Option<&Observation>, metrics: &Metric
 }
 
 /// The metrics of a node that is starting, or waits to be added to the ensemble.
-pub(super) fn render_starting() -> String {
+pub(crate) fn render_starting() -> String {
     let mut out = MetricsWriter::default();
     out.write_build_info();
     out.write_serving(false);
@@ -314,7 +306,6 @@ fn to_seconds(duration: Micros) -> f64 {
 mod tests {
     use super::*;
     use crate::metrics::Counter;
-    use crate::server::ExitReason;
 
     #[test]
     fn counters_and_histograms_are_written_in_the_text_format() {
@@ -326,7 +317,7 @@ mod tests {
         for micros in [31, 32, 40_000, 20_000_000] {
             metrics.record_duration(Timer::DiskFlush, Micros::new(micros));
         }
-        let text = render(&NodeState::Exited(ExitReason::Stopped), &metrics);
+        let text = render_metrics(None, &metrics);
         for line in [
             "zabkeeper_up 0",
             "# TYPE zabkeeper_peer_sent_bytes_total counter",
