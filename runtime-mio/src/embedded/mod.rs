@@ -33,6 +33,9 @@ mod operator_port;
 mod pending;
 mod queue;
 
+pub use crate::engine::exit_reason::ExitReason;
+pub use crate::engine::handle::NotRunningError;
+pub use crate::engine::start_error::StartError;
 pub use application_handle::ApplicationHandle;
 pub use application_node::ApplicationNode;
 pub use error::{CallError, Refusal};

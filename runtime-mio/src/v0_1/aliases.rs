@@ -2,7 +2,10 @@
 
 pub(crate) mod root {
     #[doc(hidden)]
-    pub use crate::{admin_client as admin, cluster_status as survey};
+    pub use crate::admin_client as admin;
+    #[cfg(feature = "server")]
+    #[doc(hidden)]
+    pub use crate::cluster_status as survey;
 }
 
 pub(crate) mod admin_client {
@@ -20,6 +23,7 @@ pub(crate) mod backup {
     pub use crate::v0_1::functions::keys;
 }
 
+#[cfg(feature = "server")]
 pub(crate) mod cluster_status {
     #[doc(hidden)]
     pub use crate::cluster_status::{
@@ -50,6 +54,7 @@ pub(crate) mod metrics {
     pub use crate::metrics::{DurationHistogram as Spans, MetricInfo as Meaning, Timer as Span};
 }
 
+#[cfg(feature = "server")]
 pub(crate) mod server {
     #[doc(hidden)]
     pub use crate::server::{JoiningNode as Joining, NotRunningError as NotRunning};

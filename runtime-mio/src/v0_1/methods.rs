@@ -4,22 +4,17 @@ use crate::backup::{
     BackupHeader, BackupReader, BackupWriter, EnsembleRecovery, RecoveryError, RestoredEnsemble,
     StoppedNode, StoppedNodeError, StoredKeys,
 };
-use crate::cluster_status::{ClusterStatus, NodeReport};
 use crate::config::{AdminConfig, ConfigError, ServerConfig};
+use crate::engine::start_error::StartError;
 use crate::metrics::{Counter, DurationHistogram, Gauge, MetricInfo, Metrics, Timer};
-use crate::server::{ExitReason, Handle, StartError, StateCopy};
 use crate::storage::fs::JournalFs;
 use crate::storage::{
     DiskStorage, Generations, Journal, StorageCompletion, StorageFailure, StorageHandle,
 };
-use serde_json::Value;
 use std::io::{self, Read};
 use std::path::Path;
-use std::time::Duration;
-use zabkeeper_client::{ClientError, ClientOptions};
-use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::types::{Digest, NodeId, ReplicaResult, Revision};
-use zabkeeper_core::zab::{Position, Retention, SnapshotItem, Status};
+use zabkeeper_core::types::{Digest, NodeId, Revision};
+use zabkeeper_core::zab::{Position, Retention, SnapshotItem};
 
 impl AdminConfig {
     #[doc(hidden)]
@@ -30,12 +25,6 @@ impl AdminConfig {
 }
 
 impl BackupHeader {
-    #[doc(hidden)]
-    #[deprecated = "renamed to `for_running_node`"]
-    pub fn of(copy: &StateCopy, status: &Status) -> Self {
-        Self::for_running_node(copy, status)
-    }
-
     #[doc(hidden)]
     #[deprecated = "renamed to `for_stopped_node`"]
     pub fn of_stopped(node: &StoppedNode, digest: Digest) -> Self {
@@ -68,50 +57,6 @@ impl BackupWriter {
     #[deprecated = "renamed to `encode_trailer`"]
     pub fn end(&mut self) -> Vec<u8> {
         self.encode_trailer()
-    }
-}
-
-impl ClusterStatus {
-    #[doc(hidden)]
-    #[deprecated = "renamed to `to_json`"]
-    pub fn json(&self) -> Value {
-        self.to_json()
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "renamed to `lost_data_warning`"]
-    pub fn lost_disks(&self) -> Option<String> {
-        self.lost_data_warning()
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "renamed to `reports`"]
-    pub fn asked(&self) -> &[NodeReport] {
-        self.reports()
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "renamed to `query`"]
-    pub fn make(options: &ClientOptions) -> Result<Self, ClientError> {
-        Self::query(options)
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "renamed to `no_leader_reason`"]
-    pub fn without_leader(&self) -> &'static str {
-        self.no_leader_reason()
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "renamed to `has_matching_digest`"]
-    pub fn same(&self, status: &Status) -> Option<bool> {
-        self.has_matching_digest(status)
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "renamed to `missing_members`"]
-    pub fn missing(&self) -> &[NodeId] {
-        self.missing_members()
     }
 }
 
@@ -205,19 +150,6 @@ impl Generations {
     }
 }
 
-impl Handle {
-    #[doc(hidden)]
-    pub fn request(&self, op: Op, timeout: Duration) -> ReplicaResult<Answer> {
-        self.execute(op.into(), timeout).into()
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "renamed to `exit_reason`"]
-    pub fn exited(&self) -> Option<ExitReason> {
-        self.exit_reason()
-    }
-}
-
 impl<F: JournalFs> Journal<F> {
     #[doc(hidden)]
     #[deprecated = "renamed to `set_retention`"]
@@ -265,14 +197,6 @@ impl StartError {
     #[deprecated = "renamed to `is_transient`"]
     pub fn may_pass(&self) -> bool {
         self.is_transient()
-    }
-}
-
-impl StateCopy {
-    #[doc(hidden)]
-    #[deprecated = "renamed to `position`"]
-    pub const fn at(&self) -> Position {
-        self.position()
     }
 }
 

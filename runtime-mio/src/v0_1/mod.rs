@@ -6,3 +6,5 @@ mod functions;
 mod methods;
 #[cfg(test)]
 mod path_tests;
+#[cfg(feature = "server")]
+mod server_methods;
