@@ -1,5 +1,6 @@
 //! `zookeeper check`: finds everything that would prevent a takeover, and changes nothing.
 
+use super::check_error::CheckError;
 use super::comparison;
 use super::convert::local::{LocalFiles, OUTDATED_COPIES};
 use super::convert::memory::MemoryBudget;
@@ -19,7 +20,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
-use zabkeeper_runtime_mio::server::StartError;
 use zabkeeper_runtime_mio::server::takeover::{
     DataSize, StoredData, ZooKeeperFiles, check_room, check_servers, has_finished_data,
 };
@@ -156,7 +156,7 @@ impl CheckReport {
                 result = self.check_files(&mut files, options, server);
             }
         }
-        let data = result.map_err(|error| self.add_obstacle(&error)).ok();
+        let data = result.map_err(|error| self.obstacles.push(error.to_string())).ok();
         if let Some((srvr, data)) = srvr.zip(data) {
             let later_scans = comparison::retries().filter_map(|()| files.scan().ok());
             let scans = std::iter::once(data).chain(later_scans);
@@ -172,7 +172,7 @@ impl CheckReport {
         }
         match check_servers(options, &server.servers, data, wait) {
             Ok(obstacles) => self.obstacles.extend(obstacles),
-            Err(error) => self.add_obstacle(&error),
+            Err(error) => self.obstacles.push(CheckError::Start(error).to_string()),
         }
     }
 
@@ -198,16 +198,13 @@ impl CheckReport {
         files: &mut LocalFiles,
         options: &ServerOptions,
         server: &ReplacedServer,
-    ) -> Result<StoredData, StartError> {
+    ) -> Result<StoredData, CheckError> {
         let dir = &options.node().data_dir;
         if files.has_fence()? {
-            let text =
-                "a node has taken over here already; `zabkeeper zookeeper revert` undoes that";
-            return Err(StartError::Takeover(text.to_owned()));
+            return Err(CheckError::AlreadyTakenOver);
         }
         if has_finished_data(dir) {
-            let text = format!("{} has the data of an earlier node; move it away", dir.display());
-            return Err(StartError::Takeover(text));
+            return Err(CheckError::EarlierData(dir.clone()));
         }
         let started_at = Instant::now();
         let data = files.scan()?;
@@ -252,13 +249,6 @@ impl CheckReport {
                 .push(format!("{dir} needs {needed} free bytes, but has {free}; make room"));
         }
         Ok(data)
-    }
-
-    fn add_obstacle(&mut self, error: &StartError) {
-        self.obstacles.push(match error {
-            StartError::Takeover(text) => text.clone(),
-            error => error.to_string(),
-        });
     }
 
     fn print(&self, format: OutputFormat) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! `zookeeper`: helps to move from ZooKeeper to Zabkeeper, and back.
 
 mod check;
+mod check_error;
 mod compare;
 mod comparison;
 mod config;
