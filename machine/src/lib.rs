@@ -1,5 +1,6 @@
 //! [`Machine`], the trait for your own replicated state. `zabkeeper_runtime_mio::Node` runs it on an
-//! ensemble, and `zabkeeper_sim::Simulation` tests it under faults. docs/embedding.md is the guide.
+//! ensemble, and `zabkeeper_sim::Simulation` tests it under faults. The guide is the module
+//! `zabkeeper_runtime_mio::guide`.
 
 #[doc(hidden)]
 pub mod adapter;

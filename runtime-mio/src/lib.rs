@@ -2,11 +2,14 @@
 //! [`server::Server`] the tree of keys. A node stores its log in a journal, and its state in sled
 //! or in sorted tables.
 //!
+//! **To replicate your own state, begin with the [`guide`].**
+//!
 //! # Modules
 //!
 //! | running a node | |
 //! | --- | --- |
 //! | [`embedded`] | a node for your own state machine |
+//! | [`guide`] | builds, tests and operates a service with such nodes |
 //! | [`server`] | a node for the tree: its client ports, and the takeover from ZooKeeper |
 //! | [`config`] | its configuration, and the file that contains it |
 //! | [`storage`] | its data directory: the journal and the checkpoints |
@@ -71,6 +74,12 @@ pub mod exit_code;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod formats;
+// The guide's code is one program in several blocks, so it cannot run as documentation tests.
+#[cfg(all(doc, not(doctest)))]
+#[doc = include_str!("../guide.md")]
+///
+/// Links to other pages refer to the folder `docs` of Zabkeeper's repository.
+pub mod guide {}
 mod host_filter;
 mod kerberos;
 pub mod metrics;

@@ -110,7 +110,8 @@ fn references_in_contributing_guide_exist() {
 fn front_page_of_the_runtime_lists_every_public_module() {
     let text = read("runtime-mio/src/lib.rs");
     let declarations = text.lines().filter_map(|line| line.strip_prefix("pub mod "));
-    let modules: Vec<_> = declarations.map(|rest| rest.trim_end_matches(';')).collect();
+    let modules: Vec<_> =
+        declarations.map(|rest| rest.trim_end_matches([';', '{', '}', ' '])).collect();
     assert!(modules.len() > 10, "only these modules were found: {modules:?}");
     for module in modules {
         // A hidden module has no page to link to.

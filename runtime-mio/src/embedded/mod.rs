@@ -1,6 +1,6 @@
 //! Replicates your own state. [`Node`] runs a [`Machine`](zabkeeper_machine::Machine), and
 //! [`ApplicationNode`] runs a state that is too large to be serialized at once.
-//! docs/embedding.md is the guide.
+//! The [guide](crate::guide) builds a whole service.
 //!
 //! ```no_run
 //! # use serde::{Deserialize, Serialize};
