@@ -59,6 +59,34 @@ pub fn decode_identity(bytes: &[u8]) -> Result<Identity, DecodeError> {
     decode_exact::<wire::Identity>(bytes)?.try_into()
 }
 
+/// Appends the encoded position to `out`. A state store keeps it with each checkpoint.
+///
+/// ```
+/// use zabkeeper_core::types::{Digest, Epoch, Revision, Txid, WallTime};
+/// use zabkeeper_core::zab::Position;
+/// use zabkeeper_proto::record::{decode_position, encode_position};
+///
+/// let first = Position {
+///     txid: Txid::first(Epoch::new(2)),
+///     revision: Revision::new(1),
+///     time: WallTime::from_millis(3),
+///     chain: Digest::new(4),
+/// };
+/// for position in [Position::ZERO, first] {
+///     let mut bytes = Vec::new();
+///     encode_position(position, &mut bytes);
+///     assert_eq!(decode_position(&bytes), Ok(position));
+/// }
+/// ```
+pub fn encode_position(position: Position, out: &mut Vec<u8>) {
+    wire::append_message(&wire::Position::from(position), out);
+}
+
+/// Decodes a position that [`encode_position`] has written. `bytes` must contain nothing else.
+pub fn decode_position(bytes: &[u8]) -> Result<Position, DecodeError> {
+    decode_exact::<wire::Position>(bytes)?.try_into()
+}
+
 /// Appends the encoded head to `out`.
 pub fn encode_head(head: &SegmentHead, out: &mut Vec<u8>) {
     wire::append_message(&wire::SegmentHead::from(head), out);

@@ -67,6 +67,11 @@ impl AdminClient {
         Self { endpoints: endpoints.collect(), timeout, cluster, connector: Connector::default() }
     }
 
+    /// Changes the time limit of later requests.
+    pub(crate) fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout.min(MAX_TIMEOUT);
+    }
+
     /// Encrypts all connections, and authenticates with the certificate or token of `tls`.
     #[must_use]
     pub fn with_tls(self, tls: Tls) -> Self {

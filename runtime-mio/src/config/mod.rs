@@ -39,6 +39,7 @@ mod fields;
 mod file;
 mod history;
 mod json;
+mod local;
 mod nodes;
 mod options;
 pub(crate) mod request_hosts;

@@ -1,8 +1,12 @@
 //! The handle of an embedded node, for any application.
 
 use super::error::CallError;
+use super::exit::ExitSignal;
+use super::members::MemberCall;
 use super::pending::{self, Pending, assert_may_block};
 use super::queue::{Call, CallQueue, NodeState, Outcome};
+use crate::admin_client::AdminError;
+use crate::engine::exit_reason::ExitReason;
 use crate::engine::handle::{EngineHandle, NotRunningError};
 use crate::engine::monitoring::prometheus::render_metrics;
 use std::fmt;
@@ -11,7 +15,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{Replica, Request};
-use zabkeeper_core::types::{Payload, ReadLevel};
+use zabkeeper_core::types::{NodeId, Payload, ReadLevel};
 use zabkeeper_core::zab::Status;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,12 +27,13 @@ const OBSERVATION_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct ApplicationHandle<A: Application> {
     pub(super) engine: EngineHandle,
     pub(super) queue: Arc<CallQueue<A>>,
+    pub(super) exit: Arc<ExitSignal>,
     timeout: Duration,
 }
 
 impl<A: Application + 'static> ApplicationHandle<A> {
-    pub(super) const fn new(engine: EngineHandle, queue: Arc<CallQueue<A>>) -> Self {
-        Self { engine, queue, timeout: DEFAULT_TIMEOUT }
+    pub(super) fn new(engine: EngineHandle, queue: Arc<CallQueue<A>>) -> Self {
+        Self { engine, queue, exit: Arc::default(), timeout: DEFAULT_TIMEOUT }
     }
 
     /// Replicates a command, and returns the response of [`Application::apply`].
@@ -90,6 +95,32 @@ impl<A: Application + 'static> ApplicationHandle<A> {
         render_metrics(observation.as_ref(), &self.engine.shared.metrics)
     }
 
+    /// The id of this node among the members.
+    pub fn id(&self) -> NodeId {
+        self.engine.shared.node
+    }
+
+    /// Makes the node with this `RequestAddr` a voter, and returns its id.
+    pub fn add_member(&self, request_addr: &str) -> Pending<NodeId, AdminError> {
+        let request_addr = request_addr.to_owned();
+        MemberCall::spawn(&self.engine, self.timeout, move |call| call.add_member(&request_addr))
+    }
+
+    /// Removes a member, which then stops.
+    pub fn remove_member(&self, node: NodeId) -> Pending<(), AdminError> {
+        MemberCall::spawn(&self.engine, self.timeout, move |call| call.remove_member(node))
+    }
+
+    /// Makes this voter the leader.
+    pub fn move_leader(&self, to: NodeId) -> Pending<(), AdminError> {
+        MemberCall::spawn(&self.engine, self.timeout, move |call| call.move_leader(to))
+    }
+
+    /// Returns the reason once the node has ended.
+    pub fn stopped(&self) -> impl Future<Output = ExitReason> + Send + use<A> {
+        self.exit.wait()
+    }
+
     /// Asks the node to stop.
     pub fn stop(&self) {
         self.engine.stop();
@@ -98,7 +129,12 @@ impl<A: Application + 'static> ApplicationHandle<A> {
 
 impl<A: Application> Clone for ApplicationHandle<A> {
     fn clone(&self) -> Self {
-        Self { engine: self.engine.clone(), queue: Arc::clone(&self.queue), timeout: self.timeout }
+        Self {
+            engine: self.engine.clone(),
+            queue: Arc::clone(&self.queue),
+            exit: Arc::clone(&self.exit),
+            timeout: self.timeout,
+        }
     }
 }
 

@@ -41,6 +41,15 @@ where
     /// Here and in the other functions, unless `name` follows the rules of
     /// [`Machine::NAME`](zabkeeper_machine::Machine::NAME).
     pub fn start(name: &str, options: ServerOptions) -> Result<Self, StartError> {
+        Self::start_cancellable(name, options, || false)
+    }
+
+    /// See [`Node::start_cancellable`](super::Node::start_cancellable).
+    pub fn start_cancellable(
+        name: &str,
+        options: ServerOptions,
+        is_cancelled: impl FnMut() -> bool,
+    ) -> Result<Self, StartError> {
         check_settings(&options)?;
         if let Some(tls) = options.tls() {
             tls.open()?;
@@ -59,7 +68,7 @@ where
                      --endpoints {}`",
                     endpoints.join(",")
                 );
-                joining.with_options(&options)?.wait()?
+                joining.with_options(&options)?.wait_cancellable(is_cancelled)?
             }
             Err(config) => {
                 let sockets = Sockets::bind(&config)?.with_options(&options)?;
@@ -79,7 +88,9 @@ where
                 let frontend = EmbeddedFrontend::new(Arc::clone(&queue), core.timeouts.sync);
                 Ok((frontend, ApplicationHandle::new(it.handle.clone(), queue)))
             })?;
-        Ok(Self { handle, thread: node.spawn()?.0 })
+        let exit = Arc::clone(&handle.exit);
+        let (thread, _) = node.spawn(move |reason| exit.send(reason))?;
+        Ok(Self { handle, thread })
     }
 
     /// See [`Node::restore`](super::Node::restore).

@@ -84,8 +84,11 @@ impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
 
     fn publish(&mut self, cx: &mut AppContext<A>) {
         let (replica, node) = (&cx.replica, cx.replica.node());
-        let state =
-            NodeState { revision: replica.applied_revision(), is_leader: node.is_established() };
+        let state = NodeState {
+            revision: replica.applied_revision(),
+            is_leader: node.is_established(),
+            leader: node.leader(),
+        };
         let current = (state, node.is_serving() && !replica.is_applying());
         if mem::replace(&mut self.published, current) != current {
             self.queue.publish(current.0, current.1);

@@ -4,10 +4,12 @@ use super::application_handle::ApplicationHandle;
 use super::error::{Refusal, to_refusal};
 use super::pending::Pending;
 use super::queue::NodeState;
+use crate::admin_client::AdminError;
+use crate::engine::exit_reason::ExitReason;
 use crate::engine::handle::NotRunningError;
 use std::time::Duration;
 use zabkeeper_core::replica::Request;
-use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_core::types::{NodeId, ReadLevel, Revision};
 use zabkeeper_core::zab::Status;
 use zabkeeper_machine::adapter::{MachineApp, encode_command, new_proposal_id};
 use zabkeeper_machine::{Machine, ProposalId};
@@ -111,6 +113,38 @@ impl<M: Machine> NodeHandle<M> {
     /// The node's metrics, in the text format of Prometheus. Blocks for up to half a second.
     pub fn metrics_text(&self) -> String {
         self.0.metrics_text()
+    }
+
+    /// The id of this node among the members.
+    pub fn id(&self) -> NodeId {
+        self.0.id()
+    }
+
+    /// Adds the node that was started with `Join` and has this `RequestAddr`. Returns its id once it
+    /// has caught up and votes. A learner at that address becomes a voter.
+    ///
+    /// This call, [`Self::remove_member`] and [`Self::move_leader`] succeed if the ensemble already
+    /// is as they ask, so you can repeat them. After [`AdminError::Unknown`], the change may go on.
+    /// They use the native ports of the other nodes, and one that hangs can delay the result by a
+    /// few seconds beyond the timeout.
+    pub fn add_member(&self, request_addr: &str) -> Pending<NodeId, AdminError> {
+        self.0.add_member(request_addr)
+    }
+
+    /// Removes a member, which then stops. It may be this node, or the leader.
+    pub fn remove_member(&self, node: NodeId) -> Pending<(), AdminError> {
+        self.0.remove_member(node)
+    }
+
+    /// Makes this voter the leader, without an election. Returns once it leads.
+    pub fn move_leader(&self, to: NodeId) -> Pending<(), AdminError> {
+        self.0.move_leader(to)
+    }
+
+    /// Returns the reason once the node has ended, like [`Node::wait`](super::Node::wait). It does
+    /// not ask the node to stop, and has no time limit.
+    pub fn stopped(&self) -> impl Future<Output = ExitReason> + Send + use<M> {
+        self.0.stopped()
     }
 
     /// Asks the node to stop. A leader first hands over its role, and the node then waits up to a

@@ -26,13 +26,16 @@
 mod application_handle;
 mod application_node;
 mod error;
+mod exit;
 mod frontend;
 mod handle;
+mod members;
 mod node;
 mod operator_port;
 mod pending;
 mod queue;
 
+pub use crate::admin_client::AdminError;
 pub use crate::engine::exit_reason::ExitReason;
 pub use crate::engine::handle::NotRunningError;
 pub use crate::engine::start_error::StartError;
@@ -43,3 +46,4 @@ pub use handle::NodeHandle;
 pub use node::Node;
 pub use pending::Pending;
 pub use queue::NodeState;
+pub use zabkeeper_core::types::NodeId;

@@ -25,7 +25,17 @@ impl<M: Machine> Node<M> {
     /// # Panics
     /// If [`Machine::NAME`] has other characters than it may.
     pub fn start(options: ServerOptions) -> Result<Self, StartError> {
-        ApplicationNode::start(M::NAME, options).map(Self)
+        Self::start_cancellable(options, || false)
+    }
+
+    /// Like [`Node::start`], but a node that waits to be added calls `is_cancelled` regularly, and
+    /// gives up with [`StartError::JoinCancelled`] once that returns true. A later start goes on
+    /// waiting, or finds that the node was added meanwhile.
+    pub fn start_cancellable(
+        options: ServerOptions,
+        is_cancelled: impl FnMut() -> bool,
+    ) -> Result<Self, StartError> {
+        ApplicationNode::start_cancellable(M::NAME, options, is_cancelled).map(Self)
     }
 
     /// Creates the data directory of a node that begins with this state, such as one from a backup.

@@ -16,20 +16,36 @@ thread_local! {
 /// The result of a call that has already been sent. Await it in any executor, or block with
 /// [`Pending::wait`]. Dropping it does not cancel the call.
 #[must_use = "the call may fail"]
-pub struct Pending<T>(Arc<Mutex<Slot<T>>>);
+pub struct Pending<T, E = CallError>(Arc<Mutex<Slot<T, E>>>);
 
-/// The event loop's end. If it is dropped, the caller learns that the node has stopped.
-pub(super) struct Promise<T>(Option<Arc<Mutex<Slot<T>>>>);
+/// The end that gives the result.
+pub(super) struct Promise<T, E = CallError> {
+    slot: Option<Arc<Mutex<Slot<T, E>>>>,
+    error_if_dropped: fn() -> E,
+}
 
-struct Slot<T> {
+struct Slot<T, E> {
     /// The outer error is the panic of a closure.
-    result: Option<thread::Result<Result<T, CallError>>>,
+    result: Option<thread::Result<Result<T, E>>>,
     waker: Option<Waker>,
 }
 
+/// If the promise is dropped, the caller learns that the node has stopped.
 pub(super) fn channel<T>() -> (Promise<T>, Pending<T>) {
+    channel_with(|| Refusal::Stopped.into())
+}
+
+pub(super) fn channel_with<T, E>(error_if_dropped: fn() -> E) -> (Promise<T, E>, Pending<T, E>) {
     let slot = Arc::new(Mutex::new(Slot { result: None, waker: None }));
-    (Promise(Some(Arc::clone(&slot))), Pending(slot))
+    (Promise { slot: Some(Arc::clone(&slot)), error_if_dropped }, Pending(slot))
+}
+
+/// Also drops the promises that nobody awaits, because a caller may give up again and again.
+pub(super) fn add_waiter<T>(waiters: &mut Vec<Promise<T>>, promise: Promise<T>) {
+    if waiters.len() == waiters.capacity() {
+        waiters.retain(|waiter| !waiter.is_abandoned());
+    }
+    waiters.push(promise);
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -42,34 +58,36 @@ pub(super) fn assert_may_block() {
     assert!(!IS_IN_CLOSURE.get(), "the closure of a read must not wait for a node");
 }
 
-impl<T> Promise<T> {
+impl<T, E> Promise<T, E> {
     /// A panic of `work` reaches the caller.
-    pub(super) fn complete_with(mut self, work: impl FnOnce() -> Result<T, CallError>) {
+    pub(super) fn complete_with(mut self, work: impl FnOnce() -> Result<T, E>) {
         let was_in_closure = IS_IN_CLOSURE.replace(true);
         let result = catch_unwind(AssertUnwindSafe(work));
         IS_IN_CLOSURE.set(was_in_closure);
         self.set(result);
     }
 
-    pub(super) fn is_abandoned(&self) -> bool {
-        self.0.as_ref().is_none_or(|slot| Arc::strong_count(slot) == 1)
+    fn is_abandoned(&self) -> bool {
+        self.slot.as_ref().is_none_or(|slot| Arc::strong_count(slot) == 1)
     }
 
-    fn set(&mut self, result: thread::Result<Result<T, CallError>>) {
-        let Some(slot) = self.0.take() else { return };
+    fn set(&mut self, result: thread::Result<Result<T, E>>) {
+        let Some(slot) = self.slot.take() else { return };
         let before = mem::replace(&mut *lock(&slot), Slot { result: Some(result), waker: None });
         before.waker.into_iter().for_each(Waker::wake);
     }
 }
 
-impl<T> Drop for Promise<T> {
+impl<T, E> Drop for Promise<T, E> {
     fn drop(&mut self) {
-        self.set(Ok(Err(Refusal::Stopped.into())));
+        if self.slot.is_some() {
+            self.set(Ok(Err((self.error_if_dropped)())));
+        }
     }
 }
 
-impl<T> Pending<T> {
-    pub(super) fn ready(result: Result<T, CallError>) -> Self {
+impl<T, E> Pending<T, E> {
+    pub(super) fn ready(result: Result<T, E>) -> Self {
         Self(Arc::new(Mutex::new(Slot { result: Some(Ok(result)), waker: None })))
     }
 
@@ -78,7 +96,7 @@ impl<T> Pending<T> {
     /// # Panics
     /// If the closure of a read has panicked, or if it is called from such a closure.
     #[track_caller]
-    pub fn wait(mut self) -> Result<T, CallError> {
+    pub fn wait(mut self) -> Result<T, E> {
         assert_may_block();
         let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
         loop {
@@ -90,8 +108,8 @@ impl<T> Pending<T> {
     }
 }
 
-impl<T> Future for Pending<T> {
-    type Output = Result<T, CallError>;
+impl<T, E> Future for Pending<T, E> {
+    type Output = Result<T, E>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut slot = lock(&self.0);
@@ -104,7 +122,7 @@ impl<T> Future for Pending<T> {
     }
 }
 
-impl<T> fmt::Debug for Pending<T> {
+impl<T, E> fmt::Debug for Pending<T, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pending").finish_non_exhaustive()
     }

@@ -9,10 +9,10 @@ use std::sync::mpsc::SyncSender;
 use std::time::Instant;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{Replica, Request};
-use zabkeeper_core::types::Revision;
+use zabkeeper_core::types::{NodeId, Revision};
 use zabkeeper_core::zab::Limits;
 
-/// How far a node has come, and whether it leads.
+/// How far a node has come, and who leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct NodeState {
@@ -21,6 +21,9 @@ pub struct NodeState {
     /// A leader that is cut off still reports this for up to `Timeouts.SyncMs`, so two nodes may do
     /// so at a time. Only a command can decide something for the whole ensemble.
     pub is_leader: bool,
+    /// `None` while the node knows no leader, or catches up with a new one. Like `is_leader`, it may
+    /// be outdated.
+    pub leader: Option<NodeId>,
 }
 
 /// Receives the answer, with the replica that has given it.
@@ -115,12 +118,8 @@ impl<A: Application> CallQueue<A> {
         } else if inner.state != last {
             return Pending::ready(Ok(inner.state));
         }
-        // A caller may give up again and again while nothing changes.
-        if inner.watchers.len() == inner.watchers.capacity() {
-            inner.watchers.retain(|watcher| !watcher.is_abandoned());
-        }
         let (promise, pending) = pending::channel();
-        inner.watchers.push(promise);
+        pending::add_waiter(&mut inner.watchers, promise);
         pending
     }
 

@@ -7,6 +7,7 @@ use super::disk::DiskQueue;
 use super::election::handler::ElectionHandler;
 use super::election::prober::ClusterProber;
 use super::event_loop::{EventLoop, PortHandlers};
+use super::exit_reason::ExitReason;
 use super::frontend::Frontend;
 use super::handle::{EngineHandle, INBOX_CAPACITY};
 use super::join;
@@ -70,14 +71,18 @@ where
     Replica<A>: Send,
     Outputs<A>: Send,
 {
-    /// Also returns a reader of the journal, for other threads.
-    pub(crate) fn spawn(self) -> Result<(NodeThread, LogReader<DirFs>), StartError> {
+    /// Also returns a reader of the journal, for other threads. The node's thread calls `on_exit`
+    /// after it has released the ports and the data directory.
+    pub(crate) fn spawn(
+        self,
+        on_exit: impl FnOnce(&ExitReason) + Send + 'static,
+    ) -> Result<(NodeThread, LogReader<DirFs>), StartError> {
         let Self { event_loop, handle, address_change, prober, journal, .. } = self;
         prober.spawn(handle.clone()).map_err(StartError::spawn_failed)?;
         if let Some(address_change) = address_change {
             address_change.spawn_recorder(handle.clone()).map_err(StartError::spawn_failed)?;
         }
-        let thread = NodeThread::spawn(handle, || event_loop.run());
+        let thread = NodeThread::spawn(handle, || event_loop.run(), on_exit);
         Ok((thread.map_err(StartError::spawn_failed)?, journal))
     }
 }

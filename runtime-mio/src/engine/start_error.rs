@@ -78,6 +78,8 @@ pub enum StartError {
     ForeignApplication { addr: String, name: Option<String> },
     /// Another version of the machine has written the stored state.
     UndecodableState { name: &'static str, reason: String },
+    /// The program has given up waiting until the node is added to an ensemble.
+    JoinCancelled,
 }
 
 impl StartError {
@@ -130,7 +132,7 @@ impl StartError {
             Self::State { .. } | Self::StateDigest { .. } | Self::Restore(_) => {
                 exit_code::DATA_DAMAGED
             }
-            Self::System { .. } => exit_code::OTHER_FAILURE,
+            Self::System { .. } | Self::JoinCancelled => exit_code::OTHER_FAILURE,
         }
     }
 }
@@ -142,6 +144,9 @@ impl fmt::Display for StartError {
         let newer_hint = "the data directory is that of a newer release: start that one";
         match self {
             Self::NotMember(node) => write!(f, "{node} is not among the configured members"),
+            Self::JoinCancelled => f.write_str(
+                "the node has stopped waiting to be added to the ensemble; start it again to go on",
+            ),
             Self::Joining(dir) => write!(
                 f,
                 "{} belongs to a node that waits to be added to an ensemble: start it with Join in \

@@ -18,6 +18,7 @@ impl NodeThread {
     pub(super) fn spawn(
         handle: EngineHandle,
         run: impl FnOnce() -> ExitReason + Send + 'static,
+        on_exit: impl FnOnce(&ExitReason) + Send + 'static,
     ) -> io::Result<Self> {
         let shared = Arc::clone(&handle.shared);
         let thread =
@@ -27,6 +28,7 @@ impl NodeThread {
                     .unwrap_or_else(|panic| ExitReason::from_panic(&*panic));
                 *shared.exit_reason.lock().unwrap_or_else(PoisonError::into_inner) =
                     Some(reason.clone());
+                on_exit(&reason);
                 reason
             })?;
         Ok(Self { handle, thread: Some(thread) })

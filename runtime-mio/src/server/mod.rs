@@ -102,7 +102,7 @@ impl Server {
         }
         let (node, handle) = start::prepare(config, sockets, options.storage_engine())?;
         let history_owner = start::check_history_owner(&options, Some(node.incarnation))?;
-        let (thread, journal) = node.spawn()?;
+        let (thread, journal) = node.spawn(|_| ())?;
         recorder::thread::spawn(&options, history_owner, handle.clone(), journal);
         Ok(Self { handle, thread })
     }

@@ -6,6 +6,8 @@ use crate::zab::history::entry::{ContinuityError, Position};
 use crate::zab::history::log::Log;
 use crate::zab::history::record::{EpochPromise, Identity, LogBase, Record, RecoveredState};
 use crate::zab::membership::boot_tokens::BootTokens;
+use alloc::vec;
+use alloc::vec::Vec;
 use core::fmt;
 
 /// The protocol state of a node that results from the journal records applied so far.
@@ -154,6 +156,28 @@ impl JournalState {
         let membership = self.log.membership_at(self.committed);
         let recorded = membership.members().get(&node).and_then(|member| member.life);
         Record::Begin(self.lives.after_boot(recorded, self.entered, boot_token))
+    }
+
+    /// The records of a shorter journal with the same content. The first is a [`Record::Prune`]:
+    /// pass its base to [`Self::new`] when you replay them.
+    ///
+    /// They contain no [`Record::Install`]. So they may replace the journal only after the state
+    /// store has durably switched to the snapshot [`Self::installed`].
+    pub fn to_records(&self) -> Vec<Record> {
+        let mut records = vec![Record::Prune(self.log.base().clone())];
+        records.extend(self.promise.map(Record::Promise));
+        if !self.entered && self.current != Epoch::ZERO {
+            records.push(Record::Enter(self.current));
+        }
+        records.push(Record::Begin(self.lives.clone()));
+        if self.entered {
+            records.push(Record::Enter(self.current));
+        }
+        records.extend(self.log.iter().map(|entry| Record::append(vec![entry.clone()])));
+        if self.committed != Txid::ZERO {
+            records.push(Record::Commit(self.committed));
+        }
+        records
     }
 
     /// Completes the recovery, and returns the content of the disk, from which the node is

@@ -288,6 +288,15 @@ impl Node {
         matches!(&self.role, Role::Leading(leading) if leading.is_established())
     }
 
+    /// The leader with which this node serves clients, which may be the node itself.
+    pub fn leader(&self) -> Option<NodeId> {
+        match &self.role {
+            Role::Leading(leading) => leading.is_established().then(|| self.id()),
+            Role::Following(following) => following.is_serving().then_some(following.leader),
+            Role::Looking(_) | Role::Discovering(_) | Role::Halted => None,
+        }
+    }
+
     /// The ids of the snapshot transfers for which the application is reading the next part of the
     /// snapshot. Each id comes with the transfer's current connection, or `None` while the transfer
     /// is interrupted.

@@ -128,7 +128,15 @@ impl JoiningNode {
     ///
     /// [`Server::start_with_sockets`]: crate::server::Server::start_with_sockets
     pub fn wait(self) -> Result<(ServerConfig, Sockets), StartError> {
-        self.wait_with(Self::wait_for_admission)
+        self.wait_cancellable(|| false)
+    }
+
+    /// Like [`Self::wait`], but fails once `is_cancelled` returns true.
+    pub(crate) fn wait_cancellable(
+        self,
+        is_cancelled: impl FnMut() -> bool,
+    ) -> Result<(ServerConfig, Sockets), StartError> {
+        self.wait_with(|node| node.wait_for_admission(is_cancelled))
     }
 
     /// Like [`Self::wait`], with another way to learn that the node is a member.
@@ -150,7 +158,10 @@ impl JoiningNode {
     }
 
     /// Polls the ensemble until its committed membership contains this node.
-    fn wait_for_admission(&self) -> Result<Admission, StartError> {
+    fn wait_for_admission(
+        &self,
+        mut is_cancelled: impl FnMut() -> bool,
+    ) -> Result<Admission, StartError> {
         let mut poller = JoinPoller::start(&self.other_endpoints(), &self.connector())
             .map_err(StartError::spawn_failed)?;
         let change_id = ChangeId::new(rand::random::<u64>() >> 16);
@@ -171,6 +182,9 @@ impl JoiningNode {
             }
             if let Some(admission) = newest.and_then(|members| self.find_admission(members)) {
                 return Ok(admission);
+            }
+            if is_cancelled() {
+                return Err(StartError::JoinCancelled);
             }
             if self.is_learner && newest.is_some() {
                 let result = self.add_learner(change_id);

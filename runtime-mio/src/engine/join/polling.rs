@@ -51,9 +51,9 @@ impl JoinPoller {
         Ok(Self { replies, latest_replies })
     }
 
-    /// Waits for the next replies.
+    /// Waits for the next replies, but only briefly, so that the caller can give up.
     pub(super) fn wait_for_replies(&mut self) {
-        if let Ok((endpoint, reply)) = self.replies.recv() {
+        if let Ok((endpoint, reply)) = self.replies.recv_timeout(POLL_INTERVAL) {
             self.latest_replies.insert(endpoint, reply);
         }
         self.latest_replies.extend(self.replies.try_iter());
