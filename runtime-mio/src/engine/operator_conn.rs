@@ -7,7 +7,7 @@ use rustls::StreamOwned;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use zabkeeper_core::api::{
-    AccessResponse, Authentication, Op, Refusal, RequestResult, Response, VerifiedIdentity,
+    AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response, VerifiedIdentity,
 };
 use zabkeeper_core::types::Revision;
 use zabkeeper_proto::client::{self, ClientReply};
@@ -25,7 +25,7 @@ impl<T: Read + Write + Send> Stream for T {}
 pub(crate) struct OperatorConn {
     stream: Box<dyn Stream>,
     input: Vec<u8>,
-    /// The answer to all requests in the mode `require`, if the client lacks the right certificate.
+    /// The answer to requests that need a certificate, if the client lacks the right one.
     refusal: Option<Refusal>,
 }
 
@@ -71,13 +71,13 @@ impl OperatorConn {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
             Err(error) => return Err(error),
         }
-        let refusal =
-            self.refusal.filter(|_| tls.is_some_and(|it| it.mode().requires_client_tls()));
         let mut output = Vec::new();
         while let Some(request) = frame::parse(&self.input, frame::Kind::Request, MAX_REQUEST_BYTES)
             .map_err(|_| ErrorKind::InvalidData)?
         {
-            let result = match (refusal, client::decode_request(&request).map(|it| it.op)) {
+            let op = client::decode_request(&request).map(|request| request.op);
+            let refusal = self.refusal.filter(|_| needs_certificate(tls, op.as_ref().ok()));
+            let result = match (refusal, op) {
                 (Some(refusal), _) => RequestResult::Refused(refusal),
                 // The client stays anonymous, and may go on to its request.
                 (None, Ok(Op::Authenticate(_))) => {
@@ -101,6 +101,17 @@ impl OperatorConn {
         self.stream.write_all(&output)?;
         self.stream.flush().map(|()| true)
     }
+}
+
+/// Whoever changes the members can also remove the nodes that TLS protects. So a change needs a
+/// certificate as soon as the nodes demand one from each other.
+fn needs_certificate(tls: Option<&NodeTls>, op: Option<&Op>) -> bool {
+    let Some(mode) = tls.map(NodeTls::mode) else { return false };
+    let is_change = match op {
+        Some(Op::Operator(request)) => matches!(**request, OperatorRequest::Execute(_)),
+        _ => false,
+    };
+    mode.requires_client_tls() || is_change && mode.requires_node_tls()
 }
 
 /// Closes the oldest connection if there are too many.

@@ -3,5 +3,6 @@
 mod applications;
 mod calls;
 mod example;
+mod members;
 mod stock;
 mod support;
