@@ -15,14 +15,15 @@ pub(crate) type App = StateMachineApp<Counter>;
 
 pub(crate) struct Disk {
     identity: Identity,
-    initial_members: Arc<Membership>,
-    /// A real journal drops the records that a checkpoint has made unnecessary.
-    records: Vec<Record>,
+    /// The first one is always a `Prune`, which gives the start of the log.
+    pub(crate) records: Vec<Record>,
     /// The state after the entry `applied`.
     items: BTreeMap<Payload, Payload>,
     applied: Position,
     pub(crate) checkpoint_parts: Vec<ItemChange>,
     pub(crate) staged_parts: Vec<Vec<SnapshotItem>>,
+    /// The id and the position of the staged parts, once they are complete and durable.
+    pub(crate) sealed: Option<(u64, Position)>,
     pub(crate) installed_snapshots: usize,
 }
 
@@ -30,26 +31,52 @@ impl Disk {
     pub(crate) fn new(node: NodeId, initial_members: Arc<Membership>) -> Self {
         // A real runtime chooses a random number, by which the others recognize a replaced disk.
         let incarnation = Incarnation::new(node.get().into());
+        let identity = Identity { list: initial_members.list_digest(), node, incarnation };
         Self {
-            identity: Identity { list: initial_members.list_digest(), node, incarnation },
-            initial_members,
-            records: Vec::new(),
+            identity,
+            records: vec![Record::Prune(RecoveredState::fresh(identity, initial_members).base)],
             items: BTreeMap::new(),
             applied: Position::ZERO,
             checkpoint_parts: Vec::new(),
             staged_parts: Vec::new(),
+            sealed: None,
             installed_snapshots: 0,
         }
     }
 
     pub(crate) fn append(&mut self, record: Record) {
-        if let Record::Install { base, .. } = &record {
+        self.records.push(record.clone());
+        match record {
+            Record::Install { stage, .. } => self.switch_to_snapshot(stage),
+            Record::Prune(_) => self.records = self.replay().to_records(),
+            _ => {}
+        }
+    }
+
+    /// Does nothing if the switch has already happened.
+    fn switch_to_snapshot(&mut self, installed: u64) {
+        if let Some((_, at)) = self.sealed.take_if(|(stage, _)| *stage == installed) {
             let items = self.staged_parts.drain(..).flatten();
             self.items = items.map(|item| (item.key, item.value)).collect();
-            self.applied = base.at;
+            self.applied = at;
             self.installed_snapshots += 1;
         }
-        self.records.push(record);
+    }
+
+    pub(crate) fn drop_staged_snapshot(&mut self) {
+        self.staged_parts.clear();
+        self.sealed = None;
+    }
+
+    fn replay(&self) -> JournalState {
+        let Some(Record::Prune(base)) = self.records.first() else {
+            unreachable!("the journal begins with the start of the log")
+        };
+        let mut journal = JournalState::new(base.clone());
+        for record in &self.records {
+            journal.apply(record).expect("the records are those that the core has written");
+        }
+        journal
     }
 
     pub(crate) fn complete_checkpoint(&mut self, checkpoint: Checkpoint) {
@@ -64,13 +91,13 @@ impl Disk {
 
     /// Creates a replica from the records and the last checkpoint.
     pub(crate) fn start(&mut self, seed: u64, now: Now) -> (Replica<App>, Outputs<App>) {
-        self.checkpoint_parts.clear();
-        self.staged_parts.clear();
-        let fresh = RecoveredState::fresh(self.identity, Arc::clone(&self.initial_members));
-        let mut journal = JournalState::new(fresh.base);
-        for record in &self.records {
-            journal.apply(record).expect("the records are those that the core has written");
+        let mut journal = self.replay();
+        // A crash may have come between an `Install` record and the switch of the state.
+        if let Some(stage) = journal.installed {
+            self.switch_to_snapshot(stage);
         }
+        self.drop_staged_snapshot();
+        self.checkpoint_parts.clear();
         // This record lets the other nodes detect a start from an old copy of the disk.
         let boot = journal.boot_record(self.identity.node, BootToken::new(seed));
         journal.apply(&boot).expect("a boot record fits any journal");
@@ -88,5 +115,54 @@ impl Disk {
         config.limits.retain_entries = 10;
         let recovered = journal.into_recovered(self.identity, self.applied);
         Replica::restore(config, recovered, app, seed, now).expect("the disk is intact")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::Runtime;
+    use zabkeeper_core::replica::Request;
+    use zabkeeper_core::types::Digest;
+    use zabkeeper_core::zab::LogBase;
+
+    /// A node of an ensemble that has counted to 25, and the node's disk before the ensemble formed.
+    fn used_and_empty_disk() -> (Disk, Disk) {
+        let ids = [1, 2, 3].map(NodeId::new);
+        let mut runtime = Runtime::new(ids);
+        ids.into_iter().for_each(|id| runtime.start(id));
+        let leader = runtime.wait_for_leader();
+        for _ in 0..25 {
+            runtime.execute(leader, Request::Write(b"+1".as_slice().into()));
+        }
+        (runtime.disks.remove(&leader).unwrap(), Runtime::new(ids).disks.remove(&leader).unwrap())
+    }
+
+    #[test]
+    fn shortened_journal_has_the_same_content() {
+        let (used, empty) = used_and_empty_disk();
+        for mut disk in [used, empty] {
+            for seed in 100..102 {
+                let before = disk.replay();
+                disk.records = before.to_records();
+                assert_eq!(disk.replay(), before);
+                disk.start(seed, Now::default());
+            }
+        }
+    }
+
+    #[test]
+    fn start_completes_an_interrupted_installation() {
+        let (used, mut disk) = used_and_empty_disk();
+        let items = used.items.clone().into_iter().map(|(key, value)| SnapshotItem { key, value });
+        disk.staged_parts.push(items.collect());
+        disk.sealed = Some((7, used.applied));
+        let membership = used.replay().log.membership_at(used.applied.txid);
+        let base = LogBase { at: used.applied, membership };
+        disk.records.extend(used.replay().promise.map(Record::Promise));
+        disk.records.push(Record::Install { base, stage: 7, digest: Digest::ZERO });
+        let (replica, _) = disk.start(100, Now::default());
+        assert!(!disk.items.is_empty() && disk.items == used.items);
+        assert_eq!(replica.applied_revision(), used.applied.revision);
     }
 }

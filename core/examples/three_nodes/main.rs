@@ -37,6 +37,7 @@ fn main() {
     for count in 4..=100 {
         assert_eq!(count_after(&mut runtime, second_leader, write()), count);
     }
+    assert!(runtime.disks[&second_leader].records.len() < 50, "the journal stays short");
     println!("{first_leader} has crashed, and {second_leader} has counted on to 100");
 
     runtime.start(first_leader);

@@ -130,13 +130,16 @@ impl Runtime {
                 self.disk(id).complete_checkpoint(checkpoint);
                 self.deliver(id, Event::Checkpointed(txid));
             }
-            Action::StageOpen(_) | Action::StageDrop(_) => self.disk(id).staged_parts.clear(),
+            Action::StageOpen(_) | Action::StageDrop(_) => self.disk(id).drop_staged_snapshot(),
             Action::Stage { stage, items } => {
                 self.disk(id).staged_parts.push(items);
                 let parts = self.disk(id).staged_parts.len() as u64;
                 self.deliver(id, Event::Staged { stage, parts });
             }
-            Action::Seal { stage, .. } => self.deliver(id, Event::Sealed(stage)),
+            Action::Seal { stage, at, .. } => {
+                self.disk(id).sealed = Some((stage, at));
+                self.deliver(id, Event::Sealed(stage));
+            }
             // This disk offers no old entries, so a follower that needs some gets a snapshot.
             Action::KeepLog(_) => {}
             Action::ReadLog { conn, .. } => {
