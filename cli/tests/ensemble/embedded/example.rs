@@ -12,6 +12,8 @@ use std::{env, thread};
 const CHILD_VARIABLE: &str = "SEATS_PROCESS";
 
 mod seats {
+    mod guide;
+
     include!("../../../../examples/seats/src/main.rs");
 
     pub(super) fn run() {

@@ -4,5 +4,8 @@ mod applications;
 mod calls;
 mod example;
 mod members;
+#[allow(dead_code, reason = "only the tests of the example run here, not its `main`")]
+#[path = "../../../../examples/queue/src/main.rs"]
+mod queue;
 mod stock;
 mod support;
