@@ -11,7 +11,7 @@ use crate::net::Connector;
 use crate::tls::node_connector;
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::types::{ChangeId, Incarnation, NodeId};
+use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeError, ChangeRequest, ChangeStep, MemberKind, Membership, Status,
     TargetRole,
@@ -156,13 +156,15 @@ impl MemberCall {
             }
             // A leader ignores a second request with the same id, and a new leader may need it.
             let request = ChangeRequest { id, base: members.version(), steps: steps.clone() };
-            self.execute(&AdminRequest::Change(request)).map_err(|error| match error {
-                AdminError::Refused(reason) => {
-                    AdminError::Refused(explain_refusal(reason, &members, &steps))
+            let obstacle = match self.execute(&AdminRequest::Change(request)) {
+                Ok(()) => format!("change {} is not committed yet", id.get()),
+                Err(AdminError::Refused(reason)) if is_overtaken(&reason) => reason,
+                Err(AdminError::Refused(reason)) => {
+                    return Err(AdminError::Refused(explain_refusal(reason, &members, &steps)));
                 }
-                error => error,
-            })?;
-            self.pause(|| format!("change {} is not committed yet", id.get()))?;
+                Err(error) => return Err(error),
+            };
+            self.pause(|| obstacle)?;
         }
     }
 
@@ -212,6 +214,14 @@ impl MemberCall {
             error => error,
         }
     }
+}
+
+/// True if the leader has refused a change because another one came first. The protocol carries
+/// only the text of a refusal, whose numbers are those of the other change.
+fn is_overtaken(reason: &str) -> bool {
+    let without_numbers = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
+    let errors = [ChangeError::Running(ChangeId::new(1)), ChangeError::Stale(Txid::ZERO)];
+    errors.iter().any(|error| without_numbers(&error.to_string()) == without_numbers(reason))
 }
 
 fn incomplete_change(members: &Membership) -> Option<ChangeId> {

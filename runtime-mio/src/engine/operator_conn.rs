@@ -7,7 +7,8 @@ use rustls::StreamOwned;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use zabkeeper_core::api::{
-    AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response, VerifiedIdentity,
+    AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response,
+    VerifiedIdentity,
 };
 use zabkeeper_core::types::Revision;
 use zabkeeper_proto::client::{self, ClientReply};

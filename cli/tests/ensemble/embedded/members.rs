@@ -169,3 +169,21 @@ fn only_nodes_and_admin_change_the_members_if_the_nodes_require_tls() {
     let learner = Node::<Words>::start(options(&ensemble[learner]).with_learner(true)).unwrap();
     assert_eq!(words(&learner), ["a"]);
 }
+
+#[test]
+#[ignore = "needs time"]
+fn simultaneous_changes_wait_for_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = start_all(&ServerOptions::local(5, dir.path()).unwrap());
+    let (first, second) = (handle(&nodes[0]), handle(&nodes[1]));
+    first.move_leader(first.id()).wait().unwrap();
+    let removals: Vec<_> = [&first, &second]
+        .into_iter()
+        .flat_map(|handle| [3, 4, 5].map(|id| handle.remove_member(NodeId::new(id))))
+        .collect();
+    for removal in removals {
+        assert_eq!(removal.wait(), Ok(()));
+    }
+    assert!(words(&nodes[0]).is_empty());
+    assert_eq!(first.status().unwrap().membership.members().len(), 2);
+}
