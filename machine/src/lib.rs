@@ -2,11 +2,14 @@
 //! ensemble, and `zabkeeper_sim::Simulation` tests it under faults. The guide is the module
 //! `zabkeeper_runtime_mio::guide`.
 
-#[doc(hidden)]
 pub mod adapter;
+mod app;
+mod cbor;
 mod machine;
 mod proposal;
 mod responses;
+mod state;
+mod task;
 #[cfg(test)]
 mod tests;
 

@@ -8,8 +8,8 @@ use zabkeeper_core::types::EntryMeta;
 /// A state that every node holds in memory, and changes by the same commands in the same order.
 ///
 /// [`Default`] must return the state before the first command. The state, commands and responses
-/// are stored as CBOR, so all their fields must survive serialization. A checkpoint serializes the
-/// whole state while the node does nothing else, so keep it below 20 MB.
+/// are stored as CBOR, so all their fields must survive serialization. A checkpoint clones the
+/// state while the node does nothing else, so a large state should be cheap to clone.
 ///
 /// ```
 /// use serde::{Deserialize, Serialize};
@@ -45,4 +45,13 @@ pub trait Machine: Clone + Default + Debug + Serialize + DeserializeOwned + Send
     ///
     /// **A panic stops every node,** also after a restart, until you deploy a version without it.
     fn apply(&mut self, meta: EntryMeta, command: Self::Command) -> Self::Response;
+
+    /// False if the command cannot make the state larger, like one that only removes something. A
+    /// node whose disk is almost full refuses all other commands.
+    ///
+    /// The node that gets the proposal asks this before the command is logged, so its state may be
+    /// outdated. This method must not panic.
+    fn may_grow(&self, _command: &Self::Command) -> bool {
+        true
+    }
 }

@@ -27,11 +27,15 @@ impl ProposalId {
     }
 }
 
-/// `seen` must be committed already.
+/// Creates the id for one command. `random` must come from a good source of random numbers.
+///
+/// `seen` must be committed already, like `Replica::applied_revision`. The id expires once a command
+/// after `seen` is forgotten, so take it from a replica that is up to date.
 pub const fn new_proposal_id(random: [u64; 2], seen: Revision) -> ProposalId {
     ProposalId { random, seen: seen.get() }
 }
 
+/// Encodes a command for the log. Of several commands with the same id, only the first is applied.
 /// The error is the serializer's message.
 pub fn encode_command(id: Option<ProposalId>, command: &impl Serialize) -> Result<Payload, String> {
     let mut bytes = vec![if id.is_some() { ONCE_TAG } else { PLAIN_TAG }];
@@ -45,7 +49,7 @@ pub fn encode_command(id: Option<ProposalId>, command: &impl Serialize) -> Resul
     }
 }
 
-/// `None` if this version of the machine does not know the command.
+/// Reverses [`encode_command`]. `None` if this version of the machine does not know the command.
 pub fn decode_command<C: DeserializeOwned>(mut bytes: &[u8]) -> Option<(Option<ProposalId>, C)> {
     let id = match *bytes.split_off_first()? {
         PLAIN_TAG => None,

@@ -1,9 +1,12 @@
-use crate::adapter::{MachineState, NoResponse, encode_command, new_proposal_id};
+use crate::adapter::{MachineApp, MachineState, NoResponse, encode_command, new_proposal_id};
 use crate::responses::MAX_RESPONSES;
 use crate::{EntryMeta, Machine, ProposalId, Revision, WallTime};
-use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
-use zabkeeper_core::replica::{LoadError, StateMachine};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::task::Poll;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{LoadError, SaveError, StateMachine};
 use zabkeeper_core::types::Digest;
 
 /// Counts how often each pair was sent. The response has all counts.
@@ -170,4 +173,107 @@ fn foreign_and_damaged_bytes_are_errors() {
     let error = MachineState::<Filler>::restore(&snapshot).unwrap_err();
     let LoadError::Undecodable { name: "filler", reason } = error else { panic!("{error}") };
     assert!(reason.contains("invalid type"), "{reason}");
+}
+
+/// Uses the features of serde that write what they cannot read. The response is the new entry.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+struct Registry {
+    entries: Vec<Entry>,
+    #[serde(flatten)]
+    labels: BTreeMap<String, u8>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "kind")]
+enum Entry {
+    Plain,
+    Tcp {
+        addr: SocketAddr,
+    },
+    Unwritable {
+        #[serde(serialize_with = "panic_on_write")]
+        value: u8,
+    },
+    Unreadable {
+        #[serde(deserialize_with = "panic_on_read")]
+        value: u8,
+    },
+}
+
+fn panic_on_write<S: Serializer>(_: &u8, _: S) -> Result<S::Ok, S::Error> {
+    panic!("no writing")
+}
+
+fn panic_on_read<'de, D: Deserializer<'de>>(_: D) -> Result<u8, D::Error> {
+    panic!("no reading")
+}
+
+impl Machine for Registry {
+    const NAME: &'static str = "registry";
+    type Command = String;
+    type Response = Entry;
+
+    fn apply(&mut self, _: EntryMeta, label: String) -> Entry {
+        let entry = match label.as_str() {
+            "tcp" => Entry::Tcp { addr: SocketAddr::from(([10, 0, 0, 1], 80)) },
+            "unwritable" => Entry::Unwritable { value: 0 },
+            "unreadable" => Entry::Unreadable { value: 0 },
+            _ => Entry::Plain,
+        };
+        self.labels.insert(label, 0);
+        self.entries.push(entry.clone());
+        entry
+    }
+}
+
+fn checkpoint_after(label: &str) -> Result<(), SaveError> {
+    let mut app = MachineApp::<Registry>::empty();
+    app.apply(EntryMeta::default(), &encode_command(None, &label).unwrap()).unwrap();
+    app.begin_checkpoint();
+    assert!(app.poll_checkpoint().is_pending());
+    app.take_job().unwrap()();
+    let Poll::Ready(result) = app.poll_checkpoint() else { panic!("the job has ended") };
+    result
+}
+
+#[test]
+fn checkpoint_fails_unless_its_bytes_can_be_decoded() {
+    assert_eq!(checkpoint_after(&"x".repeat(4096)), Ok(()));
+    assert!(matches!(checkpoint_after(&"x".repeat(4097)), Err(SaveError::Undecodable(_))));
+    assert!(matches!(checkpoint_after("tcp"), Err(SaveError::Undecodable(_))));
+    let [unwritable, unreadable] = ["unwritable", "unreadable"].map(checkpoint_after);
+    assert_eq!(unwritable, Err(SaveError::Unencodable("a panic: no writing".into())));
+    assert_eq!(unreadable, Err(SaveError::Undecodable("a panic: no reading".into())));
+}
+
+#[test]
+fn response_that_does_not_read_back_is_lost_and_its_command_is_applied_once() {
+    let mut state = MachineState::<Registry>::default();
+    for (number, label) in (1..).zip(["tcp", "unwritable", "unreadable"]) {
+        apply(&mut state, number, id(number, 0), label.into()).unwrap();
+        let repeated = apply(&mut state, number, id(number, 0), label.into());
+        assert_eq!(repeated, Err(NoResponse::ResponseLost));
+    }
+    assert_eq!(state.get().entries.len(), 3);
+}
+
+#[test]
+fn checkpoint_has_the_state_at_its_beginning_also_for_a_clone_of_the_application() {
+    let command = encode_command(None, &0).unwrap();
+    let mut app = MachineApp::<Filler>::empty();
+    app.apply(EntryMeta::default(), &command).unwrap();
+    app.begin_checkpoint();
+    let job = app.take_job().unwrap();
+    app.apply(EntryMeta::default(), &command).unwrap();
+    let clone = app.clone();
+    job();
+    for mut app in [app, clone] {
+        let (changes, is_last) = app.read_checkpoint(usize::MAX);
+        let mut loaded = MachineApp::<Filler>::empty();
+        for change in changes {
+            loaded.load(&change.key, &change.value.unwrap()).unwrap();
+        }
+        loaded.finish_load(Revision::ZERO).unwrap();
+        assert!(is_last && loaded.machine().get().applied == 1);
+    }
 }

@@ -45,6 +45,8 @@ impl From<&Status> for wire::Status {
             expiry_warnings: Vec::new(),
             zookeeper_clients_without_user: 0,
             takeover_report: String::new(),
+            checkpoint_error: String::new(),
+            has_state_digest: false,
         }
     }
 }

@@ -113,6 +113,10 @@ pub struct StatusDetails {
     pub zookeeper_clients_without_user: u64,
     /// JSON for the other nodes, if this one runs from `zoo.cfg`.
     pub takeover_report: String,
+    /// Why the node cannot save its application's state. Empty if it can, and before 0.6.0.
+    pub checkpoint_error: String,
+    /// True for an embedded node whose digest covers its state. False before 0.6.0.
+    pub has_state_digest: bool,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -125,6 +129,8 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.expiry_warnings.clone_from(&details.expiry_warnings);
     status.zookeeper_clients_without_user = details.zookeeper_clients_without_user;
     status.takeover_report.clone_from(&details.takeover_report);
+    status.checkpoint_error.clone_from(&details.checkpoint_error);
+    status.has_state_digest = details.has_state_digest;
     if details.access_mode != AccessMode::Off {
         status.access_mode = mode_to_wire(details.access_mode);
     }
@@ -152,6 +158,8 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         expiry_warnings: status.expiry_warnings,
         zookeeper_clients_without_user: status.zookeeper_clients_without_user,
         takeover_report: status.takeover_report,
+        checkpoint_error: status.checkpoint_error,
+        has_state_digest: status.has_state_digest,
     };
     Some((Incarnation::new(status.incarnation), details))
 }
@@ -262,6 +270,8 @@ mod tests {
                 expiry_warnings: vec!["expiry".to_owned()],
                 zookeeper_clients_without_user: 10,
                 takeover_report: "{}".into(),
+                checkpoint_error: "checkpoint".into(),
+                has_state_digest: true,
             };
             let mut bytes = Vec::new();
             encode_status(1, &status(), &details, &mut bytes);

@@ -28,7 +28,7 @@ with a majority, and 3 otherwise.
 Columns: epoch  the epoch whose log the node holds     last       the end of its log
          round  the election round                         committed  known to be committed
          lag    entries that the node still lacks          applied    visible to local reads
-         same   yes if its data equals that of the others at the same entry
+         same   yes if its data equals that of the others at the same entry; - if not compared
          tls    its Tls.Mode, if any node uses TLS         expires    its certificate or CA
          server its name in zoo.cfg, if it has one")]
 pub(crate) struct StatusArgs {

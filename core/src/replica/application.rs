@@ -5,9 +5,11 @@ use crate::types::{
     ConnId, Digest, EntryMeta, Instant, Now, Payload, Revision, SessionId, Version,
 };
 use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::task::Poll;
 
 /// The reason why an element of a snapshot or checkpoint could not be loaded.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,6 +49,31 @@ impl fmt::Display for LoadError {
 
 impl core::error::Error for LoadError {}
 
+/// The reason why a state cannot become a checkpoint or a snapshot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum SaveError {
+    /// The state cannot be encoded. Contains the encoder's message.
+    Unencodable(String),
+    /// The encoded state cannot be decoded again. Contains the decoder's message.
+    Undecodable(String),
+}
+
+impl fmt::Display for SaveError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unencodable(reason) => write!(f, "it cannot be encoded: {reason}"),
+            Self::Undecodable(reason) => write!(f, "it does not read back: {reason}"),
+        }
+    }
+}
+
+impl core::error::Error for SaveError {}
+
+/// Long work of an application that needs no access to it, and so can run on any thread. See
+/// [`Application::take_job`].
+pub type Job = Box<dyn FnOnce() + Send>;
+
 /// A deterministic state machine. For a small state, [`StateMachine`](super::StateMachine) is
 /// easier to implement.
 ///
@@ -72,6 +99,10 @@ pub trait Application: Clone + fmt::Debug {
     /// Identifies a command of which a client may send several copies. Only the first copy that is
     /// applied has an effect.
     type CommandId: Ord + Clone + fmt::Debug;
+
+    /// False if [`Application::digest`] does not cover the state, but for example the commands that
+    /// led to it. Tools then do not compare the states of the nodes by their digests.
+    const HAS_STATE_DIGEST: bool = true;
 
     /// The initial state, before the first command.
     fn empty() -> Self;
@@ -276,12 +307,27 @@ pub trait Application: Clone + fmt::Debug {
     /// The digest of the current state. Equal states have equal digests.
     fn digest(&self) -> Digest;
 
+    /// Hands out work that [`Application::begin_checkpoint`], [`Application::open_snapshot`] or
+    /// [`Application::prepare_finish_load`] has left. Until that job has ended, the matching `poll_`
+    /// method returns [`Poll::Pending`]. See [`Replica::delegate_jobs`](super::Replica::delegate_jobs).
+    fn take_job(&mut self) -> Option<Job> {
+        None
+    }
+
     /// Freezes the elements that have changed since the last call, for
     /// [`Application::read_checkpoint`]. Commands continue to be applied, but do not affect the
     /// frozen elements.
     ///
-    /// The caller must read all frozen elements before it calls this method again.
+    /// The caller must read all frozen elements before it calls this method again, unless
+    /// [`Application::poll_checkpoint`] has not reported success. The next checkpoint must then
+    /// contain these changes too.
     fn begin_checkpoint(&mut self);
+
+    /// Reports whether the checkpoint can be read. After an error, the node keeps its log, and tries
+    /// another checkpoint later.
+    fn poll_checkpoint(&mut self) -> Poll<Result<(), SaveError>> {
+        Poll::Ready(Ok(()))
+    }
 
     /// Reads about `max` frozen elements, but at least one if any are left. Returns true if these
     /// are the last elements.
@@ -290,6 +336,11 @@ pub trait Application: Clone + fmt::Debug {
     /// Freezes the current state for [`Application::read_snapshot`]. Commands continue to be
     /// applied, but do not affect the frozen state.
     fn open_snapshot(&mut self, id: ConnId);
+
+    /// Reports whether the frozen state with this id can be read.
+    fn poll_snapshot(&mut self, _id: ConnId) -> Poll<Result<(), SaveError>> {
+        Poll::Ready(Ok(()))
+    }
 
     /// Reads the next elements of a frozen state: about `max_bytes` in total. Returns true if these
     /// are the last elements. The result may contain no elements although more follow.
@@ -306,6 +357,15 @@ pub trait Application: Clone + fmt::Debug {
     /// contain such elements.
     fn is_node_local(_key: &[u8]) -> bool {
         false
+    }
+
+    /// Lets a job do the work of [`Application::finish_load`] in advance. The caller may omit this
+    /// call. Otherwise, it waits for [`Application::poll_load`].
+    fn prepare_finish_load(&mut self, _revision: Revision) {}
+
+    /// Reports whether the job of [`Application::prepare_finish_load`] has ended.
+    fn poll_load(&mut self) -> Poll<()> {
+        Poll::Ready(())
     }
 
     /// Completes the loading of a state at revision `revision`. Checks that the elements are

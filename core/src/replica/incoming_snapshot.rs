@@ -9,9 +9,24 @@ pub(super) struct IncomingSnapshot<A> {
     pub(super) header: SnapshotHeader,
     /// False if a part of the snapshot could not be loaded.
     pub(super) is_valid: bool,
+    /// The id of the snapshot, while its verification waits for a job of the application.
+    pub(super) stage: Option<u64>,
 }
 
 impl<A: Application> IncomingSnapshot<A> {
+    pub(super) const fn new(app: A, header: SnapshotHeader) -> Self {
+        Self { app, header, is_valid: true, stage: None }
+    }
+
+    /// Completes the loading. Returns true if the result is the state that the leader announced.
+    pub(super) fn finish(&mut self) -> bool {
+        if self.app.finish_load(self.header.at.revision).is_err() {
+            return false;
+        }
+        mutant!(SnapshotOverlays => return true);
+        self.app.digest() == self.header.digest
+    }
+
     /// Loads the next part of the snapshot.
     pub(super) fn load_items(&mut self, items: &[SnapshotItem]) {
         for item in items {
@@ -67,7 +82,7 @@ mod tests {
         let bytes = source.memory_bytes() as u64;
         let header =
             SnapshotHeader { at: Position::ZERO, membership, digest: source.digest(), bytes };
-        let mut incoming = IncomingSnapshot { app: Store::empty(), header, is_valid: true };
+        let mut incoming = IncomingSnapshot::new(Store::empty(), header);
         assert_eq!(incoming.estimate_total_bytes(0), None, "nothing has arrived");
         let half: &[SnapshotItem] = &items[..50];
         incoming.load_items(half);
@@ -106,7 +121,7 @@ mod tests {
         let membership = Arc::new(Membership::initial(BTreeMap::new()));
         let header =
             SnapshotHeader { at: Position::ZERO, membership, digest: source.digest(), bytes: 0 };
-        let mut incoming = IncomingSnapshot { app: Store::empty(), header, is_valid: true };
+        let mut incoming = IncomingSnapshot::new(Store::empty(), header);
         incoming.load_items(&node_local);
         assert!(!incoming.is_valid);
     }

@@ -8,6 +8,7 @@ mod cancel;
 mod dedup;
 mod incoming_snapshot;
 mod inputs;
+mod jobs;
 #[cfg(feature = "mutants")]
 mod mutant;
 mod ordered;
@@ -17,7 +18,7 @@ mod state_machine;
 mod tests;
 mod upcalls;
 
-pub use application::LoadError;
+pub use application::{LoadError, SaveError};
 pub use inputs::{ClientRequest, Input, Request};
 pub use outputs::{ClientOutput, Outputs};
 pub use state_machine::{StateMachine, StateMachineApp};
@@ -36,6 +37,7 @@ use application::Application;
 use core::mem;
 use dedup::InFlightCommands;
 use incoming_snapshot::IncomingSnapshot;
+use jobs::Jobs;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::replica::*;
@@ -97,6 +99,7 @@ pub struct Replica<A: Application> {
     active_checkpoint: Option<(Position, Digest)>,
     /// True while the runtime wants no further parts of the checkpoint.
     checkpoints_paused: bool,
+    jobs: Jobs,
 }
 
 #[derive(Clone, Debug)]
@@ -157,6 +160,7 @@ impl<A: Application> Replica<A> {
             known_results: Vec::new(),
             active_checkpoint: None,
             checkpoints_paused: false,
+            jobs: Jobs::default(),
         };
         let mut out = Outputs::new();
         replica.run_upcalls(now, true, actions, &mut out);
@@ -170,6 +174,9 @@ impl<A: Application> Replica<A> {
         self.node.set_state_full(self.is_state_full());
         if matches!(self.pending_upcalls.front(), Some(Upcall::Deliver { .. })) {
             self.node.postpone_store_stall(now.at);
+        }
+        if is_tick {
+            self.report_job_progress(now, &mut actions);
         }
         match input {
             Input::Event(event) => {

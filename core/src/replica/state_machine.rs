@@ -91,10 +91,25 @@ impl<M: StateMachine> StateMachineApp<M> {
         &self.machine
     }
 
-    /// Serializes the state. An empty serialization has one chunk too, because a state without
-    /// elements is the initial one.
-    fn to_items(&self) -> VecDeque<SnapshotItem> {
-        let bytes = self.machine.snapshot();
+    /// Like [`Application::begin_checkpoint`], for a state that was serialized elsewhere.
+    pub fn begin_checkpoint_with(&mut self, items: Vec<SnapshotItem>) {
+        let chunk_count = items.len() as u64;
+        let writes =
+            items.into_iter().map(|item| ItemChange { key: item.key, value: Some(item.value) });
+        let deletions = (chunk_count..self.stored_chunk_count)
+            .map(|index| ItemChange { key: chunk_key(index), value: None });
+        self.unread_checkpoint = writes.chain(deletions).collect();
+        self.stored_chunk_count = chunk_count;
+    }
+
+    /// Like [`Application::open_snapshot`], for a state that was serialized elsewhere.
+    pub fn open_snapshot_with(&mut self, id: ConnId, items: Vec<SnapshotItem>) {
+        self.unread_snapshots.insert(id, items.into());
+    }
+
+    /// Turns a serialized state into its elements. An empty serialization has one too, because a
+    /// state without elements is the initial one.
+    pub fn split_into_items(bytes: &[u8]) -> Vec<SnapshotItem> {
         let mut chunks: Vec<&[u8]> = bytes.chunks(CHUNK_BYTES).collect();
         if chunks.is_empty() {
             chunks.push(&[]);
@@ -152,14 +167,7 @@ impl<M: StateMachine> Application for StateMachineApp<M> {
     }
 
     fn begin_checkpoint(&mut self) {
-        let items = self.to_items();
-        let chunk_count = items.len() as u64;
-        let writes =
-            items.into_iter().map(|item| ItemChange { key: item.key, value: Some(item.value) });
-        let deletions = (chunk_count..self.stored_chunk_count)
-            .map(|index| ItemChange { key: chunk_key(index), value: None });
-        self.unread_checkpoint = writes.chain(deletions).collect();
-        self.stored_chunk_count = chunk_count;
+        self.begin_checkpoint_with(Self::split_into_items(&self.machine.snapshot()));
     }
 
     fn read_checkpoint(&mut self, max: usize) -> (Vec<ItemChange>, bool) {
@@ -169,7 +177,7 @@ impl<M: StateMachine> Application for StateMachineApp<M> {
     }
 
     fn open_snapshot(&mut self, id: ConnId) {
-        self.unread_snapshots.insert(id, self.to_items());
+        self.open_snapshot_with(id, Self::split_into_items(&self.machine.snapshot()));
     }
 
     fn read_snapshot(&mut self, id: ConnId, max_bytes: usize) -> (Vec<SnapshotItem>, bool) {

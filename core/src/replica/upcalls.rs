@@ -51,6 +51,9 @@ impl<A: Application> Replica<A> {
             self.reply_to_read(request_id, out);
         }
         mutant!(RaiseBeforeCommit => self.apply_uncommitted_feature_level());
+        if is_tick {
+            self.poll_jobs(now, &mut actions);
+        }
         self.drain_upcalls(now, is_tick, &mut actions, out);
         let is_delivery = |upcall: &Upcall| matches!(upcall, Upcall::Deliver { .. });
         self.is_caught_up |=
@@ -168,22 +171,21 @@ impl<A: Application> Replica<A> {
             Upcall::Unknown(request_id) => {
                 self.reply_with_failure(request_id, ReplicaResult::Unknown, out)
             }
-            Upcall::OpenSnapshot(conn) => {
-                self.app.open_snapshot(conn);
-                let digest = self.app.digest();
-                let bytes = self.app.memory_bytes() as u64;
-                return Some(Event::SnapshotOpened { conn, digest, bytes });
-            }
+            Upcall::OpenSnapshot(conn) => return self.open_snapshot(now, conn),
             Upcall::ReadSnapshot { conn, max_bytes } => {
                 let (items, is_last) = self.app.read_snapshot(conn, max_bytes);
                 return Some(Event::SnapshotRead { conn, items, last: is_last });
             }
-            Upcall::CloseSnapshot(conn) => self.app.close_snapshot(conn),
+            Upcall::CloseSnapshot(conn) => {
+                self.jobs.forget_snapshot(conn);
+                self.app.close_snapshot(conn);
+            }
             Upcall::BeginInstall(header) => {
                 self.continue_checkpoint(usize::MAX, actions);
                 let app = A::empty();
                 mutant!(SnapshotOverlays: app = self.app.clone());
-                self.incoming_snapshot = Some(IncomingSnapshot { app, header, is_valid: true });
+                self.incoming_snapshot = Some(IncomingSnapshot::new(app, header));
+                self.abandon_unprepared_checkpoint(now, actions);
             }
             Upcall::InstallItems { stage, items } => {
                 let incoming =
@@ -192,26 +194,18 @@ impl<A: Application> Replica<A> {
                 return (!incoming.is_valid)
                     .then_some(Event::SnapshotVerified { stage, good: false });
             }
-            Upcall::VerifyInstall(stage) => {
-                return Some(Event::SnapshotVerified {
-                    stage,
-                    good: self.verify_incoming_snapshot(),
-                });
-            }
+            Upcall::VerifyInstall(stage) => return self.begin_verification(stage),
             Upcall::FinishInstall => {
                 if let Some(incoming) = self.incoming_snapshot.take() {
                     self.app = incoming.app;
+                    self.jobs.clear_error();
                     self.app.set_feature_level(incoming.header.membership.level());
                     self.applied_position = incoming.header.at;
                     out.news.push(ClientOutput::Installed(self.applied_position.revision));
                 }
             }
             Upcall::AbortInstall => self.incoming_snapshot = None,
-            Upcall::Checkpoint(position) => {
-                self.app.begin_checkpoint();
-                self.node.set_state_bytes(self.app.memory_bytes());
-                self.active_checkpoint = Some((position, self.app.digest()));
-            }
+            Upcall::Checkpoint(position) => self.begin_checkpoint(now, position, actions),
         }
         None
     }
@@ -300,15 +294,6 @@ impl<A: Application> Replica<A> {
                 ReplicaResult::Done { revision: self.applied_position.revision, answer: response },
             );
         }
-    }
-
-    fn verify_incoming_snapshot(&mut self) -> bool {
-        let Some(incoming) = &mut self.incoming_snapshot else { return false };
-        if !incoming.is_valid || incoming.app.finish_load(incoming.header.at.revision).is_err() {
-            return false;
-        }
-        mutant!(SnapshotOverlays => return true);
-        incoming.app.digest() == incoming.header.digest
     }
 
     /// Answers the request `request_id`, and all other requests that wait for the same write.

@@ -99,9 +99,12 @@ impl Checkpointer {
         let has_enough_bytes = self.bytes_since_checkpoint >= with_jitter(limits.checkpoint_bytes);
         let has_enough_entries =
             self.entries_since_checkpoint >= with_jitter(limits.checkpoint_entries);
-        (is_disk_low || has_enough_bytes || has_enough_entries)
-            && self.entries_since_checkpoint > 0
-            && self.running.is_none()
+        (is_disk_low || has_enough_bytes || has_enough_entries) && self.can_begin()
+    }
+
+    /// True if there are new entries, and no checkpoint is running.
+    pub(crate) fn can_begin(&self) -> bool {
+        self.entries_since_checkpoint > 0 && self.running.is_none()
     }
 
     /// Begins a checkpoint of the current state.

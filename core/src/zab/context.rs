@@ -318,8 +318,14 @@ impl Context<'_> {
     }
 
     pub(crate) fn checkpoint_if_due(&mut self) {
+        if self.state.is_checkpoint_due() {
+            self.begin_checkpoint();
+        }
+    }
+
+    pub(crate) fn begin_checkpoint(&mut self) {
         // While a snapshot is being installed, a checkpoint of the old state is useless.
-        if self.state.snapshot.pending_install.is_some() || !self.state.is_checkpoint_due() {
+        if self.state.snapshot.pending_install.is_some() {
             return;
         }
         let at = self.state.applied;

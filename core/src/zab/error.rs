@@ -61,6 +61,8 @@ pub enum CloseReason {
     TooSlow,
     /// The peer has refused the epoch of this leader, because the peer has promised a higher one.
     StaleEpoch,
+    /// The snapshot for the peer could not be made. When the peer reconnects, it gets a newer one.
+    SnapshotFailed,
 }
 
 /// The reason why a node stops permanently. An operator must solve the problem, or replace the
@@ -169,8 +171,8 @@ impl fmt::Display for HaltReason {
             ),
             Self::Unsupported { at } => write!(
                 f,
-                "the ensemble has committed {at}, a command that only a newer release knows; start \
-                 that release"
+                "the ensemble has committed {at}, a command that only a newer version of this \
+                 program knows; start that version"
             ),
         }
     }
@@ -222,7 +224,10 @@ impl fmt::Display for RestoreError {
             }
             Self::Unpromised(at) => write!(f, "entry {at} is of an epoch that was never promised"),
             Self::Unsupported(txid) => {
-                write!(f, "entry {txid} is a command that only a newer release knows")
+                write!(
+                    f,
+                    "entry {txid} is a command that only a newer version of this program knows"
+                )
             }
             Self::NoLife => write!(f, "no life was begun before the start"),
             Self::Node { configured, stored } => {

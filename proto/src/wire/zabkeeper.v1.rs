@@ -2240,6 +2240,12 @@ pub struct Status {
     /// JSON for the other nodes, if this one runs from zoo.cfg.
     #[prost(string, tag = "39")]
     pub takeover_report: ::prost::alloc::string::String,
+    /// Why the node cannot save its application's state. Empty if it can.
+    #[prost(string, tag = "41")]
+    pub checkpoint_error: ::prost::alloc::string::String,
+    /// Set by an embedded node whose digest covers its state. The digest of the tree always does.
+    #[prost(bool, tag = "42")]
+    pub has_state_digest: bool,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

@@ -6,7 +6,9 @@ use crate::storage::{self, BootstrapConfig, OpenError};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{SystemTime, UNIX_EPOCH};
+use zabkeeper_core::replica::SaveError;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::ImportedTree;
 use zabkeeper_core::types::{
@@ -95,7 +97,7 @@ pub fn stage_imported_tree(
         feature_level: config.core.versions.newest(),
         digest: tree.store.digest(),
     };
-    let next_part = snapshot_parts(&mut tree.store);
+    let next_part = snapshot_parts(&mut tree.store)?;
     let mut others = config.membership.members().clone();
     others.retain(|_, member| member.incarnation.is_some());
     write_unfinished_dir(config, &initial, others, next_part).map(drop)
@@ -113,23 +115,32 @@ pub(crate) fn restore_state(
         feature_level: config.core.versions.newest(),
         digest: state.digest(),
     };
-    create_data_dir(config, &initial, snapshot_parts(&mut state)).map(drop)
+    create_data_dir(config, &initial, snapshot_parts(&mut state)?).map(drop)
 }
 
 /// The argument `next_part` of [`create_data_dir`], for a state in memory.
 pub(super) fn snapshot_parts(
     state: &mut impl Application,
-) -> impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure> {
+) -> Result<impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure>, RestoreFailure> {
     let snapshot = ConnId::default();
     state.open_snapshot(snapshot);
+    while let Some(job) = state.take_job() {
+        job();
+    }
+    if let Poll::Ready(Err(error)) = state.poll_snapshot(snapshot) {
+        return Err(RestoreFailure::Unencodable(match error {
+            SaveError::Unencodable(reason) => reason,
+            error => error.to_string(),
+        }));
+    }
     let mut has_more = true;
-    move || {
+    Ok(move || {
         Ok(has_more.then(|| {
             let (items, is_last) = state.read_snapshot(snapshot, SNAPSHOT_PART_BYTES);
             has_more = !is_last;
             items
         }))
-    }
+    })
 }
 
 fn write_unfinished_dir(

@@ -207,7 +207,8 @@ impl EnsembleRecovery {
             feature_level: newest.feature_level(),
             digest: state.digest(),
         };
-        let created = create_data_dir(config, &initial, snapshot_parts(&mut state));
+        let created = snapshot_parts(&mut state)
+            .and_then(|next_part| create_data_dir(config, &initial, next_part));
         let (cluster, revision) = created.map_err(RecoveryError::Create)?;
         Ok((state, cluster, revision))
     }

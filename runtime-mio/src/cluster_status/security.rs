@@ -41,6 +41,9 @@ impl ClusterStatus {
         });
         let mut warnings: Vec<_> = reloads.chain(details.expiry_warnings.clone()).collect();
         warnings.extend(server_lines::warnings(details));
+        if !details.checkpoint_error.is_empty() {
+            warnings.push(details.checkpoint_error.clone());
+        }
         if details.access_mode == AccessMode::LogOnly {
             warnings.extend(describe_zookeeper_lockout(details.zookeeper_clients_without_user));
         }

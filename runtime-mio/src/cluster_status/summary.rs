@@ -108,15 +108,24 @@ impl ClusterStatus {
     }
 
     /// True if a node's state equals that of all other nodes that have applied the same entries.
-    /// `None` if there are no such nodes, or if the nodes have withheld their digests.
+    /// `None` if there are no such nodes, if the nodes have withheld their digests, or if the
+    /// digests do not cover the state, as with a user's machine.
     pub fn has_matching_digest(&self, status: &Status) -> Option<bool> {
-        let own_digest = status.known_digest()?;
+        let own_digest = self.state_digest(status)?;
         let mut digests: BTreeMap<Txid, Vec<Digest>> = BTreeMap::new();
         for other in self.statuses().filter(|other| is_same_ensemble(other, status)) {
-            digests.entry(other.applied).or_default().extend(other.known_digest());
+            digests.entry(other.applied).or_default().extend(self.state_digest(other));
         }
         let same_position = digests.get(&status.applied)?;
         (same_position.len() > 1).then(|| same_position.iter().all(|digest| *digest == own_digest))
+    }
+
+    /// The tree's digest always covers its state. For other applications, the node must say so.
+    fn state_digest(&self, status: &Status) -> Option<Digest> {
+        let details = self.details.get(&status.incarnation);
+        let covers_state = status.membership.application().is_none()
+            || details.is_some_and(|details| details.has_state_digest);
+        status.known_digest().filter(|_| covers_state)
     }
 
     /// Removes the digests, which only admins and nodes may see.

@@ -36,6 +36,11 @@ pub fn describe_issue(issue: &HealthIssue, members: &Membership) -> String {
             format!("slow disk: the oldest write that is not durable began {seconds:.1} s ago")
         }
         HealthIssue::Halted => "halted: its log says why".to_owned(),
+        HealthIssue::DiskFull if members.application().is_some() => {
+            "space is short on its disk: commands that may make the state grow are refused; free \
+             space (its log says what is missing)"
+                .to_owned()
+        }
         HealthIssue::DiskFull => {
             "space is short on its disk: writes with a value are refused; delete keys, or free \
              space (its log says what is missing)"

@@ -85,7 +85,7 @@ where
             start::prepare(config, sockets, tls, options.storage_engine(), |it| {
                 let core = &it.config.core;
                 let queue = Arc::new(CallQueue::new(core.limits.clone()));
-                let frontend = EmbeddedFrontend::new(Arc::clone(&queue), core.timeouts.sync);
+                let frontend = EmbeddedFrontend::new(Arc::clone(&queue));
                 Ok((frontend, ApplicationHandle::new(it.handle.clone(), queue)))
             })?;
         let exit = Arc::clone(&handle.exit);

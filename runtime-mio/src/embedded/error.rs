@@ -24,7 +24,8 @@ pub enum Refusal {
     Busy,
     /// The encoded command exceeds the limit, by default a little more than 1 MiB.
     TooLarge,
-    /// A disk is almost full, or the state has reached its limit.
+    /// A disk is almost full, or an `Application` has reached the limit of its size. Commands that
+    /// cannot make the state larger still work: see `Machine::may_grow`.
     NoSpace,
     /// The command cannot be serialized. Contains the serializer's message.
     Unencodable(String),
@@ -94,7 +95,10 @@ impl fmt::Display for Refusal {
             }
             Self::Busy => "too many calls are waiting; wait for some results, and try again",
             Self::TooLarge => "the command is too large; split it, or raise Limits.ValueBytes",
-            Self::NoSpace => "a disk is almost full, or the state has reached Limits.TreeBytes",
+            Self::NoSpace => {
+                "a disk is almost full, or the state has reached a limit; `zabkeeper status` says \
+                 which. Until there is space, only commands for which may_grow is false are accepted"
+            }
             Self::Unencodable(reason) => {
                 return write!(f, "the command cannot be encoded: {reason}");
             }

@@ -4,7 +4,7 @@ use super::error::{CallError, Refusal, to_call_result};
 use super::operator_port::OperatorPort;
 use super::queue::{Call, CallQueue, Callback, NodeState};
 use crate::engine::frontend::{AppContext, Frontend};
-use crate::engine::monitoring::details::status_details;
+use crate::engine::monitoring::details::{describe_save_error, status_details};
 use crate::engine::monitoring::observation::Observation;
 use crate::engine::port_handler::PortHandler;
 use crate::metrics::{Counter, Gauge};
@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Replica, Request};
 use zabkeeper_core::types::{Micros, RequestId};
-use zabkeeper_machine::adapter::take_thread_report;
+
+const SAVE_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct EmbeddedFrontend<A: Application> {
     queue: Arc<CallQueue<A>>,
@@ -25,12 +26,12 @@ pub(super) struct EmbeddedFrontend<A: Application> {
     callbacks: FxHashMap<RequestId, (bool, Callback<A>)>,
     last_ticket: u64,
     published: (NodeState, bool),
-    /// A serialization that takes this long endangers the node's role.
-    slow_snapshot_duration: Duration,
+    /// `None` while the state can be saved.
+    save_error_logged_at: Option<Instant>,
 }
 
 impl<A: Application> EmbeddedFrontend<A> {
-    pub(super) fn new(queue: Arc<CallQueue<A>>, leader_timeout: Micros) -> Self {
+    pub(super) fn new(queue: Arc<CallQueue<A>>) -> Self {
         Self {
             queue,
             operators: OperatorPort::default(),
@@ -38,12 +39,27 @@ impl<A: Application> EmbeddedFrontend<A> {
             callbacks: FxHashMap::default(),
             last_ticket: 0,
             published: Default::default(),
-            slow_snapshot_duration: Duration::from_micros(leader_timeout.get() / 4),
+            save_error_logged_at: None,
+        }
+    }
+
+    fn log_save_error(&mut self, cx: &AppContext<A>) {
+        let node = cx.shared.node;
+        if cx.replica.save_error().is_none() {
+            if self.save_error_logged_at.take().is_some() {
+                log::info!("{node}: checkpoints are possible again");
+            }
+        } else if self.save_error_logged_at.is_none_or(|at| at.elapsed() >= SAVE_ERROR_LOG_INTERVAL)
+        {
+            self.save_error_logged_at = Some(Instant::now());
+            log::error!("{node}: {}", describe_save_error(cx).unwrap_or_default());
         }
     }
 }
 
 impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
+    const RUNS_USER_CODE: bool = true;
+
     fn ports(&mut self) -> &mut dyn PortHandler<Replica<A>> {
         &mut self.operators
     }
@@ -97,17 +113,7 @@ impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
 
     fn end_iteration(&mut self, cx: &mut AppContext<A>) {
         self.publish(cx);
-        if let Some((duration, bytes)) = take_thread_report().last_snapshot
-            && duration >= self.slow_snapshot_duration
-        {
-            log::warn!(
-                "{}: serializing the state ({bytes} bytes) has blocked the node for {} ms. At four \
-                 times as long, the ensemble replaces it as leader: shrink the state, raise \
-                 Timeouts.SyncMs, or implement Application",
-                cx.shared.node,
-                duration.as_millis()
-            );
-        }
+        self.log_save_error(cx);
     }
 
     fn begin_shutdown(&mut self) {
@@ -138,6 +144,7 @@ fn observe<A: Application + 'static>(cx: &AppContext<A>) -> Observation {
         (Gauge::RequestWaiting, status.waiting as u64),
         (Gauge::DiskQueue, cx.disk_queue_bytes as u64),
         (Gauge::LogMemory, status.log_bytes as u64),
+        (Gauge::CheckpointFailing, u64::from(cx.replica.save_error().is_some())),
     ];
     if let Some(tls) = &details.tls {
         gauges.extend([

@@ -6,7 +6,8 @@ use crate::backup::{self, EnsembleRecovery, RecoveryError, RestoreFailure};
 use crate::config::ServerOptions;
 use crate::engine::exit_reason::ExitReason;
 use crate::engine::start_error::StartError;
-use zabkeeper_core::StateMachine;
+use crate::engine::thread::run_with_large_stack;
+use std::io;
 use zabkeeper_core::types::Revision;
 use zabkeeper_machine::Machine;
 use zabkeeper_machine::adapter::{MachineApp, MachineState};
@@ -33,20 +34,18 @@ impl<M: Machine> Node<M> {
     /// waiting, or finds that the node was added meanwhile.
     pub fn start_cancellable(
         options: ServerOptions,
-        is_cancelled: impl FnMut() -> bool,
+        is_cancelled: impl FnMut() -> bool + Send,
     ) -> Result<Self, StartError> {
-        ApplicationNode::start_cancellable(M::NAME, options, is_cancelled).map(Self)
+        let start = || ApplicationNode::start_cancellable(M::NAME, options, is_cancelled).map(Self);
+        run_with_large_stack(start).map_err(StartError::spawn_failed)?
     }
 
     /// Creates the data directory of a node that begins with this state, such as one from a backup.
     /// The node is the only member of a new ensemble, which others can join.
     pub fn restore(options: &ServerOptions, machine: M) -> Result<(), RestoreFailure> {
         let state = MachineState::restored(machine, backup::first_revision(Revision::ZERO));
-        let bytes = state.try_snapshot().map_err(RestoreFailure::Unencodable)?;
-        if let Err(error) = MachineState::<M>::restore(&bytes) {
-            return Err(RestoreFailure::Unencodable(format!("it does not read back: {error}")));
-        }
-        ApplicationNode::restore(M::NAME, options, MachineApp::from(state))
+        let restore = || ApplicationNode::restore(M::NAME, options, MachineApp::from(state));
+        run_with_large_stack(restore).map_err(thread_failure)?
     }
 
     /// Like [`Node::restore`], with the newest state in the directories that remain after a majority
@@ -55,7 +54,9 @@ impl<M: Machine> Node<M> {
         options: &ServerOptions,
         survivors: &EnsembleRecovery,
     ) -> Result<(), RecoveryError> {
-        ApplicationNode::<MachineApp<M>>::recover(M::NAME, options, survivors)
+        let recover = || ApplicationNode::<MachineApp<M>>::recover(M::NAME, options, survivors);
+        run_with_large_stack(recover)
+            .map_err(|error| RecoveryError::Create(thread_failure(error)))?
     }
 
     /// A handle to this node, for any thread.
@@ -68,4 +69,8 @@ impl<M: Machine> Node<M> {
     pub fn wait(self) -> ExitReason {
         self.0.wait()
     }
+}
+
+fn thread_failure(error: io::Error) -> RestoreFailure {
+    RestoreFailure::Write(format!("cannot start a thread: {error}"))
 }

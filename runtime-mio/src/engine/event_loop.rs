@@ -24,6 +24,7 @@ use super::election::handler::ElectionHandler;
 use super::exit_reason::{ExitReason, describe_halt_for_zoo_cfg};
 use super::frontend::{AppContext, Frontend};
 use super::handle::EngineRequest;
+use super::job_thread::JobThread;
 use super::listeners::{AcceptResult, Listeners};
 use super::monitoring::loop_timing::LoopPhase;
 use super::node_tls::{self, TlsWatcher};
@@ -84,6 +85,7 @@ pub(super) struct EventLoop<A: Application, F> {
     listeners: Listeners,
     handlers: PortHandlers<F>,
     disk: DiskQueue,
+    jobs: Option<JobThread>,
     outputs: Outputs<A>,
     inbox: Receiver<EngineRequest>,
     tls_watcher: TlsWatcher,
@@ -110,6 +112,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             listeners,
             handlers,
             disk,
+            jobs: None,
             outputs,
             inbox,
             tls_watcher: TlsWatcher::default(),
@@ -117,6 +120,14 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             shutdown: ShutdownStage::NotRequested,
             exit_reason: None,
         }
+    }
+
+    /// Without a thread, the replica runs the application's jobs itself.
+    pub(super) fn with_job_thread(mut self, jobs: Option<JobThread>) -> Self {
+        if jobs.is_some() {
+            self.cx.replica.delegate_jobs();
+        }
+        Self { jobs, ..self }
     }
 
     /// Runs until the node stops, and returns the reason.
@@ -159,6 +170,9 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             self.check_tls();
             self.handlers.clients.process_inbox(&mut self.cx);
             self.process_inbox();
+            if self.jobs.as_ref().is_some_and(JobThread::take_ended) {
+                self.handle_event(Event::Tick);
+            }
         }
         if self.cx.handshakes.is_some() {
             self.process_handshakes();
@@ -418,6 +432,11 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             }
         }
         self.outputs.actions = actions;
+        while let Some(jobs) = &self.jobs
+            && let Some(job) = self.cx.replica.take_job()
+        {
+            jobs.submit(job);
+        }
         self.cx.telemetry.count_entries(self.cx.replica.node(), self.cx.replica.applied_revision());
         let Outputs { news: client_outputs, effects, .. } = &mut self.outputs;
         for output in client_outputs.drain(..) {

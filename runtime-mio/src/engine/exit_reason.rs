@@ -22,9 +22,12 @@ pub enum ExitReason {
 
 impl ExitReason {
     pub(super) fn from_panic(panic: &(dyn Any + Send)) -> Self {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        Self::Failed(format!("a bug in the node: {text}"))
+        Self::Failed(format!("a bug in the node: {}", panic_message(panic)))
+    }
+
+    /// For a node that runs a user's code, where the bug may be in either.
+    pub(super) fn from_user_panic(panic: &(dyn Any + Send)) -> Self {
+        Self::Failed(panic_message(panic).to_owned())
     }
 
     /// The reason as text for a node that runs from `zoo.cfg`, with the remedies that it has.
@@ -59,6 +62,11 @@ impl ExitReason {
             Self::Halted(_) => exit_code::HALTED,
         }
     }
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message")
 }
 
 /// The core's own texts name keys of the configuration in JSON.

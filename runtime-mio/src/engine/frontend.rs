@@ -12,6 +12,10 @@ pub(crate) type AppContext<A> = Context<Replica<A>>;
 /// Serves the client ports, supplies the node with requests, and takes their results. The methods
 /// are in the order in which an iteration of the event loop calls them.
 pub(crate) trait Frontend<A: Application + 'static> {
+    /// True if the application is a user's. It then gets large stacks and a thread for its jobs, and
+    /// a panic is not taken for a bug in the node.
+    const RUNS_USER_CODE: bool = false;
+
     /// The handler of the client ports.
     fn ports(&mut self) -> &mut dyn PortHandler<Replica<A>>;
 

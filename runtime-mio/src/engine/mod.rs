@@ -10,6 +10,7 @@
 //! - `node_tls`: the interface to the threads for TLS handshakes and reloads
 //! - `vote_auth`: the keys and MACs of votes
 //! - `disk`: the interface to the storage threads
+//! - `job_thread`: the thread for long work of a user's application
 //! - `monitoring`: log lines, metrics and status for the operator
 //! - `context`: the context that all parts share
 
@@ -22,6 +23,7 @@ mod event_loop;
 pub(crate) mod exit_reason;
 pub(crate) mod frontend;
 pub(crate) mod handle;
+mod job_thread;
 pub(crate) mod join;
 mod listeners;
 pub(crate) mod monitoring;

@@ -10,6 +10,7 @@ use super::event_loop::{EventLoop, PortHandlers};
 use super::exit_reason::ExitReason;
 use super::frontend::Frontend;
 use super::handle::{EngineHandle, INBOX_CAPACITY};
+use super::job_thread::JobThread;
 use super::join;
 use super::monitoring::telemetry::Telemetry;
 use super::peer::handler::PeerHandler;
@@ -82,7 +83,7 @@ where
         if let Some(address_change) = address_change {
             address_change.spawn_recorder(handle.clone()).map_err(StartError::spawn_failed)?;
         }
-        let thread = NodeThread::spawn(handle, || event_loop.run(), on_exit);
+        let thread = NodeThread::spawn(handle, F::RUNS_USER_CODE, || event_loop.run(), on_exit);
         Ok((thread.map_err(StartError::spawn_failed)?, journal))
     }
 }
@@ -136,6 +137,8 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
     let free_space = store.space_monitor.latest_free_space();
     let journal = LogReader::new(store.journal.fs.clone(), store.journal.segment_map.clone());
     let incarnation = replica.node().status().incarnation;
+    let jobs = F::RUNS_USER_CODE.then(|| JobThread::spawn(notify.clone())).transpose();
+    let jobs = jobs.map_err(StartError::spawn_failed)?;
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
     let authenticator = build_authenticator(&shared, &probe_socket, &name_cache)?;
     let diagnostics = Diagnostics::new(
@@ -167,7 +170,8 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
         plain_text_members: BTreeSet::new(),
     };
     let disk = DiskQueue::new(storage);
-    let event_loop = EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox);
+    let event_loop =
+        EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox).with_job_thread(jobs);
     let node = PreparedNode { event_loop, handle, address_change, prober, incarnation, journal };
     Ok((node, frontend_handle))
 }

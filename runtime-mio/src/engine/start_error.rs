@@ -141,7 +141,8 @@ impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let damaged_hint = "the data directory is damaged; keep it, and do not start this node with it \
                        again";
-        let newer_hint = "the data directory is that of a newer release: start that one";
+        let newer_hint =
+            "the data directory is that of a newer version of this program: start that one";
         match self {
             Self::NotMember(node) => write!(f, "{node} is not among the configured members"),
             Self::JoinCancelled => f.write_str(

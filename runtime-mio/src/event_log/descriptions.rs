@@ -23,6 +23,7 @@ pub(super) fn describe_follower_leave_reason(reason: LeaveReason) -> String {
             "it was unreachable, or silent while this node caught up".to_owned()
         }
         LeaveReason::HigherEpoch(epoch) => format!("this node has already promised {epoch}"),
+        LeaveReason::Fault => "this node cannot use what it has sent".to_owned(),
         reason => describe_leave_reason(reason),
     }
 }
@@ -45,7 +46,18 @@ pub(super) fn describe_leave_reason(reason: LeaveReason) -> String {
     }
 }
 
+/// What a peer has done, as the predicate of a sentence. Data of a newer version of the program is
+/// no violation of the protocol.
 pub(super) fn describe_peer_fault(fault: &PeerFault) -> String {
+    match fault {
+        PeerFault::SnapshotDigest | PeerFault::Unsupported(_) => {
+            format!("sent what this node cannot read: {}", describe_fault_details(fault))
+        }
+        _ => format!("broke the protocol: {}", describe_fault_details(fault)),
+    }
+}
+
+fn describe_fault_details(fault: &PeerFault) -> String {
     match fault {
         PeerFault::Unexpected(what) => format!("an unexpected message: {what}"),
         PeerFault::Epoch { got, expected } => format!("a message for {got} during {expected}"),
@@ -54,10 +66,13 @@ pub(super) fn describe_peer_fault(fault: &PeerFault) -> String {
         PeerFault::Chunk(at) => format!("a part of a snapshot out of order, at byte {at}"),
         PeerFault::OldSnapshot(at) => format!("a snapshot at {at}, older than the log"),
         PeerFault::SnapshotDigest => {
-            "a damaged snapshot, or one that only a newer release can read".to_owned()
+            "a damaged snapshot, or one that only another version of this program can decode"
+                .to_owned()
         }
         PeerFault::Unsupported(at) => {
-            format!("entry {at} is a command that only a newer release knows")
+            format!(
+                "entry {at} is a command that only a newer version of this program knows; upgrade this node"
+            )
         }
         PeerFault::Version(version) => {
             format!(
@@ -75,12 +90,11 @@ pub(crate) fn describe_close_reason(reason: &CloseReason) -> String {
         CloseReason::RoleChange => "this node changed its role".to_owned(),
         CloseReason::NotLeading => "this node does not lead".to_owned(),
         CloseReason::Replaced => "the peer opened a newer connection".to_owned(),
-        CloseReason::Fault(fault) => {
-            format!("the peer broke the protocol: {}", describe_peer_fault(fault))
-        }
+        CloseReason::Fault(fault) => format!("the peer {}", describe_peer_fault(fault)),
         CloseReason::Rejected => "the peer does not belong here".to_owned(),
         CloseReason::Silent => "the peer was silent for too long".to_owned(),
         CloseReason::TooSlow => "the peer is too slow to be synchronised".to_owned(),
+        CloseReason::SnapshotFailed => "the peer needs a newer snapshot".to_owned(),
         CloseReason::StaleEpoch => "the peer has promised a higher epoch".to_owned(),
         other => format!("{other:?}"),
     }

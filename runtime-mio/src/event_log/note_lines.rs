@@ -203,7 +203,7 @@ fn describe_problem(note: &Note) -> Option<NoteLine> {
         ),
         Note::PeerFault { conn, fault } => NoteLine::warn(
             Counter::NotePeerFault,
-            format!("the peer on {conn} broke the protocol: {}", describe_peer_fault(fault)),
+            format!("the peer on {conn} {}", describe_peer_fault(fault)),
         ),
         Note::StaleConn(conn) => NoteLine::debug(
             Counter::NoteStaleConn,

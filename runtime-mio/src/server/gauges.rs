@@ -43,6 +43,7 @@ pub(super) fn observe(cx: &Context, shared: &ServerShared, handler: &ClientHandl
                 return of_zookeeper.chain(cx.tls.iter().map(|it| it.ca_expires_at())).min();
             }
             Gauge::ReloadRefused => usize::from(!details.refused_reloads.is_empty()),
+            Gauge::CheckpointFailing => return None,
             Gauge::HistoryRecording => usize::from(history?.is_recording),
             Gauge::HistoryOldest => return history?.oldest_seconds,
             Gauge::HistoryLag => {

@@ -4,7 +4,7 @@ use super::support::{Words, fill, forgetful, handle, options, start, words};
 use crate::cli_support::wait_until;
 use crate::support::{Port, TestEnsemble, TestNode};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, thread};
@@ -196,4 +196,21 @@ fn incremental_application_runs_on_the_same_engine() {
     let (node, query) = (start(), Query::Get { path: crate::support::key("k0") });
     let found = node.handle().read(query, ReadLevel::Linearizable).wait();
     assert!(matches!(found, Ok(Response::KeyValue(Some(_)))), "{found:?}");
+}
+
+#[test]
+fn status_compares_only_digests_that_cover_the_state() {
+    let same = |node: &TestNode| {
+        let output = node.run(&["status", "--output", "json"]).stdout;
+        let status: Value = serde_json::from_str(&output).ok()?;
+        let [first, second] = &status["nodes"].as_array()?[..] else { return None };
+        let is_comparable = first["serving"] == true && first["applied"] == second["applied"];
+        is_comparable.then(|| first["same"].clone())
+    };
+    let (machines, trees) = (forgetful(2).build(), forgetful(2).build());
+    let _machines = [0, 1].map(|index| start::<Words>(&machines[index]));
+    let _trees = [0, 1]
+        .map(|index| ApplicationNode::<Store>::start("tree", options(&trees[index])).unwrap());
+    wait_until("the machines are not compared", || same(&machines[0]) == Some(Value::Null));
+    wait_until("the trees are compared", || same(&trees[0]) == Some(Value::Bool(true)));
 }

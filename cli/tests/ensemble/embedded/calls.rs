@@ -174,6 +174,10 @@ fn panic_in_apply_stops_the_node_with_its_message() {
     let ensemble = forgetful(1).build();
     let node = start::<Words>(&ensemble[0]);
     fill(&node);
+    let revision = node.handle().status().unwrap().revision.get() + 1;
     assert_eq!(handle(&node).propose("poison".into()).wait(), Err(CallError::Unknown));
-    assert!(node.wait().to_string().contains("poison"));
+    let text = node.wait().to_string();
+    let start =
+        format!("the node failed: the machine words panicked in apply at revision {revision}");
+    assert!(text.starts_with(&start) && text.contains("poison"), "{text}");
 }

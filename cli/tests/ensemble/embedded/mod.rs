@@ -2,6 +2,7 @@
 
 mod applications;
 mod calls;
+mod checkpoints;
 mod example;
 mod members;
 #[allow(dead_code, reason = "only the tests of the example run here, not its `main`")]

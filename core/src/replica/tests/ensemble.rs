@@ -1,6 +1,6 @@
 //! Three replicas in memory, whose network and disks have no delay.
 
-use crate::replica::application::Application;
+use crate::replica::application::{Application, Job};
 use crate::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
 use crate::types::{
     BootToken, ClusterId, ConnId, Epoch, Incarnation, Instant, Micros, NodeId, Now, Payload,
@@ -40,6 +40,10 @@ pub(super) struct Ensemble<A: Application> {
     conns: BTreeMap<ConnId, [NodeId; 2]>,
     inputs: VecDeque<(NodeId, Input<A::Query>)>,
     results: Vec<ReplicaResult<A::Response>>,
+    /// How long the jobs that begin from now on take. `None` if they end before the next tick.
+    pub(super) job_duration: Option<Micros>,
+    /// Each job with its node, and the time at which it ends.
+    jobs: Vec<(NodeId, Instant, Job)>,
     time: Instant,
     last_id: u64,
 }
@@ -103,6 +107,8 @@ impl<A: Application> Ensemble<A> {
             conns: BTreeMap::new(),
             inputs: VecDeque::new(),
             results: Vec::new(),
+            job_duration: None,
+            jobs: Vec::new(),
             time: Instant::from_micros(1),
             last_id: 0,
         };
@@ -137,7 +143,9 @@ impl<A: Application> Ensemble<A> {
         config.limits.checkpoint_entries = CHECKPOINT_ENTRIES;
         config.limits.retain_entries = CHECKPOINT_ENTRIES;
         config.limits.checkpoint_part = 1;
-        let (replica, out) = Replica::restore(config, recovered, app, seed, self.now()).unwrap();
+        let (mut replica, out) =
+            Replica::restore(config, recovered, app, seed, self.now()).unwrap();
+        replica.delegate_jobs();
         self.replicas.insert(node, replica);
         self.handle_outputs(node, out);
     }
@@ -159,8 +167,13 @@ impl<A: Application> Ensemble<A> {
         }
     }
 
+    pub(super) fn run_jobs_except(&mut self, excepted: NodeId) {
+        self.jobs.extract_if(.., |(node, ..)| *node != excepted).for_each(|(.., job)| job());
+    }
+
     fn tick(&mut self) {
         self.time = self.time.after(Micros::millis(10));
+        self.jobs.extract_if(.., |(_, end, _)| *end <= self.time).for_each(|(.., job)| job());
         for node in NODES {
             self.enqueue_event(node, Event::Tick);
         }
@@ -211,6 +224,9 @@ impl<A: Application> Ensemble<A> {
             let Some(replica) = self.replicas.get_mut(&node) else { continue };
             let mut out = Outputs::new();
             replica.handle(now, input, &mut out);
+            while let Some(job) = replica.take_job() {
+                self.jobs.push((node, now.at.after(self.job_duration.unwrap_or_default()), job));
+            }
             self.handle_outputs(node, out);
         }
     }

@@ -3,6 +3,7 @@
 
 mod ensemble;
 mod imported_sessions;
+mod jobs;
 mod state_machine;
 
 use super::is_age_within;

@@ -9,6 +9,7 @@ mod peer_auth;
 mod probe;
 mod role;
 mod transition;
+mod unsaved_state;
 
 use crate::types::{Epoch, Instant, Now, WallTime};
 use crate::zab::config::Config;

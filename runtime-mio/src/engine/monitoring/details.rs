@@ -5,9 +5,13 @@ use crate::engine::frontend::AppContext;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_proto::{StatusDetails, StorageStatus, TlsStatus};
 
+const MAX_CAUSE_CHARS: usize = 500;
+
 pub(crate) fn status_details<A: Application>(cx: &AppContext<A>) -> StatusDetails {
     let mut details = StatusDetails::default();
     build_info::VERSION.clone_into(&mut details.release);
+    details.has_state_digest = A::HAS_STATE_DIGEST && application_name(cx).is_some();
+    details.checkpoint_error = describe_save_error(cx).unwrap_or_default();
     let space = cx.free_space.get();
     let storage = details.storage.insert(StorageStatus::default());
     storage.keys = cx.replica.app().element_count() as u64;
@@ -27,4 +31,22 @@ pub(crate) fn status_details<A: Application>(cx: &AppContext<A>) -> StatusDetail
         details.refused_reloads.extend(tls.reload_failures().current());
     }
     details
+}
+
+/// `None` unless the application's state cannot be saved.
+pub(crate) fn describe_save_error<A: Application>(cx: &AppContext<A>) -> Option<String> {
+    let error = cx.replica.save_error()?;
+    let name = application_name(cx).unwrap_or("the application");
+    // The text must fit into a status, but a decoder's message may quote any part of the state.
+    let cause: String = error.to_string().chars().take(MAX_CAUSE_CHARS).collect();
+    Some(format!(
+        "no checkpoint of the state of {name} is possible, because {cause}. The node serves and \
+         keeps all commands, but its log grows, and it cannot send its state to other nodes: \
+         correct the serialization of {name}, and restart"
+    ))
+}
+
+/// `None` for the tree.
+fn application_name<A: Application>(cx: &AppContext<A>) -> Option<&str> {
+    cx.replica.node().ensemble().latest().application()
 }

@@ -139,7 +139,7 @@ impl SpaceMonitor {
         self.is_space_low = reason.is_some();
         match reason {
             Some(reason) => log::warn!(
-                "space is short for {dir}: {reason}. Until there is enough, clients can only delete keys"
+                "space is short for {dir}: {reason}. Until there is enough, writes that add data are refused"
             ),
             None => log::info!("{free} MiB are free for {dir}: all writes are accepted again"),
         }
