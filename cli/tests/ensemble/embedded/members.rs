@@ -58,7 +58,6 @@ fn grow_and_shrink(nodes: &[Node<Words>], joining: ServerOptions) {
 }
 
 #[test]
-#[ignore = "needs time"]
 fn handles_change_the_members_of_a_local_ensemble() {
     let dir = tempfile::tempdir().unwrap();
     let options = ServerOptions::local(3, dir.path()).unwrap();
@@ -171,7 +170,6 @@ fn only_nodes_and_admin_change_the_members_if_the_nodes_require_tls() {
 }
 
 #[test]
-#[ignore = "needs time"]
 fn simultaneous_changes_wait_for_each_other() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = start_all(&ServerOptions::local(5, dir.path()).unwrap());
