@@ -39,6 +39,8 @@ pub(crate) enum RngStream {
     Security,
     /// Times and keys of undeletes.
     Undelete,
+    /// Limits of a run with a user's machine.
+    Machine,
 }
 
 /// Returns the random generator for one purpose.

@@ -16,6 +16,7 @@ pub(crate) mod members;
 pub mod progress;
 pub mod quorum;
 pub mod read_rounds;
+#[cfg(feature = "cli")]
 pub mod real_history;
 pub mod sessions;
 pub mod transfers;

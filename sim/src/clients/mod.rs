@@ -6,5 +6,6 @@ pub mod connections;
 pub mod history;
 pub mod hostile;
 pub mod processes;
+pub(crate) mod proposers;
 pub(crate) mod transport;
 pub(crate) mod zookeeper;

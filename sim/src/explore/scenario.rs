@@ -5,7 +5,8 @@ use std::fmt::{self, Debug};
 use zabkeeper_core::mutants::Mutant;
 
 /// Initial state of a search.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum InitialState {
     /// Nodes that have just started with empty disks.
     Boot,

@@ -1,6 +1,7 @@
 //! Generates the plan of a seed: random faults and requests at random times.
 
 mod faults;
+mod machine;
 mod member_scenarios;
 mod ops;
 mod options;
@@ -11,7 +12,7 @@ pub mod swarm;
 mod zookeeper;
 
 use crate::plan::Plan;
-use crate::plan::fault::{Fault, PlannedFault};
+use crate::plan::fault::PlannedFault;
 use crate::rng::{RngStream, stream_rng};
 use faults::{fault_classes, random_times, random_triggered_fault};
 use member_scenarios::{
@@ -28,7 +29,6 @@ use scenarios::{
 use security::maybe_add_security;
 use swarm::SwarmConfig;
 use zabkeeper_core::types::{Rng, RngExt};
-use zabkeeper_core::zab::Limits;
 use zookeeper::maybe_add_zookeeper_clients;
 
 /// Protocol steps that can trigger a fault, as names of the `Note`s that report them.
@@ -71,43 +71,6 @@ impl Plan {
         plan
     }
 }
-
-impl Plan {
-    /// A plan for a user's machine: the faults of nodes, disks and the network, but none of clients.
-    /// Its operations give only the times, nodes and kinds of the calls.
-    pub(crate) fn for_machine(seed: u64) -> Self {
-        let mut swarms = (0..).map(|attempt| SwarmConfig::generate(seed ^ attempt << 48));
-        let mut swarm = swarms.find(|it| it.options.wide.is_none()).expect("an endless series");
-        (swarm.flood_interval_micros, swarm.hostile_client_interval_micros) = (0, 0);
-        let options = &mut swarm.options;
-        (options.clients, options.service, options.codec) = (None, None, false);
-        options.duration = options.duration.min(MAX_MACHINE_RUN_MICROS);
-        // Commands and states may have any size that production allows. Small limits on their
-        // number remain, so that there are checkpoints and snapshots.
-        let (limits, defaults) = (&mut options.limits, Limits::default());
-        limits.command_bytes = defaults.command_bytes;
-        limits.pending_bytes = defaults.pending_bytes;
-        limits.window_bytes = defaults.window_bytes;
-        let mut faults = generate_faults(&stream_rng(seed, RngStream::Faults), &swarm);
-        faults.retain(|planned| {
-            !matches!(
-                planned.fault,
-                Fault::Flood { .. }
-                    | Fault::HostileClients { .. }
-                    | Fault::ForeignDisk { .. }
-                    | Fault::RecreateEnsemble { .. }
-            )
-        });
-        faults.sort_by_key(|planned| planned.at);
-        let mut ops = generate_ops(&stream_rng(seed, RngStream::Workload), &swarm);
-        ops.extend(ops_around_suspensions(&faults, swarm.options.nodes));
-        ops.sort_by_key(|op| op.at);
-        Self { seed, mutant: None, options: swarm.options, faults, ops }
-    }
-}
-
-/// Many short runs try more mixes of faults in the time of a test than a few long ones.
-const MAX_MACHINE_RUN_MICROS: u64 = 10_000_000;
 
 /// Identifies the stream of random numbers for faults that protocol steps trigger. Lower values
 /// identify the streams for the classes of faults, and higher values those for the scenarios in

@@ -1,81 +1,95 @@
 //! Applies the committed commands to a user's machine, and checks the machine at each of them.
 
-use super::replica::{
-    DETERMINISM_ADVICE, DETERMINISM_CHECK, Guarded, History, Simulated, SimulatedReplica, is_same,
-    show,
-};
+use super::checker::{Checker, Condition, SNAPSHOT_CHECK, Simulated};
+use super::history::History;
+use super::replica::{Guarded, SimulatedReplica};
+use super::text::{has_same_words, show};
 use crate::model::disk::StoredState;
 use crate::model::machine::{MachineReplica, ReferenceMachine};
-use crate::violation::{CheckResult, Violation, ensure};
+use crate::panics::catch_as_violation;
+use crate::violation::{CheckResult, Violation};
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, mem};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::replica::{LoadError, Replica, StateMachine};
+use zabkeeper_core::replica::{Replica, StateMachine};
 use zabkeeper_core::types::{Digest, EntryMeta, Now, Payload, Revision, Rng};
 use zabkeeper_core::zab::{Action, Config, Limits, RecoveredState};
-use zabkeeper_machine::Machine;
 use zabkeeper_machine::adapter::{MachineApp, MachineState, decode_command, encode_command};
+use zabkeeper_machine::{Machine, ProposalId};
 
-const SNAPSHOT_CHECK: &str = "a restored snapshot equals the state";
 const COMMAND_CHECK: &str = "commands can be stored";
-const MAX_SHOWN_COMMANDS: usize = 10;
+
+/// A snapshot after every command would take most of the time of a run whose state grows. So after
+/// these commands, the distance between two snapshots is proportional to their size, up to a limit.
+const COMMANDS_WITH_OWN_SNAPSHOT: usize = 100;
+const SNAPSHOT_BYTES_PER_COMMAND: usize = 512;
+const MAX_COMMANDS_PER_SNAPSHOT: usize = 32;
 
 pub(super) type Generator<M> = Arc<dyn Fn(&mut Rng, &M) -> <M as Machine>::Command + Send + Sync>;
-pub(super) type Invariant<M> = Arc<dyn Fn(&M) -> bool + Send + Sync>;
 
 pub(super) struct Reference<M: Simulated> {
     generator: Generator<M>,
-    invariants: Vec<Invariant<M>>,
-    state: MachineState<Guarded<M>>,
-    /// Restored from a snapshot of `state`, as after a restart.
-    copy: MachineState<Guarded<M>>,
+    checker: Checker<M>,
+    /// Gives the digest that the nodes must have.
+    adapter: MachineState<Guarded<M>>,
     history: History<M>,
-    commands: Vec<(Revision, Payload)>,
+    /// The revision at which each command with an id was applied. All attempts have the same bytes.
+    first_attempts: BTreeMap<Vec<u8>, Revision>,
+    /// The number of applied commands at which the next snapshot is checked.
+    next_snapshot_at: usize,
 }
 
 impl<M: Simulated> Reference<M> {
-    pub(super) fn new(generator: Generator<M>, invariants: Vec<Invariant<M>>) -> Self {
-        let (state, copy, commands) = Default::default();
-        let history = History([(Revision::ZERO, (M::default(), None))].into());
-        Self { generator, invariants, state, copy, history, commands }
+    pub(super) fn new(generator: Generator<M>, conditions: &[Condition<M>]) -> Self {
+        Self {
+            generator,
+            checker: Checker::new(conditions, M::default(), M::default()),
+            adapter: MachineState::default(),
+            history: History::new(),
+            first_attempts: BTreeMap::new(),
+            next_snapshot_at: 0,
+        }
     }
 
-    fn machine(&self) -> &M {
-        &self.state.get().0
-    }
-
-    fn restore_copy(&self) -> Result<MachineState<Guarded<M>>, Violation> {
-        let failure = |what, reason: String| {
-            let detail = format!("{} cannot be {what}: {reason}", show(self.machine()));
-            Violation::new(SNAPSHOT_CHECK, detail)
-        };
-        let snapshot = self.state.try_snapshot().map_err(|it| failure("serialized", it))?;
-        let copy = MachineState::<Guarded<M>>::restore(&snapshot).map_err(|error| match error {
-            LoadError::Undecodable { reason, .. } => failure("deserialized", reason),
-            error => failure("deserialized", error.to_string()),
-        })?;
-        ensure!(
-            is_same(self.machine(), &copy.get().0),
-            SNAPSHOT_CHECK,
-            "{} is restored as {}. Serialize every field",
-            show(self.machine()),
-            show(&copy.get().0)
-        );
-        Ok(copy)
+    fn apply_once(&mut self, meta: EntryMeta, bytes: &Payload) -> Result<M::Response, Violation> {
+        let (id, command) = decode_command(bytes)
+            .ok_or_else(|| Violation::new(COMMAND_CHECK, "a command cannot be decoded again"))?;
+        if id.is_some() {
+            let first = *self.first_attempts.entry(bytes.to_vec()).or_insert(meta.revision);
+            if let Some(response) = self.history.responses.get(&first) {
+                return Ok(response.clone());
+            }
+        }
+        self.history.commands.push((meta, bytes.clone()));
+        let response = self.checker.apply(meta, &command)?;
+        if self.applied_commands() >= self.next_snapshot_at {
+            self.check_snapshot()?;
+            self.history.states.insert(meta.revision, self.checker.state().clone());
+        }
+        Ok(response)
     }
 }
 
 impl<M: Simulated> ReferenceMachine for Reference<M> {
-    fn generate_command(&self, rng: &mut Rng) -> Result<Payload, Violation> {
-        let command = (self.generator)(rng, self.machine());
+    fn generate_command(
+        &self,
+        id: Option<ProposalId>,
+        rng: &mut Rng,
+    ) -> Result<Payload, Violation> {
+        let state = self.checker.state();
+        let command = catch_as_violation(|| Ok((self.generator)(rng, state))).map_err(|panic| {
+            let detail = format!("{} for {}", panic.detail, show(state));
+            Violation::new("the generator does not panic", detail)
+        })?;
         let failure =
             |reason: &str| Violation::new(COMMAND_CHECK, format!("{} {reason}", show(&command)));
-        let bytes = encode_command(None, &command)
+        let bytes = encode_command(id, &command)
             .map_err(|reason| failure(&format!("cannot be serialized: {reason}")))?;
         let (_, decoded) = decode_command::<M::Command>(&bytes)
             .ok_or_else(|| failure("cannot be deserialized again"))?;
-        if sorted_debug_text(&decoded) != sorted_debug_text(&command) {
+        if !has_same_words(&decoded, &command) {
             return Err(failure(&format!("is deserialized as {}", show(&decoded))));
         } else if bytes.len() > Limits::default().command_bytes {
             return Err(failure("is too large"));
@@ -84,52 +98,36 @@ impl<M: Simulated> ReferenceMachine for Reference<M> {
     }
 
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> CheckResult {
-        self.commands.push((meta.revision, command.clone()));
-        let mut copy = mem::take(&mut self.copy);
-        let [response, other] = [&mut self.state, &mut copy].map(|it| it.apply(meta, command).ok());
-        ensure!(
-            is_same(&response, &other),
-            DETERMINISM_CHECK,
-            "in the same state, the last command gives the responses {} and {}. {DETERMINISM_ADVICE}",
-            response.as_ref().map_or(String::new(), show),
-            other.as_ref().map_or(String::new(), show)
-        );
-        ensure!(
-            is_same(self.machine(), &copy.get().0),
-            DETERMINISM_CHECK,
-            "from the same state, the last command leads to {} and to {}. {DETERMINISM_ADVICE}",
-            show(self.machine()),
-            show(&copy.get().0)
-        );
-        self.copy = self.restore_copy()?;
-        for (number, invariant) in (1..).zip(&self.invariants) {
-            ensure!(
-                invariant(self.machine()),
-                "the invariants hold",
-                "invariant {number} fails for {}",
-                show(self.machine())
-            );
-        }
-        self.history.0.insert(meta.revision, (self.machine().clone(), response));
+        let response = self.apply_once(meta, command)?;
+        self.history.responses.insert(meta.revision, response);
+        let _ = self.adapter.apply(meta, command);
         Ok(())
     }
 
     fn digest(&self) -> Digest {
-        self.state.digest()
+        self.adapter.digest()
     }
 
     fn history(&self) -> &dyn Any {
         &self.history
     }
 
-    fn describe_commands(&self) -> String {
-        let count = self.commands.len();
-        let shown = self.commands.iter().skip(count.saturating_sub(MAX_SHOWN_COMMANDS));
-        let lines = shown.filter_map(|(revision, bytes)| {
-            let (_, command) = decode_command::<M::Command>(bytes)?;
-            Some(format!("\n  {revision}: {}", show(&command)))
-        });
-        format!("{count} command(s) were committed, most recently:{}", lines.collect::<String>())
+    fn check_snapshot(&mut self) -> CheckResult {
+        let size = self.checker.restore_copy()?;
+        let applied = self.applied_commands();
+        if applied >= COMMANDS_WITH_OWN_SNAPSHOT {
+            let distance = size.div_ceil(SNAPSHOT_BYTES_PER_COMMAND);
+            self.next_snapshot_at = applied + distance.min(MAX_COMMANDS_PER_SNAPSHOT);
+        }
+        Ok(())
+    }
+
+    fn applied_commands(&self) -> usize {
+        self.history.commands.len()
+    }
+
+    fn describe_state(&self) -> String {
+        format!("{:?}", self.checker.state())
     }
 
     fn start_replica(
@@ -154,13 +152,6 @@ impl<M: Simulated> ReferenceMachine for Reference<M> {
 
 impl<M: Simulated> fmt::Debug for Reference<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reference").field("state", &self.state).finish_non_exhaustive()
+        f.debug_struct("Reference").field("state", self.checker.state()).finish_non_exhaustive()
     }
-}
-
-/// Lets commands be compared without `PartialEq`, and whatever the order of their hash maps is.
-fn sorted_debug_text(value: &impl fmt::Debug) -> Vec<u8> {
-    let mut text = format!("{value:?}").into_bytes();
-    text.sort_unstable();
-    text
 }

@@ -1,11 +1,12 @@
 //! A replica of a user's machine, and the checks of its results.
 
+use super::checker::{DETERMINISM_ADVICE, DETERMINISM_CHECK, Simulated, apply_caught};
+use super::history::History;
+use super::text::{is_same, show_difference};
 use crate::model::machine::{MachineReplica, MachineReplies};
-use crate::panics::catch_as_violation;
-use crate::violation::{Violation, ensure};
+use crate::violation::{CheckResult, Violation, ensure, fail};
 use serde::{Deserialize, Serialize};
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::{mem, panic};
 use zabkeeper_core::api::{Query, Response};
@@ -15,22 +16,7 @@ use zabkeeper_core::types::{
 };
 use zabkeeper_core::zab::{Action, Node, ProbeResult, Status};
 use zabkeeper_machine::Machine;
-use zabkeeper_machine::adapter::MachineApp;
-
-pub(super) const DETERMINISM_CHECK: &str = "apply is deterministic";
-pub(super) const DETERMINISM_ADVICE: &str =
-    "Look for the order of a HashMap, statics, clocks and random numbers";
-
-/// The longest value that a report shows.
-const MAX_SHOWN_CHARS: usize = 600;
-
-/// What the simulation needs beyond [`Machine`].
-pub(super) trait Simulated:
-    Machine<Command: Clone + Debug, Response: Sync> + PartialEq + Sync
-{
-}
-
-impl<M: Machine<Command: Clone + Debug, Response: Sync> + PartialEq + Sync> Simulated for M {}
+use zabkeeper_machine::adapter::{MachineApp, NoResponse};
 
 /// Reports the command on which the machine panics, wherever that happens first.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
@@ -43,16 +29,10 @@ impl<M: Simulated> Machine for Guarded<M> {
     type Response = M::Response;
 
     fn apply(&mut self, meta: EntryMeta, command: M::Command) -> M::Response {
-        catch_as_violation(|| Ok(self.0.apply(meta, command.clone()))).unwrap_or_else(|panic| {
-            let detail = format!("on {}: {}", show(&command), panic.detail);
-            panic::resume_unwind(Box::new(Violation::new("apply does not panic", detail)))
-        })
+        apply_caught(&mut self.0, meta, &command)
+            .unwrap_or_else(|violation| panic::resume_unwind(Box::new(violation)))
     }
 }
-
-/// The state after each committed command, and its response.
-#[derive(Debug)]
-pub(super) struct History<M: Machine>(pub(super) BTreeMap<Revision, (M, Option<M::Response>)>);
 
 #[derive(Debug)]
 pub(super) struct SimulatedReplica<M: Simulated> {
@@ -106,7 +86,7 @@ impl<M: Simulated> MachineReplica for SimulatedReplica<M> {
         let check = |(ticket, result): (RequestId, ReplicaResult<Result<_, _>>)| {
             let result = match result {
                 ReplicaResult::Done { revision, answer } => {
-                    self.check_answer(history, revision, answer.ok())?;
+                    self.check_answer(history, revision, answer)?;
                     // From here on, only the revision matters.
                     ReplicaResult::Done { revision, answer: Response::KeyValue(None) }
                 }
@@ -121,48 +101,42 @@ impl<M: Simulated> MachineReplica for SimulatedReplica<M> {
 }
 
 impl<M: Simulated> SimulatedReplica<M> {
-    /// `answer` is `None` for a read, which sees the state at the end of the step.
     fn check_answer(
         &self,
-        History(history): &History<M>,
+        history: &History<M>,
         revision: Revision,
-        answer: Option<M::Response>,
-    ) -> Result<(), Violation> {
+        answer: Result<M::Response, NoResponse>,
+    ) -> CheckResult {
         let node = self.replica.node().id();
-        if answer.is_some() {
-            let expected = history.get(&revision).and_then(|(_, response)| response.clone());
-            ensure!(
-                is_same(&answer, &expected),
+        match (answer, history.responses.get(&revision)) {
+            (Err(NoResponse::Read), _) => self.check_read(history)?,
+            // The ensemble keeps only the newest few megabytes of responses.
+            (Err(NoResponse::ResponseLost), Some(_)) if !history.was_applied(revision) => {}
+            (Ok(response), Some(expected)) => ensure!(
+                is_same(&response, expected),
                 DETERMINISM_CHECK,
-                "{node} responds {} at {revision}, but that command gives {}. {DETERMINISM_ADVICE}",
-                show(&answer),
-                show(&expected)
-            );
-            return Ok(());
+                "{node} gives another response at {revision}. {DETERMINISM_ADVICE}{}",
+                show_difference(("expected", expected), ("found", &response))
+            ),
+            (answer, expected) => fail!(
+                "AnsweredIsCommitted (26)",
+                "{node} answers {answer:?} at {revision}, but the log gives {expected:?}"
+            ),
         }
-        let (at, found) = (self.replica.applied_revision(), &self.replica.app().machine().get().0);
-        let (_, (expected, _)) = history.range(..=at).next_back().expect("the initial state");
-        ensure!(
-            is_same(found, expected),
-            DETERMINISM_CHECK,
-            "a read on {node} sees {} at {at}, but the commands give {}. {DETERMINISM_ADVICE}",
-            show(found),
-            show(expected)
-        );
         Ok(())
     }
-}
 
-/// Values with a NaN differ from themselves, but have the same text.
-pub(super) fn is_same<T: PartialEq + Debug>(one: &T, other: &T) -> bool {
-    let text = || format!("{one:?}");
-    one == other || text().contains("NaN") && text() == format!("{other:?}")
-}
-
-pub(super) fn show(value: &impl Debug) -> String {
-    let text = format!("{value:?}");
-    match text.char_indices().nth(MAX_SHOWN_CHARS) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text,
+    /// A read sees the state at the end of the step.
+    fn check_read(&self, history: &History<M>) -> CheckResult {
+        let (node, at) = (self.replica.node().id(), self.replica.applied_revision());
+        let found = &self.replica.app().machine().get().0;
+        let expected = history.state_at(at)?;
+        ensure!(
+            is_same(found, &expected),
+            DETERMINISM_CHECK,
+            "a read on {node} sees another state at {at}. {DETERMINISM_ADVICE}{}",
+            show_difference(("expected", &*expected), ("found", found))
+        );
+        Ok(())
     }
 }

@@ -1,30 +1,33 @@
 //! The interface with which users test their machines.
 
-use super::reference::{Generator, Invariant, Reference};
-use super::replica::{DETERMINISM_ADVICE, DETERMINISM_CHECK};
+use super::checker::{Condition, DETERMINISM_ADVICE, DETERMINISM_CHECK, Transition};
+use super::history::History;
+use super::reference::{Generator, Reference};
+use super::replay::explain;
+use super::text::show_millis;
 use crate::check::global_log::DIGEST_CHECK;
-use crate::panics::suppress_panic_output;
+use crate::panics::{catch_as_violation, suppress_panic_output};
 use crate::plan::Plan;
-use crate::report::RunReport;
-use crate::run::shrink::shrink_with;
-use crate::run::simulate;
 use crate::violation::Violation;
+use crate::world::World;
 use std::fmt::{self, Debug};
+use std::io::{self, Write};
+use std::panic::Location;
 use std::sync::{Arc, Once};
 use zabkeeper_core::types::Rng;
 use zabkeeper_machine::Machine;
 
-const MAX_SHRINK_TRIES: usize = 100;
-
 /// Tests a [`Machine`] on simulated ensembles, with the code that runs it in production.
 ///
 /// Each seed determines the number of nodes, the clients' calls, and the faults: lost and reordered
-/// messages, partitions, crashes, slow and full disks, and changes of the members. A run checks that
+/// messages, partitions, crashes, slow and full disks, and changes of the members. A run applies at
+/// least 500 commands, between which `meta.time` advances by anything from nothing to weeks. It
+/// checks that
 ///
 /// - `apply` is deterministic, and does not panic;
-/// - a state that is restored from a snapshot equals the original;
-/// - every response and every read is linearizable;
-/// - your invariants hold after every command.
+/// - states, commands and responses are the same after they have been stored;
+/// - every response and every read is linearizable, and a repeated `propose_once` is applied once;
+/// - your invariants and checks hold after every command.
 ///
 /// ```
 /// # use serde::{Deserialize, Serialize};
@@ -41,12 +44,13 @@ const MAX_SHRINK_TRIES: usize = 100;
 ///
 /// Simulation::<Counter>::new(|rng, _state| 2 * rng.below(100))
 ///     .invariant(|counter| counter.0 % 2 == 0)
+///     .check(|step| step.after.0 == step.before.0 + step.command)
 ///     .run(0..2);
 /// ```
 #[must_use = "nothing happens without `run`"]
 pub struct Simulation<M: Machine> {
     generator: Generator<M>,
-    invariants: Vec<Invariant<M>>,
+    conditions: Vec<Condition<M>>,
 }
 
 /// The first check that a [`Simulation`] has found violated.
@@ -57,7 +61,7 @@ pub struct SimulationFailure {
     pub seed: u64,
     /// What should hold, such as "apply is deterministic".
     pub check: &'static str,
-    /// What has happened, and the last commands, in the smallest run that fails the same check.
+    /// What has happened, and the last of the commands that are needed for it.
     pub detail: String,
 }
 
@@ -69,56 +73,125 @@ where
 {
     /// `generator` chooses each command from random numbers, and from the latest committed state.
     /// Other commands may be committed first.
+    ///
+    /// [`Rng`] has methods of its own, such as `below`, and works with the traits of `rand` 0.10.
     pub fn new(generator: impl Fn(&mut Rng, &M) -> M::Command + Send + Sync + 'static) -> Self {
-        Self { generator: Arc::new(generator), invariants: Vec::new() }
+        Self { generator: Arc::new(generator), conditions: Vec::new() }
     }
 
-    /// Adds a condition that must hold after every command.
-    pub fn invariant(mut self, holds: impl Fn(&M) -> bool + Send + Sync + 'static) -> Self {
-        self.invariants.push(Arc::new(holds));
+    /// Adds a condition that must hold for the state after every command. It fails if it returns
+    /// `false` or panics.
+    #[track_caller]
+    pub fn invariant(self, holds: impl Fn(&M) -> bool + Send + Sync + 'static) -> Self {
+        self.with_condition(true, move |step| holds(step.after))
+    }
+
+    /// Like [`Self::invariant`], but the condition also sees the command, its time, its response
+    /// and the state before it.
+    ///
+    /// It should depend only on its argument, because the search for a short failure applies
+    /// commands again.
+    #[track_caller]
+    pub fn check(self, holds: impl Fn(&Transition<'_, M>) -> bool + Send + Sync + 'static) -> Self {
+        self.with_condition(false, holds)
+    }
+
+    #[track_caller]
+    fn with_condition(
+        mut self,
+        is_invariant: bool,
+        holds: impl Fn(&Transition<'_, M>) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let earlier = self.conditions.iter().filter(|other| other.is_invariant == is_invariant);
+        let kind = if is_invariant { "invariant" } else { "check" };
+        let name = format!("{kind} {}", earlier.count() + 1);
+        let location = Location::caller();
+        self.conditions.push(Condition { name, location, is_invariant, holds: Arc::new(holds) });
         self
     }
 
-    /// Runs the seeds, such as `0..100`.
+    /// Runs the seeds, such as `0..100`, and prints one line about what they have covered. The line
+    /// goes to the standard error, also under `cargo test`.
     ///
     /// # Panics
     /// At the first seed that fails a check.
     #[track_caller]
     pub fn run(&self, seeds: impl IntoIterator<Item = u64>) {
-        if let Err(failure) = self.try_run(seeds) {
-            panic!("{failure}");
+        match self.run_seeds(seeds) {
+            Ok(coverage) => {
+                // `cargo test` would hide the output of `eprintln!` in a test that passes.
+                let line = format!("simulation of {}: {coverage}\n", M::NAME);
+                let _ = io::stderr().write_all(line.as_bytes());
+            }
+            Err(failure) => panic!("{failure}"),
         }
     }
 
-    /// Like [`Self::run`], but returns the failure.
+    /// Like [`Self::run`], but returns the failure, and prints nothing.
     pub fn try_run(&self, seeds: impl IntoIterator<Item = u64>) -> Result<(), SimulationFailure> {
+        self.run_seeds(seeds).map(drop)
+    }
+
+    fn run_seeds(
+        &self,
+        seeds: impl IntoIterator<Item = u64>,
+    ) -> Result<Coverage, SimulationFailure> {
         // Shrinking repeats a panic hundreds of times. The hook leaves all other panics alone.
         static HOOK: Once = Once::new();
         HOOK.call_once(suppress_panic_output);
+        let mut coverage = Coverage::default();
         for seed in seeds {
-            let plan = Plan::for_machine(seed);
-            let report = self.run_plan(&plan);
-            let Some(first) = report.violation.clone() else { continue };
-            let shrunk = shrink_with(&plan, report, MAX_SHRINK_TRIES, &|plan| self.run_plan(plan));
-            let violation = shrunk.and_then(|it| it.report.violation).unwrap_or(first);
-            let (check, detail) = (violation.invariant, violation.detail);
-            return Err(SimulationFailure { seed, check, detail });
+            let mut world = World::new(Plan::for_machine(seed), false);
+            let reference = Reference::new(Arc::clone(&self.generator), &self.conditions);
+            let result = catch_as_violation(|| world.run_machine(Box::new(reference)));
+            let reference = world.checks.log.machine.as_ref().expect("the run has stored it");
+            let history: &History<M> = reference.history().downcast_ref().expect("this machine");
+            if let Err(violation) = result {
+                let commands = history.decoded_commands();
+                let Violation { invariant: check, detail } =
+                    explain(&self.conditions, commands, blame_machine(violation));
+                return Err(SimulationFailure { seed, check, detail });
+            }
+            coverage.seeds += 1;
+            coverage.commands += history.commands.len();
+            coverage.millis += history.span_millis();
+            coverage.faults += injected_faults(&world);
         }
-        Ok(())
+        Ok(coverage)
     }
+}
 
-    fn run_plan(&self, plan: &Plan) -> RunReport {
-        let reference = Reference::new(Arc::clone(&self.generator), self.invariants.clone());
-        let mut report = simulate(plan, false, Some(Box::new(reference)));
-        // A node has got another response than the reference and its copy, which agreed by chance.
-        if let Some(violation) = report.violation.as_mut().filter(|it| it.invariant == DIGEST_CHECK)
-        {
-            let (_, commands) = violation.detail.split_once('\n').unwrap_or_default();
-            let detail =
-                format!("two nodes give different responses. {DETERMINISM_ADVICE}\n{commands}");
-            *violation = Violation::new(DETERMINISM_CHECK, detail);
-        }
-        report
+/// Digests differ if a node gets another response than the reference and its copy, which have
+/// agreed by chance.
+fn blame_machine(violation: Violation) -> Violation {
+    if violation.invariant != DIGEST_CHECK {
+        return violation;
+    }
+    let detail = format!("two nodes give different responses. {DETERMINISM_ADVICE}");
+    Violation::new(DETERMINISM_CHECK, detail)
+}
+
+/// Lost and delayed messages do not count. An ambush is also counted as the fault that it injects.
+fn injected_faults(world: &World) -> u64 {
+    let is_fault = |name: &str| name.starts_with("fault: ") && name != "fault: ambush";
+    world.event_counts.iter().filter(|(name, _)| is_fault(name)).map(|(_, count)| count).sum()
+}
+
+/// The totals of the runs that have passed.
+#[derive(Default)]
+struct Coverage {
+    seeds: u64,
+    commands: usize,
+    millis: u64,
+    faults: u64,
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { seeds, commands, millis, faults } = self;
+        let plural = if *seeds == 1 { "" } else { "s" };
+        let time = show_millis(*millis);
+        write!(f, "{seeds} seed{plural}, {commands} commands, {time} of meta.time, {faults} faults")
     }
 }
 
@@ -139,3 +212,49 @@ impl fmt::Display for SimulationFailure {
 }
 
 impl std::error::Error for SimulationFailure {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::history::ClientCall;
+    use serde::{Deserialize, Serialize};
+    use zabkeeper_core::api::RequestResult;
+    use zabkeeper_machine::EntryMeta;
+
+    #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+    struct Counter(u64);
+
+    impl Machine for Counter {
+        const NAME: &'static str = "counter";
+        type Command = ();
+        type Response = u64;
+
+        fn apply(&mut self, _: EntryMeta, (): ()) -> u64 {
+            self.0 += 1;
+            self.0
+        }
+    }
+
+    #[test]
+    #[ignore = "needs time"]
+    fn every_seed_is_deep() {
+        for seed in 0..30 {
+            let mut world = World::new(Plan::for_machine(seed), false);
+            let reference = Reference::<Counter>::new(Arc::new(|_, _| ()), &[]);
+            world.run_machine(Box::new(reference)).unwrap();
+            let reference = world.checks.log.machine.as_ref().unwrap();
+            let history: &History<Counter> = reference.history().downcast_ref().unwrap();
+            let is_answered_repeat = |call: &&ClientCall| match call.outcome {
+                Some((_, RequestResult::Done { revision, .. })) => {
+                    call.op.kind.is_write() && !history.was_applied(revision)
+                }
+                _ => false,
+            };
+            let repeats = world.history.calls.iter().filter(is_answered_repeat).count();
+            assert!(history.commands.len() >= 500, "seed {seed}");
+            assert!(history.span_millis() > 14 * 86_400_000, "seed {seed}");
+            assert!(injected_faults(&world) >= 3, "seed {seed}");
+            assert!(repeats >= 5, "seed {seed}");
+        }
+    }
+}

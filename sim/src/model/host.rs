@@ -24,6 +24,9 @@ use zabkeeper_core::zab::{
     Node, ProbeResult, RecoveredState, Status,
 };
 
+/// What the wall clocks show when a run begins.
+pub(crate) const WALL_CLOCK_START_MILLIS: u64 = 1_700_000_000_000;
+
 /// A machine of the cluster.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
@@ -70,6 +73,8 @@ pub struct Host {
     pub planned_crash: Option<PlannedCrash>,
     /// Error of the wall clock in milliseconds.
     pub wall_skew_millis: i64,
+    /// The reading of a wall clock that moves only when it is set, apart from its error.
+    pub(crate) fixed_wall_millis: Option<u64>,
     /// Random generator for the choices of this machine, such as the delays of timers.
     pub rng: Rng,
     drift_ppm: i64,
@@ -165,6 +170,7 @@ impl Host {
             halt_reason: None,
             planned_crash: None,
             wall_skew_millis: 0,
+            fixed_wall_millis: None,
             rng,
             drift_ppm,
             clock_offset_micros: clock_offset,
@@ -208,7 +214,8 @@ impl Host {
         let local = i128::from(self.unsuspended_micros(now))
             * i128::from(1_000_000 + self.drift_ppm)
             / 1_000_000;
-        let wall = 1_700_000_000_000 + (now / 1000) as i64 + self.wall_skew_millis;
+        let exact_wall = self.fixed_wall_millis.unwrap_or(WALL_CLOCK_START_MILLIS + now / 1000);
+        let wall = exact_wall as i64 + self.wall_skew_millis;
         Now {
             at: Instant::from_micros(self.clock_offset_micros + local as u64),
             wall: WallTime::from_millis(wall as u64),

@@ -12,6 +12,7 @@ use zabkeeper_core::types::{
     Digest, EntryMeta, Instant, NodeId, Now, Payload, RequestId, Rng, Txid,
 };
 use zabkeeper_core::zab::{Action, Config, Node, ProbeResult, RecoveredState, Status};
+use zabkeeper_machine::ProposalId;
 
 /// The wrapper keeps the world unwind safe. A panic ends the run, so nobody sees a broken machine.
 pub(crate) type Boxed<T> = AssertUnwindSafe<Box<T>>;
@@ -20,7 +21,8 @@ pub(crate) type MachineReplies = Vec<(RequestId, RequestResult<Response>)>;
 /// The machine that applies each command once it is committed, and so defines the right results.
 pub(crate) trait ReferenceMachine: Debug + Send + Sync {
     /// Lets the user's generator choose a command.
-    fn generate_command(&self, rng: &mut Rng) -> Result<Payload, Violation>;
+    fn generate_command(&self, id: Option<ProposalId>, rng: &mut Rng)
+    -> Result<Payload, Violation>;
 
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> CheckResult;
 
@@ -29,8 +31,14 @@ pub(crate) trait ReferenceMachine: Debug + Send + Sync {
     /// The argument of [`MachineReplica::check_replies`].
     fn history(&self) -> &dyn Any;
 
-    /// The latest committed commands, for a report.
-    fn describe_commands(&self) -> String;
+    /// Checks that the latest state survives a snapshot.
+    fn check_snapshot(&mut self) -> CheckResult;
+
+    /// Repeated attempts of `propose_once` do not count.
+    fn applied_commands(&self) -> usize;
+
+    /// The `Debug` text of the latest state.
+    fn describe_state(&self) -> String;
 
     /// Starts a replica of this machine from a disk, and returns its first actions.
     fn start_replica(

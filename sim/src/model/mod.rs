@@ -6,6 +6,7 @@ pub mod disk;
 pub mod event;
 pub mod host;
 pub(crate) mod machine;
+pub(crate) mod machine_clock;
 pub mod net;
 pub mod queue;
 pub mod quiet_period;

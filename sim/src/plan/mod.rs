@@ -1,8 +1,12 @@
 //! Plans. A plan lists all faults and requests of a run. The run depends on the plan alone, so a
 //! plan can be saved, edited, shrunk and replayed.
+//!
+//! Users need only the [`options`], for [`Cluster::with_options`](crate::Cluster::with_options).
 
 pub mod bandwidth;
+#[doc(hidden)]
 pub mod fault;
+#[doc(hidden)]
 pub mod op;
 pub mod options;
 pub mod security;
@@ -16,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 
 /// Complete description of a run.
+#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Plan {
     /// Seed for the choices that the plan leaves open, such as the delay of each message and flush.

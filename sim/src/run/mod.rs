@@ -5,12 +5,10 @@ pub mod mutant_search;
 pub mod shrink;
 pub mod sweep;
 
-use crate::model::machine::ReferenceMachine;
 use crate::panics::catch_as_violation;
 use crate::plan::Plan;
 use crate::report::RunReport;
 use crate::world::World;
-use std::panic::AssertUnwindSafe;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::run::*;
@@ -19,20 +17,12 @@ pub use crate::v0_1::aliases::run::*;
 /// for the diagram.
 pub fn run(plan: &Plan, record_trace: bool) -> RunReport {
     let mutant = plan.mutant.as_deref().and_then(crate::mutants::by_name);
-    zabkeeper_core::mutants::with(mutant, || simulate(plan, record_trace, None))
+    zabkeeper_core::mutants::with(mutant, || simulate(plan, record_trace))
 }
 
-pub(crate) fn simulate(
-    plan: &Plan,
-    record_trace: bool,
-    machine: Option<Box<dyn ReferenceMachine>>,
-) -> RunReport {
+fn simulate(plan: &Plan, record_trace: bool) -> RunReport {
     let mut world = World::new(plan.clone(), record_trace);
-    world.checks.log.machine = machine.map(AssertUnwindSafe);
-    let mut violation = catch_as_violation(|| world.run()).err();
-    if let (Some(violation), Some(machine)) = (&mut violation, &world.checks.log.machine) {
-        violation.detail += &format!("\n{}", machine.describe_commands());
-    }
+    let violation = catch_as_violation(|| world.run()).err();
     let mut event_counts = std::mem::take(&mut world.event_counts);
     for (name, count) in &world.net.fault_counts {
         event_counts.insert(format!("net: {name}"), *count);

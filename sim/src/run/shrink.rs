@@ -22,19 +22,10 @@ pub struct ShrinkResult {
 
 /// Shrinks a failing plan in at most `max_tries` runs. Returns `None` if the plan does not fail.
 pub fn shrink(plan: &Plan, max_tries: usize) -> Option<ShrinkResult> {
-    shrink_with(plan, run(plan, false), max_tries, &|plan| run(plan, false))
-}
-
-/// `report` is the result of `run` for `plan`.
-pub(crate) fn shrink_with(
-    plan: &Plan,
-    report: RunReport,
-    max_tries: usize,
-    run: &dyn Fn(&Plan) -> RunReport,
-) -> Option<ShrinkResult> {
+    let report = run(plan, false);
     let invariant = report.violation.as_ref()?.invariant;
     let best = ShrinkResult { plan: plan.clone(), report, attempt_count: 0 };
-    let mut shrinker = Shrinker { run, best, invariant, max_tries, seeds_per_plan: 1 };
+    let mut shrinker = Shrinker { best, invariant, max_tries, seeds_per_plan: 1 };
     shrinker.truncate_after_violation();
     while shrinker.shrink_once() && shrinker.best.attempt_count < shrinker.max_tries {}
     shrinker.seeds_per_plan = SEEDS_PER_RETRY;
@@ -52,8 +43,7 @@ const MAX_READABLE_ITEMS: usize = 20;
 /// with certain seeds.
 const SEEDS_PER_RETRY: u64 = 8;
 
-struct Shrinker<'a> {
-    run: &'a dyn Fn(&Plan) -> RunReport,
+struct Shrinker {
     best: ShrinkResult,
     invariant: &'static str,
     max_tries: usize,
@@ -62,7 +52,7 @@ struct Shrinker<'a> {
     seeds_per_plan: u64,
 }
 
-impl Shrinker<'_> {
+impl Shrinker {
     fn plan_size(&self) -> usize {
         self.best.plan.faults.len() + self.best.plan.ops.len()
     }
@@ -90,7 +80,7 @@ impl Shrinker<'_> {
             return false;
         }
         self.best.attempt_count += 1;
-        let report = (self.run)(plan);
+        let report = run(plan, false);
         let reproduces = report
             .violation
             .as_ref()

@@ -15,6 +15,7 @@ use crate::check::bounds::{ActionRates, QueueLimits};
 use crate::clients::access::client::UserClient;
 use crate::clients::history::CallHistory;
 use crate::clients::processes::ClientProcesses;
+use crate::clients::proposers::Proposers;
 use crate::clients::zookeeper::process::ZkProcess;
 use crate::model::event::WorldEvent;
 use crate::model::host::{Host, host_index};
@@ -54,6 +55,8 @@ pub struct World {
     pub now: u64,
     pub(crate) zookeeper_clients: BTreeMap<u32, ZkProcess>,
     pub(crate) user_clients: BTreeMap<u32, UserClient>,
+    /// Present in a run with a user's machine.
+    pub(crate) proposers: Option<Proposers>,
     pub(crate) queue_limits: QueueLimits,
     /// Size in bytes of the largest value that clients write.
     pub(crate) max_value_bytes: u64,

@@ -45,6 +45,7 @@ impl World {
             peaks: BTreeMap::new(),
             zookeeper_clients: BTreeMap::new(),
             user_clients: BTreeMap::new(),
+            proposers: None,
             queue_limits: QueueLimits::new(&options_with_spares, max_value_bytes),
             max_value_bytes,
             action_rates: ActionRates::new(has_forged_messages(&plan)),

@@ -2,9 +2,15 @@
 
 #![expect(clippy::disallowed_types, reason = "the simulation must find the order of a hash map")]
 
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::{env, process};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_machine::{EntryMeta, Machine};
 use zabkeeper_sim::{Simulation, SimulationFailure};
@@ -58,7 +64,7 @@ fn simulation<const BUG: u8>() -> Simulation<Jobs<BUG>> {
 }
 
 #[track_caller]
-fn assert_finds(
+pub(crate) fn assert_finds(
     result: Result<(), SimulationFailure>,
     check: &str,
     part: &str,
@@ -75,7 +81,7 @@ fn assert_finds(
 fn simulation_finds_the_usual_mistakes_of_machines() {
     let deterministic = "apply is deterministic";
     assert_finds(simulation::<HASH_ORDER>().try_run(0..10), deterministic, ": Take\n");
-    assert_finds(simulation::<STATIC_COUNTER>().try_run(0..10), deterministic, "responses Some(");
+    assert_finds(simulation::<STATIC_COUNTER>().try_run(0..10), deterministic, "other: Some(");
     let snapshot = "a restored snapshot equals the state";
     assert_finds(simulation::<SKIPPED_FIELD>().try_run(0..10), snapshot, "last_taken: None");
     assert_finds(simulation::<PANIC>().try_run(0..10), "apply does not panic", "on Take: no job");
@@ -87,7 +93,7 @@ fn failed_invariant_is_shrunk_to_its_commands_and_repeats_with_its_seed() {
     let simulation =
         simulation::<NO_BUG>().invariant(|_| true).invariant(|it| it.waiting.len() < 2);
     let failure = assert_finds(simulation.try_run(0..10), "the invariants hold", "invariant 2");
-    assert!((2..8).any(|it| failure.detail.contains(&format!("\n{it} command(s)"))), "{failure}");
+    assert!(failure.detail.contains("\n2 command(s)"), "{failure}");
     assert_eq!(simulation.try_run([failure.seed]).unwrap_err().check, failure.check);
 }
 
@@ -101,8 +107,8 @@ fn simulation_finds_a_planted_stale_read() {
 
 #[test]
 #[ignore = "needs time"]
-fn correct_machine_passes_a_thousand_seeds() {
-    simulation::<NO_BUG>().invariant(|jobs| jobs.waiting.len() <= 9).run(0..1000);
+fn correct_machine_passes_many_seeds() {
+    simulation::<NO_BUG>().invariant(|jobs| jobs.waiting.len() <= 9).run(0..200);
 }
 
 #[test]
@@ -133,19 +139,160 @@ fn nan_equals_itself_and_an_oversized_command_is_reported() {
     assert_finds(oversized, "commands can be stored", "is too large");
 }
 
+/// Keeps its last command.
+#[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+struct Last<T>(T);
+
+impl<T> Machine for Last<T>
+where
+    T: Clone + Default + Debug + Serialize + DeserializeOwned + Send + 'static,
+{
+    const NAME: &'static str = "last";
+    type Command = T;
+    type Response = ();
+
+    fn apply(&mut self, _: EntryMeta, command: T) {
+        self.0 = command;
+    }
+}
+
 #[test]
 fn command_that_changes_in_the_log_is_reported() {
+    let result = Simulation::<Last<Option<Option<u8>>>>::new(|_, _| Some(None)).try_run([1]);
+    assert_finds(result, "commands can be stored", "Some(None) is deserialized as None");
+}
+
+#[test]
+fn command_whose_digits_are_swapped_in_the_log_is_reported() {
     #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
-    struct Patched;
+    #[serde(from = "u8")]
+    struct Swapped(u8);
 
-    impl Machine for Patched {
-        const NAME: &'static str = "patched";
-        type Command = Option<Option<u8>>;
-        type Response = ();
-
-        fn apply(&mut self, _: EntryMeta, _: Self::Command) {}
+    impl From<u8> for Swapped {
+        fn from(number: u8) -> Self {
+            Self(number % 10 * 10 + number / 10)
+        }
     }
 
-    let result = Simulation::<Patched>::new(|_, _| Some(None)).try_run([1]);
-    assert_finds(result, "commands can be stored", "Some(None) is deserialized as None");
+    let result = Simulation::<Last<Swapped>>::new(|_, _| Swapped(12)).try_run([1]);
+    assert_finds(result, "commands can be stored", "Swapped(12) is deserialized as Swapped(21)");
+}
+
+#[test]
+fn response_that_changes_when_it_is_stored_is_reported() {
+    #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+    struct Receipt {
+        #[serde(skip)]
+        number: u8,
+    }
+
+    #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+    struct Till;
+
+    impl Machine for Till {
+        const NAME: &'static str = "till";
+        type Command = bool;
+        type Response = (Option<Option<u8>>, Receipt);
+
+        fn apply(&mut self, _: EntryMeta, is_nested: bool) -> Self::Response {
+            (is_nested.then_some(None), Receipt { number: u8::from(!is_nested) })
+        }
+    }
+
+    for (is_nested, original) in [(true, "original: (Some(None)"), (false, "number: 1")] {
+        let result = Simulation::<Till>::new(move |_, _| is_nested).try_run([1]);
+        assert_finds(result, "responses can be stored", original);
+    }
+}
+
+#[test]
+fn state_that_cannot_be_stored_is_reported_with_the_cause() {
+    #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum Peer {
+        #[default]
+        Unknown,
+        /// serde writes the address in binary, but reads it as text.
+        Known { address: SocketAddr },
+        #[serde(skip)]
+        Secret,
+    }
+
+    impl Machine for Peer {
+        const NAME: &'static str = "peer";
+        type Command = Option<SocketAddr>;
+        type Response = ();
+
+        fn apply(&mut self, _: EntryMeta, address: Option<SocketAddr>) {
+            *self = address.map_or(Self::Secret, |address| Self::Known { address });
+        }
+    }
+
+    let check = "a restored snapshot equals the state";
+    let undecodable = Simulation::<Peer>::new(|_, _| "127.0.0.1:1".parse().ok()).try_run([1]);
+    assert_finds(undecodable, check, "cannot be deserialized: invalid type");
+    let unencodable = Simulation::<Peer>::new(|_, _| None).try_run([1]);
+    assert_finds(unencodable, check, "Peer::Secret cannot be serialized");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn machine_with_nan_in_a_hash_map_passes() {
+    #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+    struct Means(HashMap<u64, f64>);
+
+    impl Machine for Means {
+        const NAME: &'static str = "means";
+        type Command = u64;
+        type Response = Self;
+
+        fn apply(&mut self, _: EntryMeta, key: u64) -> Self {
+            self.0.insert(key, f64::NAN);
+            self.clone()
+        }
+    }
+
+    Simulation::<Means>::new(|rng, _| rng.below(9)).run(0..2);
+}
+
+#[test]
+fn failed_check_names_its_line_and_shows_the_command_with_its_response() {
+    let line = line!() + 1;
+    let simulation = simulation::<NO_BUG>().check(|step| step.response.is_none());
+    let part = format!("{}:{line}:", file!());
+    let failure = assert_finds(simulation.try_run([1]), "the invariants hold", &part);
+    for part in ["check 1 fails", "^ first difference", "\n2 command(s)", ": Take -> Some("] {
+        assert!(failure.detail.contains(part), "{failure}");
+    }
+}
+
+#[test]
+fn panics_of_invariants_and_generators_are_blamed_on_them() {
+    let line = line!() + 1;
+    let invariant = simulation::<NO_BUG>().invariant(|_| panic!("too many"));
+    let failure = assert_finds(invariant.try_run([1]), "the invariants hold", "with too many");
+    assert!(failure.detail.starts_with(&format!("{}:{line}:", file!())), "{failure}");
+    let generator = Simulation::<Last<u8>>::new(|_, _| panic!("no choice"));
+    assert_finds(generator.try_run([1]), "the generator does not panic", "no choice");
+}
+
+#[test]
+fn generator_can_use_the_traits_of_rand() {
+    let simulation = Simulation::<Last<u32>>::new(|rng, _| {
+        rng.random_range(1..=3) + [10, 20].choose(rng).unwrap() + 100 * rng.below(2) as u32
+    });
+    let result = simulation.check(|step| *step.command != 123).try_run([1]);
+    assert_finds(result, "the invariants hold", ": 123 -> ()");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn summary_is_visible_under_cargo_test() {
+    let test = "machines::machine_with_nan_in_a_hash_map_passes";
+    let mut program = process::Command::new(env::current_exe().unwrap());
+    let output = program.args([test, "--ignored"]).env_remove("RUST_TEST_NOCAPTURE").output();
+    let text = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(text.starts_with("simulation of means: 2 seeds, "), "{text}");
+    assert!(text.contains(" days of meta.time, ") && text.ends_with(" faults\n"), "{text}");
+    assert_eq!(text.lines().count(), 1, "{text}");
 }

@@ -3,5 +3,6 @@
 mod cluster;
 mod explore;
 mod explore_sessions;
+mod machine_depth;
 mod machines;
 mod schedules;

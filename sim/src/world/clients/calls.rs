@@ -134,7 +134,9 @@ impl World {
         self.trace.record_diagram(|diagram| {
             diagram.on_request_completed(now, call, format!("{result:?}"))
         });
+        let is_done = matches!(result, RequestResult::Done { .. });
         self.history.record_result(call, now, result);
+        self.on_proposer_call_ended(call, is_done);
         Ok(())
     }
 

@@ -4,6 +4,7 @@ mod calls;
 mod connections;
 mod driver;
 mod machine;
+mod proposers;
 mod serving;
 mod undelete;
 mod users;

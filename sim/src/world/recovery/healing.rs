@@ -181,7 +181,9 @@ impl World {
         let mut rng = stream_rng(self.plan.seed, RngStream::QuietPeriod);
         self.net.end_faults(rng.chance(400_000));
         self.net.link_speeds.end_slowdown();
-        let committed_only = rng.split(0).chance(COMMITTED_QUORUM_ONLY_PPM);
+        // A run with a user's machine goes on after the recovery, so it needs a quorum.
+        let committed_only =
+            self.proposers.is_none() && rng.split(0).chance(COMMITTED_QUORUM_ONLY_PPM);
         let healthy = self.choose_healthy_nodes(&mut rng, committed_only);
         let has_quorum = |membership: &Arc<Membership>| {
             is_quorum(membership, true, |node| healthy.contains(&node))
