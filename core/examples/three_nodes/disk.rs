@@ -1,6 +1,6 @@
 //! What a node keeps through a crash.
 
-use crate::counter::Counter;
+use crate::App;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;
@@ -9,9 +9,7 @@ use zabkeeper_core::zab::{
     Checkpoint, Identity, ItemChange, JournalState, Membership, Position, Record, RecoveredState,
     SnapshotItem,
 };
-use zabkeeper_core::{Config, Outputs, Replica, StateMachineApp};
-
-pub(crate) type App = StateMachineApp<Counter>;
+use zabkeeper_core::{Config, Outputs, Replica};
 
 pub(crate) struct Disk {
     identity: Identity,
@@ -121,8 +119,8 @@ impl Disk {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::increment;
     use crate::runtime::Runtime;
-    use zabkeeper_core::replica::Request;
     use zabkeeper_core::types::Digest;
     use zabkeeper_core::zab::LogBase;
 
@@ -133,7 +131,7 @@ mod tests {
         ids.into_iter().for_each(|id| runtime.start(id));
         let leader = runtime.wait_for_leader();
         for _ in 0..25 {
-            runtime.execute(leader, Request::Write(b"+1".as_slice().into()));
+            runtime.execute(leader, increment());
         }
         (runtime.disks.remove(&leader).unwrap(), Runtime::new(ids).disks.remove(&leader).unwrap())
     }

@@ -8,9 +8,17 @@ mod counter;
 mod disk;
 mod runtime;
 
+use counter::Counter;
 use runtime::Runtime;
+use zabkeeper_core::StateMachineApp;
 use zabkeeper_core::replica::Request;
 use zabkeeper_core::types::{NodeId, ReadLevel, ReplicaResult};
+
+type App = StateMachineApp<Counter>;
+
+fn increment() -> Request<()> {
+    Request::Write(b"+1".as_slice().into())
+}
 
 fn count_after(runtime: &mut Runtime, id: NodeId, request: Request<()>) -> u64 {
     match runtime.execute(id, request) {
@@ -20,7 +28,6 @@ fn count_after(runtime: &mut Runtime, id: NodeId, request: Request<()>) -> u64 {
 }
 
 fn main() {
-    let write = || Request::Write(b"+1".as_slice().into());
     let read = || Request::Read { query: (), level: ReadLevel::Linearizable };
     let ids = [1, 2, 3].map(NodeId::new);
     let mut runtime = Runtime::new(ids);
@@ -28,14 +35,14 @@ fn main() {
     ids.into_iter().for_each(|id| runtime.start(id));
     let first_leader = runtime.wait_for_leader();
     for (id, count) in ids.into_iter().zip(1..) {
-        assert_eq!(count_after(&mut runtime, id, write()), count);
+        assert_eq!(count_after(&mut runtime, id, increment()), count);
     }
     println!("{first_leader} leads, and each node has counted once");
 
     runtime.crash(first_leader);
     let second_leader = runtime.wait_for_leader();
     for count in 4..=100 {
-        assert_eq!(count_after(&mut runtime, second_leader, write()), count);
+        assert_eq!(count_after(&mut runtime, second_leader, increment()), count);
     }
     assert!(runtime.disks[&second_leader].records.len() < 50, "the journal stays short");
     println!("{first_leader} has crashed, and {second_leader} has counted on to 100");

@@ -1,21 +1,25 @@
 //! The clock, the network and the processes of an ensemble, all in one thread.
 
-use crate::disk::{App, Disk};
+use crate::App;
+use crate::disk::Disk;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Request};
 use zabkeeper_core::types::{ConnId, Micros, NodeId, Now, ReplicaResult, RequestId};
 use zabkeeper_core::zab::{Member, Membership};
 use zabkeeper_core::{Action, Event, Input, Outputs, Replica};
 
+type Response = <App as Application>::Response;
+
 pub(crate) struct Runtime {
     now: Now,
     pub(crate) disks: BTreeMap<NodeId, Disk>,
     /// The nodes that run.
-    replicas: BTreeMap<NodeId, Replica<App>>,
+    pub(crate) replicas: BTreeMap<NodeId, Replica<App>>,
     connections: BTreeMap<ConnId, [NodeId; 2]>,
     inputs: VecDeque<(NodeId, Input<()>)>,
-    results: BTreeMap<RequestId, ReplicaResult<u64>>,
+    results: BTreeMap<RequestId, ReplicaResult<Response>>,
     /// The source of seeds, and of the ids of connections and requests.
     last_number: u64,
 }
@@ -62,7 +66,7 @@ impl Runtime {
     }
 
     /// Sends a request to a node, and runs until it has a result.
-    pub(crate) fn execute(&mut self, id: NodeId, request: Request<()>) -> ReplicaResult<u64> {
+    pub(crate) fn execute(&mut self, id: NodeId, request: Request<()>) -> ReplicaResult<Response> {
         let ticket = RequestId::new(self.next_number());
         let deadline = self.now.at.after(Micros::millis(5_000));
         let request = ClientRequest { ticket, deadline, request };
