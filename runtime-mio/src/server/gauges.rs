@@ -43,7 +43,7 @@ pub(super) fn observe(cx: &Context, shared: &ServerShared, handler: &ClientHandl
                 return of_zookeeper.chain(cx.tls.iter().map(|it| it.ca_expires_at())).min();
             }
             Gauge::ReloadRefused => usize::from(!details.refused_reloads.is_empty()),
-            Gauge::CheckpointFailing => return None,
+            Gauge::CheckpointFailing => usize::from(cx.replica.save_error().is_some()),
             Gauge::HistoryRecording => usize::from(history?.is_recording),
             Gauge::HistoryOldest => return history?.oldest_seconds,
             Gauge::HistoryLag => {

@@ -81,7 +81,7 @@ fn metric<M: Machine>(node: &Node<M>, name: &str) -> Option<u64> {
 }
 
 fn wait_for_failure<M: Machine>(node: &Node<M>) {
-    wait_until("a checkpoint fails", || metric(node, "checkpoint_failing") == Some(1));
+    wait_until("a checkpoint fails", || metric(node, "disk_checkpoint_failing") == Some(1));
 }
 
 fn wait_for_checkpoint<M: Machine>(node: &Node<M>) {
@@ -128,7 +128,7 @@ fn unreadable_state_keeps_its_log_and_a_corrected_program_replays_it() {
     let node = start::<Corrected>(&test_node);
     assert_eq!(count_labels(&node), 62);
     wait_for_checkpoint(&node);
-    assert_eq!(metric(&node, "checkpoint_failing"), Some(0));
+    assert_eq!(metric(&node, "disk_checkpoint_failing"), Some(0));
 }
 
 #[test]
