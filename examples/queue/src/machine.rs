@@ -83,6 +83,11 @@ impl Machine for Queue {
             Command::Expire => self.expire(now),
         }
     }
+
+    /// Workers can still empty the queue while a disk is almost full.
+    fn may_grow(&self, command: &Command) -> bool {
+        matches!(command, Command::Push(_))
+    }
 }
 
 impl Queue {
