@@ -14,6 +14,8 @@ use zabkeeper_core::zab::Limits;
 const MAX_DURATION_MICROS: u64 = 10_000_000;
 /// Users run few seeds, so each must have faults.
 const MIN_FAULTS: usize = 3;
+/// The ensemble recovers between most faults, so hundreds of them would make a run slow.
+const MAX_FAULTS: usize = 60;
 /// Most commands come from the clients in `world/clients/proposers.rs`, not from the plan.
 const MAX_PLANNED_CALLS: u64 = 150;
 
@@ -56,6 +58,9 @@ fn adapt(seed: u64, mut swarm: SwarmConfig) -> Plan {
 
     let mut faults = generate_faults(&stream_rng(seed, RngStream::Faults), &swarm);
     faults.retain(applies_to_machines);
+    while faults.len() > MAX_FAULTS {
+        faults.remove(rng.below(faults.len() as u64) as usize);
+    }
     faults.sort_by_key(|planned| planned.at);
     let mut ops = generate_ops(&stream_rng(seed, RngStream::Workload), &swarm);
     ops.extend(ops_around_suspensions(&faults, swarm.options.nodes));

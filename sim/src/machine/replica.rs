@@ -8,7 +8,7 @@ use crate::violation::{CheckResult, Violation, ensure, fail};
 use serde::{Deserialize, Serialize};
 use std::any::Any;
 use std::fmt::Debug;
-use std::{mem, panic};
+use std::mem;
 use zabkeeper_core::api::{Query, Response};
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
 use zabkeeper_core::types::{
@@ -18,19 +18,27 @@ use zabkeeper_core::zab::{Action, Node, ProbeResult, Status};
 use zabkeeper_machine::Machine;
 use zabkeeper_machine::adapter::{MachineApp, NoResponse};
 
-/// Reports the command on which the machine panics, wherever that happens first.
+/// Holds back a panic of the machine until the end of the step. The reference has then applied the
+/// same command, and if it panics too, it knows the commands that lead there.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Guarded<M>(pub(super) M);
+pub(super) struct Guarded<M> {
+    machine: M,
+    #[serde(skip)]
+    panic: Option<Violation>,
+}
 
 impl<M: Simulated> Machine for Guarded<M> {
     const NAME: &'static str = M::NAME;
     type Command = M::Command;
-    type Response = M::Response;
+    /// An error from the first panic on.
+    type Response = Result<M::Response, ()>;
 
-    fn apply(&mut self, meta: EntryMeta, command: M::Command) -> M::Response {
-        apply_caught(&mut self.0, meta, &command)
-            .unwrap_or_else(|violation| panic::resume_unwind(Box::new(violation)))
+    fn apply(&mut self, meta: EntryMeta, command: M::Command) -> Self::Response {
+        if self.panic.is_some() {
+            return Err(());
+        }
+        apply_caught(&mut self.machine, meta, &command).map_err(|panic| self.panic = Some(panic))
     }
 }
 
@@ -81,6 +89,9 @@ impl<M: Simulated> MachineReplica for SimulatedReplica<M> {
     }
 
     fn check_replies(&mut self, history: &dyn Any) -> Result<MachineReplies, Violation> {
+        if let Some(panic) = &self.replica.app().machine().get().panic {
+            return Err(panic.clone());
+        }
         let history = history.downcast_ref::<History<M>>().expect("one machine in a run");
         let replies = mem::take(&mut self.outputs.news).into_iter();
         let check = |(ticket, result): (RequestId, ReplicaResult<Result<_, _>>)| {
@@ -105,14 +116,14 @@ impl<M: Simulated> SimulatedReplica<M> {
         &self,
         history: &History<M>,
         revision: Revision,
-        answer: Result<M::Response, NoResponse>,
+        answer: Result<Result<M::Response, ()>, NoResponse>,
     ) -> CheckResult {
         let node = self.replica.node().id();
         match (answer, history.responses.get(&revision)) {
             (Err(NoResponse::Read), _) => self.check_read(history)?,
             // The ensemble keeps only the newest few megabytes of responses.
             (Err(NoResponse::ResponseLost), Some(_)) if !history.was_applied(revision) => {}
-            (Ok(response), Some(expected)) => ensure!(
+            (Ok(Ok(response)), Some(expected)) => ensure!(
                 is_same(&response, expected),
                 DETERMINISM_CHECK,
                 "{node} gives another response at {revision}. {DETERMINISM_ADVICE}{}",
@@ -129,7 +140,7 @@ impl<M: Simulated> SimulatedReplica<M> {
     /// A read sees the state at the end of the step.
     fn check_read(&self, history: &History<M>) -> CheckResult {
         let (node, at) = (self.replica.node().id(), self.replica.applied_revision());
-        let found = &self.replica.app().machine().get().0;
+        let found = &self.replica.app().machine().get().machine;
         let expected = history.state_at(at)?;
         ensure!(
             is_same(found, &expected),

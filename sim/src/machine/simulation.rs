@@ -251,6 +251,14 @@ mod tests {
                 _ => false,
             };
             let repeats = world.history.calls.iter().filter(is_answered_repeat).count();
+            let faults_ended_at = world.quiet_period.as_ref().unwrap().started_at;
+            let calls = world.history.calls.iter().filter(|call| call.op.kind.is_write());
+            let answers = calls.filter_map(|call| match call.outcome {
+                Some((at, RequestResult::Done { .. })) => Some(at),
+                _ => None,
+            });
+            let during_faults = answers.filter(|at| *at < faults_ended_at).count();
+            assert!(during_faults >= 200, "seed {seed}");
             assert!(history.commands.len() >= 500, "seed {seed}");
             assert!(history.span_millis() > 14 * 86_400_000, "seed {seed}");
             assert!(injected_faults(&world) >= 3, "seed {seed}");

@@ -127,6 +127,7 @@ impl World {
             }
             WorldEvent::PacketArrival { pipe, end } => self.on_packet(pipe, end),
             WorldEvent::PartialPacket { pipe, end } => self.on_partial_packet(pipe, end),
+            WorldEvent::PlannedFault(index) if self.postpone_for_proposers(Some(index)) => Ok(()),
             WorldEvent::PlannedFault(index) => self.on_planned_fault(index),
             WorldEvent::ScheduledFault { node, fault } => self.inject_fault(*fault, node),
             WorldEvent::ReplayVotes { to, epochs_back, until } => {
@@ -189,6 +190,7 @@ impl World {
                 self.on_slow_client_read(node, boot, conn)
             }
             WorldEvent::SweepClients { node, boot } => self.on_sweep_timer(node, boot),
+            WorldEvent::StartQuietPeriod if self.postpone_for_proposers(None) => Ok(()),
             WorldEvent::StartQuietPeriod => self.start_quiet_period(),
             WorldEvent::CheckRecovery => self.poll_recovery(),
         }

@@ -84,7 +84,11 @@ fn simulation_finds_the_usual_mistakes_of_machines() {
     assert_finds(simulation::<STATIC_COUNTER>().try_run(0..10), deterministic, "other: Some(");
     let snapshot = "a restored snapshot equals the state";
     assert_finds(simulation::<SKIPPED_FIELD>().try_run(0..10), snapshot, "last_taken: None");
-    assert_finds(simulation::<PANIC>().try_run(0..10), "apply does not panic", "on Take: no job");
+    for seed in 0..3 {
+        let result = simulation::<PANIC>().try_run([seed]);
+        let failure = assert_finds(result, "apply does not panic", "on Take: no job");
+        assert!(failure.detail.contains("\n1 command(s) of"), "{failure}");
+    }
 }
 
 #[test]
