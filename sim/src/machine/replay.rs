@@ -9,7 +9,7 @@ use crate::violation::Violation;
 use zabkeeper_core::types::EntryMeta;
 use zabkeeper_machine::Machine;
 
-/// These limits end the search within about a second, even if every command is needed.
+/// These limits end the search within a few seconds, even if every command is needed.
 const MAX_TRIES: usize = 400;
 const MAX_REPLAYED_COMMANDS: usize = 100_000;
 /// A failure that depends on the order of a hash map appears only in some attempts.
@@ -21,6 +21,8 @@ pub(super) type Commands<M> = Vec<(EntryMeta, <M as Machine>::Command)>;
 struct Failure {
     violation: Violation,
     condition: Option<usize>,
+    /// The number of commands up to and including the one that fails.
+    command_count: usize,
 }
 
 impl Failure {
@@ -39,7 +41,7 @@ pub(super) fn explain<M: Simulated>(
     let total = commands.len();
     let failure = (0..ATTEMPTS_TO_REPRODUCE)
         .find_map(|_| check_last(conditions, &commands, violation.invariant))
-        .or_else(|| truncate_at_failure(conditions, &mut commands));
+        .or_else(|| check_each(conditions, &commands));
     let (mut violation, heading) = match failure {
         Some(failure) => {
             let violation = shrink(conditions, &mut commands, failure);
@@ -61,8 +63,10 @@ fn check_last<M: Simulated>(
 ) -> Option<Failure> {
     let ((meta, last), earlier) = commands.split_last()?;
     let mut state = M::default();
-    for (meta, command) in earlier {
-        apply_caught(&mut state, *meta, command).ok()?;
+    for (command_count, (meta, command)) in (1..).zip(earlier) {
+        if let Err(violation) = apply_caught(&mut state, *meta, command) {
+            return Some(Failure { violation, condition: None, command_count });
+        }
     }
     let mut checker = Checker::new(conditions, state.clone(), state);
     let result = if check == CONDITION_CHECK {
@@ -70,21 +74,24 @@ fn check_last<M: Simulated>(
     } else {
         checker.restore_copy().and_then(|_| apply_and_restore(&mut checker, *meta, last))
     };
-    Some(Failure { violation: result.err()?, condition: checker.failed_condition() })
+    let condition = checker.failed_condition();
+    Some(Failure { violation: result.err()?, condition, command_count: commands.len() })
 }
 
 /// A run does not take a snapshot of a large state after every command. So a node may have met a
 /// mistake that an earlier command shows more clearly.
-fn truncate_at_failure<M: Simulated>(
+fn check_each<M: Simulated>(
     conditions: &[Condition<M>],
-    commands: &mut Commands<M>,
+    commands: &[(EntryMeta, M::Command)],
 ) -> Option<Failure> {
     let mut checker = Checker::new(conditions, M::default(), M::default());
-    let (count, violation) = (1..).zip(commands.iter()).find_map(|(count, (meta, command))| {
-        Some((count, apply_and_restore(&mut checker, *meta, command).err()?))
-    })?;
-    commands.truncate(count);
-    Some(Failure { violation, condition: checker.failed_condition() })
+    for (command_count, (meta, command)) in (1..).zip(commands) {
+        if let Err(violation) = apply_and_restore(&mut checker, *meta, command) {
+            let condition = checker.failed_condition();
+            return Some(Failure { violation, condition, command_count });
+        }
+    }
+    None
 }
 
 fn apply_and_restore<M: Simulated>(
@@ -102,6 +109,7 @@ fn shrink<M: Simulated>(
     commands: &mut Commands<M>,
     mut failure: Failure,
 ) -> Violation {
+    commands.truncate(failure.command_count);
     let mut tries = 0;
     let mut replayed = 0;
     let mut piece = commands.len().div_ceil(2);
@@ -117,7 +125,11 @@ fn shrink<M: Simulated>(
             tries += 1;
             replayed += rest.len();
             match check_last(conditions, &rest, failure.violation.invariant) {
-                Some(found) if found.is_like(&failure) => (*commands, failure) = (rest, found),
+                Some(found) if found.is_like(&failure) => {
+                    *commands = rest;
+                    commands.truncate(found.command_count);
+                    failure = found;
+                }
                 _ => start = end,
             }
         }
