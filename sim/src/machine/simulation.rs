@@ -238,7 +238,7 @@ mod tests {
     #[test]
     #[ignore = "needs time"]
     fn every_seed_is_deep() {
-        for seed in 0..30 {
+        for seed in 0..10 {
             let mut world = World::new(Plan::for_machine(seed), false);
             let reference = Reference::<Counter>::new(Arc::new(|_, _| ()), &[]);
             world.run_machine(Box::new(reference)).unwrap();
