@@ -3,56 +3,11 @@
 
 use super::Replica;
 use super::application::{Application, Job, SaveError};
-use crate::types::{ConnId, Digest, Instant, Micros, Now};
+use crate::types::{ConnId, Now};
 use crate::zab::{Actions, Event, Position};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 use core::task::Poll;
-
-/// After a failure, the next checkpoint begins at the usual limits, or after this time. Each attempt
-/// costs as much as a checkpoint, so attempts must be rare.
-pub(super) const CHECKPOINT_RETRY_DELAY: Micros = Micros::millis(60_000);
-
-#[derive(Clone, Debug, Default)]
-pub(super) struct Jobs {
-    /// See [`Replica::delegate_jobs`].
-    is_delegated: bool,
-    /// The position and digest of the checkpoint that cannot be read yet.
-    checkpoint: Option<(Position, Digest)>,
-    /// The digest and size of each snapshot that cannot be announced to its follower yet.
-    snapshots: BTreeMap<ConnId, (Digest, u64)>,
-    /// The followers that wait until the state can be saved again.
-    failed_snapshots: BTreeSet<ConnId>,
-    error: Option<SaveError>,
-    retry_at: Option<Instant>,
-}
-
-impl Jobs {
-    pub(super) fn forget_snapshot(&mut self, conn: ConnId) {
-        self.snapshots.remove(&conn);
-        self.failed_snapshots.remove(&conn);
-    }
-
-    pub(super) fn clear_error(&mut self) {
-        self.error = None;
-        self.retry_at = None;
-    }
-
-    fn set_error(&mut self, now: Now, error: SaveError) {
-        self.error = Some(error);
-        self.retry_at = Some(now.at.after(CHECKPOINT_RETRY_DELAY));
-    }
-
-    /// Runs the application's jobs on this thread, unless the runtime runs them.
-    fn run_unless_delegated(&self, app: &mut impl Application) {
-        while !self.is_delegated
-            && let Some(job) = app.take_job()
-        {
-            job();
-        }
-    }
-}
 
 impl<A: Application> Replica<A> {
     /// Leaves the application's jobs to the runtime, which must then call [`Replica::take_job`]

@@ -8,6 +8,7 @@ mod cancel;
 mod dedup;
 mod incoming_snapshot;
 mod inputs;
+mod job_state;
 mod jobs;
 #[cfg(feature = "mutants")]
 mod mutant;
@@ -37,7 +38,7 @@ use application::Application;
 use core::mem;
 use dedup::InFlightCommands;
 use incoming_snapshot::IncomingSnapshot;
-use jobs::Jobs;
+use job_state::JobState;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::replica::*;
@@ -99,7 +100,7 @@ pub struct Replica<A: Application> {
     active_checkpoint: Option<(Position, Digest)>,
     /// True while the runtime wants no further parts of the checkpoint.
     checkpoints_paused: bool,
-    jobs: Jobs,
+    jobs: JobState,
 }
 
 #[derive(Clone, Debug)]
@@ -160,7 +161,7 @@ impl<A: Application> Replica<A> {
             known_results: Vec::new(),
             active_checkpoint: None,
             checkpoints_paused: false,
-            jobs: Jobs::default(),
+            jobs: JobState::default(),
         };
         let mut out = Outputs::new();
         replica.run_upcalls(now, true, actions, &mut out);

@@ -2,7 +2,7 @@
 
 use super::ensemble::{CHECKPOINT_ENTRIES, Ensemble, NODES};
 use crate::replica::application::{Application, Job};
-use crate::replica::jobs::CHECKPOINT_RETRY_DELAY;
+use crate::replica::job_state::CHECKPOINT_RETRY_DELAY;
 use crate::replica::{LoadError, Request, SaveError, StateMachine, StateMachineApp};
 use crate::types::{ConnId, Digest, EntryMeta, Micros, NodeId, Payload, Revision};
 use crate::zab::{ItemChange, Position, SnapshotItem};
