@@ -40,6 +40,10 @@ impl<M: Simulated> Machine for Guarded<M> {
         }
         apply_caught(&mut self.machine, meta, &command).map_err(|panic| self.panic = Some(panic))
     }
+
+    fn may_grow(&self, command: &M::Command) -> bool {
+        self.machine.may_grow(command)
+    }
 }
 
 #[derive(Debug)]
