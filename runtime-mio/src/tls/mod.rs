@@ -18,6 +18,7 @@ mod credentials;
 mod error;
 mod handshake;
 mod issuers;
+pub(crate) mod key_store;
 mod lifetime;
 mod listener;
 mod names;

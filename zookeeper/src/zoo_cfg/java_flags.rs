@@ -171,6 +171,7 @@ impl JavaFlags {
             let path = match flag.key.as_str() {
                 JAAS_FLAG => jaas_path(&flag.value),
                 key if key == KERBEROS_FILE_FLAG || key.ends_with("Store.location") => &flag.value,
+                key if key.ends_with("Store.passwordPath") && !flag.value.is_empty() => &flag.value,
                 _ => continue,
             };
             flag.value = dir.join(path).display().to_string();

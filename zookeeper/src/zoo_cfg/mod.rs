@@ -23,4 +23,4 @@ pub use properties::{Properties, Property};
 pub use script::ScriptVariables;
 pub use server::{Host, Server};
 pub use settings::{DYNAMIC_FILE_KEY, ZooConfig, parse_myid};
-pub use tls::{JavaStore, StoreFormat, TlsPort};
+pub use tls::{JavaStore, Password, StoreFormat, TlsPort};

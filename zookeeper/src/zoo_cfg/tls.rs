@@ -3,6 +3,7 @@
 use super::diagnostic::{Diagnostic, Location};
 use super::properties::{Properties, Property};
 use super::server::Host;
+use std::fmt;
 
 /// The values of `ssl.clientAuth`. The first is the default.
 const CLIENT_AUTH_MODES: [&str; 3] = ["need", "want", "none"];
@@ -37,6 +38,27 @@ pub struct JavaStore {
     pub format: StoreFormat,
     /// True if the configuration has a password for it.
     pub has_password: bool,
+    /// The value of the key `password`.
+    pub password: Option<Password>,
+    /// The key `passwordPath`, which takes precedence over [`Self::password`].
+    pub password_path: Option<Property>,
+}
+
+/// The password of a [`JavaStore`]. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Password(String);
+
+impl Password {
+    /// The text, which must not appear in any output.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password(..)")
+    }
 }
 
 /// The format of a [`JavaStore`].
@@ -81,7 +103,8 @@ impl TlsPort {
 }
 
 impl JavaStore {
-    fn take(main: &mut Properties, prefix: &str) -> Option<Self> {
+    /// Takes the keys that begin with `prefix`, such as `ssl.quorum.keyStore`.
+    pub(super) fn take(main: &mut Properties, prefix: &str) -> Option<Self> {
         let [path, store_type, password, password_path] =
             ["location", "type", "password", "passwordPath"]
                 .map(|name| main.take(&format!("{prefix}.{name}")));
@@ -96,7 +119,9 @@ impl JavaStore {
             "pkcs12" | "p12" => StoreFormat::Pkcs12,
             _ => StoreFormat::Keytool,
         };
-        Some(Self { path, format, has_password: password.or(password_path).is_some() })
+        let has_password = password.is_some() || password_path.is_some();
+        let password = password.map(|property| Password(property.value));
+        Some(Self { path, format, has_password, password, password_path })
     }
 }
 
