@@ -5,6 +5,7 @@ use super::issuers::{Issuers, TrustedCa};
 use super::lifetime::{Deadline, Lifetime, describe_remaining};
 use super::listener::Listener;
 use super::names::{NamePolicy, find_ensemble, normalize, quote};
+use super::server_hosts::ServerHosts;
 use super::settings::TlsSettings;
 use super::trust::{NodesAndClients, NodesOnly, Trust, unix_time};
 use super::verifiers::Verifier;
@@ -87,6 +88,8 @@ pub(super) struct Credentials {
     pub(super) certificate: CertificateDer<'static>,
     pub(super) summary: CertificateSummary,
     pub(super) trust: Arc<Trust>,
+    /// `None` unless the node uses `ssl.quorum.*`.
+    pub(super) server_hosts: Option<Arc<ServerHosts>>,
     pub(super) accept_clients: Arc<ServerConfig>,
     pub(super) accept_nodes: Arc<ServerConfig>,
     pub(super) accept_https: Arc<ServerConfig>,
@@ -146,6 +149,7 @@ impl Credentials {
                 .map_err(|error| TlsError::new("Tls.Ensemble", error))?,
             summary: CertificateSummary { ensemble, lifetime, client_ca, names },
             trust,
+            server_hosts: None,
             reload_interval: settings.reload_interval,
         })
     }

@@ -25,6 +25,7 @@ mod names;
 mod node;
 mod port;
 mod reload;
+mod server_hosts;
 mod settings;
 mod sniff;
 mod trust;
@@ -46,6 +47,7 @@ pub(crate) use handshake::{
 };
 pub(crate) use node::node_connector;
 pub(crate) use port::PortTls;
+pub(crate) use server_hosts::HostSource;
 pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
 pub(crate) use sniff::{LATE_CLIENT_HELLO, UNEXPECTED_CLIENT_HELLO, is_client_hello};
 pub(crate) use trust::unix_time;

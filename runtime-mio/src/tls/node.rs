@@ -3,6 +3,7 @@
 use super::credentials::{CertificateSummary, Credentials};
 use super::error::TlsError;
 use super::lifetime::Expiry;
+use super::server_hosts::HostSource;
 use super::settings::ZOOKEEPER_PORT_CONFLICT;
 use super::trust::unix_time;
 use crate::reload::ReloadFailures;
@@ -173,6 +174,21 @@ impl NodeTls {
     /// True if the current CAs accept the chain of an existing connection or key as a node's.
     pub(crate) fn still_trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
         self.credentials().trust.has_trusted_node_issuer(chain)
+    }
+
+    /// Replaces the hosts that count as servers because of `source`, and has the open connections
+    /// and keys checked again. A host is a name or an IP address, without a port. This does nothing
+    /// unless the node uses `ssl.quorum.*`.
+    pub(crate) fn set_server_hosts(
+        &self,
+        source: HostSource,
+        hosts: impl IntoIterator<Item = impl AsRef<str>>,
+    ) {
+        let Some(server_hosts) = &self.credentials().server_hosts else { return };
+        if server_hosts.replace(source, hosts) {
+            self.begin_generation();
+            self.request_check();
+        }
     }
 
     /// True if the node's certificate is valid for a host name.
