@@ -119,6 +119,11 @@ def drop_in(name: str, script: str, version: str, *arguments: str) -> Suite:
     return Suite(name, (*network.UNSHARE, *command, *arguments), cached, debian)
 
 
+def key_stores(kind: str, version: str) -> Suite:
+    suite = drop_in(f"drop-in/{kind}", "key_stores", version, kind)
+    return replace(suite, debian_packages=(*suite.debian_packages, JDK))
+
+
 def chaos(name: str) -> Suite:
     command = (*network.UNSHARE, sys.executable, "-m", "chaos", "{zabkeeper}", name)
     return Suite(f"chaos/{name}", command, (packages.KAZOO,), network.DEBIAN_PACKAGES)
@@ -266,6 +271,8 @@ DROP_IN_SUITES = [
         drop_in("drop-in/stalls", "stalls", "3.8.0"),
         debian_packages=(*network.DEBIAN_PACKAGES, *CURATOR, "gcc", "libc6-dev"),
     ),
+    key_stores("jks", "3.8.0"),
+    key_stores("pkcs12", "3.9.4"),
     drop_in("drop-in/ports", "ports", "3.8.0"),
     drop_in("drop-in/solr", "solr", "3.9.4"),
     with_packages_of(moving("patroni"), drop_in("drop-in/patroni", "patroni", "3.8.0")),
