@@ -19,6 +19,7 @@ pub(super) mod standing;
 pub(super) mod stored;
 pub(super) mod survey;
 mod target;
+pub(super) mod trusted_hosts;
 pub(super) mod verdict;
 
 #[cfg(test)]

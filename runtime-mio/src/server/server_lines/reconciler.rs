@@ -20,6 +20,7 @@ use super::standing::lists_all_members;
 use super::stored::{self, HOST_FILE, UNCONFIRMED_FILE, VOTERS_FILE, save_own_addresses};
 use super::survey::{Answer, Survey};
 use super::target::differing_lines;
+use super::trusted_hosts::{EnsembleHosts, trust_lines};
 use super::verdict::{has_listed_majority, must_step_back};
 use crate::admin_client::AdminClient;
 use crate::config::request_hosts::HostPattern;
@@ -28,7 +29,7 @@ use crate::engine::handle::EngineRequest;
 use crate::engine::published::Readiness;
 use crate::engine::start_error::StartError;
 use crate::server::handle::{Handle, LoopRequest};
-use crate::tls::node_connector;
+use crate::tls::{HostSource, node_connector};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -72,7 +73,9 @@ impl ReconcilerThread {
         reloader: Option<Reloader>,
     ) -> Result<Self, StartError> {
         let has_stepped_back = Arc::<AtomicBool>::default();
+        let first_members = handle.published().lock().first_members.clone();
         let reconciler = Reconciler {
+            ensemble_hosts: EnsembleHosts::new(first_members.as_deref(), Instant::now()),
             has_stepped_back: has_stepped_back.clone(),
             inventory: None,
             poller: Poller::new(node_connector(handle.tls())),
@@ -141,6 +144,7 @@ struct Reconciler {
     paths: ServerPaths,
     reloader: Option<Reloader>,
     poller: Poller,
+    ensemble_hosts: EnsembleHosts,
     inventory: Option<Inventory>,
     has_stepped_back: Arc<AtomicBool>,
     /// True if this node has converted ZooKeeper's data, and some voters may still lack it.
@@ -173,6 +177,7 @@ impl Reconciler {
             self.inventory = Inventory::of_running_node(&status, first_members.as_deref(), usage);
             self.maybe_reload();
             self.observe(&status);
+            self.update_trusted_hosts(&status, &survey);
             let own_addr =
                 self.servers.own_line().map(ServerLine::request_addr).unwrap_or_default();
             let report = self.report(Vec::new());
@@ -230,6 +235,14 @@ impl Reconciler {
             *allowed = self.servers.addresses();
         }
         self.last_state = None;
+    }
+
+    /// The event loop hears of this only if the hosts have changed.
+    fn update_trusted_hosts(&mut self, status: &Status, survey: &Survey) {
+        let Some(tls) = self.handle.tls() else { return };
+        self.ensemble_hosts.update(status, survey, Instant::now());
+        tls.set_server_hosts(HostSource::Members, self.ensemble_hosts.hosts());
+        trust_lines(Some(tls), &self.servers);
     }
 
     fn send(&self, request: EngineRequest) {

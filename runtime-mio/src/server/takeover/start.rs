@@ -19,6 +19,7 @@ use crate::server::server_lines::standing::StoredMember;
 use crate::server::server_lines::stored::{
     self, PROMISE_FILE, UNCONFIRMED_FILE, VOTERS_FILE, save_own_addresses,
 };
+use crate::server::server_lines::trusted_hosts::{trust_lines, trust_members};
 use crate::storage::{self, OpenError};
 use std::path::Path;
 use std::thread;
@@ -104,6 +105,8 @@ pub fn prepare(
     }
     let members = member.as_ref().map_or(&options.node().membership, |member| &member.members);
     sockets.published.lock().first_members = Some(members.clone());
+    trust_lines(sockets.tls.as_ref(), servers);
+    trust_members(sockets.tls.as_ref(), [members.as_ref()]);
     if let Some(member) = &member {
         resume(&dir, member, servers, &sockets.published)?;
     }

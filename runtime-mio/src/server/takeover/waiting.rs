@@ -14,8 +14,10 @@ use crate::server::server_lines::report::{
     DataSize, Report, ServerList, Stage, StoredData, server_name,
 };
 use crate::server::server_lines::survey::Answer;
-use crate::tls::node_connector;
+use crate::server::server_lines::trusted_hosts::trust_members;
+use crate::tls::{NodeTls, node_connector};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ChangeId, Incarnation};
 use zabkeeper_core::zab::{Probe, ProbeReply, SenderRecord};
@@ -54,6 +56,7 @@ pub(super) struct Watcher<'a> {
     pub(super) files: &'a mut dyn ZooKeeperFiles,
     pub(super) poller: Poller,
     published: Published,
+    tls: Option<NodeTls>,
     /// `None` until the node knows its host.
     directory: Option<Incarnation>,
     /// `None` if the node has no data.
@@ -86,6 +89,7 @@ impl<'a> Watcher<'a> {
             files,
             poller: Poller::for_lines(node_connector(sockets.tls.as_ref()), servers),
             published: sockets.published.clone(),
+            tls: sockets.tls.clone(),
             directory: None,
             inventory: None,
             is_empty,
@@ -200,6 +204,8 @@ impl<'a> Watcher<'a> {
         let interval = interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         self.poller.update(addresses.iter().cloned(), |_| interval, MIN_POLL_INTERVAL);
         let survey = self.poller.survey();
+        // The leader, which must ask this node before it adds it, may be missing from its lines.
+        trust_members(self.tls.as_ref(), survey.memberships().map(Arc::as_ref));
         let probed = self.poller.results().filter_map(|it| self.judge_probes(&it.probe_replies));
         let news = replaces_voter(&survey, &self.servers, self.directory).or(probed.max());
         self.replaces_voter = news.or(self.replaces_voter);
