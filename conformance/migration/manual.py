@@ -180,7 +180,7 @@ def expect_nothing_lost(machines: Machines, *titles: str) -> None:
 
 def follow_page(machines: Machines) -> None:
     deployment = machines.deployment
-    expect_nothing_lost(machines, "1. Check", "2. Switch")
+    expect_nothing_lost(machines, "Rehearsing with your data", "1. Check", "2. Switch")
     expect_nothing_lost(machines, "3. Go back, or stay")
     for node in VOTERS:
         deployment.path(node, OVERRIDE_FILE).unlink()
