@@ -32,17 +32,13 @@ pub(super) async fn propose(
             error,
             CallError::Unknown | CallError::Refused(Refusal::IdExpired | Refusal::ResponseLost)
         );
-        if !is_temporary(&error) || attempts == MAX_ATTEMPTS {
+        if !error.is_temporary() || attempts == MAX_ATTEMPTS {
             let failure = if may_be_applied { Failure::MayBeApplied } else { Failure::NotApplied };
             return Err(failure(error));
         }
         attempts += 1;
         sleep(RETRY_PAUSE).await;
     }
-}
-
-fn is_temporary(error: &CallError) -> bool {
-    matches!(error, CallError::Unknown | CallError::Refused(Refusal::NoLeader | Refusal::Busy))
 }
 
 impl fmt::Display for Failure {

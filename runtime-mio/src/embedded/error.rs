@@ -41,6 +41,14 @@ pub enum Refusal {
     ResponseLost,
 }
 
+impl CallError {
+    /// True if another attempt on the same node may succeed soon: after [`Self::Unknown`],
+    /// [`Refusal::NoLeader`] and [`Refusal::Busy`]. Repeat a command only with `propose_once`.
+    pub const fn is_temporary(&self) -> bool {
+        matches!(self, Self::Unknown | Self::Refused(Refusal::NoLeader | Refusal::Busy))
+    }
+}
+
 impl From<Refusal> for CallError {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)

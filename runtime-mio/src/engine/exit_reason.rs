@@ -41,6 +41,11 @@ impl ExitReason {
         }
     }
 
+    /// True if the node is no longer a member of its ensemble, so that a restart does not help.
+    pub const fn is_removed(&self) -> bool {
+        matches!(self, Self::Halted(HaltReason::NotMember))
+    }
+
     /// The exit code for a process whose node ended for this reason.
     pub fn exit_code(&self) -> u8 {
         match self {

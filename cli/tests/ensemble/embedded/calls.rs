@@ -18,6 +18,7 @@ fn calls_wait_for_the_first_leader_keep_their_order_and_work_on_every_node() {
     let hasty = first.handle().with_timeout(Duration::from_millis(50));
     assert_eq!(hasty.propose("lost".into()).wait(), Err(Refusal::NoLeader.into()));
     assert_eq!(hasty.read(|_| ()).wait(), Err(Refusal::NoLeader.into()));
+    assert!(hasty.read(|_| ()).wait().unwrap_err().is_temporary());
     assert_eq!(hasty.read_local(Words::clone).wait(), Ok(Words::default()));
     let pending: Vec<_> = (0..500).map(|it| handle(&first).propose(it.to_string())).collect();
     let id = handle(&first).new_proposal_id();

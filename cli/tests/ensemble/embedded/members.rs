@@ -5,7 +5,6 @@ use pollster::block_on;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::zab::HaltReason;
 use zabkeeper_runtime_mio::Node;
 use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::embedded::{AdminError, ExitReason, NodeId, NodeState, StartError};
@@ -49,7 +48,7 @@ fn grow_and_shrink(nodes: &[Node<Words>], joining: ServerOptions) {
 
     let end = fourth.handle().stopped();
     handle(&fourth).remove_member(id).wait().unwrap();
-    assert_eq!(block_on(end), ExitReason::Halted(HaltReason::NotMember));
+    assert!(block_on(end).is_removed());
     assert_eq!(first.remove_member(id).wait(), Ok(()));
     let error = fourth.handle().move_leader(first.id()).wait().unwrap_err();
     assert!(error.to_string().ends_with("use the handle of a node that runs"), "{error}");
@@ -118,6 +117,8 @@ fn stopped_node_of_a_local_ensemble_starts_again_at_once() {
     assert_eq!(waiter.join().unwrap(), ExitReason::Stopped);
     assert_eq!(block_on(old_handle.stopped()), ExitReason::Stopped);
     assert_eq!(words(&start_all(&options)[0]), ["kept"]);
+    let refusal = old_handle.read(|_| ()).wait().unwrap_err();
+    assert!(!refusal.is_temporary() && !old.wait().is_removed());
     assert!(ServerOptions::local(0, dir.path()).is_err());
 }
 

@@ -8,8 +8,13 @@ use zabkeeper_runtime_mio::embedded::NodeHandle;
 
 fn cancel_once(seats: &NodeHandle<Seats>) -> Result<bool, Box<dyn Error>> {
     let id = seats.new_proposal_id().wait()?;
-    let attempt = |_| seats.propose_once(id, Command::Cancel(7)).wait().ok();
-    let was_booked = (0..3).find_map(attempt).ok_or("the seat may or may not be cancelled")?;
+    let mut attempts = 1;
+    let was_booked = loop {
+        match seats.propose_once(id, Command::Cancel(7)).wait() {
+            Err(error) if error.is_temporary() && attempts < 3 => attempts += 1,
+            result => break result?,
+        }
+    };
     Ok(was_booked)
 }
 
