@@ -1,6 +1,6 @@
 //! Options that all client commands share: endpoints, TLS, timeout and output format.
 
-use crate::config::drop_in::{load_client_config, load_data_dir, load_tls_dir};
+use crate::config::drop_in::{load_client_config, load_data_dir, load_quorum_tls, load_tls_dir};
 use crate::config::own_ensemble::OwnEnsemble;
 use crate::exit::Failure;
 use crate::output::{self, OutputFormat};
@@ -9,7 +9,7 @@ use crate::{duration, env};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 use std::io::{self, IsTerminal};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::Duration;
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
@@ -214,11 +214,12 @@ impl ConnectOptions {
     }
 
     pub(super) fn connector(&self) -> Result<Connector, Failure> {
-        let connector = self.tls()?.map(Connector::from).unwrap_or_default();
+        let connector = self.tls()?.map(Connector::from);
         // A pipe cannot be read twice.
         let Some(file) = self.config.as_deref().filter(|file| file.is_file()) else {
-            return Ok(connector);
+            return Ok(connector.unwrap_or_default());
         };
+        let connector = connector.map_or_else(|| quorum_connector(file), Ok)?;
         let connector = match OwnEnsemble::of(file)? {
             Some(ensemble) => ensemble.restrict(connector),
             None => connector,
@@ -233,6 +234,22 @@ impl ConnectOptions {
     pub(super) fn client(&self) -> Result<Client, Failure> {
         Ok(Client::open(self.options()?)?)
     }
+}
+
+/// Uses the stores of `ssl.quorum.*`, if the node does. Without them, a command can still do what
+/// an anonymous client may.
+fn quorum_connector(config: &Path) -> Result<Connector, Failure> {
+    static WARN_ONCE: Once = Once::new();
+    let Some(tls) = load_quorum_tls(config)? else { return Ok(Connector::default()) };
+    Ok(tls.command_connector().unwrap_or_else(|error| {
+        WARN_ONCE.call_once(|| {
+            let reason = output::escape_controls(&error.to_string()).to_string();
+            output::print_stderr(format_args!(
+                "zabkeeper: {reason}. Connecting in plain text, as an anonymous client"
+            ));
+        });
+        Connector::default()
+    }))
 }
 
 /// `ETCDCTL_ENDPOINTS` is ignored, so the command goes to the default endpoints instead.

@@ -15,6 +15,7 @@ use zabkeeper_runtime_mio::config::{
 use zabkeeper_runtime_mio::server::takeover::{
     NativePorts, ServerList, ServerPaths, founder_config,
 };
+use zabkeeper_runtime_mio::tls::TlsConfig;
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaFlags};
 
 /// The ZooKeeper server that a node replaces.
@@ -98,9 +99,21 @@ impl Translation {
             requests_admin_server: config.http.requests_admin_server,
         };
         let mut options = translated.load(overrides)?;
+        let quorum_tls = config.quorum_tls.as_ref();
+        let uses_quorum_tls = quorum_tls.is_some() && options.tls().is_none();
+        if let Some(quorum_tls) = quorum_tls.filter(|_| uses_quorum_tls) {
+            self.errors.extend(quorum_tls.errors.iter().map(ToString::to_string));
+            self.remarks.extend_from_slice(&quorum_tls.remarks);
+            if let Some(tls) = TlsConfig::from_zoo_cfg(config, members.list.own_id) {
+                options = options.with_tls(tls);
+            }
+        } else if let Some(quorum_tls) = quorum_tls.filter(|tls| tls.key_store.is_some()) {
+            let text = "ssl.quorum.* is ignored, because zabkeeper.settings has Tls";
+            self.remarks.push(quorum_tls.location.diagnostic(text));
+        }
         options.add_zoo_cfg(config);
         self.remarks.extend(remarks_on_options(&server, &options)?);
-        if options.tls().is_none_or(|tls| !tls.mode().requires_node_tls()) {
+        if !uses_quorum_tls && options.tls().is_none_or(|tls| !tls.mode().requires_node_tls()) {
             self.errors.extend(config.quorum_security.iter().map(ToString::to_string));
             if node.requires_login() {
                 self.remarks.push(server.file.diagnostic(
@@ -223,6 +236,18 @@ pub(crate) fn load_client_config(path: &Path) -> Result<ClientConfig, Failure> {
 pub(crate) fn load_tls_dir(path: &Path) -> Result<Option<PathBuf>, Failure> {
     let json = if is_zoo_cfg(path) { read_addresses(path)?.1 } else { Some(path.to_owned()) };
     json.map_or(Ok(None), |json| ClientConfig::find_tls_dir(&json, true).map_err(Failure::usage))
+}
+
+/// The node's `ssl.quorum.*`, if it uses these, and if this process knows the stores.
+pub(crate) fn load_quorum_tls(path: &Path) -> Result<Option<TlsConfig>, Failure> {
+    if !is_zoo_cfg(path) {
+        return Ok(None);
+    }
+    let server = ZkServerConfig::read(path).map_err(Failure::usage)?;
+    if server.config.quorum_tls.is_none() || server.has_tls_setting().map_err(Failure::usage)? {
+        return Ok(None);
+    }
+    Ok(TlsConfig::from_zoo_cfg(&server.config, server.own_id().map_err(Failure::usage)?))
 }
 
 pub(crate) fn load_admin_config(path: &Path) -> Result<Option<AdminConfig>, Failure> {

@@ -92,6 +92,12 @@ impl ZkServerConfig {
         }
     }
 
+    /// True if the file of `zabkeeper.settings` has the section `Tls`.
+    pub(super) fn has_tls_setting(&self) -> Result<bool, Diagnostic> {
+        let Some(path) = &self.settings else { return Ok(false) };
+        Ok(read_setting(path, "Tls")?.is_some())
+    }
+
     pub(super) fn layout(&self) -> Result<ZkLayout, Diagnostic> {
         let config = &self.config;
         let data_dir = absolute_path(&config.data_dir)?;
@@ -166,13 +172,18 @@ pub(crate) fn is_zoo_cfg(path: &Path) -> bool {
 }
 
 /// The other fields are checked when the node's options are loaded.
-fn read_data_dir_setting(path: &Path) -> Result<Option<PathBuf>, Diagnostic> {
+fn read_setting(path: &Path, field: &str) -> Result<Option<Value>, Diagnostic> {
     let bytes = read_file(path).map_err(|error| file_error(path, error))?;
     let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
     let json: Value = serde_json::from_slice(text).map_err(|error| file_error(path, error))?;
     let mut fields = json.as_object().into_iter().flatten();
-    let dir = fields.find(|(name, _)| name.eq_ignore_ascii_case("DataDir"));
-    let dir = dir.and_then(|(_, dir)| dir.as_str()).map(|dir| path.with_file_name("").join(dir));
+    let found = fields.find(|(name, _)| name.eq_ignore_ascii_case(field));
+    Ok(found.map(|(_, value)| value.clone()).filter(|value| !value.is_null()))
+}
+
+fn read_data_dir_setting(path: &Path) -> Result<Option<PathBuf>, Diagnostic> {
+    let dir = read_setting(path, "DataDir")?;
+    let dir = dir.as_ref().and_then(Value::as_str).map(|dir| path.with_file_name("").join(dir));
     dir.map(std::path::absolute).transpose().map_err(|error| file_error(path, error))
 }
 

@@ -1,15 +1,20 @@
 //! The TLS configuration of a node.
 
-use super::credentials::{CertificateSummary, CredentialFiles, Credentials};
+use super::credentials::{CertificateSummary, Credentials, NodeFiles};
 use super::error::TlsError;
 use super::node::NodeTls;
+use super::quorum_settings::QuorumSettings;
 use super::reload::{self, SettingsSource};
+use super::server_hosts::HostSource;
 use super::settings::TlsSettings;
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use zabkeeper_client::parts::Connector;
+use zabkeeper_client::parts::tls::DialConfig;
 use zabkeeper_proto::TlsMode;
+use zabkeeper_zookeeper::zoo_cfg::ZooConfig;
 
 /// The files with which a node authenticates, and whom it trusts.
 #[derive(Clone, Debug)]
@@ -30,6 +35,14 @@ impl TlsConfig {
     /// them.
     pub fn from_dir(dir: &Path) -> Self {
         Self::new(dir.join("ca.crt"), dir.join("node.crt"), dir.join("node.key"))
+    }
+
+    /// Uses `ssl.quorum.*` for the server with this number. `None` unless the file has
+    /// `sslQuorum=true`, and names both stores.
+    #[doc(hidden)]
+    pub fn from_zoo_cfg(config: &ZooConfig, server_id: u32) -> Option<Self> {
+        let quorum = QuorumSettings::from_zoo_cfg(config, server_id)?;
+        Some(Self::from_settings(TlsSettings::of_quorum(quorum)))
     }
 
     pub(crate) fn from_settings(settings: TlsSettings) -> Self {
@@ -108,9 +121,32 @@ impl TlsConfig {
         Ok(opened.insert(tls).clone())
     }
 
+    /// Connects as the node does, for a command on its machine. It starts no thread, but reads the
+    /// files again for each connection.
+    #[doc(hidden)]
+    pub fn command_connector(&self) -> Result<Connector, TlsError> {
+        let settings = self.settings.clone();
+        let tls = NodeTls::new(self.load()?, settings.mode);
+        Ok(Connector::from_fn(move |endpoint| {
+            if let Err(error) = reload::load_if_changed(&tls, &settings, false) {
+                log::warn!("cannot reload TLS, so the previous files stay in use: {error}");
+            }
+            // The local lines may lack a member. Its address comes from the user or from a verified
+            // node. Loopback stands for a line with 0.0.0.0, and is in many certificates of clients.
+            if let Some((host, _)) = endpoint.rsplit_once(':')
+                && !["127.0.0.1", "[::1]"].contains(&host)
+                && let Some(server_hosts) = tls.server_hosts()
+            {
+                server_hosts.add(HostSource::Members, host);
+            }
+            let (config, name) = tls.dial_config();
+            DialConfig::new(config, name)
+        }))
+    }
+
     pub(super) fn load(&self) -> Result<Credentials, TlsError> {
         self.settings.validate()?;
-        Credentials::new(CredentialFiles::read(&self.settings)?, &self.settings, None)
+        Credentials::new(NodeFiles::read(&self.settings)?, &self.settings, None)
     }
 }
 

@@ -1,29 +1,53 @@
 //! One generation of a node's certificate and CAs, with the configurations for rustls.
 
 use super::error::{TlsError, describe_refusal};
-use super::issuers::{Issuers, TrustedCa};
+use super::issuers::TrustedCa;
 use super::lifetime::{Deadline, Lifetime, describe_remaining};
 use super::listener::Listener;
 use super::names::{NamePolicy, find_ensemble, normalize, quote};
-use super::server_hosts::ServerHosts;
+use super::quorum_settings::{KEY_STORE, QuorumSettings, TRUST_STORE};
+use super::quorum_stores::{QuorumIdentity, QuorumStores};
 use super::settings::TlsSettings;
-use super::trust::{NodesAndClients, NodesOnly, Trust, unix_time};
+use super::trust::{CaTrust, NodesAndClients, NodesOnly, Trust, unix_time};
 use super::verifiers::Verifier;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_client::parts::tls::{
-    CertificateInfo, Identity, Roots, TlsFile, node_name, provider,
-};
+use zabkeeper_client::parts::tls::{Identity, Roots, TlsFile, node_name, provider};
 
 const DEFAULT_ENSEMBLE: &str = "main";
 
 /// The contents of a node's files.
+#[derive(PartialEq, Eq)]
+pub(super) enum NodeFiles {
+    Pem(Box<CredentialFiles>),
+    Stores(Box<QuorumStores>, Box<QuorumSettings>),
+}
+
+impl NodeFiles {
+    pub(super) fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
+        Ok(match &settings.quorum {
+            Some(quorum) => Self::Stores(Box::new(QuorumStores::read(quorum)?), quorum.clone()),
+            None => Self::Pem(Box::new(CredentialFiles::read(settings)?)),
+        })
+    }
+
+    /// The files that the ZooKeeper port may share. As in ZooKeeper, it never uses the quorum's.
+    pub(super) fn as_pem(&self) -> Option<&CredentialFiles> {
+        match self {
+            Self::Pem(files) => Some(files),
+            Self::Stores(..) => None,
+        }
+    }
+}
+
+/// The contents of the files in `Tls`.
 #[derive(PartialEq, Eq)]
 pub(super) struct CredentialFiles {
     ca: TlsFile,
@@ -61,12 +85,25 @@ pub struct CertificateSummary {
     /// The deadline of the last CA in `ClientCa`.
     pub(super) client_ca: Deadline,
     names: Vec<String>,
+    is_from_key_store: bool,
 }
 
 impl CertificateSummary {
     /// A warning with its remedy, if the certificate, its CA or the CA of clients expires soon.
     pub fn expiry_warning(&self) -> Option<String> {
+        if self.is_from_key_store {
+            return self.key_store_warning();
+        }
         self.lifetime.warning(unix_time()).or_else(|| self.client_ca_warning())
+    }
+
+    fn key_store_warning(&self) -> Option<String> {
+        let now = unix_time();
+        if let Some(when) = self.lifetime.certificate.describe_problem(now) {
+            return Some(format!("the certificate in {} {when}; renew it", KEY_STORE.location));
+        }
+        let when = self.lifetime.ca.describe_problem(now)?;
+        Some(format!("the CA of this node in {} {when}; replace it", TRUST_STORE.location))
     }
 
     pub(crate) fn client_ca_warning(&self) -> Option<String> {
@@ -79,17 +116,18 @@ impl fmt::Display for CertificateSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let now = unix_time();
         let when = describe_remaining(self.lifetime.expiry(now).certificate_at, now);
-        write!(f, "ensemble {}; the certificate for {} {when}", self.ensemble, quote(&self.names))
+        if !self.is_from_key_store {
+            write!(f, "ensemble {}; ", self.ensemble)?;
+        }
+        write!(f, "the certificate for {} {when}", quote(&self.names))
     }
 }
 
 pub(super) struct Credentials {
-    pub(super) files: CredentialFiles,
+    pub(super) files: NodeFiles,
     pub(super) certificate: CertificateDer<'static>,
     pub(super) summary: CertificateSummary,
     pub(super) trust: Arc<Trust>,
-    /// `None` unless the node uses `ssl.quorum.*`.
-    pub(super) server_hosts: Option<Arc<ServerHosts>>,
     pub(super) accept_clients: Arc<ServerConfig>,
     pub(super) accept_nodes: Arc<ServerConfig>,
     pub(super) accept_https: Arc<ServerConfig>,
@@ -99,10 +137,67 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Fails unless other nodes with the same files and settings would accept this one.
-    /// `previous_ensemble` applies if the settings name none.
+    /// Fails unless other nodes with the same files and settings would accept this one. `previous`
+    /// is the generation that the result replaces.
     pub(super) fn new(
-        files: CredentialFiles,
+        files: NodeFiles,
+        settings: &TlsSettings,
+        previous: Option<&Self>,
+    ) -> Result<Self, TlsError> {
+        let CheckedFiles { key, trust, summary } = match &files {
+            NodeFiles::Pem(files) => {
+                // A certificate of another ensemble must not move the node there.
+                let ensemble = previous.map(|previous| previous.summary.ensemble.as_str());
+                CheckedFiles::of_pem(files, settings, ensemble)?
+            }
+            NodeFiles::Stores(stores, quorum) => {
+                let previous = previous.and_then(|previous| previous.trust.as_quorum());
+                CheckedFiles::of_stores(stores.decode(quorum, previous)?)
+            }
+        };
+        let trust = Arc::new(trust);
+        let clients = || NodesAndClients(Arc::clone(&trust));
+        let internal = |error| TlsError::new("Tls", error);
+        Ok(Self {
+            files,
+            certificate: key.end_entity_cert().map_err(internal)?.clone().into_owned(),
+            accept_clients: Listener::Requests.accept_config(&key, clients()).map_err(internal)?,
+            accept_https: Listener::Admin.accept_config(&key, clients()).map_err(internal)?,
+            accept_nodes: Listener::Messages
+                .accept_config(&key, NodesOnly(Arc::clone(&trust)))
+                .map_err(internal)?,
+            dial: dial_config(&trust, &key).map_err(internal)?,
+            server_name: ServerName::try_from(node_name(&summary.ensemble))
+                .map_err(|error| TlsError::new("Tls.Ensemble", error))?,
+            summary,
+            trust,
+            reload_interval: settings.reload_interval,
+        })
+    }
+}
+
+struct CheckedFiles {
+    key: Arc<CertifiedKey>,
+    trust: Trust,
+    summary: CertificateSummary,
+}
+
+impl CheckedFiles {
+    fn of_stores(identity: QuorumIdentity) -> Self {
+        let QuorumIdentity { key, trust, lifetime, names } = identity;
+        let summary = CertificateSummary {
+            ensemble: DEFAULT_ENSEMBLE.to_owned(),
+            lifetime,
+            client_ca: Deadline::NEVER,
+            names: names.to_list(),
+            is_from_key_store: true,
+        };
+        Self { key: Arc::new(key), trust: Trust::Quorum(Box::new(trust)), summary }
+    }
+
+    /// `previous_ensemble` applies if the settings name none.
+    fn of_pem(
+        files: &CredentialFiles,
         settings: &TlsSettings,
         previous_ensemble: Option<&str>,
     ) -> Result<Self, TlsError> {
@@ -117,41 +212,21 @@ impl Credentials {
         let ensemble = settings.ensemble.as_deref().or(previous_ensemble);
         let ensemble = ensemble.or(find_ensemble(&names)).unwrap_or(DEFAULT_ENSEMBLE).to_owned();
         let policy = NamePolicy::new(&ensemble, &settings.node_names, &settings.admins);
-        let key = &identity.certified_key;
+        let key = identity.certified_key;
         let chain = &key.cert;
-        let trust = Arc::new(Trust::new(&roots, client_roots.as_ref(), policy, chain)?);
+        let trust = CaTrust::new(&roots, client_roots.as_ref(), policy, chain)?;
         trust.identify_node(chain, UnixTime::now()).map_err(|error| {
             let (cert, ca) = (settings.cert.display(), settings.ca.display());
             let reason = describe_refusal(&error);
             TlsError::new("Tls.Cert", format_args!("{cert} fails the check against {ca}: {reason}"))
         })?;
         let lifetime =
-            Lifetime { certificate: chain_deadline(chain, &trust.node_issuers), ca: trust.own_ca };
+            Lifetime { certificate: trust.node_issuers.chain_deadline(chain), ca: trust.own_ca };
         let client_cas = client_roots.iter().flat_map(TrustedCa::all_of);
         let client_ca = Deadline::latest(client_cas.map(|ca| ca.deadline));
-        let clients = || NodesAndClients(Arc::clone(&trust));
-        let internal = |error| TlsError::new("Tls", error);
-        Ok(Self {
-            files,
-            certificate: identity
-                .certified_key
-                .end_entity_cert()
-                .map_err(internal)?
-                .clone()
-                .into_owned(),
-            accept_clients: Listener::Requests.accept_config(key, clients()).map_err(internal)?,
-            accept_https: Listener::Admin.accept_config(key, clients()).map_err(internal)?,
-            accept_nodes: Listener::Messages
-                .accept_config(key, NodesOnly(Arc::clone(&trust)))
-                .map_err(internal)?,
-            dial: dial_config(&trust, &identity).map_err(internal)?,
-            server_name: ServerName::try_from(node_name(&ensemble))
-                .map_err(|error| TlsError::new("Tls.Ensemble", error))?,
-            summary: CertificateSummary { ensemble, lifetime, client_ca, names },
-            trust,
-            server_hosts: None,
-            reload_interval: settings.reload_interval,
-        })
+        let summary =
+            CertificateSummary { ensemble, lifetime, client_ca, names, is_from_key_store: false };
+        Ok(Self { key, trust: Trust::Cas(Box::new(trust)), summary })
     }
 }
 
@@ -173,25 +248,16 @@ fn check_independence(client_roots: &Roots, roots: &Roots) -> Result<(), TlsErro
     }
 }
 
-/// Considers only what the node needs of its chain. While a CA is being replaced, it contains more.
-fn chain_deadline(chain: &[CertificateDer<'_>], issuers: &Issuers) -> Deadline {
-    let now = UnixTime::now();
-    let mut prefixes = (1..chain.len()).filter_map(|len| chain.get(..len));
-    let chain = prefixes.find(|prefix| issuers.verify_chain(prefix, now).is_ok()).unwrap_or(chain);
-    let infos = chain.iter().filter_map(|der| CertificateInfo::parse(der));
-    infos.map(|info| Deadline::of(&info)).fold(Deadline::NEVER, Deadline::earliest)
-}
-
 fn dial_config(
     trust: &Arc<Trust>,
-    identity: &Identity,
+    key: &Arc<CertifiedKey>,
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
     let verifier = Verifier::new(NodesOnly(Arc::clone(trust)), true);
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_cert_resolver(identity.resolver());
+        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(key))));
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

@@ -8,7 +8,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{DistinguishedName, Error, RootCertStore};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use zabkeeper_client::parts::tls::{Roots, check_chain_length, provider};
+use zabkeeper_client::parts::tls::{CertificateInfo, Roots, check_chain_length, provider};
 
 /// Java refuses handshake messages above 32 KiB.
 const MAX_CA_NAME_BYTES: usize = 16 << 10;
@@ -95,6 +95,15 @@ impl Issuers {
             alone.is_some_and(|alone| alone.verify_chain(chain, now).is_ok())
         });
         Deadline::latest(accepting.map(|ca| ca.deadline))
+    }
+
+    /// Considers only what is needed of a chain. While a CA is being replaced, it contains more.
+    pub(super) fn chain_deadline(&self, chain: &[CertificateDer<'_>]) -> Deadline {
+        let now = UnixTime::now();
+        let mut prefixes = (1..chain.len()).filter_map(|len| chain.get(..len));
+        let chain = prefixes.find(|prefix| self.verify_chain(prefix, now).is_ok()).unwrap_or(chain);
+        let infos = chain.iter().filter_map(|der| CertificateInfo::parse(der));
+        infos.map(|info| Deadline::of(&info)).fold(Deadline::NEVER, Deadline::earliest)
     }
 
     pub(super) fn subjects(&self) -> &[DistinguishedName] {

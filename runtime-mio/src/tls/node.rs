@@ -3,7 +3,7 @@
 use super::credentials::{CertificateSummary, Credentials};
 use super::error::TlsError;
 use super::lifetime::Expiry;
-use super::server_hosts::HostSource;
+use super::server_hosts::{HostSource, ServerHosts};
 use super::settings::ZOOKEEPER_PORT_CONFLICT;
 use super::trust::unix_time;
 use crate::reload::ReloadFailures;
@@ -184,7 +184,7 @@ impl NodeTls {
         source: HostSource,
         hosts: impl IntoIterator<Item = impl AsRef<str>>,
     ) {
-        let Some(server_hosts) = &self.credentials().server_hosts else { return };
+        let Some(server_hosts) = self.server_hosts() else { return };
         if server_hosts.replace(source, hosts) {
             self.begin_generation();
             self.request_check();
@@ -227,6 +227,11 @@ impl NodeTls {
             let (config, name) = tls.dial_config();
             DialConfig::new(config, name)
         })
+    }
+
+    /// `None` unless the hosts in certificates decide who is a node.
+    pub(super) fn server_hosts(&self) -> Option<Arc<ServerHosts>> {
+        self.credentials().trust.as_quorum()?.server_hosts.clone()
     }
 
     pub(super) fn credentials(&self) -> Arc<Credentials> {

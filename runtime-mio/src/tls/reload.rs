@@ -1,8 +1,9 @@
 //! Reads a node's certificates and TLS settings again, and warns of their expiry.
 
-use super::credentials::{CredentialFiles, Credentials};
+use super::credentials::{Credentials, NodeFiles};
 use super::error::TlsError;
 use super::node::NodeTls;
+use super::quorum_settings::TRUST_STORE;
 use super::settings::TlsSettings;
 use super::trust::unix_time;
 use crate::reload::{Reminder, spawn_reloader};
@@ -110,20 +111,19 @@ impl Reloader {
     }
 }
 
-fn load_if_changed(
+pub(super) fn load_if_changed(
     tls: &NodeTls,
     settings: &TlsSettings,
     has_new_settings: bool,
 ) -> Result<(), TlsError> {
     let current = tls.credentials();
-    let files = CredentialFiles::read(settings)?;
+    let files = NodeFiles::read(settings)?;
     if has_new_settings || files != current.files {
-        // A certificate of another ensemble must not move the node there.
-        let credentials = Credentials::new(files, settings, Some(&current.summary.ensemble))?;
+        let credentials = Credentials::new(files, settings, Some(&current))?;
         let (new_ca, old_ca) = (credentials.summary.lifetime.ca, current.summary.lifetime.ca);
         new_ca.check_replaces(
             &old_ca,
-            "Tls.Ca",
+            if settings.quorum.is_some() { TRUST_STORE.location } else { "Tls.Ca" },
             "the CA of the node's certificate",
             unix_time(),
         )?;

@@ -38,6 +38,10 @@ impl ServerHosts {
         union_of(&sources) != before
     }
 
+    pub(super) fn add(&self, source: HostSource, host: &str) {
+        self.lock().entry(source).or_default().extend(normalize_host(host));
+    }
+
     /// The hosts of all sources, in the form of [`normalize_host`].
     pub(super) fn all(&self) -> BTreeSet<String> {
         union_of(&self.lock())

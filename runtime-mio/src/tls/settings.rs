@@ -1,6 +1,7 @@
 //! The values of the field `Tls` in a configuration file.
 
 use super::error::TlsError;
+use super::quorum_settings::QuorumSettings;
 use std::path::PathBuf;
 use std::time::Duration;
 use zabkeeper_core::api::AccessName;
@@ -25,6 +26,8 @@ pub(crate) struct TlsSettings {
     pub(crate) node_names: Vec<String>,
     pub(crate) admins: Vec<String>,
     pub(crate) reload_interval: Duration,
+    /// Takes the place of the files and names above.
+    pub(crate) quorum: Option<Box<QuorumSettings>>,
 }
 
 impl TlsSettings {
@@ -39,6 +42,15 @@ impl TlsSettings {
             node_names: Vec::new(),
             admins: Vec::new(),
             reload_interval: DEFAULT_RELOAD_INTERVAL,
+            quorum: None,
+        }
+    }
+
+    pub(super) fn of_quorum(quorum: QuorumSettings) -> Self {
+        Self {
+            mode: TlsMode::RequireInternode,
+            quorum: Some(Box::new(quorum)),
+            ..Self::new(PathBuf::new(), PathBuf::new(), PathBuf::new())
         }
     }
 

@@ -4,6 +4,7 @@ use super::error::{TlsError, refuse_certificate};
 use super::issuers::{Issuers, TrustedCa, ca_names};
 use super::lifetime::Deadline;
 use super::names::{AllowedIdentities, NamePolicy, normalize};
+use super::quorum_trust::QuorumTrust;
 use super::verifiers::{TrustPolicy, Verdict};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{AlertDescription, CertificateError, DistinguishedName, Error};
@@ -13,7 +14,14 @@ use zabkeeper_client::parts::tls::{CertificateInfo, Roots};
 use zabkeeper_core::api::VerifiedIdentity;
 
 #[derive(Debug)]
-pub(super) struct Trust {
+pub(super) enum Trust {
+    Cas(Box<CaTrust>),
+    Quorum(Box<QuorumTrust>),
+}
+
+/// The trust of a node with the settings `Tls`.
+#[derive(Debug)]
+pub(super) struct CaTrust {
     pub(super) node_issuers: Issuers,
     /// The CAs that are only in `ClientCa`.
     client_only_issuers: Option<Issuers>,
@@ -42,7 +50,10 @@ impl TrustPolicy for NodesOnly {
     }
 
     fn ca_names(&self) -> &[DistinguishedName] {
-        &self.0.node_ca_names
+        match &*self.0 {
+            Trust::Cas(cas) => &cas.node_ca_names,
+            Trust::Quorum(quorum) => &quorum.store.ca_names,
+        }
     }
 }
 
@@ -55,11 +66,74 @@ impl TrustPolicy for NodesAndClients {
     }
 
     fn ca_names(&self) -> &[DistinguishedName] {
-        &self.0.all_ca_names
+        match &*self.0 {
+            Trust::Cas(cas) => &cas.all_ca_names,
+            Trust::Quorum(quorum) => &quorum.store.ca_names,
+        }
     }
 }
 
 impl Trust {
+    pub(super) fn as_cas(&self) -> Option<&CaTrust> {
+        match self {
+            Self::Cas(cas) => Some(cas),
+            Self::Quorum(_) => None,
+        }
+    }
+
+    pub(super) fn as_quorum(&self) -> Option<&QuorumTrust> {
+        match self {
+            Self::Cas(_) => None,
+            Self::Quorum(quorum) => Some(quorum),
+        }
+    }
+
+    /// Never returns [`VerifiedIdentity::Anonymous`].
+    pub(super) fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
+        match self {
+            Self::Cas(cas) => cas.identify(chain, now),
+            // Any other identity would have full control while access is off.
+            Self::Quorum(_) => self.identify_node(chain, now),
+        }
+    }
+
+    /// Refuses all certificates except those of nodes.
+    pub(super) fn identify_node(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
+        match self {
+            Self::Cas(cas) => cas.identify_node(chain, now),
+            Self::Quorum(quorum) => quorum.verify_node(chain, now).map(|()| VerifiedIdentity::Node),
+        }
+    }
+
+    /// True if a node's chain is valid, or was until it or its CA expired. A node keeps its
+    /// connections and keys after it has renewed its certificate, and closing them could cost a
+    /// leader its quorum.
+    pub(super) fn has_trusted_node_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let now = unix_time();
+        let ends = chain.iter().filter_map(|der| CertificateInfo::parse(der));
+        let ends = ends.filter_map(|info| u64::try_from(info.not_after).ok());
+        std::iter::once(now).chain(ends.filter(|end| *end < now)).any(|seconds| {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            match self {
+                Self::Cas(cas) => {
+                    let verdict = cas.identify_ignoring_ca_dates(chain, time);
+                    verdict.is_ok_and(|(identity, _)| identity == VerifiedIdentity::Node)
+                }
+                Self::Quorum(quorum) => quorum.verify_node_ignoring_ca_dates(chain, time).is_ok(),
+            }
+        })
+    }
+
+    /// True if a CA has expired or become valid between the two times.
+    pub(super) fn have_valid_cas_changed(&self, before: UnixTime, now: UnixTime) -> bool {
+        match self {
+            Self::Cas(cas) => cas.have_valid_cas_changed(before, now),
+            Self::Quorum(quorum) => quorum.store.have_valid_cas_changed(before, now),
+        }
+    }
+}
+
+impl CaTrust {
     pub(super) fn new(
         ca: &Roots,
         client_ca: Option<&Roots>,
@@ -137,20 +211,6 @@ impl Trust {
         }
         let names = normalize(&parse_holder(chain)?.names);
         Err(refuse_certificate(self.names.describe_missing_node_name(&names)))
-    }
-
-    /// True if a node's chain is valid, or was until it or its CA expired. A node keeps its
-    /// connections and keys after it has renewed its certificate, and closing them could cost a
-    /// leader its quorum.
-    pub(super) fn has_trusted_node_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let now = unix_time();
-        let ends = chain.iter().filter_map(|der| CertificateInfo::parse(der));
-        let ends = ends.filter_map(|info| u64::try_from(info.not_after).ok());
-        std::iter::once(now).chain(ends.filter(|end| *end < now)).any(|seconds| {
-            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-            let verdict = self.identify_ignoring_ca_dates(chain, time);
-            verdict.is_ok_and(|(identity, _)| identity == VerifiedIdentity::Node)
-        })
     }
 
     fn verify_issuer(

@@ -55,7 +55,7 @@ impl Verifier {
 }
 
 /// Refuses certificates that Java and OpenSSL accept, and for which the errors of rustls name no remedy.
-fn check_supported(holder: &CertificateDer<'_>) -> Result<(), Error> {
+pub(super) fn check_supported(holder: &CertificateDer<'_>) -> Result<(), Error> {
     let (_, parsed) = parse_x509_certificate(holder).map_err(|_| CertificateError::BadEncoding)?;
     let reason = match parsed.public_key().parsed() {
         _ if parsed.version() != X509Version::V3 => {

@@ -6,6 +6,7 @@ use super::encoding::decode_text;
 use super::http::HttpSettings;
 use super::logins::LoginSettings;
 use super::properties::{Properties, Property};
+use super::quorum_tls::QuorumTls;
 use super::server::{Host, SERVER_KEY_PREFIX, Server, parse_tls_address};
 use super::tls::TlsPort;
 use super::unsupported::{
@@ -42,6 +43,8 @@ pub struct ZooConfig {
     pub client_port: Option<u16>,
     /// `secureClientPort`.
     pub tls: Option<TlsPort>,
+    /// `sslQuorum`.
+    pub quorum_tls: Option<QuorumTls>,
     /// The line `authProvider.N` that enables the scheme `sasl`.
     pub sasl_provider: Option<Location>,
     /// The range of session timeouts, within the range that Zabkeeper allows.
@@ -158,6 +161,7 @@ impl ZooConfig {
             client_host: client_host.transpose()?,
             client_port: client_port.and_then(|it| u16::try_from(it).ok()).filter(|it| *it > 0),
             tls,
+            quorum_tls: QuorumTls::take(&mut main),
             sasl_provider,
             session_millis: take_session_millis(&mut main, tick_millis, &mut remarks)?,
             tick_millis: tick_millis.cast_unsigned(),

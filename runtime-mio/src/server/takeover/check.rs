@@ -24,6 +24,8 @@ pub fn check_servers(
     let started_at = Instant::now();
     // The best result for each server, because its check may end before this one.
     let mut peers = Peers::new();
+    // The servers with which the handshake has failed, and why. A later silence must not hide that.
+    let mut refusals = BTreeMap::new();
     let listener = JoinListener::without_identity(&sockets, options.node())?;
     listener.serve_during(|| {
         while started_at.elapsed() < timeout {
@@ -44,18 +46,35 @@ pub fn check_servers(
                     peers.insert(*id, peer.clone());
                 }
             }
+            for (id, line) in servers.others() {
+                let result = poller.result(&line.request_addr());
+                if let Some(result) = result.filter(|result| result.is_refused) {
+                    refusals.insert(id, result.failures.join(", "));
+                }
+            }
         }
     });
-    Ok(find_obstacles(servers, data, &peers))
+    Ok(find_obstacles(servers, data, &peers, &refusals))
 }
 
-fn find_obstacles(servers: &ServerList, data: Option<StoredData>, peers: &Peers) -> Vec<String> {
+fn find_obstacles(
+    servers: &ServerList,
+    data: Option<StoredData>,
+    peers: &Peers,
+    refusals: &BTreeMap<u32, String>,
+) -> Vec<String> {
     let mut obstacles = Vec::new();
     let mut all_data = BTreeMap::from([(servers.own_id, data)]);
     for (id, _) in servers.others() {
         let peer = peers.get(&id);
         let failures = peer.map_or("no answer over TCP".to_owned(), |it| it.failures.join(", "));
-        if !failures.is_empty() {
+        let has_answered = peer.is_some_and(|peer| peer.report.is_some());
+        if let Some(refusal) = refusals.get(&id).filter(|_| !has_answered) {
+            obstacles.push(format!(
+                "TLS with server.{id} fails ({refusal}); compare ssl.quorum.* and its stores, or Tls \
+                 in zabkeeper.settings, on both servers"
+            ));
+        } else if !failures.is_empty() {
             obstacles.push(format!(
                 "server.{id} does not answer ({failures}); run this check there at the same time, \
                  and open these ports between the servers"

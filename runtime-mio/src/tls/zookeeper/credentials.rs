@@ -131,7 +131,7 @@ impl ZooKeeperTlsConfig {
     /// node's TLS configuration, if it has one.
     pub fn check(&self, node: Option<&TlsConfig>) -> Result<ZooKeeperCertificate, TlsError> {
         let node = node.map(TlsConfig::load).transpose()?;
-        let files = ListenerFiles::read(self, node.as_ref().map(|node| &node.files))?;
+        let files = ListenerFiles::read(self, node.as_ref().and_then(|node| node.files.as_pem()))?;
         Ok(ListenerCredentials::new(files, self)?.summary)
     }
 }

@@ -162,5 +162,5 @@ fn read_files(
     node: Option<&NodeTls>,
 ) -> Result<ListenerFiles, TlsError> {
     let node = node.map(NodeTls::credentials);
-    ListenerFiles::read(config, node.as_ref().map(|node| &node.files))
+    ListenerFiles::read(config, node.as_ref().and_then(|node| node.files.as_pem()))
 }

@@ -1,0 +1,161 @@
+//! One version of the stores of `ssl.quorum.*`, and the checks of the node's own certificate.
+
+use super::error::{TlsError, describe_refusal};
+use super::host_names::HostNames;
+use super::key_store::{KeyAndChain, StoreContents};
+use super::lifetime::{Deadline, Lifetime};
+use super::own_trust::OwnTrust;
+use super::quorum_settings::{KEY_STORE, QuorumSettings, TRUST_STORE};
+use super::quorum_trust::QuorumTrust;
+use super::server_hosts::{ServerHosts, normalize_host};
+use super::verifiers::check_supported;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, Error};
+use std::fmt;
+use std::sync::Arc;
+use x509_parser::parse_x509_certificate;
+use zabkeeper_client::parts::tls::{CertificateInfo, load_key};
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct QuorumStores {
+    key_store: StoreContents,
+    trust_store: StoreContents,
+}
+
+/// The checked contents of the stores.
+pub(super) struct QuorumIdentity {
+    pub(super) key: CertifiedKey,
+    pub(super) trust: QuorumTrust,
+    pub(super) lifetime: Lifetime,
+    pub(super) names: HostNames,
+}
+
+impl QuorumStores {
+    pub(super) fn read(settings: &QuorumSettings) -> Result<Self, TlsError> {
+        Ok(Self {
+            key_store: settings.key_store.read()?,
+            trust_store: settings.trust_store.read()?,
+        })
+    }
+
+    /// Fails if the other nodes would refuse this one, as far as its own files show. `previous` is
+    /// the trust that the result replaces.
+    pub(super) fn decode(
+        &self,
+        settings: &QuorumSettings,
+        previous: Option<&QuorumTrust>,
+    ) -> Result<QuorumIdentity, TlsError> {
+        let now = UnixTime::now();
+        let (key, holder, own_certificate) = self.decode_key(settings)?;
+        let trusted = self.trust_store.trusted_certificates()?;
+        let store = OwnTrust::for_setting(TRUST_STORE.location, trusted).map_err(|error| {
+            let path = settings.trust_store.path().display();
+            let message = format!("{path}: a CA is not usable ({error}); import it again");
+            TlsError::new(TRUST_STORE.location, message)
+        })?;
+        let server_hosts = match previous {
+            Some(previous) => previous.server_hosts.clone(),
+            None => {
+                settings.verifies_hosts.then(|| Arc::new(ServerHosts::of_lines(&settings.hosts)))
+            }
+        };
+        let own_ca = store.ca_deadline_for(&key.cert, now);
+        let trust = QuorumTrust { store, own_certificate, own_ca, server_hosts };
+        let lifetime = Lifetime { certificate: trust.store.chain_deadline(&key.cert), ca: own_ca };
+        check_holder(&holder, now).map_err(|problem| key_store_error(settings, problem))?;
+        // A trust store may list only the other servers. But if it has listed this one, the others
+        // probably have a copy of it, and would refuse a certificate that it lacks.
+        let was_listed = previous.is_some_and(|old| old.store.lists(&old.own_certificate));
+        if holder.subject != holder.issuer || was_listed {
+            check_issuer(settings, &trust.store, &key.cert, now)?;
+        }
+        let names = HostNames::of(&holder);
+        check_host(settings, &trust, &names)?;
+        Ok(QuorumIdentity { key, trust, lifetime, names })
+    }
+
+    /// Returns the key with its chain, and the holder's certificate.
+    fn decode_key(
+        &self,
+        settings: &QuorumSettings,
+    ) -> Result<(CertifiedKey, CertificateInfo, CertificateDer<'static>), TlsError> {
+        let KeyAndChain { key, chain } = self.key_store.key_and_chain()?;
+        let (mut chain, mut infos): (Vec<_>, Vec<_>) = chain.into_iter().unzip();
+        let key = load_key(&key, &chain).ok_or_else(|| {
+            let problem = "the key is damaged, or of an unsupported type; use P-256, P-384, \
+                           Ed25519, or RSA with 2048 to 4096 bits";
+            key_store_error(settings, problem)
+        })?;
+        let has_key = |der: &CertificateDer<'_>| {
+            let pair = parse_x509_certificate(der).ok().zip(key.public_key());
+            pair.is_some_and(|((_, parsed), key)| parsed.public_key().raw == key.as_ref())
+        };
+        let index = chain.iter().position(has_key).ok_or_else(|| {
+            key_store_error(settings, "the key matches no certificate; create the store again")
+        })?;
+        let certificate = chain.remove(index);
+        check_supported(&certificate)
+            .map_err(|error| key_store_error(settings, describe_refusal(&error)))?;
+        chain.insert(0, certificate.clone());
+        Ok((CertifiedKey::new(chain, key), infos.swap_remove(index), certificate))
+    }
+}
+
+fn check_holder(holder: &CertificateInfo, now: UnixTime) -> Result<(), String> {
+    if !holder.allows_server_auth || !holder.allows_client_auth {
+        return Err(
+            "the certificate needs the extended key usages serverAuth and clientAuth; issue \
+                    it again"
+                .to_owned(),
+        );
+    }
+    let deadline = Deadline::of(holder);
+    match deadline.describe_problem(now.as_secs()) {
+        Some(problem) if !deadline.is_valid(now.as_secs()) => {
+            Err(format!("the certificate {problem}; renew it, or check the clocks"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_issuer(
+    settings: &QuorumSettings,
+    store: &OwnTrust,
+    chain: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Result<(), TlsError> {
+    let Err(error) = store.verify_ignoring_ca_dates(chain, now) else { return Ok(()) };
+    let reason = match error {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+            "add it or its CA to the trust stores of all servers first".to_owned()
+        }
+        error => describe_refusal(&error),
+    };
+    let path = settings.trust_store.path().display();
+    Err(key_store_error(settings, format_args!("{path} does not accept the certificate: {reason}")))
+}
+
+/// ZooKeeper also tries the addresses of a name, and the name of an address. A node does not,
+/// because whoever can forge the answers of DNS could then make a client's certificate a node's.
+fn check_host(
+    settings: &QuorumSettings,
+    trust: &QuorumTrust,
+    names: &HostNames,
+) -> Result<(), TlsError> {
+    let Some(host) = settings.own_host.as_deref().and_then(normalize_host) else { return Ok(()) };
+    if names.covers(&host) || trust.names_a_server(names) {
+        return Ok(());
+    }
+    let problem = format!(
+        "the certificate is for {names}, but this server's line has {host}, and a node does not ask \
+         DNS whether they are the same; write the certificate's host in server.N on all servers, \
+         or issue a certificate that also names {host}"
+    );
+    Err(key_store_error(settings, problem))
+}
+
+fn key_store_error(settings: &QuorumSettings, problem: impl fmt::Display) -> TlsError {
+    let path = settings.key_store.path().display();
+    TlsError::new(KEY_STORE.location, format_args!("{path}: {problem}"))
+}

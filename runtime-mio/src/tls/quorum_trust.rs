@@ -1,0 +1,81 @@
+//! Decides which certificates are those of nodes, for a node that uses `ssl.quorum.*`.
+//!
+//! The trust store often accepts ZooKeeper's clients too. So it makes nobody a user or an admin,
+//! whatever names a certificate has.
+
+use super::error::refuse_certificate;
+use super::host_names::HostNames;
+use super::lifetime::Deadline;
+use super::own_trust::{OwnTrust, check_validity};
+use super::quorum_settings::TRUST_STORE;
+use super::server_hosts::ServerHosts;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::{CertificateError, Error};
+use std::sync::Arc;
+use zabkeeper_client::parts::tls::CertificateInfo;
+
+#[derive(Debug)]
+pub(super) struct QuorumTrust {
+    pub(super) store: OwnTrust,
+    /// Commands use it too. It counts even if the trust store lists only the other servers, or if
+    /// the node's own line has `0.0.0.0`.
+    pub(super) own_certificate: CertificateDer<'static>,
+    /// The deadline of the CA of this node's own certificate.
+    pub(super) own_ca: Deadline,
+    /// `None` with `ssl.quorum.hostnameVerification=false`.
+    pub(super) server_hosts: Option<Arc<ServerHosts>>,
+}
+
+impl QuorumTrust {
+    pub(super) fn verify_node(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        self.verify_node_ignoring_ca_dates(chain, now)?;
+        // The end of the nodes' own CA must not break up the ensemble. Java does not check it.
+        if chain.first() != Some(&self.own_certificate) && self.own_ca.is_valid(now.as_secs()) {
+            self.store.verify(chain, now)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn verify_node_ignoring_ca_dates(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let certificate = chain.first().ok_or(Error::NoCertificatesPresented)?;
+        let holder = CertificateInfo::parse(certificate).ok_or(CertificateError::BadEncoding)?;
+        if *certificate == self.own_certificate {
+            return check_validity(&holder, now);
+        }
+        let names = HostNames::of(&holder);
+        self.store.verify_ignoring_ca_dates(chain, now).map_err(|error| match error {
+            Error::InvalidCertificate(CertificateError::UnknownIssuer) => refuse_certificate(format!(
+                "the certificate for {names} is not trusted; if it is a server's, add it or its CA \
+                 to {}",
+                TRUST_STORE.location
+            )),
+            error => error,
+        })?;
+        if !holder.allows_server_auth || !holder.allows_client_auth {
+            return Err(refuse_certificate(format!(
+                "the certificate for {names} is not a server's, which needs the extended key usages \
+                 serverAuth and clientAuth"
+            )));
+        }
+        if !self.names_a_server(&names) {
+            return Err(refuse_certificate(format!(
+                "the certificate for {names} names the host of no server; if it is a server's, write \
+                 one of these in its line server.N, or issue it again"
+            )));
+        }
+        Ok(())
+    }
+
+    pub(super) fn names_a_server(&self, names: &HostNames) -> bool {
+        let Some(server_hosts) = &self.server_hosts else { return true };
+        server_hosts.all().iter().any(|host| names.covers(host))
+    }
+}
