@@ -8,6 +8,8 @@ mod limits;
 mod lines;
 mod local_users;
 pub(crate) mod machine;
+mod quorum_stores;
+mod quorum_tls;
 mod scripts;
 mod secured_quorum;
 mod settings;

@@ -2,7 +2,7 @@
 
 mod all_listeners;
 mod listener;
-mod pki;
+pub(super) mod pki;
 mod roles;
 
 use crate::cli_support::RunOutput;

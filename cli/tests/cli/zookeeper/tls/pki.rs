@@ -17,11 +17,11 @@ use std::sync::Arc;
 use zabkeeper_client::parts::tls::provider;
 use zabkeeper_runtime_mio::certs::Credentials;
 
-pub(super) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
+pub(crate) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
-pub(super) struct KeyStore {
-    pub(super) cert: String,
-    pub(super) key: String,
+pub(crate) struct KeyStore {
+    pub(crate) cert: String,
+    pub(crate) key: String,
 }
 
 impl From<Credentials> for KeyStore {
@@ -31,30 +31,30 @@ impl From<Credentials> for KeyStore {
 }
 
 /// A self-signed certificate, which need not be a CA's.
-pub(super) struct SelfSigned {
+pub(crate) struct SelfSigned {
     issuer: Issuer<'static, KeyPair>,
-    pub(super) store: KeyStore,
+    pub(crate) store: KeyStore,
 }
 
 impl SelfSigned {
-    pub(super) fn new(params: CertificateParams) -> Self {
+    pub(crate) fn new(params: CertificateParams) -> Self {
         let key = KeyPair::generate().unwrap();
         let cert = params.self_signed(&key).unwrap().pem();
         let store = KeyStore { cert, key: key.serialize_pem() };
         Self { issuer: Issuer::new(params, key), store }
     }
 
-    pub(super) fn ca(name: &str) -> Self {
+    pub(crate) fn ca(name: &str) -> Self {
         let mut params = params(name, &[]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self::new(params)
     }
 
-    pub(super) fn issue(&self, common_name: &str, names: &[&str]) -> KeyStore {
+    pub(crate) fn issue(&self, common_name: &str, names: &[&str]) -> KeyStore {
         self.sign(params(common_name, names))
     }
 
-    pub(super) fn sign(&self, params: CertificateParams) -> KeyStore {
+    pub(crate) fn sign(&self, params: CertificateParams) -> KeyStore {
         let key = KeyPair::generate().unwrap();
         let cert = params.signed_by(&key, &self.issuer).unwrap().pem();
         KeyStore { cert, key: key.serialize_pem() }
@@ -62,7 +62,7 @@ impl SelfSigned {
 }
 
 /// A certificate without extended key usages.
-pub(super) fn params(common_name: &str, names: &[&str]) -> CertificateParams {
+pub(crate) fn params(common_name: &str, names: &[&str]) -> CertificateParams {
     let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
     let mut params = CertificateParams::new(names).unwrap();
     params.distinguished_name = DistinguishedName::new();
@@ -73,18 +73,18 @@ pub(super) fn params(common_name: &str, names: &[&str]) -> CertificateParams {
 
 /// Connects to one address, and expects a certificate for `localhost`.
 #[derive(Clone)]
-pub(super) struct Dialer {
-    pub(super) addr: String,
-    pub(super) ca: String,
-    pub(super) version: &'static SupportedProtocolVersion,
+pub(crate) struct Dialer {
+    pub(crate) addr: String,
+    pub(crate) ca: String,
+    pub(crate) version: &'static SupportedProtocolVersion,
 }
 
 impl Dialer {
-    pub(super) fn new(addr: String, ca: &str) -> Self {
+    pub(crate) fn new(addr: String, ca: &str) -> Self {
         Self { addr, ca: ca.to_owned(), version: &TLS13 }
     }
 
-    pub(super) fn open(&self, store: Option<&KeyStore>) -> TlsStream {
+    pub(crate) fn open(&self, store: Option<&KeyStore>) -> TlsStream {
         self.open_with(store.map(|KeyStore { cert, key }| {
             let cert = CertificateDer::from_pem_slice(cert.as_bytes()).unwrap();
             let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
@@ -94,7 +94,7 @@ impl Dialer {
         }))
     }
 
-    pub(super) fn open_with(&self, resolver: Option<Arc<dyn ResolvesClientCert>>) -> TlsStream {
+    pub(crate) fn open_with(&self, resolver: Option<Arc<dyn ResolvesClientCert>>) -> TlsStream {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.ca.as_bytes()).unwrap()).unwrap();
         #[allow(deprecated, reason = "the program uses `ring`")]
@@ -114,7 +114,7 @@ impl Dialer {
     }
 
     /// Also fails if the reply does not end with `close_notify`.
-    pub(super) fn send_word(&self, store: Option<&KeyStore>, word: &str) -> io::Result<String> {
+    pub(crate) fn send_word(&self, store: Option<&KeyStore>, word: &str) -> io::Result<String> {
         let mut stream = self.open(store);
         stream.write_all(word.as_bytes())?;
         let mut reply = String::new();
@@ -123,12 +123,12 @@ impl Dialer {
     }
 
     /// `None` if the node accepts the TLS handshake, but opens no session.
-    pub(super) fn connect(&self, store: Option<&KeyStore>) -> Option<ZkClient<TlsStream>> {
+    pub(crate) fn connect(&self, store: Option<&KeyStore>) -> Option<ZkClient<TlsStream>> {
         ZkClient::try_connect_over(self.open(store))
     }
 
     #[track_caller]
-    pub(super) fn expect_alert(&self, store: Option<&KeyStore>) {
+    pub(crate) fn expect_alert(&self, store: Option<&KeyStore>) {
         let error = self.open(store).read(&mut [0]).unwrap_err();
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         assert!(matches!(cause, Some(rustls::Error::AlertReceived(_))), "{error}");
