@@ -1,4 +1,4 @@
-//! The files that a node needs for ZooKeeper's TLS port and for SASL, and how to create them.
+//! The files that a node needs for ZooKeeper's TLS port and for SASL.
 
 use super::file::{file_error, read_file};
 use super::realm::{DefaultRealm, default_realm};
@@ -16,7 +16,8 @@ const SASL_USERS_FILE: &str = "sasl-users";
 const CERTIFICATE_FILE: &str = "zookeeper-tls.pem";
 const KEY_FILE: &str = "zookeeper-tls.key";
 const CA_FILE: &str = "zookeeper-ca.pem";
-const INTERMEDIATE_STORE_FILE: &str = "zookeeper-tls.p12";
+const KEY_STORE_PASSWORD_FILE: &str = "key-store-password";
+const TRUST_STORE_PASSWORD_FILE: &str = "trust-store-password";
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -28,26 +29,134 @@ pub(super) struct TlsFields {
     key: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ca: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cert_password_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ca_password_file: Option<PathBuf>,
     client_auth: &'static str,
 }
 
 impl TlsFields {
+    /// Relative paths begin at `base_dir`. Passwords get fields only if the result `is_printed`; a
+    /// node that runs from `zoo.cfg` takes them from there.
     pub(super) fn new(
         tls: &TlsPort,
         addr: Option<String>,
+        base_dir: &Path,
+        is_printed: bool,
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
-        let cert = certificate_file(tls, remarks)?;
-        let key = decrypted_key_file(tls, remarks);
-        let ca = if tls.client_auth == "none" { None } else { Some(ca_file(tls, remarks)?) };
-        if ca.is_some() {
+        let mut fields = Self {
+            addr,
+            cert: CERTIFICATE_FILE.into(),
+            key: None,
+            ca: None,
+            cert_password_file: None,
+            ca_password_file: None,
+            client_auth: tls.client_auth,
+        };
+        let mut files = StoreFiles { base_dir, is_printed, remarks };
+        fields.set_key_store(tls, &mut files)?;
+        if tls.client_auth != "none" {
+            fields.set_trust_store(tls, &mut files)?;
             remarks.push(tls.location.diagnostic(
                 "unlike ZooKeeper, the node refuses client certificates with X.509 version 1, \
                  SHA-1, DSA, P-521, or RSA below 2,048 bits, and expired ones in the trust store; \
                  check yours with openssl x509 -text, and replace such certificates first",
             ));
         }
-        Ok(Self { addr, cert, key, ca, client_auth: tls.client_auth })
+        Ok(fields)
+    }
+
+    fn set_key_store(
+        &mut self,
+        tls: &TlsPort,
+        files: &mut StoreFiles<'_>,
+    ) -> Result<(), Diagnostic> {
+        let Some(store) = &tls.key_store else {
+            files.remarks.push(tls.location.diagnostic(format!(
+                "ssl.keyStore.location is missing; set it, or save the server's key and \
+                 certificates in PEM as {CERTIFICATE_FILE}, next to the node's configuration"
+            )));
+            return Ok(());
+        };
+        let is_pem = store.format == StoreFormat::Pem;
+        if !is_pem && files.prefers_converted(CERTIFICATE_FILE, store) {
+            return Ok(());
+        }
+        self.cert = absolute_path(&store.path)?;
+        if is_pem && store.has_password && files.prefers_converted(KEY_FILE, store) {
+            self.key = Some(KEY_FILE);
+        } else {
+            self.cert_password_file = files.password_file(store, KEY_STORE_PASSWORD_FILE)?;
+        }
+        Ok(())
+    }
+
+    fn set_trust_store(
+        &mut self,
+        tls: &TlsPort,
+        files: &mut StoreFiles<'_>,
+    ) -> Result<(), Diagnostic> {
+        self.ca = Some(CA_FILE.into());
+        let Some(store) = &tls.trust_store else {
+            files.remarks.push(tls.location.diagnostic(format!(
+                "ssl.trustStore.location is missing; set it, or save the CAs of the clients in PEM \
+                 as {CA_FILE}, next to the node's configuration"
+            )));
+            return Ok(());
+        };
+        if store.format == StoreFormat::Pem {
+            self.ca = Some(absolute_path(&store.path)?);
+        } else if !files.prefers_converted(CA_FILE, store) {
+            self.ca = Some(absolute_path(&store.path)?);
+            self.ca_password_file = files.password_file(store, TRUST_STORE_PASSWORD_FILE)?;
+        }
+        Ok(())
+    }
+}
+
+/// Chooses the files for a store, and remarks on the choice.
+struct StoreFiles<'a> {
+    base_dir: &'a Path,
+    is_printed: bool,
+    remarks: &'a mut Vec<Diagnostic>,
+}
+
+impl StoreFiles<'_> {
+    /// Release 0.5.0 needs stores converted into files with fixed names. Where one exists, the node
+    /// may not be allowed to read the store itself, or the store may be out of date.
+    fn prefers_converted(&mut self, name: &str, store: &JavaStore) -> bool {
+        let file = self.base_dir.join(name);
+        let exists = file.symlink_metadata().is_ok();
+        if exists {
+            self.remarks.push(store.path.location.diagnostic(format!(
+                "the converted file {} takes the place of {}; to use the store itself, let the \
+                 node's user read it and its password, remove that file, and restart the node",
+                file.display(),
+                store.path.key
+            )));
+        }
+        exists
+    }
+
+    /// A password is never printed, so the user must put it into a file called `name`.
+    fn password_file(
+        &mut self,
+        store: &JavaStore,
+        name: &str,
+    ) -> Result<Option<PathBuf>, Diagnostic> {
+        if !self.is_printed || !store.has_password {
+            return Ok(None);
+        }
+        if let Some(path) = &store.password_path {
+            return absolute_path(path).map(Some);
+        }
+        self.remarks.push(store.path.location.diagnostic(format!(
+            "save the store's password as {name}, next to the node's configuration, and let only \
+             the node's user read it"
+        )));
+        Ok(Some(name.into()))
     }
 }
 
@@ -172,72 +281,4 @@ impl LoginFields {
         }
         Ok(())
     }
-}
-
-fn certificate_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Result<PathBuf, Diagnostic> {
-    let Some(store) = &tls.key_store else {
-        remarks.push(tls.location.diagnostic(format!(
-            "ssl.keyStore.location is missing; save the server's key and certificates in PEM as \
-             {CERTIFICATE_FILE}, next to the node's configuration"
-        )));
-        return Ok(CERTIFICATE_FILE.into());
-    };
-    let path = shell_word(&store.path.value);
-    let extract =
-        |source: &str| format!("openssl pkcs12 -nodes -in {source} -out {CERTIFICATE_FILE}");
-    let command = match store.format {
-        StoreFormat::Pem => return absolute_path(&store.path),
-        StoreFormat::Pkcs12 => extract(&path),
-        _ => format!(
-            "keytool -importkeystore -srckeystore {path} -destkeystore {INTERMEDIATE_STORE_FILE} \
-             -deststoretype PKCS12 && {}",
-            extract(INTERMEDIATE_STORE_FILE)
-        ),
-    };
-    remarks.push(command_remark(store, "the key store must be in PEM", &command));
-    remarks.push(store.path.location.diagnostic(
-        "if OpenSSL 3 reports an unsupported algorithm, such as RC2, add -legacy to that command",
-    ));
-    Ok(CERTIFICATE_FILE.into())
-}
-
-fn decrypted_key_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Option<&'static str> {
-    let is_encrypted_pem = |it: &&JavaStore| it.format == StoreFormat::Pem && it.has_password;
-    let store = tls.key_store.as_ref().filter(is_encrypted_pem)?;
-    let command = format!("openssl pkey -in {} -out {KEY_FILE}", shell_word(&store.path.value));
-    remarks.push(command_remark(store, "the key must not be encrypted", &command));
-    Some(KEY_FILE)
-}
-
-fn ca_file(tls: &TlsPort, remarks: &mut Vec<Diagnostic>) -> Result<PathBuf, Diagnostic> {
-    remarks.push(match &tls.trust_store {
-        Some(store) if store.format == StoreFormat::Pem => return absolute_path(&store.path),
-        Some(store) => {
-            let path = shell_word(&store.path.value);
-            let command = format!("keytool -list -rfc -keystore {path} > {CA_FILE}");
-            let reason = "the trust store must be in PEM, and of the chain of a PrivateKeyEntry, \
-                          keep only Certificate[1], since Java trusts no other";
-            command_remark(store, reason, &command)
-        }
-        None => tls.location.diagnostic(format!(
-            "ssl.trustStore.location is missing; save the CAs of the clients in PEM as {CA_FILE}, \
-             next to the node's configuration"
-        )),
-    });
-    Ok(CA_FILE.into())
-}
-
-fn command_remark(store: &JavaStore, reason: &str, command: &str) -> Diagnostic {
-    let text = format!("{reason}; in the directory of the node's configuration, run `{command}`");
-    store.path.location.diagnostic(text)
-}
-
-/// The absolute path, quoted if a shell needs that.
-fn shell_word(path: &str) -> String {
-    let path =
-        std::path::absolute(path).map_or_else(|_| path.into(), |it| it.display().to_string());
-    if path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        return path;
-    }
-    format!("'{}'", path.replace('\'', r"'\''"))
 }

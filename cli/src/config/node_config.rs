@@ -232,7 +232,8 @@ impl ZooKeeperFields {
             ));
         }
         let tls = tls_port.map(|tls| {
-            TlsFields::new(tls, (tls.port > 0).then(|| listen_addr(&tls.host, tls.port)), remarks)
+            let addr = (tls.port > 0).then(|| listen_addr(&tls.host, tls.port));
+            TlsFields::new(tls, addr, &server.base_dir, !is_run, remarks)
         });
         let http_addr = |port: &Option<HttpPort>| {
             port.as_ref().filter(|_| is_run).map(|it| listen_addr(&it.host, it.port))

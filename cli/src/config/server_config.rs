@@ -27,6 +27,8 @@ pub(crate) struct ZkServerConfig {
     pub(crate) unseen_flags: Vec<Diagnostic>,
     /// The file of `zabkeeper.settings`.
     pub(super) settings: Option<PathBuf>,
+    /// The directory at which relative paths in the translated configuration begin.
+    pub(super) base_dir: PathBuf,
 }
 
 /// Where a server keeps its files, and what it needs to load them.
@@ -77,7 +79,16 @@ impl ZkServerConfig {
         let mut config = ZooConfig::with_unsupported_keys(main, dynamic)?;
         config.remarks.splice(..0, remarks);
         let settings = config.settings_file.as_ref().map(|it| path.with_file_name("").join(it));
-        Ok(Self { file: location_of(path), config, flags, flag_sources, unseen_flags, settings })
+        let base_dir = settings.as_deref().unwrap_or(path).with_file_name("");
+        Ok(Self {
+            file: location_of(path),
+            config,
+            flags,
+            flag_sources,
+            unseen_flags,
+            settings,
+            base_dir,
+        })
     }
 
     pub(crate) fn read_layout(path: &Path) -> Result<ZkLayout, Failure> {

@@ -7,6 +7,7 @@ mod decoders;
 mod history_files;
 mod jaas_files;
 mod key_files;
+mod key_stores;
 mod state;
 mod wire;
 mod zookeeper;
@@ -20,6 +21,7 @@ pub use decoders::{configuration, journal_files, journal_records};
 pub use history_files::history_files;
 pub use jaas_files::jaas_files;
 pub use key_files::key_files;
+pub use key_stores::key_stores;
 pub use state::{snapshots, tree_commands};
 pub use wire::{client_frames, datagrams, peer_frames};
 pub use zookeeper::{zookeeper_config, zookeeper_packets};
@@ -47,6 +49,7 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("authenticated_datagrams", authenticated_datagrams),
     ("access_checks", access_checks),
     ("key_files", key_files),
+    ("key_stores", key_stores),
     ("history_files", history_files),
 ];
 

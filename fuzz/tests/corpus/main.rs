@@ -142,6 +142,7 @@ fn seed_corpus() -> BTreeMap<&'static str, SeedFiles> {
         ("authenticated_datagrams", random_seeds(6)),
         ("access_checks", random_seeds(12)),
         ("key_files", numbered_seed_files("file", security_seeds::key_files())),
+        ("key_stores", numbered_seed_files("store", security_seeds::key_stores())),
     ])
 }
 

@@ -141,3 +141,17 @@ pub(crate) fn key_files() -> Vec<Vec<u8>> {
     let token = format!("zkt_{}\n", "0".repeat(64)).into_bytes();
     inputs.into_iter().map(<[u8]>::to_vec).chain([token]).collect()
 }
+
+/// The target adds the digest of a JKS store again. PKCS12 stores without a MAC survive changes.
+pub(crate) fn key_stores() -> Vec<Vec<u8>> {
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime-mio/tests/key_stores");
+    let seed = |name: &str| {
+        let mut bytes = std::fs::read(format!("{dir}/{name}")).unwrap();
+        let is_jks = name.ends_with(".jks");
+        if is_jks {
+            bytes.truncate(bytes.len() - ring::digest::SHA1_OUTPUT_LEN);
+        }
+        [vec![u8::from(is_jks)], bytes].concat()
+    };
+    ["keytool.jks", "trust.jks", "plain.p12", "no-mac.p12", "openssl-legacy.p12"].map(seed).into()
+}

@@ -11,7 +11,9 @@ use super::server::{JoinConfig, ServerConfig};
 use super::tls::take_tls;
 use super::zookeeper::{ZooCfgSettings, ZooKeeperConfig};
 use crate::storage::StorageEngine;
-use crate::tls::{TlsConfig, TlsError, ZOOKEEPER_PORT_CONFLICT, ZooKeeperCertificate};
+use crate::tls::{
+    ListenerStores, TlsConfig, TlsError, ZOOKEEPER_PORT_CONFLICT, ZooKeeperCertificate,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
@@ -217,6 +219,9 @@ impl ServerOptions {
             let address_limit = self.node.net.clients_of_one;
             port.zoo_cfg =
                 Some(ZooCfgSettings::new(config, address_limit, port.max_session_millis));
+            if let Some((listener, tls_port)) = port.tls.as_mut().zip(config.tls.as_ref()) {
+                listener.zoo_cfg_stores = ListenerStores::from_zoo_cfg(tls_port);
+            }
         }
     }
 

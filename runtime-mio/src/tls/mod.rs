@@ -56,12 +56,14 @@ pub(crate) use server_hosts::HostSource;
 pub(crate) use settings::{TlsSettings, ZOOKEEPER_PORT_CONFLICT};
 pub(crate) use sniff::{LATE_CLIENT_HELLO, UNEXPECTED_CLIENT_HELLO, is_client_hello};
 pub(crate) use trust::unix_time;
-pub(crate) use zookeeper::ZooKeeperTls;
+pub(crate) use zookeeper::{ListenerStores, ZooKeeperTls};
 
-/// What a connection passes before it reaches the event loop. Public only for fuzzing.
+/// The readers of key stores, and what a connection passes before it reaches the event loop. Public
+/// only for fuzzing.
 #[doc(hidden)]
 pub mod fuzzing {
     pub use crate::tls::handshake::exchange::{ExchangeError, PendingHandshake};
+    pub use crate::tls::key_store::decode_store;
     pub use crate::tls::sniff::{SNIFF_BYTES, is_client_hello};
 }
 

@@ -14,6 +14,7 @@ pub const JAAS_FLAG: &str = "java.security.auth.login.config";
 const MAX_BUFFER_FLAG: &str = "jute.maxbuffer";
 const KERBEROS_FILE_FLAG: &str = "java.security.krb5.conf";
 const KERBEROS_REALM_FLAG: &str = "java.security.krb5.realm";
+const PASSWORD_PLACEHOLDER: &str = "REPLACE_WITH_PASSWORD";
 const AGENT_PREFIX: &str = "-javaagent:";
 /// The beginnings of the arguments with which Java reads further options from a file.
 const OPTIONS_FILE_PREFIXES: [&str; 3] = ["@", "-XX:VMOptionsFile=", "-XX:Flags="];
@@ -184,9 +185,14 @@ impl JavaFlags {
     }
 
     /// The flags that a node reads, for `SERVER_JVMFLAGS`. It cannot hold a value with a space.
+    /// A placeholder stands for each password.
     pub fn to_variable(&self) -> String {
         let flags = self.by_name.values().filter(|it| is_read(&it.key) && fits_variable(it));
-        flags.map(|it| format!("-D{}={}", it.key, it.value)).collect::<Vec<_>>().join(" ")
+        let words = flags.map(|flag| {
+            let value = if flag.is_password() { PASSWORD_PLACEHOLDER } else { &flag.value };
+            format!("-D{}={value}", flag.key)
+        });
+        words.collect::<Vec<_>>().join(" ")
     }
 
     /// Returns an error for each difference from the flags of a running ZooKeeper that changes what
@@ -196,7 +202,9 @@ impl JavaFlags {
         // The flags that are hidden may add to the visible ones, and override them.
         let is_complete = running.doubt.is_none();
         let is_missing = |flag: &&Property| {
-            self.value(&flag.key).is_none_or(|value| is_complete && value != flag.value)
+            // A wrong password shows when its store is opened, and does no harm if none is.
+            let must_be_equal = is_complete && !flag.is_password();
+            self.value(&flag.key).is_none_or(|value| must_be_equal && value != flag.value)
         };
         let missing = running.by_name.values().filter(matters).filter(is_missing).map(|flag| {
             let remedy = match key_in_file(&flag.key) {
@@ -440,6 +448,18 @@ mod tests {
         {
             assert!(remarks.contains(part), "{remarks}");
         }
+    }
+
+    #[test]
+    fn passwords_are_not_shown_but_must_be_set() {
+        let running = flags("-Dzookeeper.ssl.keyStore.password=secret");
+        assert!(!format!("{running:?}").contains("secret"));
+        let shown = running.to_variable();
+        assert_eq!(shown, "-Dzookeeper.ssl.keyStore.password=REPLACE_WITH_PASSWORD");
+        let main = Properties::parse("f", b"").unwrap();
+        assert_eq!(flags(&shown).compare_with_running(&running, &main), []);
+        let errors = format!("{:?}", flags("").compare_with_running(&running, &main));
+        assert!(errors.contains("would lack") && !errors.contains("secret"), "{errors}");
     }
 
     #[test]

@@ -3,10 +3,11 @@
 use super::diagnostic::{Diagnostic, Location};
 use super::encoding::decode_text;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::RangeInclusive;
 
 /// A key and its value. As in ZooKeeper, both are trimmed.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct Property {
     pub key: String,
@@ -14,7 +15,21 @@ pub struct Property {
     pub location: Location,
 }
 
+impl fmt::Debug for Property {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Property")
+            .field("key", &self.key)
+            .field("value", &if self.is_password() { ".." } else { &self.value })
+            .field("location", &self.location)
+            .finish()
+    }
+}
+
 impl Property {
+    pub(super) fn is_password(&self) -> bool {
+        self.key.to_ascii_lowercase().ends_with("password") && !self.value.is_empty()
+    }
+
     /// The key without the prefix of a system property, which people also write in this file.
     pub(super) fn name(&self) -> &str {
         self.key.strip_prefix("zookeeper.").unwrap_or(&self.key)

@@ -1,5 +1,6 @@
 //! Tests `zookeeper config`. Each result must pass `server --check`.
 
+use super::tls::key_stores::{PASSWORD, store};
 use crate::cli_support::{RunOutput, run_with_input, to_run_output, zabkeeper_command};
 use serde_json::{Value, json};
 use std::fs;
@@ -199,32 +200,39 @@ fn pem_stores_and_sasl_carry_over_without_opening_a_plain_port() {
 }
 
 #[test]
-fn remarks_say_how_to_convert_other_stores() {
-    for (lines, expected) in [
-        ("ssl.keyStore.location=/k.jks", "`keytool -importkeystore -srckeystore /k.jks "),
-        (
-            "ssl.keyStore.location=/a b.p12",
-            "`openssl pkcs12 -nodes -in '/a b.p12' -out zookeeper-tls.pem`",
-        ),
-        ("ssl.keyStore.location=/k.p12", "add -legacy"),
-        ("ssl.keyStore.location=/k.pem", "`openssl pkey -in /k.pem -out zookeeper-tls.key`"),
-        (
-            "ssl.trustStore.location=/t.p12",
-            "`keytool -list -rfc -keystore /t.p12 > zookeeper-ca.pem`",
-        ),
-        ("ssl.trustStore.location=/t.jks", "keep only Certificate[1]"),
-        ("", "zoo.cfg:6: ssl.keyStore.location is missing"),
-    ] {
-        let zoo_cfg =
-            format!("{ENSEMBLE}secureClientPort=2281\nssl.keyStore.password=hunter2\n{lines}");
-        let output = ConfigDir::new(zoo_cfg).run(&["zookeeper", "config", "zoo.cfg", "--id", "1"]);
-        assert!(output.stderr.contains(expected), "{output:#?}");
-        assert!(!format!("{output:?}").contains("hunter2"), "{output:#?}");
-        let config: Value = serde_json::from_str(&output.stdout).unwrap();
-        assert_eq!(config["ZooKeeperAddr"], "[::]:2181");
-        assert_eq!(config["ZooKeeper"]["Tls"]["Ca"], "zookeeper-ca.pem");
-        assert_eq!(config["ZooKeeper"]["Tls"]["ClientAuth"], "need");
-    }
+fn stores_carry_over_with_files_for_their_passwords() {
+    let dir = ConfigDir::new(
+        "dataDir=/d\nsecureClientPort=2281\nssl.keyStore.location=k.jks\n\
+         ssl.keyStore.password=store-secret\nssl.trustStore.location=t.p12\n\
+         ssl.trustStore.password=unused-secret\nssl.trustStore.passwordPath=t.txt",
+    );
+    let dir = dir.with_file("k.jks", store("keytool.jks")).with_file("t.p12", store("trust.p12"));
+    let dir = dir.with_file("key-store-password", PASSWORD).with_file("t.txt", PASSWORD);
+    let (config, remarks) = dir.convert(&[]);
+    let base = dir.0.path().canonicalize().unwrap();
+    let tls = json!({
+        "Addr": "[::]:2281",
+        "Cert": base.join("k.jks"),
+        "CertPasswordFile": "key-store-password",
+        "Ca": base.join("t.p12"),
+        "CaPasswordFile": base.join("t.txt"),
+        "ClientAuth": "need",
+    });
+    assert_eq!(config["ZooKeeper"]["Tls"], tls);
+    assert!(remarks.contains("zoo.cfg:3: save the store's password as key-store-password"));
+    assert!(!format!("{config}{remarks}").contains("-secret"), "{config}{remarks}");
+}
+
+#[test]
+fn remarks_name_the_files_that_replace_missing_stores() {
+    let zoo_cfg = format!("{ENSEMBLE}secureClientPort=2281\nssl.keyStore.password=hunter2");
+    let output = ConfigDir::new(zoo_cfg).run(&["zookeeper", "config", "zoo.cfg", "--id", "1"]);
+    assert!(output.stderr.contains("zoo.cfg:6: ssl.keyStore.location is missing"), "{output:#?}");
+    assert!(!format!("{output:?}").contains("hunter2"), "{output:#?}");
+    let config: Value = serde_json::from_str(&output.stdout).unwrap();
+    assert_eq!(config["ZooKeeperAddr"], "[::]:2181");
+    assert_eq!(config["ZooKeeper"]["Tls"]["Ca"], "zookeeper-ca.pem");
+    assert_eq!(config["ZooKeeper"]["Tls"]["ClientAuth"], "need");
 }
 
 #[test]

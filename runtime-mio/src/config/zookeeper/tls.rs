@@ -9,7 +9,8 @@ use crate::tls::{ClientAuth, ZooKeeperTlsConfig};
 use std::path::Path;
 use std::time::Duration;
 
-const KNOWN_FIELDS: [&str; 6] = ["Addr", "Cert", "Key", "Ca", "ClientAuth", "ReloadMs"];
+const KNOWN_FIELDS: [&str; 8] =
+    ["Addr", "Cert", "Key", "Ca", "CertPasswordFile", "CaPasswordFile", "ClientAuth", "ReloadMs"];
 
 /// Takes `Tls` from the fields of `ZooKeeper`. `replacement_addr` takes precedence over its `Addr`.
 /// `unified_addr` is `ZooKeeperAddr`, if that accepts TLS too.
@@ -35,6 +36,8 @@ pub(super) fn take_listener(
     config.cert = take_path(&mut fields, "Cert", None)?;
     config.key = take_path(&mut fields, "Key", None)?;
     config.ca = take_path(&mut fields, "Ca", None)?;
+    config.cert_password_file = take_path(&mut fields, "CertPasswordFile", None)?;
+    config.ca_password_file = take_path(&mut fields, "CaPasswordFile", None)?;
     if let Some(text) = fields.take_string("ClientAuth")? {
         let known = ClientAuth::ALL.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(&text));
         config.client_auth = known.ok_or_else(|| {
@@ -51,7 +54,13 @@ pub(super) fn resolve_listener_files(
     config: &mut ZooKeeperTlsConfig,
     config_file: &Path,
 ) -> Result<(), ConfigError> {
-    let files = [("Cert", &mut config.cert), ("Key", &mut config.key), ("Ca", &mut config.ca)];
+    let files = [
+        ("Cert", &mut config.cert),
+        ("Key", &mut config.key),
+        ("Ca", &mut config.ca),
+        ("CertPasswordFile", &mut config.cert_password_file),
+        ("CaPasswordFile", &mut config.ca_password_file),
+    ];
     for (name, file) in files {
         if let Some(file) = file {
             *file = resolve_path_field(config_file, &format!("ZooKeeper.Tls.{name}"), file)?;

@@ -1,30 +1,35 @@
 //! One version of a store, and the key and certificates in it.
 
-use super::store::StoreSettings;
+use super::entries::{Certificates, KeyAndChain};
+use super::error::StoreProblem;
+use super::format::{BinaryFormat, detect};
+#[cfg(not(feature = "server"))]
+use super::no_readers as readers;
+#[cfg(feature = "server")]
+use super::readers;
+use super::settings::StoreSettings;
 use crate::tls::error::TlsError;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::PrivateKeyDer;
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile};
+use std::sync::{Arc, OnceLock};
+use zabkeeper_client::parts::tls::{TlsFile, TlsFileError};
 
-/// At least one certificate.
-pub(crate) type Certificates = Vec<(CertificateDer<'static>, CertificateInfo)>;
-
-/// The key of a key store. Nothing has checked yet that it matches a certificate.
-pub(crate) struct KeyAndChain {
-    pub(crate) key: PrivateKeyDer<'static>,
-    /// The holder's certificate is the first, except in a PEM file, whose order is kept.
-    pub(crate) chain: Certificates,
-}
+const ENCRYPTED_KEY_START: &str = "-----BEGIN ENCRYPTED PRIVATE KEY-----";
 
 /// The bytes of a store, and its password. Comparing two shows whether either has changed.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct StoreContents {
+#[derive(Clone)]
+pub(crate) struct StoreContents(Arc<StoreVersion>);
+
+struct StoreVersion {
     path: PathBuf,
     settings: StoreSettings,
-    bytes: Arc<[u8]>,
-    password: String,
+    bytes: Vec<u8>,
+    /// Plain PEM needs no password, so it works even if that cannot be read.
+    password: Result<String, StoreProblem>,
+    key: OnceLock<Result<KeyAndChain, TlsError>>,
+    trusted: OnceLock<Result<Certificates, TlsError>>,
 }
 
 impl StoreContents {
@@ -32,34 +37,114 @@ impl StoreContents {
         path: &Path,
         settings: StoreSettings,
         bytes: Vec<u8>,
-        password: String,
+        password: Result<String, StoreProblem>,
     ) -> Self {
-        Self { path: path.to_owned(), settings, bytes: bytes.into(), password }
+        Self(Arc::new(StoreVersion {
+            path: path.to_owned(),
+            settings,
+            bytes,
+            password,
+            key: OnceLock::new(),
+            trusted: OnceLock::new(),
+        }))
     }
 
     /// The only private key of a key store, with its certificates.
     pub(crate) fn key_and_chain(&self) -> Result<KeyAndChain, TlsError> {
-        let file = self.as_pem();
-        let chain = file.certificates().map_err(|error| self.error(error))?;
-        Ok(KeyAndChain { key: file.private_key().map_err(|error| self.error(error))?, chain })
+        self.0.key.get_or_init(|| self.0.without_panic(StoreVersion::decode_key)).clone()
     }
 
     /// The certificates that ZooKeeper trusts if this is its trust store.
     pub(crate) fn trusted_certificates(&self) -> Result<Certificates, TlsError> {
-        self.as_pem().certificates().map_err(|error| self.error(error))
+        self.0.trusted.get_or_init(|| self.0.without_panic(StoreVersion::decode_trusted)).clone()
     }
 
-    fn as_pem(&self) -> TlsFile {
-        TlsFile::from_bytes(&self.path, self.bytes.to_vec())
+    /// An error that names the setting and the file.
+    pub(crate) fn error(&self, message: impl fmt::Display) -> TlsError {
+        let StoreVersion { path, settings, .. } = &*self.0;
+        TlsError::new(settings.location, format_args!("{}: {message}", path.display()))
     }
 
-    fn error(&self, message: impl fmt::Display) -> TlsError {
-        TlsError::new(self.settings.location, message)
+    #[cfg(test)]
+    pub(super) fn is_decoded(&self) -> bool {
+        self.0.key.get().is_some()
     }
 }
 
+impl StoreVersion {
+    fn decode_key(&self) -> Result<KeyAndChain, TlsError> {
+        if let Some(format) = self.format()? {
+            let key = readers::key(format, &self.bytes, self.password()?);
+            return key.map_err(|problem| self.describe(&problem));
+        }
+        let file = self.as_pem();
+        let chain = file.certificates().map_err(|error| self.pem_error(&error))?;
+        let key = file.private_key().or_else(|error| self.decrypt_pem_key(&error))?;
+        Ok(KeyAndChain { key, chain })
+    }
+
+    /// `error` is the reason why the file has no plain key.
+    fn decrypt_pem_key(&self, error: &TlsFileError) -> Result<PrivateKeyDer<'static>, TlsError> {
+        let text = String::from_utf8_lossy(&self.bytes);
+        let (_, rest) =
+            text.split_once(ENCRYPTED_KEY_START).ok_or_else(|| self.pem_error(error))?;
+        let base64 = rest.split('-').next().unwrap_or(rest);
+        readers::pem_key(base64, self.password()?).map_err(|problem| self.describe(&problem))
+    }
+
+    fn decode_trusted(&self) -> Result<Certificates, TlsError> {
+        match self.format()? {
+            Some(format) => readers::trusted(format, &self.bytes, self.password()?)
+                .map_err(|problem| self.describe(&problem)),
+            None => self.as_pem().certificates().map_err(|error| self.pem_error(&error)),
+        }
+    }
+
+    /// A defect in a parser of certificates must not end the node, or the thread that reloads.
+    fn without_panic<T>(&self, decode: fn(&Self) -> Result<T, TlsError>) -> Result<T, TlsError> {
+        catch_unwind(AssertUnwindSafe(|| decode(self)))
+            .unwrap_or_else(|_| Err(self.describe(&StoreProblem::Damaged)))
+    }
+
+    fn format(&self) -> Result<Option<BinaryFormat>, TlsError> {
+        detect(&self.bytes).map_err(|problem| self.describe(&problem))
+    }
+
+    fn password(&self) -> Result<&str, TlsError> {
+        self.password.as_deref().map_err(|problem| self.describe(problem))
+    }
+
+    fn as_pem(&self) -> TlsFile {
+        TlsFile::from_bytes(&self.path, self.bytes.clone())
+    }
+
+    fn describe(&self, problem: &StoreProblem) -> TlsError {
+        problem.describe(&self.path, self.settings)
+    }
+
+    fn pem_error(&self, error: &TlsFileError) -> TlsError {
+        TlsError::new(self.settings.location, error)
+    }
+}
+
+impl PartialEq for StoreContents {
+    fn eq(&self, other: &Self) -> bool {
+        let (own, other) = (&self.0, &other.0);
+        own.path == other.path && own.bytes == other.bytes && own.password == other.password
+    }
+}
+
+impl Eq for StoreContents {}
+
 impl fmt::Debug for StoreContents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoreContents").field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("StoreContents").field("path", &self.0.path).finish_non_exhaustive()
     }
+}
+
+/// Counts the certificates of a file as a key store, and as a trust store. It lets panics through.
+pub fn decode_store(path: &Path, bytes: &[u8], password: &str) -> [Result<usize, TlsError>; 2] {
+    let settings = StoreSettings { location: "location", password: "password" };
+    let store = StoreContents::new(path, settings, bytes.to_vec(), Ok(password.to_owned())).0;
+    [store.decode_key().map(|key| key.chain.len()), store.decode_trusted().map(|all| all.len())]
 }

@@ -1,8 +1,13 @@
 //! The reasons why a store cannot be used.
 
-use super::store::{MAX_PASSWORD_BYTES, MAX_STORE_BYTES, StoreSettings};
+use super::settings::{MAX_PASSWORD_BYTES, MAX_ROUNDS, MAX_STORE_BYTES, StoreSettings};
 use crate::tls::error::TlsError;
 use std::path::{Path, PathBuf};
+
+const CONVERT: &str =
+    "keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12";
+const PROTECT_AGAIN: &str = "write it again with the defaults of `keytool -importkeystore` or \
+                             `openssl pkcs12 -export`, or a PEM key with `openssl pkcs8 -topk8`";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum StoreProblem {
@@ -10,6 +15,20 @@ pub(super) enum StoreProblem {
     TooLarge,
     UnreadablePassword(PathBuf, String),
     PasswordTooLarge(PathBuf),
+    Jceks,
+    Bcfks,
+    #[cfg(not(feature = "server"))]
+    NeedsFeature,
+    Damaged,
+    WrongPassword,
+    WrongKeyPassword,
+    /// The object identifier of the algorithm.
+    UnsupportedAlgorithm(String),
+    TooManyRounds,
+    NoKey,
+    SeveralKeys,
+    NoChain,
+    NoTrustedEntry,
 }
 
 impl StoreProblem {
@@ -35,6 +54,48 @@ impl StoreProblem {
                 "its password in {} has more than {MAX_PASSWORD_BYTES} bytes; check {password}",
                 file.display()
             ),
+            Self::Jceks => {
+                format!("is a JCEKS store; convert it with `{CONVERT} -srcstoretype JCEKS`")
+            }
+            Self::Bcfks => format!(
+                "is a BCFKS store; convert it with `{CONVERT} -srcstoretype BCFKS -providerpath \
+                 bc-fips.jar -providerclass \
+                 org.bouncycastle.jcajce.provider.BouncyCastleFipsProvider`"
+            ),
+            #[cfg(not(feature = "server"))]
+            Self::NeedsFeature => "is a Java key store or an encrypted key; use plain PEM, or \
+                                   build zabkeeper-runtime-mio with its feature `server`"
+                .to_owned(),
+            Self::Damaged => "is damaged or cut off; copy the file again".to_owned(),
+            Self::WrongPassword => format!(
+                "the password is wrong or missing, or the file is damaged; check {password}"
+            ),
+            Self::WrongKeyPassword => "the key has another password than the store; give it the \
+                                       store's with `keytool -keypasswd -keystore FILE -alias NAME`"
+                .to_owned(),
+            Self::UnsupportedAlgorithm(oid) => {
+                format!("is protected with the unsupported algorithm {oid}; {PROTECT_AGAIN}")
+            }
+            Self::TooManyRounds => {
+                format!("needs more than {MAX_ROUNDS} rounds of key derivation; {PROTECT_AGAIN}")
+            }
+            Self::NoKey => "has no private key; check that it is the key store, and not the trust \
+                            store"
+                .to_owned(),
+            Self::SeveralKeys => format!(
+                "has several private keys; copy the server's into its own store with \
+                 `{CONVERT} -srcalias NAME`"
+            ),
+            Self::NoChain => "has no certificate for its key; add it with `keytool -importcert \
+                              -keystore FILE -alias NAME -file CERTIFICATE`"
+                .to_owned(),
+            Self::NoTrustedEntry => {
+                "has no trusted certificate: as in ZooKeeper, neither the chain \
+                                     of a key counts, nor what `openssl pkcs12` adds without \
+                                     -jdktrust; add each CA with `keytool -importcert -keystore \
+                                     FILE -alias NAME -file CERTIFICATE`"
+                    .to_owned()
+            }
         };
         TlsError::new(settings.location, format_args!("{}: {text}", path.display()))
     }

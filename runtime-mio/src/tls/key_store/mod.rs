@@ -4,8 +4,21 @@
 //! so it must not happen on the event loop.
 
 mod contents;
+mod entries;
 mod error;
+mod format;
+#[cfg(not(feature = "server"))]
+mod no_readers;
+#[cfg(feature = "server")]
+mod readers;
+mod settings;
 mod store;
 
-pub(crate) use contents::{Certificates, KeyAndChain, StoreContents};
-pub(crate) use store::{KeyStore, StorePassword, StoreSettings};
+pub(crate) use contents::StoreContents;
+pub use contents::decode_store;
+pub(crate) use entries::KeyAndChain;
+pub(crate) use settings::StoreSettings;
+pub(crate) use store::{KeyStore, StorePassword};
+
+#[cfg(all(test, feature = "server"))]
+mod tests;

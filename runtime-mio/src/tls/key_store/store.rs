@@ -2,6 +2,7 @@
 
 use super::contents::StoreContents;
 use super::error::StoreProblem;
+use super::settings::{MAX_PASSWORD_BYTES, MAX_STORE_BYTES, StoreSettings};
 use crate::tls::error::TlsError;
 use std::fs::File;
 use std::io::Read;
@@ -9,19 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 use zabkeeper_zookeeper::zoo_cfg::JavaStore;
-
-/// As for other files of TLS. A store with all public CAs has about 200 KiB.
-pub(super) const MAX_STORE_BYTES: usize = 4 << 20;
-pub(super) const MAX_PASSWORD_BYTES: usize = 4096;
-
-/// The names by which errors refer to the settings of a store.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct StoreSettings {
-    /// For example, `ssl.keyStore.location`.
-    pub(crate) location: &'static str,
-    /// For example, `ssl.keyStore.password or .passwordPath`.
-    pub(crate) password: &'static str,
-}
 
 /// The password of a store and of its key.
 #[derive(Clone, PartialEq, Eq)]
@@ -96,8 +84,7 @@ impl KeyStore {
         let bytes = read_at_most(&self.path, MAX_STORE_BYTES)
             .map_err(|error| describe(StoreProblem::Unreadable(error.to_string())))?
             .ok_or_else(|| describe(StoreProblem::TooLarge))?;
-        let password = self.password.read().map_err(describe)?;
-        let contents = StoreContents::new(&self.path, self.settings, bytes, password);
+        let contents = StoreContents::new(&self.path, self.settings, bytes, self.password.read());
         let mut last_read = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
         last_read.take_if(|last| *last != contents);
         Ok(last_read.get_or_insert(contents).clone())

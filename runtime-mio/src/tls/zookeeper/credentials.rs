@@ -1,10 +1,11 @@
 //! One generation of the listener's certificate and CAs.
 
 use super::client_trust::{CA_FIELD, OwnTrust};
-use super::config::ZooKeeperTlsConfig;
+use super::config::{CERT_SETTINGS, ListenerStores, ZooKeeperTlsConfig};
 use crate::tls::config::TlsConfig;
 use crate::tls::credentials::CredentialFiles;
 use crate::tls::error::TlsError;
+use crate::tls::key_store::{KeyAndChain, KeyStore, StoreContents};
 use crate::tls::lifetime::{Deadline, describe_remaining};
 use crate::tls::listener::ClientAuth;
 use crate::tls::names::{RESERVED_SUFFIX, quote};
@@ -17,33 +18,63 @@ use std::sync::Arc;
 use x509_parser::parse_x509_certificate;
 use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile, load_key};
 
-const CERT_FIELD: &str = "ZooKeeper.Tls.Cert";
+const CERT_FIELD: &str = CERT_SETTINGS.location;
 const KEY_FIELD: &str = "ZooKeeper.Tls.Key";
 
 /// The contents of the listener's files.
 #[derive(PartialEq, Eq)]
 pub(super) struct ListenerFiles {
-    cert: TlsFile,
-    key: TlsFile,
-    ca: Option<TlsFile>,
+    identity: IdentityFiles,
+    ca: Option<StoreContents>,
+}
+
+#[derive(PartialEq, Eq)]
+enum IdentityFiles {
+    Store(StoreContents),
+    Separate { cert: TlsFile, key: TlsFile },
+}
+
+impl IdentityFiles {
+    fn key_and_chain(&self) -> Result<KeyAndChain, TlsError> {
+        match self {
+            Self::Store(store) => store.key_and_chain(),
+            Self::Separate { cert, key } => Ok(KeyAndChain {
+                chain: cert.certificates().map_err(|error| TlsError::new(CERT_FIELD, error))?,
+                key: key.private_key().map_err(|error| TlsError::new(KEY_FIELD, error))?,
+            }),
+        }
+    }
+
+    /// `field` is at fault if there are two files.
+    fn error(&self, field: &'static str, message: &str) -> TlsError {
+        match self {
+            Self::Store(store) => store.error(message),
+            Self::Separate { .. } => TlsError::new(field, message),
+        }
+    }
 }
 
 impl ListenerFiles {
     /// `node` has the files that the node has verified and uses now, if it has TLS.
     pub(super) fn read(
         config: &ZooKeeperTlsConfig,
+        stores: &ListenerStores,
         node: Option<&CredentialFiles>,
     ) -> Result<Self, TlsError> {
         let read = |field, path: &Path| TlsFile::read(path).map_err(|it| TlsError::new(field, it));
-        let (cert, key) = match (&config.cert, &config.key, node) {
-            (Some(cert), key, _) => {
-                (read(CERT_FIELD, cert)?, read(KEY_FIELD, key.as_ref().unwrap_or(cert))?)
+        let identity = match (&stores.key, &config.cert, &config.key, node) {
+            (Some(store), ..) => IdentityFiles::Store(store.read()?),
+            (None, Some(cert), Some(key), _) => IdentityFiles::Separate {
+                cert: read(CERT_FIELD, cert)?,
+                key: read(KEY_FIELD, key)?,
+            },
+            (None, _, None, Some(node)) => {
+                IdentityFiles::Separate { cert: node.cert.clone(), key: node.key.clone() }
             }
-            (None, None, Some(node)) => (node.cert.clone(), node.key.clone()),
-            (None, Some(_), _) => {
+            (None, None, Some(_), _) => {
                 return Err(TlsError::new(CERT_FIELD, "missing; name the certificate of Key"));
             }
-            (None, None, None) => {
+            (None, _, None, None) => {
                 let message = "missing, and the node has no Tls; name the listener's certificate";
                 return Err(TlsError::new(CERT_FIELD, message));
             }
@@ -53,19 +84,18 @@ impl ListenerFiles {
                            ClientAuth to none";
             return Err(TlsError::new(CA_FIELD, message));
         }
-        let ca = config.ca.as_deref().map(|path| read(CA_FIELD, path)).transpose()?;
-        Ok(Self { cert, key, ca })
+        let ca = stores.trust.as_ref().map(KeyStore::read).transpose()?;
+        Ok(Self { identity, ca })
     }
 
     /// Unlike a node's certificate, this one may be self-signed, and needs no particular name.
     fn parse_identity(&self) -> Result<(CertifiedKey, CertificateInfo, Deadline), TlsError> {
-        let certificates = self.cert.certificates().map_err(|it| TlsError::new(CERT_FIELD, it))?;
-        let (mut chain, mut infos): (Vec<_>, Vec<_>) = certificates.into_iter().unzip();
-        let key = self.key.private_key().map_err(|error| TlsError::new(KEY_FIELD, error))?;
+        let KeyAndChain { key, chain } = self.identity.key_and_chain()?;
+        let (mut chain, mut infos): (Vec<_>, Vec<_>) = chain.into_iter().unzip();
         let key = load_key(&key, &chain).ok_or_else(|| {
             let message = "the key is damaged, or of an unsupported type; use P-256, P-384, \
                            Ed25519, or RSA with 2048 to 4096 bits";
-            TlsError::new(KEY_FIELD, message)
+            self.identity.error(KEY_FIELD, message)
         })?;
         let has_key = |der: &CertificateDer<'_>| {
             let pair = parse_x509_certificate(der).ok().zip(key.public_key());
@@ -73,12 +103,12 @@ impl ListenerFiles {
         };
         let holder_index = chain.iter().position(has_key).ok_or_else(|| {
             let message = "the key does not match the certificate; copy both from the same source";
-            TlsError::new(KEY_FIELD, message)
+            self.identity.error(KEY_FIELD, message)
         })?;
         let holder = infos.swap_remove(holder_index);
         if !holder.allows_server_auth {
             let message = "the certificate lacks the extended key usage serverAuth; issue it again";
-            return Err(TlsError::new(CERT_FIELD, message));
+            return Err(self.identity.error(CERT_FIELD, message));
         }
         chain.split_at_mut(holder_index + 1).0.rotate_right(1);
         // Clients may not need the rest of the chain, but they need the holder's CA.
@@ -99,11 +129,7 @@ pub(super) struct ListenerCredentials {
 impl ListenerCredentials {
     pub(super) fn new(files: ListenerFiles, config: &ZooKeeperTlsConfig) -> Result<Self, TlsError> {
         let (certified_key, holder, deadline) = files.parse_identity()?;
-        let trusted = files.ca.as_ref().map(TlsFile::certificates).transpose();
-        let trusted = trusted.map_err(|error| TlsError::new(CA_FIELD, error))?;
-        let own_trust = trusted.map(OwnTrust::new).transpose().map_err(|error| {
-            TlsError::new(CA_FIELD, format_args!("a CA is not usable ({error}); copy it again"))
-        })?;
+        let own_trust = files.ca.as_ref().map(parse_trust).transpose()?;
         let trust_in_use = own_trust.as_ref().filter(|_| config.client_auth != ClientAuth::None);
         let summary = ZooKeeperCertificate {
             hosts: host_names(&holder),
@@ -126,12 +152,21 @@ impl ListenerCredentials {
     }
 }
 
+fn parse_trust(store: &StoreContents) -> Result<OwnTrust, TlsError> {
+    OwnTrust::new(store.trusted_certificates()?)
+        .map_err(|error| store.error(format_args!("a CA is not usable ({error}); copy it again")))
+}
+
 impl ZooKeeperTlsConfig {
     /// Checks the files as a start does, and describes the listener's certificate. `node` is the
     /// node's TLS configuration, if it has one.
     pub fn check(&self, node: Option<&TlsConfig>) -> Result<ZooKeeperCertificate, TlsError> {
         let node = node.map(TlsConfig::load).transpose()?;
-        let files = ListenerFiles::read(self, node.as_ref().and_then(|node| node.files.as_pem()))?;
+        let files = ListenerFiles::read(
+            self,
+            &self.stores(),
+            node.as_ref().and_then(|node| node.files.as_pem()),
+        )?;
         Ok(ListenerCredentials::new(files, self)?.summary)
     }
 }

@@ -1,7 +1,7 @@
 //! The current credentials of the listener, and the thread that reloads them.
 
 use super::client_trust::ClientTrust;
-use super::config::ZooKeeperTlsConfig;
+use super::config::{ListenerStores, ZooKeeperTlsConfig};
 use super::credentials::{ListenerCredentials, ListenerFiles, ZooKeeperCertificate};
 use crate::reload::{ReloadFailures, Reminder, spawn_reloader};
 use crate::tls::error::TlsError;
@@ -22,6 +22,7 @@ pub(crate) struct ZooKeeperTls(Arc<ListenerShared>);
 
 struct ListenerShared {
     config: ZooKeeperTlsConfig,
+    stores: ListenerStores,
     node: Option<NodeTls>,
     credentials: Mutex<Arc<ListenerCredentials>>,
     generation: AtomicU64,
@@ -34,9 +35,11 @@ impl ZooKeeperTls {
         config: &ZooKeeperTlsConfig,
         node: Option<&NodeTls>,
     ) -> Result<Self, TlsError> {
-        let credentials = ListenerCredentials::new(read_files(config, node)?, config)?;
+        let stores = config.stores();
+        let credentials = ListenerCredentials::new(read_files(config, &stores, node)?, config)?;
         Ok(Self(Arc::new(ListenerShared {
             config: config.clone(),
+            stores,
             node: node.cloned(),
             credentials: Mutex::new(Arc::new(credentials)),
             generation: AtomicU64::new(0),
@@ -78,7 +81,7 @@ impl ZooKeeperTls {
     }
 
     fn load_if_changed(&self) -> Result<(), TlsError> {
-        let files = read_files(&self.0.config, self.0.node.as_ref())?;
+        let files = read_files(&self.0.config, &self.0.stores, self.0.node.as_ref())?;
         if files != self.credentials().files {
             let credentials = Arc::new(ListenerCredentials::new(files, &self.0.config)?);
             credentials.check_replaces(&self.credentials())?;
@@ -159,8 +162,9 @@ impl ListenerShared {
 
 fn read_files(
     config: &ZooKeeperTlsConfig,
+    stores: &ListenerStores,
     node: Option<&NodeTls>,
 ) -> Result<ListenerFiles, TlsError> {
     let node = node.map(NodeTls::credentials);
-    ListenerFiles::read(config, node.as_ref().and_then(|node| node.files.as_pem()))
+    ListenerFiles::read(config, stores, node.as_ref().and_then(|node| node.files.as_pem()))
 }

@@ -8,6 +8,7 @@ mod listener;
 mod refusal;
 mod subject;
 
+pub(crate) use config::ListenerStores;
 pub use config::ZooKeeperTlsConfig;
 pub use credentials::ZooKeeperCertificate;
 pub(crate) use listener::ZooKeeperTls;

@@ -25,7 +25,11 @@ fn setting_that_cannot_be_honoured_fails_before_anything_is_changed() {
         ("", "-Djava.security.auth.login.config=/missing", "/missing"),
         ("", "-Djute.maxbuffer=4M", "number of bytes"),
         ("server.2=0.0.0.0:1:2", "", "correct myid"),
-        ("secureClientPort=1\nssl.keyStore.location=/k.jks", "", "keytool"),
+        (
+            "secureClientPort=1\nssl.keyStore.location=/k.jks",
+            "",
+            "location: /k.jks: cannot be read",
+        ),
     ] {
         let [mut machine] = machines();
         machine.append(lines);

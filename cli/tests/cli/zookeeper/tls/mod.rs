@@ -1,6 +1,7 @@
 //! The TLS listener of the ZooKeeper port.
 
 mod all_listeners;
+pub(super) mod key_stores;
 mod listener;
 pub(super) mod pki;
 mod roles;
