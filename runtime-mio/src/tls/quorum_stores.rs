@@ -6,12 +6,11 @@ use super::key_store::{KeyAndChain, StoreContents};
 use super::lifetime::{Deadline, Lifetime};
 use super::own_trust::OwnTrust;
 use super::quorum_settings::{KEY_STORE, QuorumSettings, TRUST_STORE};
-use super::quorum_trust::QuorumTrust;
+use super::quorum_trust::{QuorumTrust, with_remedy_for_stores};
 use super::server_hosts::{ServerHosts, normalize_host};
 use super::verifiers::check_supported;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, Error};
 use std::fmt;
 use std::sync::Arc;
 use x509_parser::parse_x509_certificate;
@@ -68,7 +67,7 @@ impl QuorumStores {
         // probably have a copy of it, and would refuse a certificate that it lacks.
         let was_listed = previous.is_some_and(|old| old.store.lists(&old.own_certificate));
         if holder.subject != holder.issuer || was_listed {
-            check_issuer(settings, &trust.store, &key.cert, now)?;
+            check_issuer(settings, &trust.store, &key.cert, &holder, now)?;
         }
         let names = HostNames::of(&holder);
         check_host(settings, &trust, &names)?;
@@ -123,15 +122,11 @@ fn check_issuer(
     settings: &QuorumSettings,
     store: &OwnTrust,
     chain: &[CertificateDer<'_>],
+    holder: &CertificateInfo,
     now: UnixTime,
 ) -> Result<(), TlsError> {
     let Err(error) = store.verify_ignoring_ca_dates(chain, now) else { return Ok(()) };
-    let reason = match error {
-        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "add it or its CA to the trust stores of all servers first".to_owned()
-        }
-        error => describe_refusal(&error),
-    };
+    let reason = describe_refusal(&with_remedy_for_stores(error, holder));
     let path = settings.trust_store.path().display();
     Err(key_store_error(settings, format_args!("{path} does not accept the certificate: {reason}")))
 }

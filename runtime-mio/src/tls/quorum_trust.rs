@@ -7,7 +7,7 @@ use super::error::refuse_certificate;
 use super::host_names::HostNames;
 use super::lifetime::Deadline;
 use super::own_trust::{OwnTrust, check_validity};
-use super::quorum_settings::TRUST_STORE;
+use super::quorum_settings::{KEY_STORE, TRUST_STORE};
 use super::server_hosts::ServerHosts;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
@@ -50,15 +50,9 @@ impl QuorumTrust {
         if *certificate == self.own_certificate {
             return check_validity(&holder, now);
         }
+        let verified = self.store.verify_ignoring_ca_dates(chain, now);
+        verified.map_err(|error| with_remedy_for_stores(error, &holder))?;
         let names = HostNames::of(&holder);
-        self.store.verify_ignoring_ca_dates(chain, now).map_err(|error| match error {
-            Error::InvalidCertificate(CertificateError::UnknownIssuer) => refuse_certificate(format!(
-                "the certificate for {names} is not trusted; if it is a server's, add it or its CA \
-                 to {}",
-                TRUST_STORE.location
-            )),
-            error => error,
-        })?;
         if !holder.allows_server_auth || !holder.allows_client_auth {
             return Err(refuse_certificate(format!(
                 "the certificate for {names} is not a server's, which needs the extended key usages \
@@ -77,5 +71,28 @@ impl QuorumTrust {
     pub(super) fn names_a_server(&self, names: &HostNames) -> bool {
         let Some(server_hosts) = &self.server_hosts else { return true };
         server_hosts.all().iter().any(|host| names.covers(host))
+    }
+}
+
+/// The usual remedies for these errors name the files of `zabkeeper certs`.
+pub(super) fn with_remedy_for_stores(error: Error, holder: &CertificateInfo) -> Error {
+    let Error::InvalidCertificate(cause) = &error else { return error };
+    let names = HostNames::of(holder);
+    let untrusted = || {
+        refuse_certificate(format!(
+            "the certificate for {names} is not trusted; if it is a server's, add it or its CA to {} \
+             on all servers",
+            TRUST_STORE.location
+        ))
+    };
+    match cause {
+        CertificateError::ExpiredContext { .. } => refuse_certificate(format!(
+            "the certificate for {names}, or one in its chain, has expired; renew it in {}",
+            KEY_STORE.location
+        )),
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => untrusted(),
+        // The certificate of a CA stands for its holder only if the trust store lists it.
+        CertificateError::Other(_) if holder.is_ca => untrusted(),
+        _ => error,
     }
 }

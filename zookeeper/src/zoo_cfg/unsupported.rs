@@ -164,10 +164,11 @@ pub(super) fn quorum_security_error(properties: &[&Property]) -> Option<Diagnost
     let is_match = |it: &&&Property| secures_quorum(it);
     let keys: Vec<_> = properties.iter().filter(is_match).map(|it| it.key.as_str()).collect();
     Some(properties.iter().find(is_match)?.location.diagnostic(format!(
-        "{}: nodes need their own kind of certificates to authenticate each other. Create them with \
-         `zabkeeper certs`, and add the section Tls, with the Mode require-internode, to a JSON file \
-         that zabkeeper.settings names. For `zookeeper config`, remove the keys, and add the section \
-         and \"AnonymousAccess\": false to the result",
+        "{}: nodes need TLS to authenticate each other. To run from this file, use sslQuorum=true \
+         with ssl.quorum.*, or create certificates with `zabkeeper certs`, and add the section Tls, \
+         with the Mode require-internode, to a JSON file that zabkeeper.settings names. For \
+         `zookeeper config`, remove the keys, and add that section and \"AnonymousAccess\": false to \
+         the result",
         keys.join(", ")
     )))
 }

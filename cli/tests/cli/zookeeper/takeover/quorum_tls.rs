@@ -5,13 +5,14 @@ use super::quorum_stores::{
     KEY_STORE, NodePort, TRUST_STORE, issue_server, secure_quorum, write_key_store,
 };
 use crate::cli_support::wait_until;
+use crate::security::certificates::Certificates;
 use crate::security::expect_failure;
 use crate::support::{Port, own_host};
 use crate::zookeeper::acls;
 use crate::zookeeper::tls::pki::{Dialer, KeyStore, SelfSigned, params};
 use crate::zookeeper_client::ZkClient;
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::net::TcpStream;
 use std::{fs, thread};
 use zabkeeper_core::api::Permissions;
@@ -66,6 +67,30 @@ fn only_certificates_of_servers_pass_before_and_after_the_takeover() {
         assert_only_servers_pass(&port, &ca);
     }
     machines[0].node.wait_for_log(&["broker.example", "names the host of no server"]);
+}
+
+#[test]
+fn settings_take_precedence_and_their_access_control_makes_no_client_an_admin_later() {
+    let (ca, certs) = (SelfSigned::ca("ca"), Certificates::new());
+    let mut machines = secured::<1>(&ca);
+    let [ca_file, cert, key] =
+        ["node/ca.crt", "node/node.crt", "node/node.key"].map(|name| certs.path(name));
+    let tls = json!({"Ca": ca_file, "Cert": cert, "Key": key, "Mode": "require-internode"});
+    machines[0].set(json!({"Tls": tls}));
+    run_all(&mut machines, 1);
+    let [machine] = &mut machines;
+    machine.succeed(&["status", "--config"]);
+    machine.node.succeed(&["access", "on", "--tls", &certs.path("admin")]);
+    machine.node.stop();
+
+    machine.set(json!({}));
+    machine.spawn();
+    machine.node.wait_until_ready();
+    for port in NodePort::all(machine, &ca, 2) {
+        assert_only_servers_pass(&port, &ca);
+    }
+    machine.succeed(&["member", "list", "--config"]);
+    expect_failure(&machine.run(&["set", "a", "1", "--config"]), 1, "permission denied");
 }
 
 #[test]
