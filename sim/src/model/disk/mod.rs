@@ -171,11 +171,22 @@ impl Disk {
         parts.map(|queued| queued.bytes).sum()
     }
 
-    /// Durable bytes of the staged snapshot, or `None` if all of its parts are durable.
+    /// Durable bytes of the newest staged snapshot, or `None` if all of its parts are durable. The
+    /// queue may still have parts of an earlier snapshot, which do not count.
     pub fn durable_snapshot_bytes(&self) -> Option<u64> {
-        let has_unflushed_parts =
-            self.store_queue.iter().any(|queued| matches!(queued.op, DiskOp::Stage(..)));
-        has_unflushed_parts.then_some(self.durable_snapshot_progress.bytes)
+        let mut durable_bytes = self.durable_snapshot_progress.bytes;
+        let mut has_unflushed_parts = false;
+        for queued in self.store_queue.iter() {
+            match queued.op {
+                DiskOp::StageOpen(_) => {
+                    durable_bytes = 0;
+                    has_unflushed_parts = false;
+                }
+                DiskOp::Stage(..) => has_unflushed_parts = true,
+                _ => {}
+            }
+        }
+        has_unflushed_parts.then_some(durable_bytes)
     }
 
     /// End of the latest stall that affects a file. During a stall, its flushes do not complete.
@@ -396,4 +407,29 @@ fn pop_oldest(a: &mut VecDeque<QueuedOp>, b: &mut VecDeque<QueuedOp>) -> Option<
     let front_seq =
         |queue: &VecDeque<QueuedOp>| queue.front().map_or(u64::MAX, |queued| queued.seq);
     if front_seq(a) < front_seq(b) { a.pop_front() } else { b.pop_front() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use zabkeeper_core::types::{Incarnation, NodeId};
+    use zabkeeper_core::zab::Membership;
+
+    #[test]
+    fn parts_of_a_dropped_snapshot_do_not_count_for_the_next() {
+        let membership = Arc::new(Membership::initial(BTreeMap::new()));
+        let (list, node) = (membership.list_digest(), NodeId::new(1));
+        let identity = Identity { list, node, incarnation: Incarnation::new(1) };
+        let mut disk = Disk::new(identity, LogBase { at: Position::ZERO, membership });
+        let part = || vec![SnapshotItem { key: vec![1].into(), value: vec![2].into() }];
+        disk.push(DiskOp::StageOpen(1));
+        disk.push(DiskOp::Stage(1, part()));
+        assert_eq!(disk.durable_snapshot_bytes(), Some(0));
+        disk.push(DiskOp::StageDrop(1));
+        disk.push(DiskOp::StageOpen(2));
+        assert_eq!(disk.durable_snapshot_bytes(), None);
+        disk.push(DiskOp::Stage(2, part()));
+        assert_eq!(disk.durable_snapshot_bytes(), Some(0));
+    }
 }
