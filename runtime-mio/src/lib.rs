@@ -54,8 +54,11 @@
 
 // The print macros panic if the output is closed, so avoid them.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
-// Some private items of the shared modules are used only by the modules of the feature `server`.
-#![cfg_attr(not(feature = "server"), allow(dead_code, unreachable_pub, unused_imports))]
+// Only the modules of the feature `server` use or export some items of the shared modules.
+#![cfg_attr(
+    not(feature = "server"),
+    allow(dead_code, unreachable_pub, unused_imports, clippy::wrong_self_convention)
+)]
 
 pub mod admin_client;
 #[cfg(feature = "server")]
