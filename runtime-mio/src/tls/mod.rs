@@ -17,6 +17,7 @@ mod config;
 mod credentials;
 mod error;
 mod handshake;
+mod holder;
 mod host_names;
 mod issuers;
 pub(crate) mod key_store;

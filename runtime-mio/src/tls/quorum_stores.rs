@@ -1,8 +1,9 @@
 //! One version of the stores of `ssl.quorum.*`, and the checks of the node's own certificate.
 
 use super::error::{TlsError, describe_refusal};
+use super::holder::CertificateHolder;
 use super::host_names::HostNames;
-use super::key_store::{KeyAndChain, StoreContents};
+use super::key_store::StoreContents;
 use super::lifetime::{Deadline, Lifetime};
 use super::own_trust::OwnTrust;
 use super::quorum_settings::{KEY_STORE, QuorumSettings, TRUST_STORE};
@@ -13,8 +14,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::sync::Arc;
-use x509_parser::parse_x509_certificate;
-use zabkeeper_client::parts::tls::{CertificateInfo, load_key};
+use zabkeeper_client::parts::tls::CertificateInfo;
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct QuorumStores {
@@ -46,7 +46,11 @@ impl QuorumStores {
         previous: Option<&QuorumTrust>,
     ) -> Result<QuorumIdentity, TlsError> {
         let now = UnixTime::now();
-        let (key, holder, own_certificate) = self.decode_key(settings)?;
+        let CertificateHolder { key, certificate: own_certificate, info: holder, .. } =
+            CertificateHolder::find(self.key_store.key_and_chain()?)
+                .map_err(|error| key_store_error(settings, error))?;
+        check_supported(&own_certificate)
+            .map_err(|error| key_store_error(settings, describe_refusal(&error)))?;
         let trusted = self.trust_store.trusted_certificates()?;
         let store = OwnTrust::for_setting(TRUST_STORE.location, trusted).map_err(|error| {
             let path = settings.trust_store.path().display();
@@ -72,32 +76,6 @@ impl QuorumStores {
         let names = HostNames::of(&holder);
         check_host(settings, &trust, &names)?;
         Ok(QuorumIdentity { key, trust, lifetime, names })
-    }
-
-    /// Returns the key with its chain, and the holder's certificate.
-    fn decode_key(
-        &self,
-        settings: &QuorumSettings,
-    ) -> Result<(CertifiedKey, CertificateInfo, CertificateDer<'static>), TlsError> {
-        let KeyAndChain { key, chain } = self.key_store.key_and_chain()?;
-        let (mut chain, mut infos): (Vec<_>, Vec<_>) = chain.into_iter().unzip();
-        let key = load_key(&key, &chain).ok_or_else(|| {
-            let problem = "the key is damaged, or of an unsupported type; use P-256, P-384, \
-                           Ed25519, or RSA with 2048 to 4096 bits";
-            key_store_error(settings, problem)
-        })?;
-        let has_key = |der: &CertificateDer<'_>| {
-            let pair = parse_x509_certificate(der).ok().zip(key.public_key());
-            pair.is_some_and(|((_, parsed), key)| parsed.public_key().raw == key.as_ref())
-        };
-        let index = chain.iter().position(has_key).ok_or_else(|| {
-            key_store_error(settings, "the key matches no certificate; create the store again")
-        })?;
-        let certificate = chain.remove(index);
-        check_supported(&certificate)
-            .map_err(|error| key_store_error(settings, describe_refusal(&error)))?;
-        chain.insert(0, certificate.clone());
-        Ok((CertifiedKey::new(chain, key), infos.swap_remove(index), certificate))
     }
 }
 

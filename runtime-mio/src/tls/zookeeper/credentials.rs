@@ -5,18 +5,17 @@ use super::config::{CERT_SETTINGS, ListenerStores, ZooKeeperTlsConfig};
 use crate::tls::config::TlsConfig;
 use crate::tls::credentials::CredentialFiles;
 use crate::tls::error::TlsError;
+use crate::tls::holder::CertificateHolder;
 use crate::tls::key_store::{KeyAndChain, KeyStore, StoreContents};
 use crate::tls::lifetime::{Deadline, describe_remaining};
 use crate::tls::listener::ClientAuth;
 use crate::tls::names::{RESERVED_SUFFIX, quote};
 use crate::tls::trust::unix_time;
-use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use x509_parser::parse_x509_certificate;
-use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile, load_key};
+use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile};
 
 const CERT_FIELD: &str = CERT_SETTINGS.location;
 const KEY_FIELD: &str = "ZooKeeper.Tls.Key";
@@ -90,31 +89,17 @@ impl ListenerFiles {
 
     /// Unlike a node's certificate, this one may be self-signed, and needs no particular name.
     fn parse_identity(&self) -> Result<(CertifiedKey, CertificateInfo, Deadline), TlsError> {
-        let KeyAndChain { key, chain } = self.identity.key_and_chain()?;
-        let (mut chain, mut infos): (Vec<_>, Vec<_>) = chain.into_iter().unzip();
-        let key = load_key(&key, &chain).ok_or_else(|| {
-            let message = "the key is damaged, or of an unsupported type; use P-256, P-384, \
-                           Ed25519, or RSA with 2048 to 4096 bits";
-            self.identity.error(KEY_FIELD, message)
-        })?;
-        let has_key = |der: &CertificateDer<'_>| {
-            let pair = parse_x509_certificate(der).ok().zip(key.public_key());
-            pair.is_some_and(|((_, parsed), key)| parsed.public_key().raw == key.as_ref())
-        };
-        let holder_index = chain.iter().position(has_key).ok_or_else(|| {
-            let message = "the key does not match the certificate; copy both from the same source";
-            self.identity.error(KEY_FIELD, message)
-        })?;
-        let holder = infos.swap_remove(holder_index);
+        let CertificateHolder { key, info: holder, issuers, .. } =
+            CertificateHolder::find(self.identity.key_and_chain()?)
+                .map_err(|error| self.identity.error(KEY_FIELD, &error.to_string()))?;
         if !holder.allows_server_auth {
             let message = "the certificate lacks the extended key usage serverAuth; issue it again";
             return Err(self.identity.error(CERT_FIELD, message));
         }
-        chain.split_at_mut(holder_index + 1).0.rotate_right(1);
         // Clients may not need the rest of the chain, but they need the holder's CA.
-        let own_cas = infos.iter().filter(|info| info.subject == holder.issuer);
+        let own_cas = issuers.iter().filter(|info| info.subject == holder.issuer);
         let deadline = Deadline::of(&holder).earliest(Deadline::latest(own_cas.map(Deadline::of)));
-        Ok((CertifiedKey::new(chain, key), holder, deadline))
+        Ok((key, holder, deadline))
     }
 }
 

@@ -209,7 +209,7 @@ fn server_check_finds_unusable_stores_and_shows_no_password() {
     for (store, text) in [
         (issue_server(&SelfSigned::ca("other")), "does not accept the certificate"),
         (issue_expired_server(&ca), "has expired"),
-        (mismatched, "matches no certificate"),
+        (mismatched, "does not match the certificate"),
     ] {
         write_key_store(&machine, &store);
         check(2, text);
