@@ -264,3 +264,22 @@ fn renewed_stores_take_effect_and_damaged_ones_do_not() {
     port.assert_accepts(&issue_server(&new_ca));
     port.assert_refuses(&issue_server(&old_ca));
 }
+
+#[test]
+#[ignore = "needs time"]
+fn empty_server_joins_an_ensemble_that_was_restored_from_a_backup() {
+    let ca = SelfSigned::ca("ca");
+    let mut machines = secured::<2>(&ca);
+    run_all(&mut machines, 2);
+    let backup = machines[0].node.path("backup.zkb").display().to_string();
+    machines[0].succeed(&["set", "a", "1", "--config"]);
+    machines[0].succeed(&["backup", &backup, "--config"]);
+    for machine in &mut machines {
+        machine.node.stop();
+        fs::remove_dir_all(machine.node.path("zabkeeper")).unwrap();
+    }
+    machines[0].succeed(&["restore", &backup, "--config"]);
+    run_all(&mut machines, 2);
+    assert_eq!(machines[1].succeed(&["get", "a", "--config"]), "1\n");
+    assert_only_servers_pass(&NodePort::native(&machines[1], &ca), &ca);
+}
