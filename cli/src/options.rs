@@ -1,6 +1,8 @@
 //! Options that all client commands share: endpoints, TLS, timeout and output format.
 
-use crate::config::drop_in::{load_client_config, load_data_dir, load_quorum_tls, load_tls_dir};
+use crate::config::drop_in::{
+    QuorumStores, load_client_config, load_data_dir, load_quorum_stores, load_tls_dir,
+};
 use crate::config::own_ensemble::OwnEnsemble;
 use crate::exit::Failure;
 use crate::output::{self, OutputFormat};
@@ -240,16 +242,25 @@ impl ConnectOptions {
 /// an anonymous client may.
 fn quorum_connector(config: &Path) -> Result<Connector, Failure> {
     static WARN_ONCE: Once = Once::new();
-    let Some(tls) = load_quorum_tls(config)? else { return Ok(Connector::default()) };
-    Ok(tls.command_connector().unwrap_or_else(|error| {
-        WARN_ONCE.call_once(|| {
-            let reason = output::escape_controls(&error.to_string()).to_string();
-            output::print_stderr(format_args!(
-                "zabkeeper: {reason}. Connecting in plain text, as an anonymous client"
-            ));
-        });
-        Connector::default()
-    }))
+    let reason = match load_quorum_stores(config)? {
+        QuorumStores::Unused => return Ok(Connector::default()),
+        QuorumStores::Unknown => {
+            "sslQuorum is on, but the stores of ssl.quorum.* are unknown; set \
+                                  SERVER_JVMFLAGS as for the node"
+                .to_owned()
+        }
+        QuorumStores::Known(tls) => match tls.command_connector() {
+            Ok(connector) => return Ok(connector),
+            Err(error) => error.to_string(),
+        },
+    };
+    WARN_ONCE.call_once(|| {
+        let reason = output::escape_controls(&reason);
+        output::print_stderr(format_args!(
+            "zabkeeper: {reason}. Connecting in plain text, as an anonymous client"
+        ));
+    });
+    Ok(Connector::default())
 }
 
 /// `ETCDCTL_ENDPOINTS` is ignored, so the command goes to the default endpoints instead.

@@ -238,16 +238,26 @@ pub(crate) fn load_tls_dir(path: &Path) -> Result<Option<PathBuf>, Failure> {
     json.map_or(Ok(None), |json| ClientConfig::find_tls_dir(&json, true).map_err(Failure::usage))
 }
 
-/// The node's `ssl.quorum.*`, if it uses these, and if this process knows the stores.
-pub(crate) fn load_quorum_tls(path: &Path) -> Result<Option<TlsConfig>, Failure> {
+/// What a command knows of the node's `ssl.quorum.*`.
+pub(crate) enum QuorumStores {
+    Unused,
+    /// The node needs stores, but neither its file nor the flags of this process name them.
+    Unknown,
+    Known(Box<TlsConfig>),
+}
+
+pub(crate) fn load_quorum_stores(path: &Path) -> Result<QuorumStores, Failure> {
     if !is_zoo_cfg(path) {
-        return Ok(None);
+        return Ok(QuorumStores::Unused);
     }
     let server = ZkServerConfig::read(path).map_err(Failure::usage)?;
     if server.config.quorum_tls.is_none() || server.has_tls_setting().map_err(Failure::usage)? {
-        return Ok(None);
+        return Ok(QuorumStores::Unused);
     }
-    Ok(TlsConfig::from_zoo_cfg(&server.config, server.own_id().map_err(Failure::usage)?))
+    Ok(match TlsConfig::from_zoo_cfg(&server.config, server.own_id().map_err(Failure::usage)?) {
+        Some(tls) => QuorumStores::Known(Box::new(tls)),
+        None => QuorumStores::Unknown,
+    })
 }
 
 pub(crate) fn load_admin_config(path: &Path) -> Result<Option<AdminConfig>, Failure> {

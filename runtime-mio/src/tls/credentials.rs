@@ -184,12 +184,12 @@ struct CheckedFiles {
 
 impl CheckedFiles {
     fn of_stores(identity: QuorumIdentity) -> Self {
-        let QuorumIdentity { key, trust, lifetime, names } = identity;
+        let QuorumIdentity { key, trust, lifetime } = identity;
         let summary = CertificateSummary {
             ensemble: DEFAULT_ENSEMBLE.to_owned(),
             lifetime,
             client_ca: Deadline::NEVER,
-            names: names.to_list(),
+            names: trust.own_names.to_list(),
             is_from_key_store: true,
         };
         Self { key: Arc::new(key), trust: Trust::Quorum(Box::new(trust)), summary }

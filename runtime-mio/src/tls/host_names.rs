@@ -2,8 +2,10 @@
 
 use super::names::quote;
 use super::server_hosts::normalize_host;
+use rustls::pki_types::CertificateDer;
 use std::fmt;
 use std::net::IpAddr;
+use x509_parser::parse_x509_certificate;
 use zabkeeper_client::parts::tls::CertificateInfo;
 
 /// All values have the form of [`normalize_host`].
@@ -15,16 +17,13 @@ pub(super) struct HostNames {
 }
 
 impl HostNames {
-    /// The CN counts only without alternative names.
-    pub(super) fn of(info: &CertificateInfo) -> Self {
+    /// `info` describes `certificate`.
+    pub(super) fn of(certificate: &CertificateDer<'_>, info: &CertificateInfo) -> Self {
         let mut names: Vec<_> =
             info.dns_names.iter().filter_map(|name| normalize_host(name)).collect();
         let addresses = info.ip_addresses.iter().map(|address| address.to_canonical().to_string());
         let mut addresses: Vec<_> = addresses.collect();
-        if info.names.is_empty()
-            && addresses.is_empty()
-            && let Some(common_name) = info.common_name.as_deref().and_then(normalize_host)
-        {
+        if let Some(common_name) = host_in_subject(certificate) {
             let list = if is_address(&common_name) { &mut addresses } else { &mut names };
             list.push(common_name);
         }
@@ -57,6 +56,16 @@ impl fmt::Display for HostNames {
     }
 }
 
+/// The CN counts only without alternative names of any kind. Of several, the last is the holder's,
+/// and the others name containers in a directory.
+fn host_in_subject(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    if parsed.subject_alternative_name().ok()?.is_some() {
+        return None;
+    }
+    normalize_host(parsed.subject().iter_common_name().last()?.as_str().ok()?)
+}
+
 fn is_address(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok()
 }
@@ -64,11 +73,26 @@ fn is_address(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rcgen::{CertificateParams, DnType, KeyPair};
+    use rcgen::{CertificateParams, DnType, KeyPair, SanType};
+
+    fn names_of(params: &CertificateParams) -> HostNames {
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        HostNames::of(certificate.der(), &CertificateInfo::parse(certificate.der()).unwrap())
+    }
+
+    #[test]
+    fn only_the_last_cn_counts_and_not_beside_an_email_address() {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "zk1.example");
+        // rcgen keeps one value per type, so the second CN is given by its object identifier.
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "zk2.example");
+        assert_eq!(names_of(&params).to_list(), ["zk2.example"]);
+        params.subject_alt_names.push(SanType::Rfc822Name("a@example".try_into().unwrap()));
+        assert!(!names_of(&params).covers("zk2.example"));
+    }
 
     #[test]
     fn certificate_covers_its_alternative_names_or_else_its_cn() {
-        let key = KeyPair::generate().unwrap();
         for (common_name, alternative_names, host, expected) in [
             ("ZK1.example", &[][..], "zk1.example.", true),
             ("zk1.example", &["other.example"], "zk1.example", false),
@@ -87,8 +111,7 @@ mod tests {
             let names: Vec<_> = alternative_names.iter().map(ToString::to_string).collect();
             let mut params = CertificateParams::new(names).unwrap();
             params.distinguished_name.push(DnType::CommonName, common_name);
-            let info = CertificateInfo::parse(params.self_signed(&key).unwrap().der()).unwrap();
-            let names = HostNames::of(&info);
+            let names = names_of(&params);
             assert_eq!(names.covers(&normalize_host(host).unwrap()), expected, "{names} {host}");
         }
     }

@@ -73,7 +73,7 @@ impl OwnTrust {
         }
     }
 
-    pub(super) fn lists(&self, certificate: &CertificateDer<'_>) -> bool {
+    fn lists(&self, certificate: &CertificateDer<'_>) -> bool {
         self.listed.contains_key(certificate)
     }
 

@@ -10,7 +10,7 @@ use super::quorum_settings::{KEY_STORE, QuorumSettings, TRUST_STORE};
 use super::quorum_trust::{QuorumTrust, with_remedy_for_stores};
 use super::server_hosts::{ServerHosts, normalize_host};
 use super::verifiers::check_supported;
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::sync::Arc;
@@ -27,7 +27,6 @@ pub(super) struct QuorumIdentity {
     pub(super) key: CertifiedKey,
     pub(super) trust: QuorumTrust,
     pub(super) lifetime: Lifetime,
-    pub(super) names: HostNames,
 }
 
 impl QuorumStores {
@@ -64,18 +63,34 @@ impl QuorumStores {
             }
         };
         let own_ca = store.ca_deadline_for(&key.cert, now);
-        let trust = QuorumTrust { store, own_certificate, own_ca, server_hosts };
+        let own_names = HostNames::of(&own_certificate, &holder);
+        let verdict = store.verify_ignoring_ca_dates(&key.cert, now);
+        let accepts_own_chain = verdict.is_ok();
+        let trust = QuorumTrust {
+            store,
+            own_certificate,
+            own_names,
+            accepts_own_chain,
+            own_ca,
+            server_hosts,
+        };
         let lifetime = Lifetime { certificate: trust.store.chain_deadline(&key.cert), ca: own_ca };
         check_holder(&holder, now).map_err(|problem| key_store_error(settings, problem))?;
-        // A trust store may list only the other servers. But if it has listed this one, the others
-        // probably have a copy of it, and would refuse a certificate that it lacks.
-        let was_listed = previous.is_some_and(|old| old.store.lists(&old.own_certificate));
-        if holder.subject != holder.issuer || was_listed {
-            check_issuer(settings, &trust.store, &key.cert, &holder, now)?;
+        // A trust store may list only the other servers. But if it has accepted this one, the others
+        // probably have a copy of it, and would refuse a certificate that it refuses.
+        let must_be_accepted =
+            holder.subject != holder.issuer || previous.is_some_and(|old| old.accepts_own_chain);
+        if let Err(error) = verdict
+            && must_be_accepted
+        {
+            let reason =
+                describe_refusal(&with_remedy_for_stores(error, &holder, &trust.own_names));
+            let path = settings.trust_store.path().display();
+            let problem = format!("{path} does not accept the certificate: {reason}");
+            return Err(key_store_error(settings, problem));
         }
-        let names = HostNames::of(&holder);
-        check_host(settings, &trust, &names)?;
-        Ok(QuorumIdentity { key, trust, lifetime, names })
+        check_host(settings, &trust, previous)?;
+        Ok(QuorumIdentity { key, trust, lifetime })
     }
 }
 
@@ -96,30 +111,27 @@ fn check_holder(holder: &CertificateInfo, now: UnixTime) -> Result<(), String> {
     }
 }
 
-fn check_issuer(
-    settings: &QuorumSettings,
-    store: &OwnTrust,
-    chain: &[CertificateDer<'_>],
-    holder: &CertificateInfo,
-    now: UnixTime,
-) -> Result<(), TlsError> {
-    let Err(error) = store.verify_ignoring_ca_dates(chain, now) else { return Ok(()) };
-    let reason = describe_refusal(&with_remedy_for_stores(error, holder));
-    let path = settings.trust_store.path().display();
-    Err(key_store_error(settings, format_args!("{path} does not accept the certificate: {reason}")))
-}
-
 /// ZooKeeper also tries the addresses of a name, and the name of an address. A node does not,
 /// because whoever can forge the answers of DNS could then make a client's certificate a node's.
 fn check_host(
     settings: &QuorumSettings,
     trust: &QuorumTrust,
-    names: &HostNames,
+    previous: Option<&QuorumTrust>,
 ) -> Result<(), TlsError> {
-    let Some(host) = settings.own_host.as_deref().and_then(normalize_host) else { return Ok(()) };
-    if names.covers(&host) || trust.names_a_server(names) {
+    let names = &trust.own_names;
+    if trust.names_a_server(names) {
         return Ok(());
     }
+    // If the node's line has 0.0.0.0, only its previous certificate shows what the others expect.
+    if let Some(old) = previous.filter(|old| trust.names_a_server(&old.own_names)) {
+        let problem = format!(
+            "the certificate is for {names}, which is the host of no server; issue one for {}",
+            old.own_names
+        );
+        return Err(key_store_error(settings, problem));
+    }
+    let own_host = settings.own_host.as_deref().and_then(normalize_host);
+    let Some(host) = own_host.filter(|host| !names.covers(host)) else { return Ok(()) };
     let problem = format!(
         "the certificate is for {names}, but this server's line has {host}, and a node does not ask \
          DNS whether they are the same; write the certificate's host in server.N on all servers, \

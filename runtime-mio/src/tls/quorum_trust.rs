@@ -20,6 +20,9 @@ pub(super) struct QuorumTrust {
     /// Commands use it too. It counts even if the trust store lists only the other servers, or if
     /// the node's own line has `0.0.0.0`.
     pub(super) own_certificate: CertificateDer<'static>,
+    pub(super) own_names: HostNames,
+    /// False if the trust store accepts only the other servers.
+    pub(super) accepts_own_chain: bool,
     /// The deadline of the CA of this node's own certificate.
     pub(super) own_ca: Deadline,
     /// `None` with `ssl.quorum.hostnameVerification=false`.
@@ -50,9 +53,9 @@ impl QuorumTrust {
         if *certificate == self.own_certificate {
             return check_validity(&holder, now);
         }
+        let names = HostNames::of(certificate, &holder);
         let verified = self.store.verify_ignoring_ca_dates(chain, now);
-        verified.map_err(|error| with_remedy_for_stores(error, &holder))?;
-        let names = HostNames::of(&holder);
+        verified.map_err(|error| with_remedy_for_stores(error, &holder, &names))?;
         if !holder.allows_server_auth || !holder.allows_client_auth {
             return Err(refuse_certificate(format!(
                 "the certificate for {names} is not a server's, which needs the extended key usages \
@@ -75,9 +78,12 @@ impl QuorumTrust {
 }
 
 /// The usual remedies for these errors name the files of `zabkeeper certs`.
-pub(super) fn with_remedy_for_stores(error: Error, holder: &CertificateInfo) -> Error {
+pub(super) fn with_remedy_for_stores(
+    error: Error,
+    holder: &CertificateInfo,
+    names: &HostNames,
+) -> Error {
     let Error::InvalidCertificate(cause) = &error else { return error };
-    let names = HostNames::of(holder);
     let untrusted = || {
         refuse_certificate(format!(
             "the certificate for {names} is not trusted; if it is a server's, add it or its CA to {} \

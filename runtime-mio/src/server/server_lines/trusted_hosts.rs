@@ -16,9 +16,14 @@ use zabkeeper_core::zab::{ChangeStage, Membership, Status};
 /// connections. The time is limited, because its certificate must not depend on its cooperation.
 const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
+/// The host of a server that runs alone. The certificates of many clients name it too, so it counts
+/// only if several servers share it. A node always accepts its own certificate.
+const LOOPBACK_HOST: &str = "127.0.0.1";
+
 pub(crate) fn trust_lines(tls: Option<&NodeTls>, servers: &ServerList) {
     if let Some(tls) = tls {
         let hosts = servers.lines.values().filter_map(|line| line.host.as_deref());
+        let hosts = hosts.filter(|host| servers.lines.len() > 1 || *host != LOOPBACK_HOST);
         tls.set_server_hosts(HostSource::Lines, hosts);
     }
 }
@@ -43,7 +48,11 @@ fn hosts_of(members: &Membership) -> BTreeSet<String> {
         }
     }
     let lines = Record::read(members).unwrap_or_default().lines;
+    let is_alone = members.members().len() == 1 && lines.len() <= 1;
     hosts.extend(lines.into_values().filter_map(|line| line.host));
+    if is_alone {
+        hosts.remove(LOOPBACK_HOST);
+    }
     hosts
 }
 
@@ -83,5 +92,26 @@ impl EnsembleHosts {
 
     pub(super) fn hosts(&self) -> impl Iterator<Item = &str> {
         self.needed_at.keys().map(String::as_str)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zabkeeper_core::types::NodeId;
+    use zabkeeper_core::zab::Member;
+
+    #[test]
+    fn loopback_counts_only_if_several_servers_share_it() {
+        let on_loopback = |count: u32| {
+            let members = (1..=count).map(|id| {
+                let member =
+                    Member::initial(format!("127.0.0.1:1{id}"), format!("127.0.0.1:2{id}"));
+                (NodeId::new(id), member)
+            });
+            hosts_of(&Membership::initial(members.collect()))
+        };
+        assert!(on_loopback(1).is_empty());
+        assert!(on_loopback(2).contains(LOOPBACK_HOST));
     }
 }

@@ -146,6 +146,13 @@ fn commands_use_the_key_store_if_they_can_read_it() {
     let output = own.run(&["leader", "move", "--config"]);
     assert!(output.exit_code != 0 && output.stderr.contains("may read the file"), "{output:#?}");
 
+    // The stores may be named only in Java's flags of the service.
+    let config = fs::read_to_string(own.node.path("zoo.cfg")).unwrap();
+    own.node.write("zoo.cfg", &config.replace("ssl.quorum.", "#ssl.quorum."));
+    let output = own.run(&["status", "--config"]);
+    assert!(output.stderr.contains("set SERVER_JVMFLAGS as for the node"), "{output:#?}");
+    own.node.write("zoo.cfg", &config);
+
     // The command refuses the nodes if its own trust store does not accept them.
     let other_ca = SelfSigned::ca("other");
     write_key_store(own, &issue_server(&other_ca));
@@ -256,6 +263,13 @@ fn renewed_stores_take_effect_and_damaged_ones_do_not() {
     machine.node.write(KEY_STORE, "-----BEGIN CERTIFICATE-----\nMIIB");
     machine.node.wait_for_log(&["cannot reload TLS", "ssl.quorum.keyStore.location"]);
     NodePort::native(machine, &old_ca).assert_accepts(&issue_server(&old_ca));
+
+    // The other servers would refuse these. `keytool` leaves a self-signed certificate in the store
+    // until the CA's reply is imported.
+    write_key_store(machine, &SelfSigned::ca(&own_host().to_string()).store);
+    machine.node.wait_for_log(&["cannot reload TLS", "does not accept the certificate"]);
+    write_key_store(machine, &old_ca.issue("server", &["other.example"]));
+    machine.node.wait_for_log(&["cannot reload TLS", "is the host of no server"]);
 
     write_key_store(machine, &issue_server(&new_ca));
     machine.node.write(TRUST_STORE, &new_ca.store.cert);
