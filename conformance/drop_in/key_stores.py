@@ -106,12 +106,13 @@ class SecuredEnsemble:
         directories = (self.deployment.path(node) for node in VOTERS)
         return [(path / name).read_bytes() for path in directories for name in names]
 
-    def run(self, nodes: Iterable[int], arguments: str) -> None:
-        """Runs Zabkeeper's command line, which must succeed and print no password."""
+    def run(self, nodes: Iterable[int], arguments: str, expected_code: int = 0) -> None:
+        """Runs Zabkeeper's command line, which must print no password."""
         command = (*self.deployment.program, *arguments.split())
         for exit_code, output in self.deployment.execute_together(nodes, *command):
             expect_no_password(arguments, output)
-            expect_equal(f"the exit code of {arguments}: {output}", exit_code, 0)
+            description = f"the exit code of {arguments}: {output}"
+            expect_equal(description, exit_code, expected_code)
 
     def serves(self, node: int, port: int, name: str) -> bool:
         # The native port is open only to the hosts of servers.
@@ -163,7 +164,8 @@ class SecuredEnsemble:
     def expect_no_password_in_reports(self) -> None:
         self.run([1], "status --config zoo.cfg")
         self.run([1], "server --check --config zoo.cfg")
-        self.run([1], "zookeeper config zoo.cfg")
+        # A configuration in JSON has no counterpart of sslQuorum.
+        self.run([1], "zookeeper config zoo.cfg", expected_code=2)
         for word in ("conf", "envi"):
             expect_no_password(word, wire.four_letter_word("zk1:2181", word))
 

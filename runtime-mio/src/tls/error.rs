@@ -1,9 +1,13 @@
 //! The errors for TLS settings and files that a node cannot use, and for refused certificates.
 
-use rustls::{CertificateError, Error, OtherError};
-use std::fmt;
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, CertificateError, Error, OtherError};
 use std::sync::Arc;
-use zabkeeper_client::parts::tls::describe_error;
+use std::{fmt, io};
+use zabkeeper_client::parts::tls::{TlsFailure, describe_error};
+
+/// Stands for the host of any server, where rustls wants the one name that was expected.
+const ANY_SERVER: &str = "server.N";
 
 /// The reason why a node cannot use its TLS settings or files.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,6 +46,34 @@ pub(super) fn refuse_certificate(reason: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(RefusalReason(reason)))).into()
 }
 
+/// Refuses a certificate that only lacks the host of a server. This error has an alert of its own,
+/// by which a new server knows that it must wait for the lines of the others.
+pub(super) fn refuse_unlisted(names: String) -> Error {
+    let expected = ServerName::try_from(ANY_SERVER).expect("the constant is a valid name");
+    CertificateError::NotValidForNameContext { expected, presented: vec![names] }.into()
+}
+
+/// True if the other node has answered with the alert of [`refuse_unlisted`].
+pub(crate) fn is_refused_as_unlisted(error: &io::Error) -> bool {
+    let alert = Error::AlertReceived(AlertDescription::BadCertificate);
+    TlsFailure::of(error) == Some(&TlsFailure::Protocol(alert))
+}
+
+/// `None` unless the error comes from [`refuse_unlisted`].
+pub(super) fn describe_unlisted(error: &Error) -> Option<String> {
+    match error {
+        Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        }) if expected.to_str() == ANY_SERVER => Some(format!(
+            "the certificate for {} names the host of no server; if it is a server's, write one of \
+             these in its line server.N, or issue it again",
+            presented.concat()
+        )),
+        _ => None,
+    }
+}
+
 impl fmt::Display for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -65,7 +97,7 @@ pub(super) fn describe_refusal(error: &Error) -> String {
         {
             other.0.to_string()
         }
-        error => describe_error(error),
+        error => describe_unlisted(error).unwrap_or_else(|| describe_error(error)),
     }
 }
 

@@ -47,7 +47,7 @@ pub use node::NodeTls;
 pub use zabkeeper_proto::{TlsMode, TlsStatus};
 pub use zookeeper::{ZooKeeperCertificate, ZooKeeperTlsConfig};
 
-pub(crate) use error::describe_refusal_with_tls12;
+pub(crate) use error::{describe_refusal_with_tls12, is_refused_as_unlisted};
 pub(crate) use handshake::{
     DialError, Established, Failure, HANDSHAKE_RESERVED_FDS, Handshakes, Outcome, TlsSession,
 };

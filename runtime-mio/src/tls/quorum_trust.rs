@@ -3,7 +3,7 @@
 //! The trust store often accepts ZooKeeper's clients too. So it makes nobody a user or an admin,
 //! whatever names a certificate has.
 
-use super::error::refuse_certificate;
+use super::error::{refuse_certificate, refuse_unlisted};
 use super::host_names::HostNames;
 use super::lifetime::Deadline;
 use super::own_trust::{OwnTrust, check_validity};
@@ -63,10 +63,7 @@ impl QuorumTrust {
             )));
         }
         if !self.names_a_server(&names) {
-            return Err(refuse_certificate(format!(
-                "the certificate for {names} names the host of no server; if it is a server's, write \
-                 one of these in its line server.N, or issue it again"
-            )));
+            return Err(refuse_unlisted(names.to_string()));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Lets rustls refuse a certificate during the handshake, so that the other side gets an alert.
 
-use super::error::refuse_certificate;
+use super::error::{describe_unlisted, refuse_certificate};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -126,7 +126,10 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify(end_entity, intermediates, now).map(|_| ServerCertVerified::assertion())
+        // The client library would answer a wrong name with a remedy that does not apply here.
+        self.verify(end_entity, intermediates, now)
+            .map(|_| ServerCertVerified::assertion())
+            .map_err(|error| describe_unlisted(&error).map_or(error, refuse_certificate))
     }
 
     fn verify_tls12_signature(

@@ -5,6 +5,7 @@ use super::report::{Peer, Peers, Report, ServerLine, ServerList, Stage};
 use super::survey::{Answer, Survey};
 use crate::engine::join::listener::{PING, PONG};
 use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
+use crate::tls::is_refused_as_unlisted;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -36,6 +37,8 @@ pub(crate) struct PollResult {
     pub(crate) failures: Vec<String>,
     /// True if a node runs there, but disagrees with this one about TLS.
     pub(crate) is_refused: bool,
+    /// True if a member runs there, and neither its lines nor its log have this server's host.
+    pub(crate) is_unlisted: bool,
     /// From the quorum port of a node that does not accept this machine at its native port.
     pub(crate) probe_replies: Vec<ProbeReply>,
     has_udp: bool,
@@ -175,7 +178,7 @@ impl Poller {
 }
 
 impl PollResult {
-    /// Returns true if the port has closed the connection, as it does for an unknown host.
+    /// Returns true if the port has treated this server like an unknown host.
     fn request_report(&mut self, client: &mut ReportClient) -> bool {
         let addr = client.addr.clone();
         let error = match client.request_answer() {
@@ -197,7 +200,7 @@ impl PollResult {
         } else {
             format!("TCP {addr}: {error}")
         });
-        is_closed
+        is_closed || is_refused_as_unlisted(&error)
     }
 
     fn test_ports(&mut self, line: &ServerLine) {
@@ -227,6 +230,7 @@ impl PollResult {
                 Ok(reply) => self.probe_replies.push(reply),
                 Err(error) => {
                     self.is_refused |= is_misconfiguration(&error);
+                    self.is_unlisted = is_refused_as_unlisted(&error);
                     return;
                 }
             }

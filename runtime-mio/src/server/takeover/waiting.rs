@@ -8,7 +8,7 @@ use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
 use crate::server::server_lines::advice::{ServerPaths, describe_waiting};
 use crate::server::server_lines::inventory::Inventory;
-use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
+use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, PollResult, Poller};
 use crate::server::server_lines::readiness::replaces_voter;
 use crate::server::server_lines::report::{
     DataSize, Report, ServerList, Stage, StoredData, server_name,
@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ChangeId, Incarnation};
-use zabkeeper_core::zab::{Probe, ProbeReply, SenderRecord};
+use zabkeeper_core::zab::{Probe, SenderRecord};
 
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -141,8 +141,12 @@ impl<'a> Watcher<'a> {
     }
 
     /// Whether the replies to the probes show that this server takes the place of a voter.
-    fn judge_probes(&self, replies: &[ProbeReply]) -> Option<bool> {
-        let [by_name, second] = replies else { return None };
+    fn judge_probes(&self, result: &PollResult) -> Option<bool> {
+        if result.is_unlisted {
+            // No member has this host, and none will accept it before a rollout has reached them.
+            return Some(false);
+        }
+        let [by_name, second] = result.probe_replies.as_slice() else { return None };
         by_name.cluster?;
         let record = match (by_name.sender, second.sender) {
             (SenderRecord::Unknown, record) if self.servers.own_line()?.host.is_some() => record,
@@ -206,7 +210,7 @@ impl<'a> Watcher<'a> {
         let survey = self.poller.survey();
         // The leader, which must ask this node before it adds it, may be missing from its lines.
         trust_members(self.tls.as_ref(), survey.memberships().map(Arc::as_ref));
-        let probed = self.poller.results().filter_map(|it| self.judge_probes(&it.probe_replies));
+        let probed = self.poller.results().filter_map(|it| self.judge_probes(it));
         let news = replaces_voter(&survey, &self.servers, self.directory).or(probed.max());
         self.replaces_voter = news.or(self.replaces_voter);
         if self.is_empty && !self.is_outdated && news.is_some() {

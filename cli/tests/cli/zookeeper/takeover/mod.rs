@@ -13,4 +13,5 @@ mod quorum_tls;
 mod scripts;
 mod secured_quorum;
 mod settings;
+mod trusted_hosts;
 mod way_back;
