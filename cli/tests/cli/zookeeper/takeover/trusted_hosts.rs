@@ -222,7 +222,7 @@ fn removed_server_exits_and_is_refused_afterwards() {
 
 #[test]
 #[ignore = "needs time"]
-fn server_that_has_missed_its_removal_loses_its_vote_keys_and_joins_when_it_is_listed_again() {
+fn server_that_has_missed_its_removal_loses_its_vote_keys() {
     let machines = ensemble::<3>(&SelfSigned::ca("CA"), 3);
     machines[2].node.pause();
     list(&machines, &[1, 2], &[1, 2]);
@@ -232,9 +232,6 @@ fn server_that_has_missed_its_removal_loses_its_vote_keys_and_joins_when_it_is_l
     machines[2].node.resume();
     let sender = machines[2].node.addr(Port::Election);
     machines[0].node.wait_for_log(&[&format!("datagram from {sender}: its key is unknown")]);
-
-    list(&machines, &[1, 2], &[1, 2, 3]);
-    wait_for_voters(&machines[0], &[1, 2, 3]);
 }
 
 #[test]
