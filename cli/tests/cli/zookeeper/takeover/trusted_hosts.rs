@@ -222,8 +222,8 @@ fn removed_server_exits_and_is_refused_afterwards() {
 
 #[test]
 #[ignore = "needs time"]
-fn server_that_has_missed_its_removal_loses_its_vote_keys() {
-    let machines = ensemble::<3>(&SelfSigned::ca("CA"), 3);
+fn server_that_has_missed_its_removal_loses_its_vote_keys_and_can_be_listed_again() {
+    let mut machines = ensemble::<3>(&SelfSigned::ca("CA"), 3);
     machines[2].node.pause();
     list(&machines, &[1, 2], &[1, 2]);
     for machine in &machines[..2] {
@@ -232,6 +232,12 @@ fn server_that_has_missed_its_removal_loses_its_vote_keys() {
     machines[2].node.resume();
     let sender = machines[2].node.addr(Port::Election);
     machines[0].node.wait_for_log(&[&format!("datagram from {sender}: its key is unknown")]);
+
+    machines[2].node.kill();
+    list(&machines, &[1, 2], &[1, 2, 3]);
+    wait_until("its host counts again", || is_node(&machines[2], &machines[0]));
+    machines[2].spawn();
+    wait_for_voters(&machines[0], &[1, 2, 3]);
 }
 
 #[test]
