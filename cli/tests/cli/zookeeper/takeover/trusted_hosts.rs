@@ -113,13 +113,19 @@ fn is_node(holder: &Machine, at: &Machine) -> bool {
     let mut request = Vec::new();
     let election_addr = holder.node.addr(Port::Election);
     probe::encode(&Probe { election_addr, incarnation: Incarnation::new(1) }, &mut request);
-    let reply = connect(holder, &at.node.addr(Port::Message)).and_then(|mut conn| {
-        conn.exchange(&request, Kind::Peer, TEST_TIMEOUT, probe::decode_reply)
+    let mut verdict = None;
+    // If the trust changes during a probe, the node closes its connection without an alert.
+    wait_until("the quorum port answers, or refuses the certificate", || {
+        let reply = connect(holder, &at.node.addr(Port::Message)).and_then(|mut conn| {
+            conn.exchange(&request, Kind::Peer, TEST_TIMEOUT, probe::decode_reply)
+        });
+        verdict = match reply {
+            Ok(_) => Some(true),
+            Err(error) => is_misconfiguration(&error).then_some(false),
+        };
+        verdict.is_some()
     });
-    if let Err(error) = &reply {
-        assert!(is_misconfiguration(error), "{error}");
-    }
-    reply.is_ok()
+    verdict == Some(true)
 }
 
 /// Asks to cancel a change that does not exist, which only an admin may do.
@@ -268,7 +274,6 @@ fn server_moves_to_another_host_and_its_former_certificate_is_refused() {
     for name in ["myid", "zabkeeper", "version-2"] {
         fs::rename(machines[2].node.path(name), machines[3].node.path(name)).unwrap();
     }
-    machines[3].node.endpoint = machines[2].node.endpoint.replace(&host(3), &host(4));
     let lines = [machines[0].line(1), machines[1].line(2), machines[3].line(3)];
     for index in [0, 1, 3] {
         machines[index].set_lines(&lines);
