@@ -140,8 +140,9 @@ fn clients_wait_for_the_sync_limit_and_no_longer() {
     second.spawn();
     assert_eq!(client.receive(&create), Response::Created("/a".to_owned(), None));
 
-    second.node.kill();
+    // The other node may notice the loss before `kill` returns.
     let killed_at = Instant::now();
+    second.node.kill();
     assert_eq!(client.try_call(&Request::Sync { path: "/".into() }), None);
     assert!(killed_at.elapsed() >= Duration::from_secs(20));
 }
