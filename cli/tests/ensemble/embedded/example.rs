@@ -100,12 +100,13 @@ fn survive_kills_and_grow(builder: TestEnsembleBuilder) {
     let log = fs::read_to_string(ensemble[fourth].path("seats.log")).unwrap();
     assert!(log.contains("installed the leader's snapshot"), "{log}");
     ensemble.succeed(&["leader", "move", "n4"]);
-    wait_until("all have the same state", || {
+    wait_until("all have applied the same commands", || {
         let output = ensemble.run(&["status", "--output", "json"]);
         let status: Value = serde_json::from_str(&output.stdout).unwrap();
-        let is_equal = |node: &&Value| node["application"] == "seats" && node["same"] == true;
-        status["leader"] == "n4"
-            && status["nodes"].as_array().unwrap().iter().filter(is_equal).count() == 4
+        let nodes = status["nodes"].as_array().unwrap();
+        let digest = &nodes[0]["digest"];
+        let is_equal = |node: &&Value| node["application"] == "seats" && node["digest"] == *digest;
+        status["leader"] == "n4" && !digest.is_null() && nodes.iter().filter(is_equal).count() == 4
     });
     if ensemble[0].credentials.is_some() {
         ensemble.certs(&["client", "ann"]);
