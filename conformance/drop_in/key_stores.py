@@ -20,7 +20,6 @@ from drop_in.rollout import Rollout
 from harness import wire
 from harness.deployment import VOTERS, Deployment, class_path
 from harness.ensemble import SMALL_JVM
-from harness.errors import SetupError
 from harness.network import SUBNET
 from migration.checks import expect_equal, expect_eventually
 
@@ -136,19 +135,7 @@ class SecuredEnsemble:
     def go_back(self) -> None:
         self.deployment.zabkeeper.crash()
         self.run(self.rollout.servers, "zookeeper revert zoo.cfg")
-        zookeeper = self.deployment.zookeeper
-        try:
-            zookeeper.serve(self.rollout.servers)
-        except SetupError as error:
-            # A server that has an unacknowledged write and misses the election exits
-            # once. `revert` says to start it again.
-            if "No log files found to truncate" not in str(error):
-                raise
-            for node, process in list(zookeeper.processes.items()):
-                if process.poll() is not None:
-                    del zookeeper.processes[node]
-                    zookeeper.start(node)
-            zookeeper.wait_until_serving()
+        self.deployment.zookeeper.serve(self.rollout.servers)
 
     def renew(self) -> None:
         """All servers trust the new certificates before one of them is used."""

@@ -17,7 +17,7 @@ from harness.ensemble import (
     ZOOKEEPER_JARS,
     Ensemble,
 )
-from harness.errors import CommandError
+from harness.errors import CommandError, SetupError
 from harness.network import Network
 
 VERSIONS = ("3.8.0", "3.9.4")
@@ -86,7 +86,18 @@ class Service(Ensemble):
         """Starts these nodes, or else all, and waits for them."""
         for node in nodes or self.nodes:
             self.start(node)
-        self.wait_until_serving()
+        try:
+            self.wait_until_serving()
+        except SetupError as error:
+            # After `revert`, a ZooKeeper server exits once if it has an unacknowledged
+            # write and misses the election. `revert` says to start it again.
+            if "No log files found to truncate" not in str(error):
+                raise
+            for node, process in list(self.processes.items()):
+                if process.poll() is not None:
+                    del self.processes[node]
+                    self.start(node)
+            self.wait_until_serving()
 
     def crash(self) -> None:
         for node, process in self.processes.items():
