@@ -112,7 +112,7 @@ fn check_holder(holder: &CertificateInfo, now: UnixTime) -> Result<(), String> {
 }
 
 /// ZooKeeper also tries the addresses of a name, and the name of an address. A node does not,
-/// because whoever can forge the answers of DNS could then make a client's certificate a node's.
+/// because a forged DNS answer could then make a client's certificate count as a node's.
 fn check_host(
     settings: &QuorumSettings,
     trust: &QuorumTrust,

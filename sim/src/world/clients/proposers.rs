@@ -21,7 +21,7 @@ const MIN_COMMANDS_AFTER_FAULTS: usize = 150;
 /// to each other still coincide.
 const MAX_LAG_COMMANDS: u64 = 30;
 const FAULT_POLL_MICROS: u64 = 50_000;
-/// Some faults last until the quiet period, so it cannot wait for ever.
+/// Some faults last until the quiet period, so it cannot wait forever.
 const MAX_FAULT_WAIT_MICROS: u64 = 20_000_000;
 /// Ends a run whose faults have destroyed the quorum for good.
 const MAX_IDLE_MICROS: u64 = 60_000_000;
