@@ -5,6 +5,7 @@ Exit codes: 0 all suites passed, 1 a suite found a difference, 2 a suite could n
 
 import argparse
 import json
+import random
 import signal
 import subprocess
 import sys
@@ -62,6 +63,28 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument(
         "--verbose", action="store_true", help="also print the output of passed suites"
+    )
+    size = parser.add_argument_group("linearizability")
+    size.add_argument(
+        "--seed",
+        type=int,
+        default=random.randrange(10**9),
+        metavar="N",
+        help="selects the faults (default: a new one)",
+    )
+    size.add_argument(
+        "--faults",
+        type=int,
+        default=15,
+        metavar="N",
+        help="for each storage engine (default and minimum: %(default)s)",
+    )
+    size.add_argument(
+        "--operations",
+        type=int,
+        default=20_000,
+        metavar="N",
+        help="the minimum for each storage engine (default: %(default)s)",
     )
     arguments = parser.parse_args()
     for name in arguments.suites:
@@ -140,7 +163,8 @@ def execute(arguments: argparse.Namespace) -> int:
     if "lint" in arguments.suites and not lint(cache):
         return Outcome.FAILED.value
     matches = (suite for name in arguments.suites for suite in suites.select(name))
-    selected = list(dict.fromkeys(matches))
+    size = (arguments.seed, arguments.faults, arguments.operations)
+    selected = [suites.with_size(suite, *size) for suite in dict.fromkeys(matches)]
     if arguments.reference:
         selected = [suite for suite in selected if not suite.needs_zabkeeper]
     if not selected:

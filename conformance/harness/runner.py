@@ -70,6 +70,8 @@ class Runner:
         packages.install_debian(debian)
         for package in suite.cached_packages:
             packages.install(package, self.cache)
+        if suite.build_command:
+            packages.run_installer(suite.build_command)
 
     def run(self, suite: Suite) -> Result:
         started = time.monotonic()

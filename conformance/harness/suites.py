@@ -11,6 +11,7 @@ from harness.ensemble import ZooKeeper
 from harness.packages import Package
 
 FOLDER = Path(__file__).resolve().parent.parent
+CHECKER_TARGET = FOLDER.parent / "target/linearizability"
 ENSEMBLE_SIZE = 3
 JRE = "default-jre-headless"
 JDK = "default-jdk-headless"
@@ -41,6 +42,8 @@ class Suite:
     reference_size: int = ENSEMBLE_SIZE
     # For each node. With TLS, the command gets TLS_ENDPOINTS and AUTHORITY_DIR.
     security: tuple[NodeSecurity, ...] = ()
+    # Builds a program for the suite, while the network can still be reached.
+    build_command: tuple[str, ...] = ()
 
     @property
     def needs_zabkeeper(self) -> bool:
@@ -127,6 +130,31 @@ def key_stores(kind: str, version: str) -> Suite:
 def chaos(name: str) -> Suite:
     command = (*network.UNSHARE, sys.executable, "-m", "chaos", "{zabkeeper}", name)
     return Suite(f"chaos/{name}", command, (packages.KAZOO,), network.DEBIAN_PACKAGES)
+
+
+def linearizability(name: str) -> Suite:
+    command = (sys.executable, "-m", "linearizability", "{zabkeeper}", name)
+    manifest = FOLDER / "linearizability/checker/Cargo.toml"
+    build = (f"--manifest-path={manifest}", f"--target-dir={CHECKER_TARGET}")
+    return Suite(
+        f"linearizability/{name}",
+        (*network.UNSHARE, *command),
+        (packages.KAZOO,),
+        (*network.DEBIAN_PACKAGES, JDK, "libzookeeper-java"),
+        build_command=("cargo", "build", "--locked", *build),
+    )
+
+
+def with_size(suite: Suite, seed: int, faults: int, operations: int) -> Suite:
+    """Changes only the suites of `linearizability`."""
+    if suite not in LINEARIZABILITY_SUITES:
+        return suite
+    options = (f"--seed={seed}", f"--faults={faults}", f"--operations={operations}")
+    return replace(
+        suite,
+        command=(*suite.command, *options),
+        timeout_seconds=suite.timeout_seconds + 30 * faults + operations // 100,
+    )
 
 
 def with_packages_of(other: Suite, suite: Suite) -> Suite:
@@ -285,7 +313,16 @@ CHAOS_SUITES = [
         debian_packages=(*network.DEBIAN_PACKAGES, *CURATOR),
     ),
 ]
-ALL_SUITES = PROTOCOL_SUITES + CHAOS_SUITES + APPLICATION_SUITES + DROP_IN_SUITES
+LINEARIZABILITY_SUITES = [
+    *map(linearizability, ("no-sync", "old-disks", "tables", "sled"))
+]
+ALL_SUITES = [
+    *PROTOCOL_SUITES,
+    *CHAOS_SUITES,
+    *APPLICATION_SUITES,
+    *DROP_IN_SUITES,
+    *LINEARIZABILITY_SUITES,
+]
 
 QUICK_SUITES = [
     replace(suite, timeout_seconds=600)

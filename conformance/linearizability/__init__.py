@@ -1,0 +1,1 @@
+"""Records histories under faults, and lets porcupine-rs judge them. See README.md."""
