@@ -30,7 +30,7 @@ def parse_arguments() -> argparse.Namespace:
         nargs="*",
         default=["all"],
         metavar="SUITE",
-        help=f"all (the default), quick, lint, apps, {', '.join(groups)}; "
+        help=f"all (the default), quick, lint, soak, apps, {', '.join(groups)}; "
         "or one row of the summary, such as kafka/failover",
     )
     server = parser.add_mutually_exclusive_group()
@@ -86,9 +86,22 @@ def parse_arguments() -> argparse.Namespace:
         metavar="N",
         help="the minimum for each storage engine (default: %(default)s)",
     )
+    soak = parser.add_argument_group("soak")
+    soak.add_argument(
+        "--minutes", type=int, default=120, help="the duration (default: 120)"
+    )
+    soak.add_argument(
+        "--results",
+        type=Path,
+        default=FOLDER.parent / "target/soak",
+        metavar="DIR",
+        help="for the samples and the graph (default: target/soak)",
+    )
     arguments = parser.parse_args()
+    if arguments.minutes < 1:
+        parser.error("--minutes must be at least 1")
     for name in arguments.suites:
-        if name != "lint" and not suites.select(name):
+        if name not in ("lint", "soak") and not suites.select(name):
             parser.error(f"there is no suite {name}; --help lists the suites")
     return arguments
 
@@ -165,6 +178,8 @@ def execute(arguments: argparse.Namespace) -> int:
     matches = (suite for name in arguments.suites for suite in suites.select(name))
     size = (arguments.seed, arguments.faults, arguments.operations)
     selected = [suites.with_size(suite, *size) for suite in dict.fromkeys(matches)]
+    if "soak" in arguments.suites:
+        selected.append(suites.soak(arguments.minutes, arguments.results.resolve()))
     if arguments.reference:
         selected = [suite for suite in selected if not suite.needs_zabkeeper]
     if not selected:

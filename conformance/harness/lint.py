@@ -1,4 +1,4 @@
-"""Checks the project's Python code, and the recipes' checker."""
+"""Checks the project's Python code, and the checkers of the recipes and the soak."""
 
 import os
 import subprocess
@@ -7,6 +7,8 @@ from pathlib import Path
 
 from harness import packages
 from harness.suites import FOLDER
+
+UNIT_TESTS = ("recipes.test_history", "soak.test_verdict")
 
 
 def lint(cache: Path) -> bool:
@@ -18,7 +20,7 @@ def lint(cache: Path) -> bool:
         [ruff, "check", "--no-cache", ".", "run"],
         [ruff, "format", "--no-cache", "--check", ".", "run"],
         [*mypy, "."],
-        [sys.executable, "-B", "-m", "unittest", "--quiet", "recipes.test_history"],
+        [sys.executable, "-B", "-m", "unittest", "--quiet", *UNIT_TESTS],
     ]
     page_reader = FOLDER.parent / "cli/tests/cli/docs"
     environment = dict(os.environ, PYTHONPATH=str(linters), MYPYPATH=str(page_reader))

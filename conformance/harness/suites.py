@@ -157,6 +157,17 @@ def with_size(suite: Suite, seed: int, faults: int, operations: int) -> Suite:
     )
 
 
+def soak(minutes: int, results: Path) -> Suite:
+    script = (sys.executable, "-m", "soak.run", "{zabkeeper}")
+    return Suite(
+        "soak",
+        (*network.UNSHARE, *script, str(minutes), str(results)),
+        (packages.KAZOO,),
+        (*network.DEBIAN_PACKAGES, "openssl"),
+        timeout_seconds=60 * minutes + Suite.timeout_seconds,
+    )
+
+
 def with_packages_of(other: Suite, suite: Suite) -> Suite:
     return replace(
         suite,

@@ -1,0 +1,58 @@
+"""The plan of a run, and the file that it records."""
+
+import csv
+from dataclasses import dataclass
+from pathlib import Path
+
+STEADY_NODES = (1, 2)
+RESTARTED_NODE = 3
+NODES = (*STEADY_NODES, RESTARTED_NODE)
+SAMPLE_SECONDS = 20
+RESTART_SECONDS = 180
+# For each kind of operation, the mean time in seconds from one to the next.
+INTERVALS = {
+    "sets": 0.2,
+    "gets": 0.2,
+    "replacements": 0.5,
+    "multis": 1,
+    "watches": 2,
+    "locks": 3,
+    "closed_sessions": 1,
+    "abandoned_sessions": 2,
+    "backups": 30,
+}
+COUNTS = (*INTERVALS, "restarts", "errors", "lost_connections", "lost_sessions")
+
+
+@dataclass(frozen=True)
+class Samples:
+    """A row lacks the columns that could not be measured at its time."""
+
+    rows: list[dict[str, float]]
+
+    @staticmethod
+    def read(path: Path) -> "Samples":
+        with path.open() as file:
+            rows = [
+                {column: float(text) for column, text in row.items() if text}
+                for row in csv.DictReader(file)
+            ]
+        return Samples(rows)
+
+    @property
+    def seconds(self) -> float:
+        return self.rows[-1]["seconds"]
+
+    def between(self, start: float, end: float) -> "Samples":
+        return Samples([row for row in self.rows if start < row["seconds"] <= end])
+
+    def values(self, column: str) -> list[float]:
+        """The column all_NAME is the sum over the nodes, whenever all of them run."""
+        if column.startswith("all_"):
+            parts = [column.replace("all", f"n{node}", 1) for node in NODES]
+            rows = (row for row in self.rows if row.keys() >= set(parts))
+            return [sum(row[part] for part in parts) for row in rows]
+        return [row[column] for row in self.rows if column in row]
+
+    def total(self, column: str) -> int:
+        return round(sum(self.values(column)))

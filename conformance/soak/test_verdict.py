@@ -1,0 +1,178 @@
+"""The verdict must find leaks and broken runs, and accept what is bounded."""
+
+import random
+import unittest
+from collections.abc import Callable
+from xml.etree import ElementTree
+
+from soak.graph import draw
+from soak.samples import INTERVALS, NODES, RESTART_SECONDS, SAMPLE_SECONDS, Samples
+from soak.verdict import MIB, judge
+
+HOUR = 3600
+LEVELS = {
+    "memory_bytes": 30 * MIB,
+    "descriptors": 28,
+    "threads": 27,
+    "disk_bytes": 60 * MIB,
+    "keys": 800,
+    "sessions": 20,
+    "watches": 0,
+}
+LATENCIES = {
+    "write_median_ms": 4,
+    "write_p99_ms": 20,
+    "read_median_ms": 1,
+    "read_p99_ms": 8,
+}
+
+
+def healthy_row(seconds: int, planned: int) -> dict[str, float]:
+    row: dict[str, float] = {"seconds": seconds, "planned_seconds": planned}
+    row |= {"failed_nodes": 0, "errors": 0, **LATENCIES}
+    row |= {name: SAMPLE_SECONDS / interval for name, interval in INTERVALS.items()}
+    is_down = seconds % RESTART_SECONDS == 0
+    row["restarts"] = int(is_down)
+    for node in NODES[:-1] if is_down else NODES:
+        row |= {f"n{node}_{name}": level for name, level in LEVELS.items()}
+        row[f"n{node}_checkpoints"] = seconds // 50
+        row[f"n{node}_history_oldest"] = seconds // 90
+    return row
+
+
+def healthy_run(planned: int = 2 * HOUR) -> Samples:
+    times = range(SAMPLE_SECONDS, planned + 1, SAMPLE_SECONDS)
+    return Samples([healthy_row(seconds, planned) for seconds in times])
+
+
+def run_with(**additions: Callable[[float], float]) -> Samples:
+    """Adds a function of the time to each of these columns."""
+    samples = healthy_run()
+    for row in samples.rows:
+        for column in additions.keys() & row.keys():
+            row[column] += additions[column](row["seconds"])
+    return samples
+
+
+def saw_tooth(seconds: float, period: int) -> float:
+    return seconds % period / period * 16 * MIB
+
+
+class VerdictTest(unittest.TestCase):
+    def expect(self, samples: Samples, *problems: str) -> None:
+        self.assertEqual(judge(samples).problems, list(problems))
+
+    def test_a_level_run_passes(self) -> None:
+        self.expect(healthy_run())
+        self.assertTrue(judge(healthy_run()).growths)
+
+    def test_growth_that_ends_in_the_first_half_passes(self) -> None:
+        self.expect(run_with(n1_memory_bytes=lambda time: 10_000 * min(time, HOUR)))
+
+    def test_saw_teeth_pass_but_do_not_hide_a_leak(self) -> None:
+        for period in (190, 410, 670):
+            with self.subTest(period=period):
+                samples = healthy_run()
+                for row in samples.rows:
+                    row["n2_disk_bytes"] += saw_tooth(row["seconds"], period)
+                self.expect(samples)
+                for row in samples.rows:
+                    row["n2_disk_bytes"] += 8 * MIB * row["seconds"] / HOUR
+                self.expect(samples, "n2_disk_bytes keeps growing")
+
+    def test_a_slow_leak_of_each_series_fails(self) -> None:
+        growth_per_hour = {
+            "n1_memory_bytes": 2.5 * MIB,
+            "n3_disk_bytes": 5 * MIB,
+            "n1_keys": 25,
+            "n2_sessions": 12,
+            "n2_watches": 12,
+            "write_median_ms": 10,
+            "write_p99_ms": 50,
+            "read_median_ms": 3,
+            "read_p99_ms": 20,
+        }
+        for column, growth in growth_per_hour.items():
+            with self.subTest(column):
+                samples = healthy_run()
+                for row in samples.rows:
+                    if column in row:
+                        row[column] += growth * row["seconds"] / HOUR
+                self.expect(samples, f"{column} keeps growing")
+
+    def test_a_descriptor_or_thread_for_each_fourth_restart_fails(self) -> None:
+        def steps(time: float) -> float:
+            return time // (4 * RESTART_SECONDS)
+
+        self.expect(run_with(n1_descriptors=steps), "all_descriptors keeps growing")
+        self.expect(run_with(n2_threads=steps), "all_threads keeps growing")
+
+    def test_a_change_of_the_leader_passes(self) -> None:
+        self.expect(
+            run_with(
+                n1_descriptors=lambda time: 4 * (time < 1.5 * HOUR),
+                n2_descriptors=lambda time: 4 * (time >= 1.5 * HOUR),
+            )
+        )
+
+    def test_bursts_of_latency_pass(self) -> None:
+        generator = random.Random(1)
+
+        def bursts(time: float) -> float:
+            return 500 * (time > 1.5 * HOUR and generator.random() < 0.7)
+
+        self.expect(run_with(write_p99_ms=bursts))
+
+    def test_a_stall_of_any_operation_fails(self) -> None:
+        for name in INTERVALS:
+            with self.subTest(name):
+                samples = healthy_run()
+                for row in samples.between(HOUR, HOUR + 600).rows:
+                    row[name] = 0
+                self.expect(samples, f"{name} stalled after 3600 s")
+
+    def test_many_errors_fail(self) -> None:
+        self.expect(run_with(errors=lambda time: 1))
+        self.expect(run_with(errors=lambda time: 5), "1800 operations failed")
+
+    def test_a_failed_node_fails(self) -> None:
+        samples = run_with(failed_nodes=lambda time: time == 2 * HOUR)
+        self.expect(samples, "a node failed after 7200 s")
+
+    def test_an_incomplete_run_fails(self) -> None:
+        self.expect(Samples([]), "there are no samples")
+        self.expect(healthy_run().between(0, HOUR), "the run ends at 3600 of 7200 s")
+
+    def test_a_series_that_is_no_longer_measured_fails(self) -> None:
+        samples = healthy_run()
+        for row in samples.between(1.7 * HOUR, 2 * HOUR).rows:
+            del row["n1_memory_bytes"]
+        self.expect(samples, "n1_memory_bytes has too few samples")
+
+    def test_a_run_without_restarts_expiry_or_checkpoints_fails(self) -> None:
+        for column, problem in {
+            "restarts": "node 3 was restarted too rarely",
+            "n1_history_oldest": "the history of node 1 did not expire",
+            "n2_checkpoints": "node 2 wrote too few checkpoints",
+        }.items():
+            samples = healthy_run()
+            for row in samples.rows:
+                row[column] = 0
+            self.expect(samples, problem)
+
+    def test_a_short_run_is_checked_only_for_its_workload(self) -> None:
+        samples = healthy_run(60)
+        self.expect(samples)
+        self.assertEqual(judge(samples).growths, [])
+        for row in samples.rows:
+            row["locks"] = 0
+        self.expect(samples, "locks stalled after 0 s")
+
+
+class GraphTest(unittest.TestCase):
+    def test_all_lines_are_drawn_for_any_duration(self) -> None:
+        for seconds in (SAMPLE_SECONDS, 60, 2 * HOUR):
+            image = ElementTree.fromstring(draw(healthy_run(seconds)))
+            lines = image.findall(".//{*}polyline")
+            self.assertEqual(len(lines), 16)
+            self.assertTrue(all(line.get("points") for line in lines))

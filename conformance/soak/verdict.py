@@ -1,0 +1,152 @@
+"""Decides from the samples alone whether a run was complete, and whether it leaked."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from statistics import fmean
+
+from soak.samples import (
+    INTERVALS,
+    NODES,
+    RESTART_SECONDS,
+    RESTARTED_NODE,
+    SAMPLE_SECONDS,
+    STEADY_NODES,
+    Samples,
+)
+
+MIB = 1 << 20
+# In a shorter run, bounded buffers are still filling in the second half.
+MIN_SECONDS_FOR_GROWTH = 40 * 60
+PROGRESS_WINDOW_SECONDS = 300
+MIN_SHARE_OF_PLAN = 0.25
+MAX_SHARE_OF_ERRORS = 0.01
+MIN_CHECKPOINTS = 10
+
+
+def first_decile(values: list[float]) -> float:
+    """Other work on the machine only adds latency, so the quiet moments count."""
+    return sorted(values)[len(values) // 10]
+
+
+@dataclass(frozen=True)
+class Series:
+    column: str
+    # The level may rise by the larger of these two.
+    tolerance: float
+    relative_tolerance: float = 0
+    level: Callable[[list[float]], float] = fmean
+
+
+NODE_TOLERANCES = {
+    "memory_bytes": MIB,
+    "disk_bytes": 2 * MIB,
+    "keys": 10,
+    "sessions": 5,
+    "watches": 5,
+}
+SERIES = [
+    *(
+        Series(f"n{node}_{name}", tolerance)
+        for name, tolerance in NODE_TOLERANCES.items()
+        for node in NODES
+    ),
+    # A leader has more of these than a follower, and the role may move at any time.
+    Series("all_descriptors", 1),
+    Series("all_threads", 1),
+    Series("write_median_ms", 1, 0.25, first_decile),
+    Series("write_p99_ms", 5, 0.25, first_decile),
+    Series("read_median_ms", 1, 0.25, first_decile),
+    Series("read_p99_ms", 5, 0.25, first_decile),
+]
+
+
+@dataclass(frozen=True)
+class Growth:
+    """The levels of a series in the third and the fourth quarter of the run."""
+
+    column: str
+    before: float
+    after: float
+    tolerance: float
+
+    @property
+    def is_excessive(self) -> bool:
+        return self.after - self.before > self.tolerance
+
+
+@dataclass(frozen=True)
+class Verdict:
+    problems: list[str]
+    # Empty if the run was incomplete, or too short.
+    growths: list[Growth]
+
+
+def judge(samples: Samples) -> Verdict:
+    if not samples.rows:
+        return Verdict(["there are no samples"], [])
+    if samples.total("failed_nodes"):
+        return Verdict([f"a node failed after {samples.seconds:.0f} s"], [])
+    planned = samples.rows[0]["planned_seconds"]
+    if samples.seconds < planned:
+        return Verdict(
+            [f"the run ends at {samples.seconds:.0f} of {planned:.0f} s"], []
+        )
+    problems = check_workload(samples)
+    if planned < MIN_SECONDS_FOR_GROWTH:
+        return Verdict(problems, [])
+    problems += check_turnover(samples)
+    growths = []
+    for series in SERIES:
+        growth = measure_growth(samples, series)
+        if growth is None:
+            problems.append(f"{series.column} has too few samples")
+            continue
+        growths.append(growth)
+        if growth.is_excessive:
+            problems.append(f"{series.column} keeps growing")
+    return Verdict(problems, growths)
+
+
+def check_workload(samples: Samples) -> list[str]:
+    """An idle node does not leak, so a run counts only if its load lasted."""
+    problems = []
+    window_count = max(1, int(samples.seconds // PROGRESS_WINDOW_SECONDS))
+    length = samples.seconds / window_count
+    for name, interval in INTERVALS.items():
+        for start in (number * length for number in range(window_count)):
+            done = samples.between(start, start + length).total(name)
+            if done < MIN_SHARE_OF_PLAN * length / interval:
+                problems.append(f"{name} stalled after {start:.0f} s")
+                break
+    operations = sum(map(samples.total, INTERVALS))
+    if samples.total("errors") > MAX_SHARE_OF_ERRORS * operations:
+        problems.append(f"{samples.total('errors')} operations failed")
+    if samples.total("restarts") < samples.seconds // RESTART_SECONDS - 1:
+        problems.append(f"node {RESTARTED_NODE} was restarted too rarely")
+    return problems
+
+
+def check_turnover(samples: Samples) -> list[str]:
+    """The second half must include the work that frees space."""
+    problems = []
+    second_half = samples.between(samples.seconds / 2, samples.seconds)
+    for node in STEADY_NODES:
+        if len(set(second_half.values(f"n{node}_history_oldest"))) < 2:
+            problems.append(f"the history of node {node} did not expire")
+        if len(set(second_half.values(f"n{node}_checkpoints"))) <= MIN_CHECKPOINTS:
+            problems.append(f"node {node} wrote too few checkpoints")
+    return problems
+
+
+def measure_growth(samples: Samples, series: Series) -> Growth | None:
+    """None if a quarter lacks more than half of its samples."""
+    quarter = samples.seconds / 4
+    levels = []
+    for start in (2 * quarter, 3 * quarter):
+        values = samples.between(start, start + quarter).values(series.column)
+        if len(values) < quarter / SAMPLE_SECONDS / 2:
+            return None
+        levels.append(series.level(values))
+    before, after = levels
+    tolerance = max(series.tolerance, series.relative_tolerance * before)
+    return Growth(series.column, before, after, tolerance)
