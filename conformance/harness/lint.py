@@ -47,4 +47,13 @@ def lint(cache: Path) -> bool:
         for tests in ["cli/tests/cli/docs", "contrib/tests"]
         for command in test_commands
     ]
+    fuzz_commands = [
+        [ruff, "check", "--no-cache", "fuzz"],
+        [ruff, "format", "--no-cache", "--check", "fuzz"],
+        [*mypy, "--disallow-untyped-defs", "fuzz"],
+    ]
+    results += [
+        subprocess.run(command, cwd=FOLDER.parent / ".ci", env=environment, check=False)
+        for command in fuzz_commands
+    ]
     return all(result.returncode == 0 for result in results)
