@@ -6,6 +6,7 @@ mod compare;
 mod comparison;
 mod config;
 pub(crate) mod convert;
+mod probe;
 mod remote;
 mod revert;
 mod running;
@@ -16,6 +17,7 @@ use clap::{Args, Subcommand};
 use compare::CompareArgs;
 use config::ConfigArgs;
 use convert::ConvertArgs;
+use probe::ProbeArgs;
 use revert::RevertArgs;
 
 /// The arguments of `zookeeper`.
@@ -47,6 +49,8 @@ enum ZooKeeperSubcommand {
     Convert(Box<ConvertArgs>),
     /// Report every difference between the trees of two servers
     Compare(Box<CompareArgs>),
+    /// Write and read a node through the port of ZooKeeper's clients
+    Probe(Box<ProbeArgs>),
 }
 
 pub(crate) fn run(args: &ZooKeeperArgs) -> Result<(), Failure> {
@@ -56,5 +60,6 @@ pub(crate) fn run(args: &ZooKeeperArgs) -> Result<(), Failure> {
         ZooKeeperSubcommand::Config(args) => config::run(args),
         ZooKeeperSubcommand::Convert(args) => convert::run(args),
         ZooKeeperSubcommand::Compare(args) => compare::run(args),
+        ZooKeeperSubcommand::Probe(args) => probe::run(args),
     }
 }

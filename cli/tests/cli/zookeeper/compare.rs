@@ -1,4 +1,4 @@
-//! `zookeeper compare`, and `zookeeper convert` from a running server.
+//! `zookeeper compare` and `probe`, and `zookeeper convert` from a running server.
 
 use crate::cli_support::{
     DevEnsemble, RunOutput, closed_pipe, run, run_with_input, to_run_output, wait_until,
@@ -310,4 +310,26 @@ fn each_side_has_its_own_tls_settings() {
         let output = compare(args);
         assert!(output.exit_code == exit_code && output.stderr.contains(message), "{output:#?}");
     }
+}
+
+#[test]
+fn probe_needs_the_right_to_write_and_leaves_no_node() {
+    let mut node = Node::start(None);
+    node.create(&["/app"]);
+    let expect_success = |output: RunOutput, parent: &str| {
+        let path = output.stdout.trim().strip_prefix("wrote and read ").expect(&output.stderr);
+        assert!(path.starts_with(&format!("{parent}/zabkeeper-probe-")), "{path}");
+        let exists = Request::Exists { path: path.into(), watch: false };
+        assert_eq!(ZkClient::connect(&node.addr).call(&exists), Response::Error(-101));
+    };
+    let app = format!("{}/app", node.addr);
+    expect_success(run_zookeeper(&["probe", &node.addr], &[]), "");
+    expect_success(run_zookeeper(&["probe", &app], &[]), "/app");
+
+    node.set_acl("/app", &[read_only_entry()]);
+    for (servers, remedy) in [(app.clone(), "--digest-file"), (format!("{app}/no"), "chroot")] {
+        let output = run_zookeeper(&["probe", &servers], &[]);
+        assert!(output.exit_code == 1 && output.stderr.contains(remedy), "{}", output.stderr);
+    }
+    assert_eq!(run_as_super(&["probe", &app]).exit_code, 0);
 }

@@ -88,7 +88,7 @@ pub(super) struct Login {
 }
 
 impl RemoteArgs {
-    pub(super) fn load(&self) -> Result<SessionOptions, Failure> {
+    pub(crate) fn load(&self) -> Result<SessionOptions, Failure> {
         self.load_side(&self.security)
     }
 

@@ -1,4 +1,4 @@
-//! Reads the tree of a running server of ZooKeeper's protocol: ZooKeeper 3.4 to 3.9, or Zabkeeper.
+//! Reads and probes a running server of ZooKeeper's protocol: ZooKeeper 3.4 to 3.9, or Zabkeeper.
 
 mod args;
 mod connection;

@@ -41,6 +41,11 @@ impl Session {
         self.connection.last_zxid()
     }
 
+    /// Sends a request, and waits for its reply.
+    pub(crate) fn call(&mut self, request: &Request) -> Result<Response, Failure> {
+        self.connection.call(request).map_err(|error| error.to_failure(&self.address))
+    }
+
     /// Waits until the server has caught up with its leader, and returns its zxid.
     pub(crate) fn sync(&mut self) -> Result<i64, Failure> {
         let error = match self.connection.call(&Request::Sync { path: "/".into() }) {
