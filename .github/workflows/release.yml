@@ -1,5 +1,6 @@
 # For a tag such as v0.6.0, builds the static binary, the Debian package, the images and the Helm chart, and attaches them
-# to a draft release. A manual run only keeps them as an artifact.
+# to a draft release. The images and the chart also go to the repository's container registry. A manual run only keeps
+# the files as an artifact.
 name: release
 on:
   push:
@@ -50,7 +51,7 @@ jobs:
             docker tag "$image" "$image:$version"
             docker save "$image:$version" | gzip >"dist/$image-$version-image.tar.gz"
           done
-          helm package contrib/helm/zabkeeper --destination dist
+          contrib/helm/package dist "ghcr.io/${GITHUB_REPOSITORY,,}/zabkeeper-zookeeper" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
           cd dist
           sha256sum zabkeeper* >SHA256SUMS
       - uses: actions/upload-artifact@v6
@@ -75,3 +76,31 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
+
+  publish:
+    if: github.ref_type == 'tag'
+    needs: build
+    runs-on: ubuntu-latest
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: dist
+      - run: sha256sum --check SHA256SUMS
+      - name: Log in
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+        env:
+          TOKEN: ${{ github.token }}
+      - name: Push the images, and then the chart that needs one of them
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          registry=ghcr.io/${GITHUB_REPOSITORY,,}
+          for image in zabkeeper zabkeeper-zookeeper; do
+            docker load --input "$image-$version-image.tar.gz"
+            docker tag "$image:$version" "$registry/$image:$version"
+            docker push "$registry/$image:$version"
+          done
+          helm push "zabkeeper-$version.tgz" "oci://$registry/charts"
