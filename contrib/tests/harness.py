@@ -5,6 +5,7 @@ import os
 import select
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,6 +16,8 @@ REPOSITORY = FOLDER.parents[1]
 LAB = str(FOLDER / "lab")
 LAB_DIR = Path(os.environ["LAB_DIR"])
 TIMEOUT_SECONDS = 600
+# Each scenario has a thread of its own.
+NAMESPACES: dict[int, str] = {}
 
 sys.path.append(str(REPOSITORY / "cli/tests/cli/docs"))
 
@@ -77,6 +80,7 @@ class Shell:
 def new_namespace(name: str, standard: str = "restricted") -> Shell:
     """A shell on Kubernetes, with a directory and a namespace of its own."""
     namespace = f"{name}-{int(time.time())}"
+    NAMESPACES[threading.get_ident()] = namespace
     home = f"/lab/{namespace}"
     Shell(name, "hub").run(
         f"""mkdir {home} && cp /lab/kubeconfig {home}
@@ -87,6 +91,14 @@ def new_namespace(name: str, standard: str = "restricted") -> Shell:
         kubectl config set-context --current --namespace {namespace}"""
     )
     return Shell(name, "hub", f"cd {home}; KUBECONFIG={home}/kubeconfig NS={namespace}")
+
+
+def delete_namespace() -> None:
+    """Frees the CPU time of the calling scenario's pods, if it has any."""
+    if namespace := NAMESPACES.pop(threading.get_ident(), None):
+        Shell(namespace, "hub").run(
+            f"kubectl delete namespace {namespace} --wait=false"
+        )
 
 
 class Writer:

@@ -17,7 +17,7 @@ import containers
 import manifests
 import moves
 import services
-from harness import LAB, LAB_DIR, Shell
+from harness import LAB, LAB_DIR, Shell, delete_namespace
 
 Scenario = Callable[[], None]
 # The scenarios of one group run at the same time. Each group names the system that it needs.
@@ -29,13 +29,24 @@ GROUPS: list[tuple[str, list[Scenario]]] = [
         [
             chart.scaling,
             chart.repairs,
-            chart.restore,
             chart.tls,
             chart.empty_dir,
             moves.claims,
             moves.statefulset,
             manifests.manifests_scaling,
             manifests.manifests_repairs,
+        ],
+    ),
+    (
+        "kubernetes",
+        [
+            chart.restore,
+            chart.failed_restore,
+            chart.wrong_setting,
+            chart.unusable_setting,
+            chart.lost_majority,
+            chart.upgrade_from_0_5_0,
+            moves.rendered,
         ],
     ),
     ("kubernetes", [chart.drain]),
@@ -50,6 +61,7 @@ MACHINES = {
 def passes(scenario: Scenario) -> bool:
     try:
         scenario()
+        delete_namespace()
     except Exception:  # noqa: BLE001
         print(f"{scenario.__name__}: FAILED\n{traceback.format_exc()}", flush=True)
         return False

@@ -6,3 +6,6 @@ version: 0.6.0
 appVersion: 0.6.0
 kubeVersion: ">=1.27.0-0"
 keywords: [zookeeper]
+annotations:
+  # Stands in for the default image of Bitnami's chart. It is the default of image.repository too.
+  zabkeeper/image: zabkeeper-zookeeper

@@ -1,5 +1,7 @@
-# The names and defaults follow Bitnami's chart for ZooKeeper where they can. values.schema.json refuses all values that
-# this chart cannot honour. docs/kubernetes.md has the procedures.
+# The names and defaults follow Bitnami's chart for ZooKeeper where they can. rules.yaml says which of its other values
+# are honoured, have no effect, or are refused. README.md has the procedures.
+# Templates such as {{ .Release.Name }} work in the labels of objects and pods, in the rules for scheduling and ingress,
+# in extra volumes, and in the annotations of Services.
 
 # The image that stands in for ZooKeeper's: the target `zookeeper` of contrib/Containerfile.
 image:
@@ -51,15 +53,19 @@ resourcesPreset: ""
 
 # ZooKeeper's settings. Of the Java flags, only the -D options have an effect.
 jvmFlags: ""
-fourlwCommandsWhitelist: srvr, mntr, ruok
+fourlwCommandsWhitelist: srvr, mntr, ruok, isro
 tickTime: 2000
+syncLimit: 5
 maxClientCnxns: 60
 maxSessionTimeout: 40000
 # Further lines for zoo.cfg.
 extraConfig: ""
 # Further settings of the node, as in docs/configuration.md. Example: {Limits: {Clients: 10000}}
 settings: {}
+# As in Bitnami's image, a variable ZOO_CFG_a_b becomes the line a.b of zoo.cfg.
 extraEnvVars: []
+extraVolumes: []
+extraVolumeMounts: []
 
 certificates:
   # A Secret with ca.crt, tls.crt and tls.key of a node. It turns on TLS between the nodes, and the client port 3181.
@@ -86,17 +92,23 @@ metrics:
     labels: {}
 
 networkPolicy:
-  enabled: false
-  # If false, only the pods with the label RELEASE-zookeeper-client: "true" reach the client ports.
+  # `auto` closes the ports between the servers, 2888 and 3888, to all other pods. `true` closes all ports except those
+  # of ZooKeeper's clients and, with metrics.enabled, those for metrics. `false` creates no policy.
+  enabled: auto
+  # If false, only the pods with the label RELEASE-zookeeper-client: "true" reach the open ports. With `enabled: true`,
+  # those for metrics stay open to all.
   allowExternal: true
   extraIngress: []
 
-# These are fixed. Some parent charts read them.
-containerPorts: {client: 2181}
 service:
+  # ClusterIP, NodePort or LoadBalancer. nodePorts, loadBalancerSourceRanges and the like work as in Bitnami's chart.
   type: ClusterIP
+  annotations: {}
+  # The ports are fixed. Some parent charts read them.
   ports: {client: 2181}
+containerPorts: {client: 2181}
 
+# Allows one eviction at a time. `maxUnavailable: 0` forbids them.
 pdb:
   create: true
 
@@ -125,5 +137,7 @@ containerSecurityContext:
   runAsUser: 1001
   runAsGroup: 1001
 
+# The first pod does not begin empty, but waits for a backup. Turn this off again after the restore.
+restore: false
 # Stops the nodes one after the other, and turns their data into ZooKeeper's files.
 revert: false

@@ -19,25 +19,47 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: zookeeper
 {{- end }}
 
-{{- define "zabkeeper.labels" -}}
-{{- $own := dict "app.kubernetes.io/managed-by" .Release.Service "app.kubernetes.io/version" .Chart.AppVersion }}
-{{- merge (include "zabkeeper.selector" . | fromYaml) $own (.Values.commonLabels | default dict) | toYaml }}
+{{- /* Takes a list of the context and a value. As in Bitnami's chart, the value may contain templates. */}}
+{{- define "zabkeeper.render" -}}
+{{- $text := last . | default dict | toYaml }}
+{{- if contains "{{" $text }}{{ tpl $text (first .) }}{{ else }}{{ $text }}{{ end }}
 {{- end }}
 
-{{- /* Takes a list of the context and the suffix of the name. */}}
+{{- define "zabkeeper.labels" -}}
+{{- $own := dict "app.kubernetes.io/managed-by" .Release.Service "app.kubernetes.io/version" .Chart.AppVersion }}
+{{- $common := include "zabkeeper.render" (list . .Values.commonLabels) | fromYaml }}
+{{- merge (include "zabkeeper.selector" . | fromYaml) $own $common | toYaml }}
+{{- end }}
+
+{{- /* Takes a list of the context, the suffix of the name, and further annotations. */}}
 {{- define "zabkeeper.metadata" -}}
 {{- $root := first . -}}
-name: {{ include "zabkeeper.fullname" $root }}{{ last . }}
+name: {{ include "zabkeeper.fullname" $root }}{{ index . 1 }}
 namespace: {{ $root.Release.Namespace | quote }}
 labels: {{- include "zabkeeper.labels" $root | nindent 2 }}
-{{- with $root.Values.commonAnnotations }}
+{{- with merge dict (last . | default dict) ($root.Values.commonAnnotations | default dict) }}
 annotations: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{- /* Parent charts and copies of Bitnami's values name such an image without meaning to choose one. */}}
+{{- define "zabkeeper.hasDefaultImageOfZooKeeper" -}}
+{{- $image := .Values.image }}
+{{- $reference := printf "%v/%v:%v" ($image.registry | default "docker.io") $image.repository $image.tag }}
+{{- if regexMatch "^docker\\.io/(bitnami|bitnamilegacy|signoz)/zookeeper:3\\." $reference }}true{{ end }}
+{{- $isOwnRepository := eq (toString $image.repository) (index .Chart.Annotations "zabkeeper/image") }}
+{{- if and $isOwnRepository (regexMatch "^3\\..*-debian-" (toString $image.tag)) }}true{{ end }}
+{{- end }}
+
 {{- define "zabkeeper.image" -}}
 {{- $image := .Values.image }}
-{{- with (.Values.global).imageRegistry | default $image.registry }}{{ . }}/{{ end }}{{ $image.repository }}
+{{- if include "zabkeeper.hasDefaultImageOfZooKeeper" . }}
+{{- $image = dict "repository" (index .Chart.Annotations "zabkeeper/image") }}
+{{- end }}
+{{- $registry := (.Values.global).imageRegistry | default $image.registry | default "" }}
+{{- /* Bitnami's default registry has no repositories whose names begin with a host. */}}
+{{- if and (eq $registry "docker.io") (regexMatch "^[^/]*[.:][^/]*/" $image.repository) }}{{ $registry = "" }}{{ end }}
+{{- with $registry }}{{ . }}/{{ end }}{{ $image.repository }}
 {{- if $image.digest }}@{{ $image.digest }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}
 {{- end }}
 
@@ -73,10 +95,13 @@ dataDir={{ include "zabkeeper.dataDir" . }}
 dataLogDir={{ . }}
 {{- end }}
 clientPort=2181
-tickTime={{ int .Values.tickTime }}
+tickTime={{ int .Values.tickTime | default 2000 }}
+{{- with max 0 (int .Values.syncLimit) }}
+syncLimit={{ . }}
+{{- end }}
 maxClientCnxns={{ int .Values.maxClientCnxns }}
-maxSessionTimeout={{ int .Values.maxSessionTimeout }}
-4lw.commands.whitelist={{ .Values.fourlwCommandsWhitelist }}
+maxSessionTimeout={{ int .Values.maxSessionTimeout | default 40000 }}
+4lw.commands.whitelist={{ .Values.fourlwCommandsWhitelist | default "" }}
 admin.enableServer=false
 # The pod's own name may still lead to its previous address.
 quorumListenOnAllIPs=true
@@ -90,6 +115,9 @@ sessionRequireClientSASLAuth=true
 zabkeeper.settings=settings.json
 # A rollout could not add servers, because it would wait for the new pods before it restarts the old ones.
 zabkeeper.reloadServers=true
+{{- range (include "zabkeeper.variables" . | fromJson).lines }}
+{{ . }}
+{{- end }}
 {{- with .Values.extraConfig }}
 {{ trim . }}
 {{- end }}
@@ -107,56 +135,15 @@ zabkeeper.reloadServers=true
 {{- mergeOverwrite $settings (.Values.settings | default dict | deepCopy) | toPrettyJson }}
 {{- end }}
 
-{{- /* Refuses what the schema cannot. `lookup` finds nothing under `helm template`. */}}
-{{- define "zabkeeper.validate" -}}
-{{- $name := include "zabkeeper.fullname" . }}
-{{- if gt (len $name) 52 }}
-{{- fail (printf "%s is too long for a StatefulSet; set fullnameOverride to at most 52 characters" $name) }}
+{{- /* The lines server.N of the pods. */}}
+{{- define "zabkeeper.servers" -}}
+{{- range until (int .Values.replicaCount) -}}
+server.{{ add . $.Values.minServerId }}={{ include "zabkeeper.fullname" $ }}-{{ . }}.{{ include "zabkeeper.domain" $ }}:2888:3888
+{{ end }}
 {{- end }}
-{{- if not (hasPrefix (print .Values.persistence.mountPath "/") (print (include "zabkeeper.dataDir" .) "/")) }}
-{{- fail "persistence.dataDir must lie in persistence.mountPath, or the data would not be on the volume" }}
-{{- end }}
-{{- if regexMatch "(^|/)zookeeper$" .Values.image.repository }}
-{{- fail "image.repository names ZooKeeper's image; name the one that contrib/Containerfile builds in its place" }}
-{{- end }}
-{{- if and .Values.persistence.existingClaim (or .Values.dataLogDir (gt (int .Values.replicaCount) 1)) }}
-{{- fail "persistence.existingClaim suits only one server without dataLogDir; otherwise, name the claims data-POD" }}
-{{- end }}
-{{- if and .Values.revert (not .Values.persistence.enabled) }}
-{{- fail "revert needs claims, because each pod is replaced; without them, the data would be lost" }}
-{{- end }}
-{{- /* Helm would delete such a StatefulSet, and the new one would form an empty ensemble on new claims. */}}
-{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
-{{- $release := get (.metadata.annotations | default dict) "meta.helm.sh/release-name" }}
-{{- $isServer := eq (dig "app.kubernetes.io/component" "" .spec.template.metadata.labels) "zookeeper" }}
-{{- if and (eq $release $.Release.Name) (or $isServer $.Chart.IsRoot) (ne .metadata.name $name) }}
-{{- if not (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name) }}
-{{- fail (printf "this release runs the StatefulSet %s; set fullnameOverride to that name" .metadata.name) }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $old := int .spec.replicas }}
-{{- $running := max $old (.status.replicas | default 0) }}
-{{- $new := int $.Values.replicaCount }}
-{{- $pod := .spec.template }}
-{{- $isOwn := hasKey ($pod.metadata.annotations | default dict) "checksum/zabkeeper" }}
-{{- if and (not $isOwn) (not .spec.volumeClaimTemplates) (not $.Values.persistence.existingClaim) }}
-{{- fail "ZooKeeper has no claims, so new pods would lose its data; see 'Switching a StatefulSet' in the manual" }}
-{{- else if and (or (not $isOwn) $.Values.revert) $old (ne $old $new) }}
-{{- fail (printf "a takeover and the way back need the same servers; set replicaCount=%d" $old) }}
-{{- else if le (mul $new 2) $running }}
-{{- fail (printf "%d servers are no majority of %d. Shrink in steps, first to %d. To get a single server, restore a backup into a new release" $new $running (add1 (div $running 2))) }}
-{{- end }}
-{{- /* With another path, the nodes would find no data, and form an empty ensemble. */}}
-{{- $mountPath := "" }}
-{{- range $pod.spec.containers }}{{ range .volumeMounts }}
-{{- if eq .name "data" }}{{ $mountPath = .mountPath }}{{ end }}
-{{- end }}{{ end }}
-{{- if not $mountPath }}
-{{- fail "ZooKeeper's claims are not named data-POD; see 'Switching a StatefulSet' in the manual" }}
-{{- else if ne $mountPath $.Values.persistence.mountPath }}
-{{- fail (printf "the data is mounted at %s; set persistence.mountPath to that, and check persistence.dataDir" $mountPath) }}
-{{- end }}
-{{- end }}
+
+{{- /* Covers what a node reads only at its start. It omits the servers, so that scaling restarts no pod. */}}
+{{- define "zabkeeper.checksum" -}}
+{{- $flags := list .Values.jvmFlags .Values.extraEnvVars .Values.jaas.secretName | toJson }}
+{{- print (include "zabkeeper.config" .) (include "zabkeeper.settings" .) $flags (.Files.Get "start") | sha256sum }}
 {{- end }}

@@ -1,5 +1,5 @@
 {{- $metrics := .Values.metrics }}
-{{- $monitor := $metrics.serviceMonitor }}
+{{- $monitor := $metrics.serviceMonitor | default dict }}
 {{- $selector := set (include "zabkeeper.selector" . | fromYaml) "app.kubernetes.io/component" "metrics" }}
 {{- if $metrics.enabled }}
 apiVersion: v1
@@ -8,9 +8,9 @@ metadata:
   name: {{ include "zabkeeper.fullname" . }}-metrics
   namespace: {{ quote .Release.Namespace }}
   labels: {{- merge (deepCopy $selector) (include "zabkeeper.labels" . | fromYaml) | toYaml | nindent 4 }}
-  annotations:
-    prometheus.io/scrape: "true"
-    prometheus.io/port: {{ int $metrics.containerPort | quote }}
+  {{- $annotations := include "zabkeeper.render" (list . ($metrics.service).annotations) | fromYaml }}
+  {{- $defaults := dict "prometheus.io/scrape" "true" "prometheus.io/port" (int $metrics.containerPort | toString) }}
+  annotations: {{ merge $annotations $defaults (.Values.commonAnnotations | default dict) | toJson }}
 spec:
   # The pods that are not ready are those that the alerts are about.
   publishNotReadyAddresses: true
@@ -25,7 +25,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "zabkeeper.fullname" . }}
   namespace: {{ $monitor.namespace | default .Release.Namespace | quote }}
-  {{- $labels := merge dict ($monitor.labels | default dict) ($monitor.additionalLabels | default dict) }}
+  {{- $labels := merge dict ($monitor.labels | default dict) ($monitor.additionalLabels | default dict) ($monitor.selector | default dict) }}
   labels: {{- merge $labels (include "zabkeeper.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   namespaceSelector: {matchNames: [{{ quote .Release.Namespace }}]}
@@ -40,6 +40,4 @@ spec:
       {{- end }}
     {{- end }}
 {{- end }}
-{{- else if $monitor.enabled }}
-{{- fail "metrics.serviceMonitor.enabled needs metrics.enabled" }}
 {{- end }}

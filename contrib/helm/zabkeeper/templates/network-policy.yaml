@@ -1,7 +1,12 @@
-{{- if .Values.networkPolicy.enabled }}
+{{- $policy := .Values.networkPolicy }}
+{{- $mode := toString $policy.enabled }}
+{{- $config := include "zabkeeper.config" . }}
+{{- /* Servers outside this release would be cut off. */}}
+{{- $hasOtherServers := regexMatch "(?m)^\\s*server\\." $config }}
+{{- if or (eq $mode "true") (and (ne $mode "false") (not (and $hasOtherServers $policy.allowExternal))) }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {{- include "zabkeeper.metadata" (list . "") | nindent 2 }}
+metadata: {{- include "zabkeeper.metadata" (list . "" nil) | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{- include "zabkeeper.selector" . | nindent 6 }}
@@ -15,16 +20,29 @@ spec:
         {{- range include "zabkeeper.clientPorts" . | fromYaml }}
         - port: {{ . }}
         {{- end }}
-      {{- if not .Values.networkPolicy.allowExternal }}
+        {{- if ne $mode "true" }}
+        # Some network plugins ignore endPort, so the known ports are also listed one by one.
+        {{- $ports := list "5003" "5004" }}
+        {{- range regexFindAll "(?im)^[\\w.]*port\\s*[=:]\\s*\\d+|Addr\": \"[^\"]*:\\d+" (print $config "\n" (include "zabkeeper.settings" .)) -1 }}
+        {{- $ports = append $ports (regexFind "\\d+$" .) }}
+        {{- end }}
+        {{- range without (uniq $ports) "0" "2181" "3181" }}
+        - port: {{ . }}
+        {{- end }}
+        - {port: 1, endPort: 2887}
+        - {port: 2889, endPort: 3887}
+        - {port: 3889, endPort: 65535}
+        {{- end }}
+      {{- if not $policy.allowExternal }}
       from:
         - podSelector:
             matchLabels:
               {{ include "zabkeeper.fullname" . }}-client: "true"
       {{- end }}
-    {{- if .Values.metrics.enabled }}
+    {{- if and (eq $mode "true") .Values.metrics.enabled }}
     - ports:
         - port: {{ int .Values.metrics.containerPort }}
         - port: 5004
     {{- end }}
-    {{- with .Values.networkPolicy.extraIngress }}{{ toYaml . | nindent 4 }}{{ end }}
+    {{- with $policy.extraIngress }}{{ include "zabkeeper.render" (list $ .) | nindent 4 }}{{ end }}
 {{- end }}

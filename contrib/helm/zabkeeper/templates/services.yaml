@@ -1,8 +1,12 @@
 {{- $clientPorts := include "zabkeeper.clientPorts" . | fromYaml }}
+{{- $service := .Values.service | default dict }}
+{{- $type := $service.type | default "ClusterIP" }}
+{{- $headlessAnnotations := include "zabkeeper.render" (list . ($service.headless).annotations) | fromYaml }}
+{{- $annotations := include "zabkeeper.render" (list . $service.annotations) | fromYaml }}
 # Gives each pod its host name.
 apiVersion: v1
 kind: Service
-metadata: {{- include "zabkeeper.metadata" (list . "-headless") | nindent 2 }}
+metadata: {{- include "zabkeeper.metadata" (list . "-headless" $headlessAnnotations) | nindent 2 }}
 spec:
   clusterIP: None
   # The nodes must find each other before any pod is ready.
@@ -18,10 +22,26 @@ spec:
 # Leads clients to a pod that is ready.
 apiVersion: v1
 kind: Service
-metadata: {{- include "zabkeeper.metadata" (list . "") | nindent 2 }}
+metadata: {{- include "zabkeeper.metadata" (list . "" $annotations) | nindent 2 }}
 spec:
+  type: {{ $type }}
+  {{- $fields := list "clusterIP" "sessionAffinity" "sessionAffinityConfig" }}
+  {{- if ne $type "ClusterIP" }}{{ $fields = append $fields "externalTrafficPolicy" }}{{ end }}
+  {{- if eq $type "LoadBalancer" }}
+  {{- $fields = concat $fields (list "loadBalancerIP" "loadBalancerClass" "loadBalancerSourceRanges") }}
+  {{- end }}
+  {{- range $field := $fields }}
+  {{- with get $service $field }}
+  {{ $field }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
   selector: {{- include "zabkeeper.selector" . | nindent 4 }}
   ports:
     {{- range $name, $port := $clientPorts }}
-    - {name: tcp-{{ $name }}, port: {{ $port }}, targetPort: {{ $port }}}
+    - name: tcp-{{ $name }}
+      port: {{ $port }}
+      targetPort: {{ $port }}
+      {{- with and (ne $type "ClusterIP") (get ($service.nodePorts | default dict) (trimPrefix "client-" $name)) }}
+      nodePort: {{ int . }}
+      {{- end }}
     {{- end }}

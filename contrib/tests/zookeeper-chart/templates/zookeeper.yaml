@@ -25,7 +25,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: zk-zookeeper}
 spec:
-  replicas: 3
+  replicas: {{ .Values.servers }}
   serviceName: zk-zookeeper-headless
   podManagementPolicy: Parallel
   selector: {matchLabels: {{ $selector }}}
@@ -47,7 +47,7 @@ spec:
           env:
             - name: ZOO_SERVERS
               value: >-
-                {{- range until 3 }}
+                {{- range until (int .Values.servers) }}
                 server.{{ add1 . }}=zk-zookeeper-{{ . }}.zk-zookeeper-headless.{{ $.Release.Namespace }}.svc.cluster.local:2888:3888;2181
                 {{- end }}
             - {name: ZOO_DATA_DIR, value: /bitnami/zookeeper/data}
