@@ -43,6 +43,7 @@ class Panel:
     unit: float = 1
     # Merges the samples that share a point.
     merge: Callable[[list[float]], float] = fmean
+    is_logarithmic: bool = False
 
 
 def node_panel(title: str, name: str, unit: float = 1) -> Panel:
@@ -56,7 +57,9 @@ def latency_panel(kind: str) -> Panel:
         Line(f"{kind}_{name}_ms", colour, name)
         for name, colour in zip(("median", "p99"), LATENCY_COLOURS)
     ]
-    return Panel(f"{kind.capitalize()} latency, ms", lines, merge=median)
+    return Panel(
+        f"{kind.capitalize()} latency, ms", lines, merge=median, is_logarithmic=True
+    )
 
 
 PANELS = [
@@ -97,26 +100,28 @@ def draw(samples: Samples) -> str:
 def draw_panel(samples: Samples, panel: Panel) -> Iterator[str]:
     curves = {line: list(points(samples, panel, line)) for line in panel.lines}
     values = [value for curve in curves.values() for _minute, value in curve]
-    highest = max([1, *values])
-    value_step = round_up(highest / 4)
-    step_count = math.ceil(highest / value_step)
-    y_scale = PANEL_HEIGHT / (step_count * value_step)
+    ticks = logarithmic_ticks(values) if panel.is_logarithmic else linear_ticks(values)
     minutes = samples.seconds / 60
     x_scale = PANEL_WIDTH / minutes
+
+    def y_of(value: float) -> float:
+        share = value / ticks[-1]
+        if panel.is_logarithmic:
+            share = math.log(value / ticks[0], ticks[-1] / ticks[0])
+        return PANEL_HEIGHT * (1 - share)
 
     yield f'<text x="-28" y="-16" class="strong">{panel.title}</text>'
     half = PANEL_WIDTH // 2
     yield f'<rect x="{half}" width="{half}" height="{PANEL_HEIGHT}" class="judged"/>'
-    for value in (step * value_step for step in range(step_count + 1)):
-        y = PANEL_HEIGHT - value * y_scale
+    for value in ticks:
+        y = y_of(value)
         yield f'<path d="M0 {y:.1f}h{PANEL_WIDTH}" class="grid"/>'
         yield text(-6, y + 4, f"{value:g}", "end")
     for minute in range(0, int(minutes) + 1, math.ceil(round_up(minutes / 7))):
         yield text(minute * x_scale, PANEL_HEIGHT + 17, str(minute), "middle")
     for number, (line, curve) in enumerate(curves.items()):
         coordinates = " ".join(
-            f"{minute * x_scale:.1f},{PANEL_HEIGHT - value * y_scale:.1f}"
-            for minute, value in curve
+            f"{minute * x_scale:.1f},{y_of(value):.1f}" for minute, value in curve
         )
         yield f'<polyline stroke="{line.colour}" points="{coordinates}"/>'
         if line.label:
@@ -130,6 +135,18 @@ def points(samples: Samples, panel: Panel, line: Line) -> Iterator[tuple[float, 
         group = Samples(samples.rows[first : first + size])
         if values := group.values(line.column):
             yield group.seconds / 60, panel.merge(values) / panel.unit
+
+
+def linear_ticks(values: list[float]) -> list[float]:
+    highest = max([1, *values])
+    step = round_up(highest / 4)
+    return [number * step for number in range(math.ceil(highest / step) + 1)]
+
+
+def logarithmic_ticks(values: list[float]) -> list[float]:
+    exponents = [math.log10(value) for value in (1, 10, *values)]
+    lowest, highest = math.floor(min(exponents)), math.ceil(max(exponents))
+    return [10.0**exponent for exponent in range(lowest, highest + 1)]
 
 
 def round_up(value: float) -> float:

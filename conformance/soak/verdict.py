@@ -15,8 +15,8 @@ from soak.samples import (
 )
 
 MIB = 1 << 20
-# In a shorter run, bounded buffers are still filling in the second half.
-MIN_SECONDS_FOR_GROWTH = 40 * 60
+# In a shorter run, the memory has not levelled off when the second half begins.
+MIN_SECONDS_FOR_GROWTH = 90 * 60
 PROGRESS_WINDOW_SECONDS = 300
 MIN_SHARE_OF_PLAN = 0.25
 MAX_SHARE_OF_ERRORS = 0.01
