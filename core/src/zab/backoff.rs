@@ -230,4 +230,22 @@ mod tests {
         assert_eq!(backoff.rejoin_at(leader, Epoch::new(8), at(0)), None, "another epoch");
         assert_eq!(backoff.backoff_deadline(at(0)), None, "an election does not wait");
     }
+
+    #[test]
+    fn attempt_with_a_faulty_leader_counts_as_failed_despite_progress() {
+        let mut backoff = ElectionBackoff::default();
+        backoff.begin_attempt();
+        backoff.record_progress();
+        backoff.mark_attempt_failed();
+        backoff.end_attempt(at(0), &timeouts());
+        assert_eq!(backoff.backoff_deadline(at(0)), Some(at(20)));
+    }
+
+    #[test]
+    fn abstention_ends_at_its_deadline() {
+        let mut backoff = ElectionBackoff::default();
+        backoff.abstain(at(100));
+        assert!(backoff.is_abstaining(at(99)));
+        assert!(!backoff.is_abstaining(at(100)));
+    }
 }

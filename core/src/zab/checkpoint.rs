@@ -305,4 +305,26 @@ mod tests {
         checkpointer.on_applied(100);
         assert!(checkpointer.is_due(&limits, 1, true) && !checkpointer.is_due(&limits, 1, false));
     }
+
+    #[test]
+    fn interval_factor_delays_the_checkpoint() {
+        let limits = Limits::default();
+        let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
+        checkpointer.on_applied(2 * limits.checkpoint_bytes);
+        assert!(checkpointer.is_due(&limits, 2, false));
+        assert!(!checkpointer.is_due(&limits, 4, false));
+    }
+
+    #[test]
+    fn jitter_varies_between_checkpoints_whatever_the_incarnation() {
+        for incarnation in [0, u64::MAX].map(Incarnation::new) {
+            let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, incarnation);
+            let mut jitters = alloc::collections::BTreeSet::new();
+            for counter in 1..=20 {
+                checkpointer.begin(base(counter), at(0), incarnation);
+                jitters.insert(checkpointer.jitter_numerator);
+            }
+            assert!(jitters.len() >= 10, "{incarnation:?}: {jitters:?}");
+        }
+    }
 }

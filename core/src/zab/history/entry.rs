@@ -208,6 +208,7 @@ impl Entry {
 mod tests {
     use super::*;
     use crate::types::Epoch;
+    use crate::zab::membership::member::Member;
 
     fn entry(after: Position, txid: Txid, text: &str) -> Entry {
         Entry::new(
@@ -249,5 +250,13 @@ mod tests {
         let mut first = entry(Position::ZERO, Txid::first(Epoch::new(1)), "a");
         first.body = EntryBody::Command(b"b".as_slice().into());
         assert_eq!(first.check_follows(Position::ZERO), Err(ContinuityError::Chain(first.txid)));
+    }
+
+    #[test]
+    fn each_member_counts_as_much_as_an_empty_entry() {
+        let member = |id| (NodeId::new(id), Member::initial("host:1", "host:2"));
+        let membership = Membership::initial((1..=3).map(member).collect());
+        let empty = entry(Position::ZERO, Txid::first(Epoch::new(1)), "");
+        assert_eq!(EntryBody::Membership(Arc::new(membership)).size(), 4 * empty.size());
     }
 }

@@ -213,3 +213,28 @@ fn released_addresses_are_reserved_until_the_change_ends() {
     assert!(matches!(result, Err(ChangeError::DuplicateAddress(_))), "{result:?}");
     assert_eq!(relocate(&current, 4, 3, 8), Err(ChangeError::Running(ChangeId::new(1))));
 }
+
+fn add_learner(addresses: Addresses) -> Result<(), ChangeError> {
+    let directory = Incarnation::new(4);
+    let steps = Vec::from([ChangeStep::Add { directory, addresses, kind: MemberKind::Learner }]);
+    let request = ChangeRequest { id: ChangeId::new(1), base: version(1), steps };
+    formed_membership(3).begin_change(version(2), &request).map(|_| ())
+}
+
+#[test]
+fn new_member_needs_addresses_for_both_votes_and_messages() {
+    for purpose in [Addresses::ELECTION, Addresses::MESSAGE] {
+        let mut addresses = Addresses::default();
+        addresses.set(purpose, "m4:1");
+        assert_eq!(add_learner(addresses), Err(ChangeError::Address(String::new())), "{purpose}");
+    }
+}
+
+#[test]
+fn length_of_an_address_is_limited() {
+    let longest = "m".repeat(MAX_ADDRESS_BYTES);
+    assert_eq!(add_learner(Member::initial(&longest, "m4:2").addresses), Ok(()));
+    let too_long = longest + "m";
+    let addresses = Member::initial(&too_long, "m4:2").addresses;
+    assert_eq!(add_learner(addresses), Err(ChangeError::Address(too_long)));
+}

@@ -167,3 +167,19 @@ impl Member {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_id_is_the_number_in_the_name() {
+        let id_of = |name: &str| {
+            let mut member = Member::initial("host:1", "host:2");
+            member.addresses.set(Addresses::SERVER, name);
+            member.server_id()
+        };
+        assert_eq!(id_of("server.12"), Some(12));
+        assert_eq!(["", "server.", "node.12"].map(id_of), [None; 3]);
+    }
+}

@@ -423,6 +423,24 @@ mod tests {
         assert_eq!(ensemble.boot_token_of(node), None);
     }
 
+    #[test]
+    fn truncation_forgets_the_boot_token_of_a_member_whose_addition_it_undoes() {
+        let three = membership(txid(1), &[1, 2, 3], &[]);
+        let mut ensemble = Ensemble::new(three.clone());
+        let added = NodeId::new(4);
+        ensemble.append_membership(membership(txid(5), &[1, 2, 3], &[4]), txid(4));
+        ensemble.record_boot_tokens(txid(6), &[(added, BootToken::new(7))]);
+        ensemble.truncate(txid(4), &three);
+        assert_eq!(ensemble.boot_token_of(added), None);
+    }
+
+    #[test]
+    fn voters_of_both_memberships_are_listed_once() {
+        let mut ensemble = Ensemble::new(membership(txid(1), &[2, 3, 4], &[]));
+        ensemble.append_membership(membership(txid(5), &[1, 2, 3], &[]), txid(4));
+        assert_eq!(ensemble.voters().map(NodeId::get).collect::<Vec<_>>(), [2, 3, 4, 1]);
+    }
+
     proptest! {
         /// `quorum_txid` gives the same result as a simple reference implementation, which tries
         /// every possible txid.

@@ -1,9 +1,9 @@
 //! Tests which side of two ensembles stops.
 
 use super::*;
-use crate::types::Epoch;
+use crate::types::{Epoch, WallTime};
 use crate::zab::config::Config;
-use crate::zab::history::entry::Position;
+use crate::zab::history::entry::{Entry, EntryBody, Position};
 use crate::zab::history::log::Log;
 use crate::zab::history::record::{Identity, LogBase, RecoveredState};
 use crate::zab::membership::change_status::MemberChanges;
@@ -119,4 +119,23 @@ fn sender_is_recognised_by_its_address_or_its_name() {
     };
     assert_eq!(["zk2:1", "server.2"].map(record_of), [SenderRecord::OtherDisk; 2]);
     assert_eq!(["zk3:1", "server.3", ""].map(record_of), [SenderRecord::Unknown; 3]);
+}
+
+#[test]
+fn founder_that_has_only_missed_the_first_commit_keeps_running() {
+    let formed = membership(3);
+    let mut founder = node_state(formed.to_initial(), 0);
+    let (txid, body) = (formed.version(), EntryBody::Membership(Arc::new(formed)));
+    founder.log.push(Entry::new(Position::ZERO, txid, WallTime::default(), None, body));
+    let voter = foreign_reply(ProbeOrigin::Member(NodeId::new(2)), SenderRecord::Unknown, true);
+    assert_eq!(founder.ensemble_conflict(&[voter]), None);
+}
+
+#[test]
+fn only_a_newer_probed_membership_is_missing_from_the_log() {
+    let mut state = node_state(membership(3), 1);
+    state.probed_membership_version = membership(3).version();
+    assert!(!state.lacks_committed_membership());
+    state.probed_membership_version = Txid::first(Epoch::new(2));
+    assert!(state.lacks_committed_membership());
 }

@@ -560,3 +560,21 @@ fn a_lost_member_can_be_replaced_after_an_upgrade() {
     let leader = &net.nodes[&net.leader().unwrap()];
     assert_eq!(leader.check_admin(&AdminRequest::RaiseLevel(Version::new(3))), Ok(()));
 }
+
+#[test]
+fn change_cannot_be_cancelled_while_its_last_entry_is_committing() {
+    let mut cluster = TestCluster::new(3);
+    cluster.begin_change(vec![ChangeStep::SetAddresses { node: n(1), addresses: addresses(9) }]);
+    let id = ChangeId::new(cluster.last_change_id);
+    assert_eq!(cluster.check_admin(&AdminRequest::Cancel(id)), Err(ChangeError::Committing(id)));
+}
+
+#[test]
+fn cancellation_can_be_repeated_before_it_is_committed() {
+    let mut cluster = TestCluster::new(3);
+    cluster.begin_change(vec![add_step(4, MemberKind::Voter)]);
+    cluster.net.advance(MICROS_PER_SECOND);
+    let cancel = AdminRequest::Cancel(ChangeId::new(cluster.last_change_id));
+    cluster.submit_admin(cancel.clone());
+    assert_eq!(cluster.check_admin(&cancel), Ok(()));
+}

@@ -721,3 +721,56 @@ fn a_follower_without_progress_is_dropped_despite_its_pings() {
         assert_eq!(!harness.actions.contains(&dropped), stays_connected, "{makes_progress}");
     }
 }
+
+#[test]
+fn writes_that_the_leader_has_not_logged_are_forwarded_again_after_a_sync() {
+    let mut harness = syncing_follower();
+    harness.finish_sync(CONN1);
+    harness.handle_event(Event::Submit(vec![submission(1), submission(2)]));
+    harness.handle_event(Event::Closed(CONN1));
+    harness.advance(Micros::millis(100));
+    harness.take_actions();
+    harness.rejoin_leader(CONN2);
+    harness.finish_sync(CONN2);
+    assert!(harness.has_note(&Note::Resubmitted(2)));
+    assert!(
+        harness.has_sent(|msg| matches!(msg, Message::Forward { requests } if requests.len() == 2))
+    );
+}
+
+#[test]
+fn checkpoint_that_ends_during_an_installation_does_not_prune_the_replaced_log() {
+    let mut config = Config::new(n(1));
+    config.limits.checkpoint_entries = 1;
+    let mut harness = start_sync(NodeHarness::with_committed(config, 0, t(1, 1)));
+    assert!(harness.upcalls.contains(&Upcall::Checkpoint(initial_log_end(0))));
+    harness.defer_writes = true;
+    harness.receive(CONN1, snapshot_message(2, 5));
+    harness.receive(CONN1, snapshot_chunk(0, b"", true));
+    harness.finish_verification(true);
+    harness.handle_event(Event::Sealed(harness.last_stage_id()));
+    assert!(harness.has_installed_snapshot());
+    harness.take_actions();
+    harness.handle_event(Event::Checkpointed(t(1, 1)));
+    // A journal cannot be replayed if it prunes to a position from before the snapshot.
+    let writes_record = |action: &Action| matches!(action, Action::Persist { .. });
+    assert!(!harness.actions.iter().any(writes_record), "{:?}", harness.actions);
+}
+
+#[test]
+fn pending_read_of_a_snapshot_is_listed_with_its_current_connection() {
+    let (mut harness, _) = leader_sending_snapshot();
+    assert_eq!(harness.node.snapshot_reads(), [(CONN2, Some(CONN2))]);
+    harness.handle_event(Event::Closed(CONN2));
+    assert_eq!(harness.node.snapshot_reads(), [(CONN2, None)]);
+}
+
+#[test]
+fn ack_of_unsent_snapshot_data_closes_the_connection() {
+    for (upto, done) in [(1, false), (0, true)] {
+        let (mut harness, _) = leader_sending_snapshot();
+        harness.receive(CONN2, Message::SnapshotChunkAck { upto, done });
+        let why = CloseReason::Fault(PeerFault::Chunk(upto));
+        assert!(harness.actions.contains(&Action::Close { conn: CONN2, why }), "{upto} {done}");
+    }
+}

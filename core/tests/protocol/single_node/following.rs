@@ -180,3 +180,11 @@ fn expired_write_frees_window_after_disk_timeout() {
     }
     assert!(has_forwarded(&harness));
 }
+
+#[test]
+fn follower_turns_away_a_node_that_wants_to_follow_it() {
+    let mut harness = syncing_follower();
+    harness.handle_event(Event::Accepted(CONN2));
+    harness.receive(CONN2, Message::FollowerInfo(follower_info(2)));
+    assert!(harness.actions.contains(&Action::Close { conn: CONN2, why: CloseReason::NotLeading }));
+}

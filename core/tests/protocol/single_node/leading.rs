@@ -1,6 +1,11 @@
 //! How a leader treats its followers, and when it steps down.
 
 use super::*;
+use zabkeeper_core::types::VersionRange;
+use zabkeeper_core::zab::{
+    AdminRequest, ChangeError, ForwardedWrite, ProbeOrigin, ProbeReply, ProbeResult, RequestOrigin,
+    SenderRecord,
+};
 
 #[test]
 fn leader_steps_down_if_follower_has_longer_log() {
@@ -120,13 +125,8 @@ fn throttled_follower_gets_no_commit_beyond_sent_entries() {
     let mut config = Config::new(n(3));
     config.limits.window_bytes = 1;
     config.limits.message_bytes = 1;
-    let mut harness = NodeHarness::established_leader_with(config);
-    harness.handle_event(Event::Accepted(CONN2));
-    harness.receive(CONN2, Message::FollowerInfo(follower_info(1)));
+    let mut harness = NodeHarness::leader_with_two_followers(config);
     let last = harness.node.log().last();
-    harness.receive(CONN2, Message::EpochAck(epoch_ack(last)));
-    harness.receive(CONN2, Message::NewLeaderAck { epoch: e(2), end: last.txid, full: false });
-    harness.take_actions();
     // Node 2 acknowledges every entry, but node 1 acknowledges none.
     for request_id in 1..6 {
         harness.handle_event(Event::Submit(vec![submission(request_id)]));
@@ -218,13 +218,7 @@ fn writes_that_arrive_during_a_flush_share_a_proposal() {
 
 #[test]
 fn writes_do_not_wait_for_a_leader_whose_disk_is_slower_than_the_quorum() {
-    let mut harness = NodeHarness::established_leader();
-    harness.handle_event(Event::Accepted(CONN2));
-    harness.receive(CONN2, Message::FollowerInfo(follower_info(1)));
-    let last = harness.node.log().last();
-    harness.receive(CONN2, Message::EpochAck(epoch_ack(last)));
-    harness.receive(CONN2, Message::NewLeaderAck { epoch: e(2), end: last.txid, full: false });
-    harness.take_actions();
+    let mut harness = NodeHarness::leader_with_two_followers(Config::new(n(3)));
     harness.defer_writes = true;
     for request_id in 1..4 {
         harness.handle_event(Event::Submit(vec![submission(request_id)]));
@@ -284,6 +278,94 @@ fn leader_transfer_is_not_sent_after_timeout() {
         harness.receive(CONN1, Message::Ack { epoch: e(2), upto: t(2, 1) });
         let sent_transfer = harness.has_sent(|msg| matches!(msg, Message::LeaderTransfer { .. }));
         assert_eq!(sent_transfer, expects_transfer, "late: {is_late}");
+    }
+}
+
+#[test]
+fn new_leader_steps_down_if_follower_refuses_its_epoch() {
+    let mut harness = NodeHarness::elected_with_follower();
+    harness.receive(CONN1, Message::EpochNack { accepted: e(7) });
+    assert_eq!(harness.role(), RoleStatus::Looking);
+}
+
+#[test]
+fn new_leader_forgets_a_follower_that_disconnects() {
+    let mut harness = NodeHarness::elected_with_follower();
+    assert_eq!(harness.node.status().followers.len(), 1);
+    harness.handle_event(Event::Closed(CONN1));
+    assert_eq!(harness.node.status().followers, []);
+}
+
+#[test]
+fn proposal_cannot_be_acknowledged_before_the_history() {
+    let mut harness = NodeHarness::established_leader();
+    harness.handle_event(Event::Accepted(CONN2));
+    harness.receive(CONN2, Message::FollowerInfo(follower_info(1)));
+    harness.receive(CONN2, Message::EpochAck(epoch_ack(harness.node.log().last())));
+    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.receive(CONN2, Message::Ack { epoch: e(2), upto: t(2, 1) });
+    let why = CloseReason::Fault(PeerFault::Beyond(t(2, 1)));
+    assert!(harness.actions.contains(&Action::Close { conn: CONN2, why }));
+    assert_eq!(harness.node.status().committed, t(1, 2));
+}
+
+#[test]
+fn forwarded_write_that_arrives_during_a_flush_is_proposed_after_it() {
+    let mut harness = NodeHarness::established_leader();
+    harness.defer_writes = true;
+    harness.handle_event(Event::Submit(vec![submission(1)]));
+    let origin = RequestOrigin { boot: 2, seq: 1 };
+    let requests = vec![ForwardedWrite { origin, body: submission(2).body }];
+    harness.receive(CONN1, Message::Forward { requests });
+    assert_eq!(harness.node.log().last().txid, t(2, 1));
+    harness.complete_writes();
+    assert_eq!(harness.node.log().last().txid, t(2, 2));
+}
+
+#[test]
+fn memory_keeps_exactly_the_entries_that_a_slow_follower_needs() {
+    let mut config = Config::new(n(3));
+    config.limits.window_bytes = 1;
+    config.limits.retain_entries = 2;
+    let mut harness = NodeHarness::leader_with_two_followers(config);
+    // Node 1 acknowledges nothing, so it receives only the first entry.
+    for request_id in 1..9 {
+        harness.handle_event(Event::Submit(vec![submission(request_id)]));
+        harness.receive(CONN1, Message::Ack { epoch: e(2), upto: t(2, request_id) });
+    }
+    assert_eq!(harness.node.applied().txid, t(2, 8));
+    assert_eq!(harness.node.log().base().at.txid, t(2, 1));
+}
+
+#[test]
+fn level_is_raised_only_if_the_leader_and_its_followers_support_it() {
+    let mut harness = NodeHarness::established_leader();
+    let newest = SUPPORTED_VERSIONS.newest();
+    let raise = AdminRequest::RaiseLevel(newest);
+    assert_eq!(harness.node.check_admin(&raise), Ok(()));
+    let unknown = AdminRequest::RaiseLevel(Version::new(newest.get() + 1));
+    assert_eq!(harness.node.check_admin(&unknown), Err(ChangeError::Unsupported(n(3))));
+    let versions = VersionRange::new(Version::FIRST, Version::new(2)).unwrap();
+    harness.handle_event(Event::Accepted(CONN2));
+    harness.receive(CONN2, Message::FollowerInfo(FollowerInfo { versions, ..follower_info(1) }));
+    assert_eq!(harness.node.check_admin(&raise), Err(ChangeError::Unsupported(n(1))));
+}
+
+#[test]
+fn leader_steps_down_only_if_a_probe_finds_a_newer_membership() {
+    let leading = RoleStatus::Leading { established: true };
+    for (membership_version, role) in [(t(1, 1), leading), (t(3, 1), RoleStatus::Looking)] {
+        let mut harness = NodeHarness::established_leader();
+        let reply = ProbeReply {
+            cluster: Some(CLUSTER),
+            membership_version,
+            revision: Revision::new(2),
+            serving: true,
+            sender: SenderRecord::SameDisk,
+        };
+        let result = ProbeResult { peer: "host1".into(), origin: ProbeOrigin::Member(n(1)), reply };
+        harness.node.handle_probes(clock_at(harness.now_micros), &[result], &mut Actions::new());
+        assert_eq!(harness.role(), role);
     }
 }
 

@@ -19,11 +19,13 @@ mod catch_up;
 mod disks;
 mod follower_sync;
 mod following;
+mod halting;
 mod leading;
 mod reads;
 mod stale_disks;
 mod status;
 mod timestamps;
+mod transfer;
 mod votes;
 
 /// The cluster id of the ensemble in these tests.
@@ -225,6 +227,26 @@ impl NodeHarness {
         assert_eq!(harness.role(), RoleStatus::Leading { established: true });
         harness.take_actions();
         harness
+    }
+
+    /// Like [`NodeHarness::established_leader_with`], but node 1 follows too, on `CONN2`.
+    fn leader_with_two_followers(config: Config) -> Self {
+        let mut harness = Self::established_leader_with(config);
+        harness.handle_event(Event::Accepted(CONN2));
+        harness.receive(CONN2, Message::FollowerInfo(follower_info(1)));
+        let last = harness.node.log().last();
+        harness.receive(CONN2, Message::EpochAck(epoch_ack(last)));
+        harness.receive(CONN2, Message::NewLeaderAck { epoch: e(2), end: last.txid, full: false });
+        harness.take_actions();
+        harness
+    }
+
+    /// Ends the synchronisation of a follower that has the whole log of its leader.
+    fn finish_sync(&mut self, conn: ConnId) {
+        let end = self.node.log().last();
+        self.receive(conn, Message::NewLeader { epoch: e(2), end });
+        self.receive(conn, Message::UpToDate { epoch: e(2), commit: end.txid, full: false });
+        assert_eq!(self.role(), RoleStatus::Following { leader: n(3), serving: true });
     }
 }
 

@@ -49,3 +49,14 @@ fn status_shows_established_only_after_ensemble_forms() {
     assert_eq!(harness.role(), RoleStatus::Leading { established: true });
     assert_eq!(harness.node.status().obstacles, []);
 }
+
+#[test]
+fn lag_counts_only_the_entries_that_a_follower_lacks() {
+    let mut harness = NodeHarness::established_leader();
+    let lag = |harness: &NodeHarness| harness.node.status().followers[0].lag;
+    assert_eq!(lag(&harness), 0);
+    harness.handle_event(Event::Submit((1..=3).map(submission).collect()));
+    assert_eq!(lag(&harness), 3);
+    harness.receive(CONN1, Message::Ack { epoch: e(2), upto: t(2, 2) });
+    assert_eq!(lag(&harness), 1);
+}

@@ -265,3 +265,107 @@ fn follower_repeats_vote_in_later_round_of_its_leader() {
     let replies: Vec<_> = replies.collect();
     assert_eq!(replies, [(n(2), n(2), Round::new(7)), (n(3), n(2), Round::new(1))]);
 }
+
+/// Node 1, whose log ends with the entry 1.2, which makes nodes 4 and 5 voters.
+fn node_with_five_voters(committed: Txid) -> NodeHarness {
+    let (initial, mut entries) = initial_history(0);
+    let mut members = members(true);
+    for id in [4, 5] {
+        members.insert(n(id), Member::initial(format!("host{id}:1"), format!("host{id}:2")));
+    }
+    let body = EntryBody::Membership(Arc::new(Membership::new(t(1, 2), CLUSTER, members)));
+    entries.push(Entry::new(initial_log_end(0), t(1, 2), WallTime::default(), None, body));
+    let disk = RecoveredState {
+        promise: Some(EpochPromise { epoch: e(1), leader: n(3) }),
+        current: e(1),
+        committed,
+        entries,
+        ..RecoveredState::fresh(identity(1), initial)
+    };
+    NodeHarness::from_disk(Config::new(n(1)), disk, false)
+}
+
+/// Delivers the first vote of a node, with the answer to its challenge.
+fn receive_first_vote(harness: &mut NodeHarness, vote: Vote) {
+    let stamp = ReplayStamp { boot: 2, seq: 1, asks: 1, answers: harness.challenges[&vote.from] };
+    harness.handle_event(Event::Notified(Vote { stamp, ..vote }));
+}
+
+/// The node for which the last vote that was sent votes.
+fn last_choice(harness: &NodeHarness) -> Option<NodeId> {
+    harness.actions.iter().rev().find_map(|action| match action {
+        Action::Notify { vote, .. } => Some(vote.candidate.node),
+        _ => None,
+    })
+}
+
+#[test]
+fn leader_without_a_known_majority_is_joined_only_if_its_membership_is_newer() {
+    let following = RoleStatus::Following { leader: n(3), serving: false };
+    for (membership, role) in [(t(1, 2), RoleStatus::Looking), (t(2, 1), following)] {
+        let mut harness = node_with_five_voters(t(1, 2));
+        let leader = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
+        let vote = make_vote(3, leader, 4, PeerState::Leading(Some(e(2))));
+        receive_first_vote(&mut harness, Vote { membership, ..vote });
+        assert_eq!(harness.role(), role);
+    }
+}
+
+#[test]
+fn non_member_is_not_rejected_while_a_membership_is_pending() {
+    for (committed, expects_rejection) in [(t(1, 1), false), (t(1, 2), true)] {
+        let mut harness = node_with_five_voters(committed);
+        let stranger = Candidate { epoch: e(1), txid: t(1, 1), node: n(8) };
+        harness.receive_vote(8, stranger, 1, PeerState::Looking);
+        let rejects = |action: &Action| matches!(action, Action::NotifyRejected { .. });
+        assert_eq!(harness.actions.iter().any(rejects), expects_rejection);
+    }
+}
+
+#[test]
+fn member_that_votes_for_an_unknown_candidate_is_asked_for_the_membership() {
+    for (cluster, expects_query) in [(CLUSTER, true), (ClusterId::new(5), false)] {
+        let mut harness = NodeHarness::new(1, 0);
+        let unknown = Candidate { epoch: e(1), txid: t(1, 9), node: n(4) };
+        let vote = make_vote(2, unknown, 3, PeerState::Looking);
+        let vote = Vote { cluster: Some(cluster), membership: t(1, 5), ..vote };
+        harness.handle_event(Event::Notified(vote));
+        assert_eq!(harness.actions.contains(&Action::Connect(n(2))), expects_query);
+    }
+}
+
+#[test]
+fn replayed_vote_gets_no_reply() {
+    let mut harness = NodeHarness::new(1, 0);
+    let candidate = Candidate { epoch: e(1), txid: t(1, 1), node: n(2) };
+    let vote = make_vote(2, candidate, 1, PeerState::Looking);
+    receive_first_vote(&mut harness, vote.clone());
+    harness.take_actions();
+    let stamp = ReplayStamp { boot: 2, seq: 1, asks: 1, answers: 0 };
+    harness.handle_event(Event::Notified(Vote { stamp, ..vote }));
+    assert_eq!(last_choice(&harness), None);
+}
+
+#[test]
+fn isolated_candidate_ranks_last_after_a_long_round() {
+    for (round_millis, choice) in [(0, n(2)), (1000, n(1))] {
+        let mut harness = NodeHarness::new(1, 0);
+        harness.advance(Micros::millis(round_millis));
+        harness.take_actions();
+        let isolated = Candidate { epoch: e(1), txid: t(1, 1), node: n(2) };
+        let vote = Vote { hears: false, ..make_vote(2, isolated, 9, PeerState::Looking) };
+        receive_first_vote(&mut harness, vote);
+        assert_eq!(last_choice(&harness), Some(choice), "{round_millis} ms");
+    }
+}
+
+#[test]
+fn vote_is_resent_within_a_quarter_of_the_interval() {
+    let mut harness = NodeHarness::new(1, 0);
+    let interval = Config::new(n(1)).timeouts.resend_min.get();
+    harness.take_actions();
+    harness.advance(Micros::new(interval * 3 / 4 - 1));
+    assert_eq!(last_choice(&harness), None);
+    harness.advance(Micros::new(interval / 2 + 1));
+    assert_eq!(last_choice(&harness), Some(n(1)));
+}
