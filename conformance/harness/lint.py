@@ -47,13 +47,15 @@ def lint(cache: Path) -> bool:
         for tests in ["cli/tests/cli/docs", "contrib/tests"]
         for command in test_commands
     ]
-    fuzz_commands = [
-        [ruff, "check", "--no-cache", "fuzz"],
-        [ruff, "format", "--no-cache", "--check", "fuzz"],
-        [*mypy, "--disallow-untyped-defs", "fuzz"],
+    script_commands = [
+        [ruff, "check", "--no-cache"],
+        [ruff, "format", "--no-cache", "--check"],
+        [*mypy, "--disallow-untyped-defs"],
     ]
+    scripts = FOLDER.parent / ".ci"
     results += [
-        subprocess.run(command, cwd=FOLDER.parent / ".ci", env=environment, check=False)
-        for command in fuzz_commands
+        subprocess.run([*command, script], cwd=scripts, env=environment, check=False)
+        for script in ["fuzz", "mutants"]
+        for command in script_commands
     ]
     return all(result.returncode == 0 for result in results)
