@@ -4,7 +4,7 @@ use super::{initial_config, line, lines};
 use crate::server::server_lines::advice::{
     ServerPaths, describe_differences, describe_lost_quorum,
 };
-use crate::server::server_lines::planner::Planner;
+use crate::server::server_lines::planner::{Planner, is_planned_role_change, is_planner_active};
 use crate::server::server_lines::readiness::may_rejoin;
 use crate::server::server_lines::record::{Record, keep_lines};
 use crate::server::server_lines::report::{Lines, Report, ServerLine, ServerList, Stage};
@@ -118,15 +118,21 @@ impl Ensemble {
         self.apply(&ChangeRequest { id: ChangeId::new(base.counter()), base, steps });
     }
 
+    /// Makes the most urgent change, and returns its description.
+    fn step(&mut self) -> Option<String> {
+        let changes = Planner::new(&self.leader(), &self.survey(), false).changes();
+        let change = changes.into_iter().next()?;
+        let AdminRequest::Change(request) = &change.request else { panic!("{change:?}") };
+        self.apply(request);
+        Some(change.text)
+    }
+
     /// Makes all changes, and returns those that do more than record the lines.
     fn settle(&mut self) -> Vec<String> {
         let mut texts = Vec::new();
         for _ in 0..20 {
-            let changes = Planner::new(&self.leader(), &self.survey(), false).changes();
-            let Some(change) = changes.into_iter().next() else { return texts };
-            let AdminRequest::Change(request) = &change.request else { panic!("{change:?}") };
-            self.apply(request);
-            texts.extend(Some(change.text).filter(|text| !text.starts_with("recording")));
+            let Some(text) = self.step() else { return texts };
+            texts.extend(Some(text).filter(|text| !text.starts_with("recording")));
         }
         panic!("the changes do not end: {texts:?}");
     }
@@ -353,4 +359,52 @@ fn first_members_have_their_numbers_and_record_the_lines() {
     let names: Vec<_> = members.map(|(node, it)| (node.get(), it.server_id().unwrap())).collect();
     assert_eq!((config.node.get(), names), (5, vec![(1, 0), (5, 4), (8, 7)]));
     assert_eq!(Record::read(&config.membership), Some(Record { lines: file, pending: [9].into() }));
+}
+
+#[test]
+fn planner_is_active_until_it_has_promoted_its_learners() {
+    let has_changed_roles = |members: &Membership| {
+        members.changes().recent.iter().any(|change| is_planned_role_change(change.id))
+    };
+    let mut ensemble = Ensemble::settled(1);
+    ensemble.edit(&[1], &lines(1..=5));
+    ensemble.run(2, 20, &lines(1..=5));
+    assert_eq!(ensemble.settle(), ["adding server.2"]);
+    assert!(is_planner_active(&ensemble.members) && !has_changed_roles(&ensemble.members));
+    ensemble.run(3, 30, &lines(1..=5));
+    ensemble.settle();
+    assert!(!is_planner_active(&ensemble.members) && has_changed_roles(&ensemble.members));
+}
+
+#[test]
+fn voters_are_removed_only_while_a_majority_of_the_remaining_ones_runs() {
+    let mut ensemble = Ensemble::settled(5);
+    ensemble.edit(&[1, 2, 3], &lines(1..=3));
+    assert_eq!(ensemble.step().unwrap(), "recording the majority's new lines server.N");
+    ensemble.servers.remove("zk2");
+    ensemble.servers.remove("zk3");
+    assert_eq!(ensemble.settle(), [""; 0]);
+    ensemble.run(2, 2, &lines(1..=3));
+    assert_eq!(ensemble.settle(), ["removing n4 (server.4) and n5 (server.5)"]);
+}
+
+#[test]
+fn displaced_member_does_not_move_to_a_silent_line_unless_it_is_in_the_way() {
+    let mut ensemble = Ensemble::settled(3);
+    let mut moved = lines(1..=3);
+    moved.insert(3, line("zk9"));
+    ensemble.edit(&[1, 2], &moved);
+    ensemble.run(3, 30, &moved);
+    assert_eq!(ensemble.settle(), [""; 0]);
+}
+
+#[test]
+fn joining_server_with_the_directory_of_a_member_is_not_added() {
+    let mut ensemble = Ensemble::settled(3);
+    ensemble.edit(&[1, 2, 3], &lines(1..=4));
+    ensemble.settle();
+    ensemble.run(4, 3, &lines(1..=4));
+    let mut survey = ensemble.survey();
+    survey.answers.get_mut("zk4:5003").unwrap().report.stage = Stage::Joining;
+    assert_eq!(Planner::new(&ensemble.leader(), &survey, false).changes(), []);
 }
