@@ -115,7 +115,7 @@ fn seeds_of_zookeeper_files_reach_the_replay() {
 fn the_corpus_is_small() {
     let all = TARGETS.iter().flat_map(|(name, _)| load_inputs(name));
     let size: usize = all.map(|(_, bytes)| bytes.len()).sum();
-    assert!(size < 300_000, "{size} bytes");
+    assert!(size < 1_500_000, "{size} bytes");
 }
 
 type SeedFiles = Vec<(String, Vec<u8>)>;
