@@ -112,7 +112,9 @@ fn simulation_finds_a_planted_stale_read() {
 #[test]
 #[ignore = "needs time"]
 fn correct_machine_passes_many_seeds() {
-    simulation::<NO_BUG>().invariant(|jobs| jobs.waiting.len() <= 9).run(0..200);
+    let seeds = env::var("SEEDS").map_or(200, |seeds| seeds.parse().unwrap());
+    let first = env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
+    simulation::<NO_BUG>().invariant(|jobs| jobs.waiting.len() <= 9).run(first..first + seeds);
 }
 
 #[test]

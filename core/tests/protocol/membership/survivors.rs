@@ -225,8 +225,9 @@ impl Scenario {
 #[ignore = "needs time"]
 fn survivors_elect_a_leader_whenever_their_disks_allow_it() {
     let seeds = std::env::var("SEEDS").map_or(DEFAULT_SEED_COUNT, |seeds| seeds.parse().unwrap());
+    let first = std::env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
     let mut elections = 0;
-    for seed in (0..seeds).chain(REGRESSION_SEEDS) {
+    for seed in (first..first + seeds).chain(REGRESSION_SEEDS) {
         let mut scenario = Scenario::new(seed);
         match scenario.run() {
             Ok(has_leader) => elections += u64::from(has_leader),

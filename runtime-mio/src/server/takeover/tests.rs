@@ -242,7 +242,8 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Result<(), &'static str> {
 #[test]
 fn crashes_at_any_step_cause_neither_two_ensembles_nor_a_lost_write() {
     let seeds = std::env::var("TAKEOVER_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
-    for seed in 0..seeds {
+    let first = std::env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + seeds {
         assert_eq!(simulate(seed, None), Ok(()), "seed {seed}");
     }
 }
