@@ -121,12 +121,16 @@ fn leader_counts_proposals_commits_and_syncs() {
     let (before, of_follower) = (counts(&addr), counts(&follower));
     client.create("/a", b"", CreateFlags::Persistent);
     client.create("/b", b"", CreateFlags::Persistent);
-    let after = counts(&addr);
+    // The followers are a majority, so one of them can answer before the leader has stored and
+    // applied the write.
+    let mut after = before;
+    wait_until("the leader has counted both writes", || {
+        after = counts(&addr);
+        before.into_iter().zip(after).all(|(before, after)| after >= before + 2)
+    });
     // The leader also proposes entries of its own, so the length of the log is the upper bound.
     client.create("/c", b"", CreateFlags::Persistent);
-    for (before, after) in before.into_iter().zip(after) {
-        assert!((before + 2..client.last_zxid as u64).contains(&after), "{before}, then {after}");
-    }
+    assert!(after.iter().all(|count| *count < client.last_zxid as u64), "{after:?}");
     assert_eq!(counts(&follower), of_follower);
     assert!(figure(&addr, "diff_count") >= Some(2) && figure(&addr, "leader_uptime").is_some());
     assert_eq!(figure(&follower, "leader_uptime"), None);
