@@ -1,4 +1,4 @@
-# The pods stay unready until you form the ensemble. See docs/kubernetes-manifests.md, also before you change `replicas`.
+# The pods stay unready until you form the ensemble. See contrib/kubernetes/README.md, also before you change `replicas`.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,10 +1,10 @@
-"""The procedures of docs/kubernetes-manifests.md."""
+"""The procedures of contrib/kubernetes/README.md."""
 
 from functools import partial
 
 from harness import Shell, Writer, manual, new_namespace, through_service
 
-page = partial(manual, "kubernetes-manifests.md")
+page = partial(manual, "../contrib/kubernetes/README.md")
 ZABKEEPER = "kubectl exec zabkeeper-1 -- zabkeeper"
 
 

@@ -1,4 +1,4 @@
-"""Formats the results as Markdown for docs/performance.md."""
+"""Formats the results as Markdown for docs/reference/performance.md."""
 
 import statistics
 import textwrap

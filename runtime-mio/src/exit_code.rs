@@ -93,16 +93,16 @@ mod tests {
 
     #[test]
     fn the_documented_exit_codes_are_correct() {
-        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
         let [cli_doc, server_doc] = ["cli.md", "troubleshooting.md"]
             .map(|name| std::fs::read_to_string(docs.join(name)).unwrap());
         for (index, row) in EXIT_CODES.iter().enumerate() {
             let (code, client, node) = row;
             assert_eq!(usize::from(*code), index);
             let line = format!("| {code} | {client} |");
-            assert!(*client == "-" || cli_doc.contains(&line), "docs/cli.md lacks: {line}");
+            assert!(*client == "-" || cli_doc.contains(&line), "cli.md lacks: {line}");
             let is_listed = server_doc.contains(&format!("\n| {code} | "));
-            assert_eq!(is_listed, *node != "-", "docs/troubleshooting.md, exit code {code}");
+            assert_eq!(is_listed, *node != "-", "troubleshooting.md, exit code {code}");
             assert_eq!(node.contains("do not restart"), forbids_restart(*code), "{node}");
         }
     }

@@ -63,7 +63,8 @@ fn metric_names_in(text: &str) -> BTreeSet<String> {
     names.map(strip_suffix).collect()
 }
 
-/// The headings of docs/metrics.md, each with the words that follow `zabkeeper_` in its metrics.
+/// The headings of docs/reference/metrics.md, each with the words that follow `zabkeeper_` in its
+/// metrics.
 const METRIC_GROUPS: [(&str, &[&str]); 8] = [
     (
         "The ensemble",
@@ -128,7 +129,7 @@ fn metrics_are_documented_and_alerts_and_charts_use_them() {
         let line = list.rsplit('\n').next().unwrap().len();
         list += &format!("{}`{event}`", if line > 90 { "\n" } else { " " });
     }
-    let file = repository_root().join("docs/metrics.md");
+    let file = repository_root().join("docs/reference/metrics.md");
     let current = fs::read_to_string(&file).unwrap();
     let (intro, _) = current.split_once("## ").unwrap();
     let expected =
@@ -136,7 +137,7 @@ fn metrics_are_documented_and_alerts_and_charts_use_them() {
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&file, &expected).unwrap();
     } else {
-        assert_eq!(current, expected, "run this test with UPDATE=1 to write docs/metrics.md again");
+        assert_eq!(current, expected, "run this test with UPDATE=1 to write the page again");
     }
     let existing = metric_names_in(&text);
     for name in

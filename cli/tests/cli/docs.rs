@@ -48,7 +48,7 @@ fn the_unit_file_restarts_after_the_documented_exit_codes() {
         line.unwrap_or_else(|| panic!("{name} is not set")).to_owned()
     };
     assert_eq!(setting("Restart"), "on-failure");
-    let text = read_document("docs/troubleshooting.md");
+    let text = read_document("docs/reference/troubleshooting.md");
     let (_, table) = text.split_once("## Exit codes of `zabkeeper server`").expect("the table");
     let rows = table.lines().skip_while(|line| !line.starts_with("| 0 |"));
     let rows = rows.map_while(|line| line.strip_prefix("| ")).map(|line| {

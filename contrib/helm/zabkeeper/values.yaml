@@ -60,7 +60,7 @@ maxClientCnxns: 60
 maxSessionTimeout: 40000
 # Further lines for zoo.cfg.
 extraConfig: ""
-# Further settings of the node, as in docs/configuration.md. Example: {Limits: {Clients: 10000}}
+# Further settings of the node, as in docs/reference/configuration.md. Example: {Limits: {Clients: 10000}}
 settings: {}
 # As in Bitnami's image, a variable ZOO_CFG_a_b becomes the line a.b of zoo.cfg.
 extraEnvVars: []

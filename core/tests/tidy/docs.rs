@@ -75,7 +75,7 @@ fn every_guarantee_names_an_existing_test() {
     let table = text.split("## Guarantees").nth(1).expect("there is such a section");
     let rows = table.matches("\n| ").count() - 2;
     assert!(rows > 25, "only {rows} rows were found");
-    let page = read("docs/guarantees.md");
+    let page = read("docs/reference/guarantees.md");
     let promises = page.split("## What is not promised").next().unwrap_or_default();
     assert_eq!(promises.matches("\n- ").count(), rows, "each promise needs one row");
     for row in table.lines().filter(|line| line.starts_with("| ")) {
@@ -134,7 +134,8 @@ fn heading_anchors(text: &str) -> impl Iterator<Item = String> + '_ {
 fn links_between_documents_are_valid() {
     let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"];
     let mut documents: Vec<PathBuf> = top.iter().map(|name| root().join(name)).collect();
-    for dir in ["docs", "docs/internals", "docs/internals/decisions"] {
+    documents.push(root().join("contrib/kubernetes/README.md"));
+    for dir in ["docs", "docs/reference", "docs/internals", "docs/internals/decisions"] {
         let files = std::fs::read_dir(root().join(dir)).unwrap();
         documents.extend(files.map(|entry| entry.unwrap().path()).filter(|p| p.is_file()));
     }

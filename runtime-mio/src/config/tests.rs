@@ -302,7 +302,7 @@ fn parse_documented_default(text: &str) -> Option<u64> {
 
 #[test]
 fn manual_lists_every_limit_with_its_default() {
-    let doc_path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/configuration.md");
+    let doc_path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md");
     let text = std::fs::read_to_string(doc_path).unwrap();
     let section = text.split("## Limits").nth(1).expect("there is such a section");
     let config = |limits: &str| {

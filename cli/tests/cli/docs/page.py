@@ -30,11 +30,12 @@ OTHER_LANGUAGES = [
     "yaml",
 ]
 # The test that reads a page's `run by` blocks. On other pages, nothing would run them.
+# The first name with which the page's path ends counts.
 OTHER_TESTS = {
+    "kubernetes/README.md": ".ci/deploy",
     "README.md": ".ci/readme",
     "containers.md": ".ci/deploy",
     "embedding.md": ".ci/embedding",
-    "kubernetes-manifests.md": ".ci/deploy",
     "kubernetes.md": ".ci/deploy",
     "moving-from-zookeeper.md": "conformance/migration/manual.py",
     "moving-on-kubernetes.md": ".ci/deploy",
@@ -238,6 +239,11 @@ def parse_commands(
     return commands
 
 
+def other_test(page: Path) -> str | None:
+    path = page.resolve()
+    return next((test for name, test in OTHER_TESTS.items() if path.match(name)), None)
+
+
 def parse_page(path: Path) -> list[Scenario]:
     scenarios = [Scenario("dev")]
     markers = Markers()
@@ -250,7 +256,7 @@ def parse_page(path: Path) -> list[Scenario]:
             body = read_fenced(number, fence[1], fence[2], lines)
             language = fence[3]
             if language in ("sh", "console"):
-                if markers.run_by not in (None, OTHER_TESTS.get(path.name)):
+                if markers.run_by not in (None, other_test(path)):
                     raise PageError(number, f"{markers.run_by} does not read this page")
                 commands = parse_commands(number, language, body, markers)
                 scenarios[-1].blocks.append(Block(number, heading, markers, commands))

@@ -20,7 +20,7 @@ from page import PageError, Scenario, parse_page
 from scenario import Outcome
 
 CHECKOUT = Path(__file__).resolve().parents[4]
-README = CHECKOUT / "README.md"
+READMES = [CHECKOUT / "README.md", CHECKOUT / "contrib/kubernetes/README.md"]
 
 
 @dataclass
@@ -35,7 +35,7 @@ class Job:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("pages", nargs="*", type=Path, help="default: README.md and all of docs/")
+    add("pages", nargs="*", type=Path, help="default: the whole manual")
     program = os.environ.get("ZABKEEPER", CHECKOUT / "target/debug/zabkeeper")
     add("--zabkeeper", type=Path, default=program, help="default: %(default)s")
     add("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
@@ -89,7 +89,7 @@ def main() -> int:
     program = options.zabkeeper.resolve()
     failures = 0
     jobs: list[Job] = []
-    for page in options.pages or [README, *sorted(CHECKOUT.glob("docs/**/*.md"))]:
+    for page in options.pages or [*READMES, *sorted(CHECKOUT.glob("docs/**/*.md"))]:
         try:
             jobs += [Job(page, scenario) for scenario in parse_page(page)]
         except PageError as error:
