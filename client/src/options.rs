@@ -238,7 +238,8 @@ pub struct SessionOptions {
     /// it if another process must be able to continue the session.
     pub secret: Secret,
     /// Session to continue, instead of opening a new one. It must have been opened with the same
-    /// secret.
+    /// secret. As soon as this client uses the session, the nodes refuse all writes from the
+    /// previous client.
     pub resume: Option<SessionId>,
 }
 

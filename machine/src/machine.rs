@@ -11,6 +11,15 @@ use zabkeeper_core::types::EntryMeta;
 /// are stored as CBOR, so all their fields must survive serialization. A checkpoint clones the
 /// state while the node does nothing else, so a large state should be cheap to clone.
 ///
+/// A state cannot be saved if it contains one of the following:
+///
+/// - a type with both a binary and a text form, such as `SocketAddr`, inside a type that uses
+///   `#[serde(tag)]`, `#[serde(untagged)]` or `#[serde(flatten)]`;
+/// - a map with `#[serde(flatten)]` that has a key of more than 4,096 bytes;
+/// - a recursive type with so many levels that encoding or decoding needs more than 32 MiB of
+///   stack. That is over 30,000 levels of a small struct in a release build, and fewer in a debug
+///   build. If cloning or dropping the state needs more than 256 MiB of stack, the process aborts.
+///
 /// ```
 /// use serde::{Deserialize, Serialize};
 /// use zabkeeper_machine::{EntryMeta, Machine};

@@ -29,6 +29,21 @@ use zabkeeper_machine::Machine;
 /// - every response and every read is linearizable, and a repeated `propose_once` is applied once;
 /// - your invariants and checks hold after every command.
 ///
+/// If the state contains a deadline in milliseconds since 1970, some commands arrive exactly at
+/// that time, or a millisecond before or after it.
+///
+/// A run also checks Zabkeeper's own protocol, under names such as `DurableBeforeAck`. If such a
+/// check fails although `apply` is deterministic, please report it as a bug, with the seed.
+///
+/// A simulation can miss these mistakes:
+///
+/// - `apply` reads a real clock, but the result stays the same during a run of about a second.
+/// - `apply` depends on something that differs only between processes, such as an environment
+///   variable.
+/// - A field is wrong, but neither `PartialEq` nor any response reveals it.
+/// - A state that cannot be stored exists only briefly. After the first 100 commands, a state above
+///   512 bytes is stored less often, down to every 32nd command.
+///
 /// ```
 /// # use serde::{Deserialize, Serialize};
 /// # use zabkeeper_machine::{EntryMeta, Machine};
