@@ -1,4 +1,4 @@
-"""Runs the commands of docs/moving-from-zookeeper.md against three ZooKeeper servers.
+"""Runs the manual's procedures for leaving ZooKeeper against three of its servers.
 
 The machines zk1 to zk3 have a network namespace, a directory and a shell each. Paths in
 commands and output are rewritten, and this script takes the place of systemd.
@@ -32,7 +32,8 @@ from migration.checks import (
 from migration.survivor import Survivor
 from migration.tree import expect_same_tree, read_tree
 
-PAGE = FOLDER.parent / "docs/moving-from-zookeeper.md"
+GUIDE = FOLDER.parent / "docs/moving-from-zookeeper.md"
+REFERENCE = FOLDER.parent / "docs/reference/zookeeper-tools.md"
 UNIT_FILE = FOLDER.parent / "contrib/zabkeeper.service"
 # Their paths below the directory of a machine.
 PATHS = {
@@ -65,7 +66,8 @@ class Machines:
         self.deployment = Deployment(stack, program, "3.8.0", java_flags=())
         self.deployment.zookeeper.serve()
         self.shells = {node: stack.enter_context(self.shell(node)) for node in VOTERS}
-        self.sections = read_sections(PAGE, run_by="conformance/migration/manual.py")
+        run_by = "conformance/migration/manual.py"
+        self.sections = read_sections(GUIDE, run_by) | read_sections(REFERENCE, run_by)
         self.executed = 0
 
     @contextmanager
@@ -199,7 +201,7 @@ def main(program: str) -> int:
         try:
             follow_page(machines)
         except Difference as error:
-            print(f"{error}\nfailed at command {machines.executed} of {PAGE.name}")
+            print(f"{error}\nfailed at command {machines.executed} of the manual")
             return 1
     print(f"{machines.executed} commands work")
     return 0

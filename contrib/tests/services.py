@@ -45,7 +45,9 @@ def expect_program(name: str) -> None:
 
 def systemd() -> None:
     guide = REPOSITORY / "docs/moving-from-zookeeper.md"
-    sections = page.read_sections(guide, run_by="conformance/migration/manual.py")
+    reference = REPOSITORY / "docs/reference/zookeeper-tools.md"
+    run_by = "conformance/migration/manual.py"
+    sections = page.read_sections(guide, run_by) | page.read_sections(reference, run_by)
     # The guide says to install the unit, but not to start it yet.
     *install, _ = page.read_sections(REPOSITORY / "docs/install.md", None)[
         "As a service"

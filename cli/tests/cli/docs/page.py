@@ -40,6 +40,7 @@ OTHER_TESTS = {
     "moving-from-zookeeper.md": "conformance/migration/manual.py",
     "moving-on-kubernetes.md": ".ci/deploy",
     "start.md": ".ci/readme",
+    "zookeeper-tools.md": "conformance/migration/manual.py",
 }
 PROMPT = re.compile(r"(\w*)\$ (.*)")
 
