@@ -5,6 +5,7 @@
 //! requests do not delay the node. Requests that change the ensemble need the token in
 //! [`AdminConfig::token_file`], or the certificate or token of an admin. With
 //! [`AdminConfig::has_key_api`], the port also reads and writes keys, as a client of the node.
+//! Without it, only those who may download a backup can read keys.
 //!
 //! ```no_run
 //! use zabkeeper_runtime_mio::admin_port::AdminPort;
@@ -69,6 +70,10 @@ use tokio::sync::Semaphore;
 /// they are needed.
 const SHARED_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + 7;
 
+/// Without the key API, the node reserves no descriptors for requests for keys, so only few may run
+/// at a time.
+const MAX_READS_WITHOUT_KEY_API: usize = 4;
+
 /// A running admin port. Dropping it closes the port.
 #[derive(Debug)]
 pub struct AdminPort {
@@ -88,6 +93,7 @@ impl AdminPort {
         let handshakes = tls.clone().map(HandshakeThread::start).transpose()?;
         let key_slots = if config.has_key_api { max_key_connections() } else { 0 };
         let max_connections = listener::BASE_CONNECTIONS + key_slots;
+        let key_slots = if config.has_key_api { key_slots } else { MAX_READS_WITHOUT_KEY_API };
         let state = Arc::new(AdminPortState {
             node: NodeMonitor::default(),
             history: RateHistory::default(),

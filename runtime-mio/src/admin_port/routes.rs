@@ -67,6 +67,7 @@ fn operation_of(state: &AdminPortState, parts: &Parts) -> Operation {
         (&Method::POST, "/v1/changes") => Operation::Change,
         (&Method::DELETE, path) if path.starts_with("/v1/tasks/") => Operation::Change,
         (_, path) if state.has_key_api && keys::is_key_path(path) => Operation::Keys,
+        (&Method::GET | &Method::HEAD, path) if keys::is_key_path(path) => Operation::BrowseKeys,
         _ => Operation::Read,
     }
 }

@@ -23,7 +23,8 @@ pub(super) struct AdminPortState {
     pub cluster_status: SharedLookup<ClusterStatus>,
     pub leader_members: SharedLookup<Arc<Membership>>,
     pub has_key_api: bool,
-    /// One for each connection that sends requests for keys.
+    /// One for each connection that sends requests for keys. Without the key API, one for each
+    /// running read.
     pub key_slots: Arc<Semaphore>,
     pub key_budget: KeyBudget,
     pub streams: StreamLimits,

@@ -1,6 +1,6 @@
-//! The token with which the owner of a data directory can undelete keys, download a backup, measure
-//! the load, and pass `AnonymousAccess`. Setting `AdminTokenFile` instead would need a restart
-//! during an incident.
+//! The token with which the owner of a data directory can undelete keys, download a backup, read
+//! keys over HTTP, measure the load, and pass `AnonymousAccess`. Setting `AdminTokenFile` instead
+//! would need a restart during an incident.
 
 use rand::distr::{Alphanumeric, SampleString};
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Finds the holder of a lock, and one key among many, in a browser.
 
-use super::fixtures::{ensemble, zookeeper_client};
+use super::fixtures::{ensemble, zoo_cfg_node, zookeeper_client};
 use crate::cli_support::{run_with_input, to_run_output};
 use crate::console::browser::Browser;
 use crate::security::expect_success;
@@ -45,6 +45,10 @@ fn the_console_leads_from_a_lock_to_its_holder() {
         client
     });
     let browser = Browser::open(&key_url(&ensemble[0], "lock"));
+    wait_for_first_child(&browser, names[0]);
+    assert_eq!(browser.evaluate("document.getElementById('order').value"), "sequence");
+    browser.save_screenshot("queue");
+    browser.choose("Order", "By name");
     wait_for_first_child(&browser, names[1]);
     browser.choose("Order", "Oldest first");
     browser.wait_for("document.querySelector('[data-label=Created]')");
@@ -133,4 +137,35 @@ fn the_console_formats_json_and_shows_acls() {
     browser.wait_for_text("This is only the beginning");
     browser.navigate(&key_url(&ensemble[0], "private"));
     assert!(!browser.wait_for_text("This key is protected").contains("digest"));
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn after_a_takeover_the_token_of_the_node_shows_keys_and_sessions() {
+    let node = zoo_cfg_node();
+    let mut client = zookeeper_client(&node);
+    client.create("/config", b"the value", CreateFlags::Persistent);
+    let browser = Browser::open(&key_url(&node, "config"));
+    assert!(!browser.wait_for_text("Keys and sessions need a token").contains("the value"));
+    browser.assert_fits_phone();
+    browser.save_screenshot("token-needed");
+    browser.fill("Token of the node", "wrong");
+    browser.press_enter();
+    browser.wait_for_text("The token was refused");
+
+    let token = std::fs::read_to_string(node.path("zabkeeper/undelete-token")).unwrap();
+    browser.fill("Token of the node", token.trim());
+    browser.press_enter();
+    let page = browser.wait_for_text("the value");
+    assert!(
+        ["Edit", "Delete", "New key", "Token"].iter().all(|text| !page.contains(text)),
+        "{page}"
+    );
+    browser.save_screenshot("keys-with-token");
+    node.succeed(&["set", "config", "a later value"]);
+    browser.wait_for_text("a later value");
+    let client = zookeeper_client(&node);
+    browser.activate("Sessions");
+    browser.wait_for_text(&client.stream.local_addr().unwrap().to_string());
+    browser.save_screenshot("sessions-with-token");
 }

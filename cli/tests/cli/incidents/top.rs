@@ -367,6 +367,7 @@ fn the_console_ranks_clients_and_prefixes_for_admins() {
         for text in [&addr.to_string(), "digest:ann", "/config/<b>limit", "http"] {
             assert!(page.contains(text), "{text}: {page}");
         }
+        browser.wait_for("document.querySelector('#load [data-label=Node]').innerText === 'n1'");
         browser.assert_fits_phone();
         browser.save_screenshot("load-by-client");
         browser.choose("Rows", "By address");

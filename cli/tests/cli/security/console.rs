@@ -63,5 +63,5 @@ fn the_console_acts_as_the_user_of_its_token() {
     browser.navigate(&format!("https://{}/#/keys/", without_keys.admin_addr));
     browser.wait_for_text("Enter the token");
     sign_in(&browser, &token);
-    browser.wait_for_text("The key API is off");
+    browser.wait_for_text("The key API is off, so only an admin");
 }

@@ -70,9 +70,10 @@ impl AccessControl {
     ) -> Result<Permit<'a>, HttpError> {
         let request = AccessRequest { control: self, node, client, head, operation };
         let (policy, sender) = request.check().await?;
-        // The client service writes its own audit lines for keys.
+        // The client service writes its own audit lines for keys, but takes the token in the data
+        // directory for an admin.
         if policy.mode == AccessMode::LogOnly
-            && operation != Operation::Keys
+            && (operation != Operation::Keys || sender.name == UNDELETE_TOKEN_FILE)
             && let Err(denial) =
                 (Policy { mode: AccessMode::On, ..policy }).check(operation, sender.privilege)
         {
@@ -110,7 +111,9 @@ impl AccessRequest<'_> {
         }
         if self.has_valid_undelete_token(policy) {
             // The sender gets no privilege, so `log-only` reports that `on` would refuse it.
-            return Ok((policy, Sender { name: UNDELETE_TOKEN_FILE.to_owned(), ..stranger }));
+            // For reads of keys, it counts as an admin, because a backup would show them too.
+            let (name, identity) = (UNDELETE_TOKEN_FILE.to_owned(), VerifiedIdentity::Admin);
+            return Ok((policy, Sender { name, identity, ..stranger }));
         }
         self.look_up_socket_owner(policy, stranger.privilege).await;
         let policy = self.policy();
@@ -153,7 +156,12 @@ impl AccessRequest<'_> {
     }
 
     fn has_valid_undelete_token(&self, policy: Policy) -> bool {
-        matches!(self.operation, Operation::Undelete | Operation::Backup | Operation::Top)
+        let is_allowed = match self.operation {
+            Operation::Undelete | Operation::Backup | Operation::Top => true,
+            Operation::Keys | Operation::BrowseKeys => self.head.method.is_safe(),
+            _ => false,
+        };
+        is_allowed
             && policy.is_local
             && !policy.is_restricted()
             && !policy.has_token_file
@@ -169,7 +177,12 @@ impl AccessRequest<'_> {
         {
             return Err(Denial::CrossOrigin);
         }
-        if self.operation != Operation::Keys {
+        let may_get_keys = match self.operation {
+            Operation::Keys => true,
+            Operation::BrowseKeys => self.has_credentials(),
+            _ => false,
+        };
+        if !may_get_keys {
             return Ok(());
         }
         let endpoint = self.node.attached_node().map(|node| strip_port(&node.endpoint));
@@ -186,13 +199,18 @@ impl AccessRequest<'_> {
         if policy.requires_tls && !policy.is_encrypted {
             return false;
         }
-        let has_credentials = self.client.has_certificate() || bearer_token(self.head).is_some();
+        let has_credentials = self.has_credentials();
         match self.operation {
             Operation::Page => false,
             Operation::Keys => has_credentials,
+            Operation::BrowseKeys => has_credentials || !is_open,
             Operation::Probe => has_credentials && policy.is_restricted(),
             _ => !is_open || (has_credentials && policy.mode == AccessMode::LogOnly),
         }
+    }
+
+    fn has_credentials(&self) -> bool {
+        self.client.has_certificate() || bearer_token(self.head).is_some()
     }
 
     fn policy(&self) -> Policy {
@@ -231,6 +249,11 @@ impl Permit<'_> {
         self.policy.check(operation, self.sender.privilege).is_ok()
     }
 
+    /// True for an admin, and for the token in the data directory.
+    pub(in crate::admin_port) fn may_read_all_keys(&self) -> bool {
+        self.sender.privilege == Privilege::Admin || self.sender.identity == VerifiedIdentity::Admin
+    }
+
     pub(in crate::admin_port) const fn client(&self) -> &HttpClient {
         self.request.client
     }
@@ -245,7 +268,7 @@ impl Permit<'_> {
         self.request.head.headers.contains_key("zabkeeper-console")
     }
 
-    /// What the sender has proven, for [`Operation::Keys`]. `None` for plain HTTP without
+    /// What the sender has proven, for a request for keys. `None` for plain HTTP without
     /// credentials.
     pub(in crate::admin_port) fn identity(&self) -> Option<VerifiedIdentity> {
         let identity = &self.sender.identity;

@@ -26,6 +26,9 @@ pub(in crate::admin_port) enum Operation {
     Top,
     /// Keys, transactions and sessions. The client service decides what the sender may do with them.
     Keys,
+    /// A read of keys or sessions on a port without the key API. Everybody who may read the status
+    /// passes, but only those who may also download a backup get more than an error.
+    BrowseKeys,
 }
 
 impl Operation {
@@ -37,7 +40,7 @@ impl Operation {
             Self::Undelete => "request to undelete",
             Self::Backup => "backup",
             Self::Top => "measurement of the load",
-            Self::Keys => "request for keys",
+            Self::Keys | Self::BrowseKeys => "request for keys",
         }
     }
 }
@@ -105,17 +108,21 @@ impl Policy {
     }
 
     pub(super) fn check(self, operation: Operation, privilege: Privilege) -> Result<(), Denial> {
-        if operation == Operation::Probe {
-            return Ok(());
-        }
+        let operation = match operation {
+            Operation::Probe => return Ok(()),
+            Operation::BrowseKeys => Operation::Read,
+            other => other,
+        };
         if self.requires_tls && !self.is_encrypted {
             return Err(Denial::TlsRequired);
         }
         let is_open = match operation {
             Operation::Probe | Operation::Page => true,
-            Operation::Read | Operation::ReadLog | Operation::ReadDigest | Operation::Diagnose => {
-                !self.is_restricted()
-            }
+            Operation::Read
+            | Operation::ReadLog
+            | Operation::ReadDigest
+            | Operation::Diagnose
+            | Operation::BrowseKeys => !self.is_restricted(),
             Operation::Keys if !self.allows_anonymous_keys => false,
             Operation::Backup | Operation::Top => {
                 let is_trusted = self.is_local && self.is_trusted_user;

@@ -7,6 +7,8 @@ const STREAM_SILENCE_MS = 10000;
 
 /** The token exists only here, so it is in no URL and no storage, and other pages cannot use it. */
 let token = "";
+/** The token of the node, which shows keys and sessions without the key API. */
+let keyToken = "";
 
 /** `code` is null if the answer did not come from the node, but from a proxy, or not at all. */
 class ApiError extends Error {
@@ -19,6 +21,7 @@ class ApiError extends Error {
   get isApiOff() { return this.code === "disabled"; }
   get isMissingKey() { return this.code === "key_not_found"; }
   get isDenied() { return this.code === "permission_denied" || this.code === "forbidden"; }
+  get needsNodeToken() { return this.isApiOff || this.code === "forbidden"; }
   get isConflict() { return this.status === 412; }
   /** True if a write with this result may have taken effect. */
   get isOutcomeUnknown() {
@@ -48,7 +51,8 @@ async function send(path, { headers, ...options }) {
   if (path.split("?")[0].split("/").some(name => name === "." || name === "..")) {
     throw new ApiError("no part of a key may be '.' or '..'", 400, "invalid");
   }
-  const authorization = token ? { Authorization: `Bearer ${token}` } : {};
+  const bearer = (/^v1\/(kv|sessions)/.test(path) && keyToken) || token;
+  const authorization = bearer ? { Authorization: `Bearer ${bearer}` } : {};
   // The second header keeps the console's reads out of the charts.
   const reply = await fetch(path, { ...options, headers: { ...authorization, "Zabkeeper-Console": "1", ...headers } });
   if (!reply.ok) throw errorOfReply(reply.status, await reply.text());
@@ -119,13 +123,22 @@ async function readUntilChange(body, onData, onProgress) {
 
 const sleep = millis => new Promise(resolve => setTimeout(resolve, millis));
 
+/** Empties a field, and returns its token. A header cannot contain other characters, and no token does. */
+function takeToken(id) {
+  const text = byId(id).value.trim().replace(/[^ -~]/g, "?");
+  byId(id).value = "";
+  return text;
+}
+
 /** Explains why keys or sessions cannot be shown. */
 function readFailureNotice(error, subject) {
   if (error.isApiOff) {
-    const setting = html("code", { class: "mono" }, '"AdminKeyApi": true');
-    return notice("neutral", "The key API is off", "To see keys and sessions here, set ", setting,
-      " in the configuration of this node, and restart it. Unless TLS is required or access control is on, anybody who ",
-      "reaches this port can then read, change and delete all keys that no ACL protects.");
+    const code = text => html("code", { class: "mono" }, text);
+    return notice(keyToken ? "warn" : "neutral", keyToken ? "The token was refused" : "Keys and sessions need a token",
+      "The key API is off, so only an admin can read them here. Enter the token in the file ", code("undelete-token"),
+      " of the node's data directory, which is ", code("DATADIR/zabkeeper"), " if the node runs from zoo.cfg. That ",
+      "token changes at each start, and works only on the node's machine or through an SSH tunnel. If the node has an ",
+      code("AdminTokenFile"), ", requires TLS or has access control on, enter an admin's token instead.");
   }
   if (error.isDenied) return notice("warn", `No permission to read ${subject}`, sentence(error.message));
   return notice("bad", `Cannot read ${subject}`, sentence(error.message), " The console keeps trying.");

@@ -23,7 +23,7 @@ async function followKey(key, params, signal) {
   if (shownKey.key !== key) clearKey(key);
   signal.addEventListener("abort", () => clearTimeout(filterTimer));
   byId("filter").value = params.contains ?? "";
-  byId("order").value = params.order ?? "";
+  byId("order").value = params.order ?? "name";
   const read = url => attempt(url, { signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]) });
   // Denied requests are not repeated, because they would fill the audit log.
   const denied = new Map();
@@ -37,7 +37,7 @@ async function followKey(key, params, signal) {
     const pause = sleep(MIN_RELOAD_INTERVAL_MS);
     // The watch begins before the reads, so no change falls between them. It ends at the first change, because a
     // busy subtree would flood the browser.
-    const { value: watch } = await unlessDenied(`${keyUrl(key)}?watch`, url => watchOnce(url, signal));
+    const { value: watch, error: watchError } = await unlessDenied(`${keyUrl(key)}?watch`, url => watchOnce(url, signal));
     if (signal.aborted) return;
     const startedAt = performance.now();
     const [detail, listing] =
@@ -53,7 +53,8 @@ async function followKey(key, params, signal) {
       watch?.close();
       continue;
     }
-    showKey(key, params, detail, listing);
+    // Without the key API, the node refuses watches and writes.
+    showKey(key, params, detail, listing, Boolean(watchError?.isApiOff));
     const hasFailed = ({ error }) => error && !error.isMissingKey;
     const isLive = watch && [detail, listing].every(result => !hasFailed(result) || result.error.isDenied);
     const hasState = isProtected || !hasFailed(detail);
@@ -73,8 +74,21 @@ async function readDetail(key, read) {
   return detail;
 }
 
-function listChildren(key, { after, contains, order }, read) {
-  return read(withParams(`${keyUrl(key)}?list&values&partial`, { limit: KEYS_PER_PAGE, after, contains, order }));
+/** The result also has the `order` of the page. Unless the user has chosen one, a lock shows its queue. */
+async function listChildren(key, { after, contains, order }, read) {
+  // The order by name is the default, for which the node need not read all children.
+  const params = { limit: KEYS_PER_PAGE, after, contains, order: order !== "name" && order };
+  const result = await read(withParams(`${keyUrl(key)}?list&values&partial`, params));
+  if (!order && !after && result.value && hasMixedSequences(result.value.keys)) {
+    return listChildren(key, { contains, order: "sequence" }, read);
+  }
+  return { ...result, order };
+}
+
+/** True if all names end in a sequence number, but begin differently, as those of Curator's and kazoo's locks do. */
+function hasMixedSequences(keys) {
+  const prefixes = keys.map(({ key }) => /^(.*\D)\d{10}$/s.exec(key)?.[1]);
+  return !prefixes.includes(undefined) && new Set(prefixes).size > 1;
 }
 
 /** The listing of a key that an ACL protects has that key in place of its children. */
@@ -97,11 +111,11 @@ function clearKey(key) {
   byId("detail").hidden = true;
 }
 
-function showKey(key, params, detail, listing) {
+function showKey(key, params, detail, listing, isReadOnly) {
   const isProtected = isKeyProtected(key, listing);
   const entry = isProtected ? undefined : detail.value;
   const page = isProtected ? undefined : listing.value;
-  shownKey = { key, entry };
+  shownKey = { key, entry, isReadOnly };
   const error = detail.error ?? listing.error;
   const subject = detail.error ? printable(key) : `the keys below ${printable(key)}`;
   const failureNotice = error && (error.isMissingKey
@@ -112,12 +126,14 @@ function showKey(key, params, detail, listing) {
       "keys below it. ACLs do not apply to an admin.")
     : failureNotice);
   byId("key-tools").hidden = byId("breadcrumbs").hidden = Boolean(error?.isApiOff);
+  byId("key-login").hidden = !error?.needsNodeToken;
+  byId("create-key").hidden = isReadOnly;
   const isRoot = key === "/";
   byId("detail").hidden = !entry || (isRoot && valueBytes(entry).length === 0);
-  byId("delete-key").hidden = isRoot;
+  byId("delete-key").hidden = isRoot || isReadOnly;
   if (entry) showDetail(entry);
   byId("children").hidden = !page || (page.keys.length === 0 && !isRoot && !params.after && !params.contains);
-  if (page) showChildren(key, params, page);
+  if (page) showChildren(key, { ...params, order: listing.order }, page);
 }
 
 function valuePreview(entry) {
@@ -129,7 +145,8 @@ function valuePreview(entry) {
 function showChildren(key, { after, contains, order }, { keys, next, matches }) {
   const [timeColumn, timeField] =
     order?.endsWith("created") ? ["Created", "created_at_ms"] : ["Modified", "modified_at_ms"];
-  const noKeys = contains ? "No name contains this text." : "There are no keys yet. Create one with “New key”.";
+  const noKeys = contains ? "No name contains this text."
+    : `There are no keys yet.${shownKey.isReadOnly ? "" : " Create one with “New key”."}`;
   const protectedRow = entry => [keyLink(entry.key, keyNames(entry.key).at(-1)), badge("neutral", "Protected by an ACL")];
   const readableRow = entry => [
     [keyLink(entry.key, keyNames(entry.key).at(-1) + (entry.children > 0 ? "/" : "")),
@@ -142,6 +159,8 @@ function showChildren(key, { after, contains, order }, { keys, next, matches }) 
   render(byId("children-table"), keys.length > 0
     ? table(["Name", "Value", "Children", timeColumn], keys.map(row))
     : emptyState(after ? "There are no further keys." : noKeys));
+  // An assignment would disturb a user who has opened the list.
+  if (order && byId("order").value !== order && document.activeElement !== byId("order")) byId("order").value = order;
   render(byId("matches"), contains && formatCount(matches, "match", "matches"));
   render(byId("children-pager"), pagerLinks(withParams(keyHref(key), { contains, order }), after, next));
 }
@@ -184,7 +203,7 @@ function showDetail(entry) {
   const isJsonValue = !isTooLarge && isJson(entry.value);
   const kind = isJsonValue ? "JSON" : entry.value_base64 === undefined ? "text" : "binary";
   byId("format-json-field").hidden = !isJsonValue;
-  byId("edit-key").hidden = isTooLarge;
+  byId("edit-key").hidden = isTooLarge || shownKey.isReadOnly;
   render(byId("value-summary"), `${kind}, ${formatBytes(size)}${isTooLarge ? ", too large to edit here" : ""}`);
   render(byId("value"), valueView(entry, isJsonValue && byId("format-json").checked));
   const fields = {

@@ -30,6 +30,7 @@ function showView() {
     byId(`${tab.dataset.view}-view`).hidden = tab.dataset.view !== view;
     tab.ariaCurrent = tab.dataset.view === view ? "page" : null;
   }
+  byId("key-login").hidden = true;
   // A browser opens only six connections to a host, so tabs in the background must not keep streams open.
   if (document.hidden || byId("main").hidden) return;
   if (view === "keys") followKey(key, params, viewActivity.signal);
@@ -71,7 +72,7 @@ function start() {
 function setLoginVisible(isVisible) {
   byId("login").hidden = !isVisible;
   for (const id of ["main", "tabs", "health-badge"]) byId(id).hidden = isVisible;
-  byId("sign-out").hidden = !token;
+  byId("sign-out").hidden = !token && !keyToken;
 }
 
 function askForToken(reason) {
@@ -81,6 +82,7 @@ function askForToken(reason) {
   render(byId("login-message"), !isEncrypted ? "This page needs a token. Open it with https://."
     : token ? badge("bad", `The token was refused: ${reason}`) : "Enter the token of a user.");
   token = "";
+  keyToken = "";
   // The next user must not see what this one has read.
   clearKey("/");
   byId("sessions").hidden = true;
@@ -94,11 +96,15 @@ function askForToken(reason) {
 
 byId("login-form").onsubmit = event => {
   event.preventDefault();
-  // A header cannot contain other characters, and no token does.
-  token = byId("token").value.trim().replace(/[^ -~]/g, "?");
-  byId("token").value = "";
+  token = takeToken("token");
   shownKey = { key: null, entry: null };
   start();
+};
+byId("key-login").onsubmit = event => {
+  event.preventDefault();
+  keyToken = takeToken("key-token");
+  byId("sign-out").hidden = false;
+  showView();
 };
 byId("sign-out").onclick = () => location.reload();
 

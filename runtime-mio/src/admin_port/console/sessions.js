@@ -27,6 +27,7 @@ async function followSessions(params, signal) {
     const { value, error } = await attempt(url);
     if (signal.aborted) return;
     render(byId("sessions-notice"), error ? readFailureNotice(error, "the sessions") : missingClientsNotice(value));
+    byId("key-login").hidden = !error?.needsNodeToken;
     byId("sessions").hidden = !value;
     if (value) showSessions(value, params.after, id);
     if (error?.isDenied) return;

@@ -3,7 +3,7 @@
 const TOP_ROWS = 20;
 
 let loadSample = null;
-/** The token of the admin port. It is sent only with measurements, because keys need a user's token. */
+/** The token of the admin port. It is sent only with measurements, because it may not allow writes. */
 let loadToken = "";
 
 // oxlint-disable-next-line no-unused-vars -- main.js calls it
@@ -24,7 +24,8 @@ async function measureLoad() {
   button.ariaDisabled = "true";
   render(byId("load-time"), "Measuring …");
   const depth = byId("load-depth").value;
-  const headers = loadToken ? { Authorization: `Bearer ${loadToken}` } : {};
+  const bearer = loadToken || keyToken;
+  const headers = bearer ? { Authorization: `Bearer ${bearer}` } : {};
   const { value, error } = await attempt(`v1/top?depth=${depth}&nodes=all`, { headers });
   if (signal.aborted) return;
   button.ariaDisabled = null;
@@ -97,6 +98,7 @@ function loadColumns(grouping, seconds) {
   const details = row => [row.key.protocol, row.connections > 1 && connections(row)].filter(Boolean).join(", ");
   return {
     "Client": row => [html("strong", {}, clientName(row.key)), hint(details(row))],
+    "Node": row => row.key.node,
     "Session": row => sessionCell(row.key.session),
     "User": row => printable(row.key.user ?? NO_VALUE),
     ...figures,
@@ -112,9 +114,10 @@ function showLoad() {
   }
   const { members, duration_ms, endedAt } = loadSample;
   const samples = [loadSample, ...loadSample.others ?? []];
-  const clients = samples.flatMap(sample => sample.clients);
+  const clients = samples.flatMap(({ node, clients }) => clients.map(client => ({ ...client, node })));
   const others = members.filter(member => !samples.some(sample => sample.node === member));
-  render(byId("load-time"), `Measured for ${formatDuration(duration_ms)} at ${formatClock(endedAt)}`,
+  render(byId("load-time"), `Measured on ${samples.map(sample => sample.node).sort().join(", ")} `,
+    `for ${formatDuration(duration_ms)} at ${formatClock(endedAt)}`,
     others.length > 0 && `, without the clients of ${others.join(", ")}`);
   const grouping = byId("load-grouping").value;
   const rows = rankLoad(clients, grouping);
@@ -126,9 +129,7 @@ function showLoad() {
 
 byId("load-login").onsubmit = event => {
   event.preventDefault();
-  // A header cannot contain other characters, and no token does.
-  loadToken = byId("load-token").value.trim().replace(/[^ -~]/g, "?");
-  byId("load-token").value = "";
+  loadToken = takeToken("load-token");
   measureLoad();
 };
 byId("load-grouping").onchange = showLoad;

@@ -11,6 +11,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, IF_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use std::sync::Arc;
+use tokio::sync::SemaphorePermit;
 
 const KEYS_PATH: &str = "/v1/kv";
 const TXN_PATH: &str = "/v1/txn";
@@ -63,12 +64,12 @@ async fn route(
     head: &Parts,
     body: &mut Incoming,
 ) -> Result<HttpResponse, HttpError> {
-    if !state.has_key_api {
-        let text = "keys are not served over HTTP; set \"AdminKeyApi\": true in the configuration \
-                    of this node, and restart it";
-        return Err(HttpError::new(StatusCode::NOT_FOUND, text).with_code("disabled"));
-    }
+    let _slot = if state.has_key_api { None } else { admit_read(state, permit, head).await? };
     let params = KeyParams::parse(head.uri.query().unwrap_or_default())?;
+    // Only with the key API does the node reserve descriptors for event streams.
+    if !state.has_key_api && params.flag("watch") {
+        return Err(key_api_off());
+    }
     let request = KeyRequest { state, permit, head, params };
     let path = head.uri.path();
     if let Some(key) = encoded_key(path) {
@@ -80,6 +81,24 @@ async fn route(
         (_, &Method::GET | &Method::HEAD) => sessions::get_sessions(&request).await,
         _ => Ok(response::method_not_allowed("GET, HEAD")),
     }
+}
+
+/// Without the key API, only reads by those who may download a backup pass. They wait for a slot.
+async fn admit_read<'a>(
+    state: &'a AdminPortState,
+    permit: &Permit<'_>,
+    head: &Parts,
+) -> Result<Option<SemaphorePermit<'a>>, HttpError> {
+    if !matches!(head.method, Method::GET | Method::HEAD) || !permit.may_read_all_keys() {
+        return Err(key_api_off());
+    }
+    Ok(state.key_slots.acquire().await.ok())
+}
+
+fn key_api_off() -> HttpError {
+    let text = "keys are not served over HTTP, except for reads with the node's token or by an \
+                admin; set \"AdminKeyApi\": true in the configuration of this node, and restart it";
+    HttpError::new(StatusCode::NOT_FOUND, text).with_code("disabled")
 }
 
 async fn route_key(

@@ -23,13 +23,23 @@ const MAX_PAGE_KEYS: u32 = 1000;
 /// Small enough that decoding a reply does not delay the port's probes.
 const KEYS_PER_READ: u32 = 2000;
 
-/// The revision that created a key, or 0 in the order by name; and the key.
+/// The length of the number that ZooKeeper appends to the name of a sequential key.
+const SEQUENCE_DIGITS: usize = 10;
+
+/// The revision that created a key, its sequence number, or 0 in the order by name; and the key.
 type SortKey = (u64, Path);
+
+#[derive(Clone, Copy)]
+enum Order {
+    Name,
+    Created,
+    Sequence,
+}
 
 struct Search {
     parent: Path,
     lowercase_filter: String,
-    is_by_creation: bool,
+    order: Order,
     is_descending: bool,
     after: Option<SortKey>,
     limit: usize,
@@ -64,7 +74,7 @@ pub(super) async fn get_children(
         page.truncate(count);
     }
     let last = page.last().filter(|_| search.has_more);
-    let next = last.map(|((created, path), _)| format!("{created}/{}", path.name()));
+    let next = last.map(|((rank, path), _)| format!("{rank}/{}", path.name()));
     let max_bytes = MAX_METADATA_JSON_BYTES
         + MAX_JSON_EXPANSION * next.as_ref().map_or(0, String::len)
         + page.iter().map(|(_, entry)| max_json_bytes(entry)).sum::<usize>();
@@ -82,17 +92,21 @@ pub(super) async fn get_children(
 impl Search {
     fn parse(params: &KeyParams, parent: Path) -> Result<Self, HttpError> {
         params.allow_only(&["list", "contains", "order", "values", "partial", "limit", "after"])?;
-        let order = params.text("order").unwrap_or("name");
-        let is_by_creation = match order {
-            "name" | "-name" => false,
-            "created" | "-created" => true,
-            _ => return Err(HttpError::invalid("order must be name, -name, created or -created")),
+        let order_text = params.text("order").unwrap_or("name");
+        let order = match order_text.strip_prefix('-').unwrap_or(order_text) {
+            "name" => Order::Name,
+            "created" => Order::Created,
+            "sequence" => Order::Sequence,
+            _ => {
+                let text = "order must be name, created or sequence; a minus before it reverses it";
+                return Err(HttpError::invalid(text));
+            }
         };
         let after = params.text("after").filter(|text| !text.is_empty());
         Ok(Self {
             lowercase_filter: params.text("contains").unwrap_or_default().to_lowercase(),
-            is_by_creation,
-            is_descending: order.starts_with('-'),
+            order,
+            is_descending: order_text.starts_with('-'),
             after: after.map(|text| parse_cursor(text, &parent)).transpose()?,
             limit: params.limit(DEFAULT_PAGE_KEYS, MAX_PAGE_KEYS)? as usize,
             parent,
@@ -165,21 +179,25 @@ impl Search {
     }
 
     fn sort_key(&self, entry: &KeyValue) -> SortKey {
-        let created = if !self.is_by_creation {
-            0
-        } else if entry.is_protected() && !self.is_descending {
+        let rank = match self.order {
+            Order::Name => 0,
             // Its age is unknown. At the top, it would look like the holder of a lock.
-            u64::MAX
-        } else {
-            entry.stat.created.get()
+            Order::Created if entry.is_protected() && !self.is_descending => u64::MAX,
+            Order::Created => entry.stat.created.get(),
+            Order::Sequence => sequence_number(entry.path.name()).unwrap_or(u64::MAX),
         };
-        (created, entry.path.clone())
+        (rank, entry.path.clone())
     }
+}
+
+fn sequence_number(name: &str) -> Option<u64> {
+    let digits = name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?;
+    digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 fn parse_cursor(text: &str, parent: &Path) -> Result<SortKey, HttpError> {
     text.split_once('/')
-        .and_then(|(created, name)| Some((created.parse().ok()?, parent.child(name).ok()?)))
+        .and_then(|(rank, name)| Some((rank.parse().ok()?, parent.child(name).ok()?)))
         .ok_or_else(|| HttpError::invalid("after takes the \"next\" of a page in the same order"))
 }
 

@@ -125,6 +125,10 @@ fn required_login_closes_keys_and_backups_to_anonymous_callers() {
         node.http().get(route).expect(403);
     }
     node.succeed(&["status"]);
+    let token = fs::read_to_string(node.path("zabkeeper/undelete-token")).unwrap();
+    let owner = node.http().with_token(token.trim());
+    assert_eq!(owner.get("/v1/kv/a").expect(200).text(), "secret");
+    owner.put("/v1/kv/a", "changed").expect(401);
 
     node.write("token", "the-token");
     machines[0].set(json!({"AdminKeyApi": true, "AdminTokenFile": "token"}));
