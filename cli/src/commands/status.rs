@@ -6,7 +6,7 @@ use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::Args;
 use jiff::Timestamp;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use zabkeeper_core::api::AccessMode;
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::Status;
@@ -23,7 +23,7 @@ Examples:
   zabkeeper status --output json           # one object with all nodes
 
 Asks all endpoints, and the members that the leader names. The exit code is 0 if there is a leader
-with a majority, and 3 otherwise.
+with a majority, and 3 otherwise. On a terminal, the last line also says if all is well.
 
 Columns: epoch  the epoch whose log the node holds     last       the end of its log
          round  the election round                         committed  known to be committed
@@ -43,14 +43,43 @@ pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
     if let Some(problem) = cluster.split_brain_warning() {
         return Err(Failure::new(NOT_EXECUTED, problem));
     }
-    if let Some(text) = cluster.degradation().filter(|_| args.connect.output == OutputFormat::Text)
+    // Scripts may take any line beside the table for a problem, so only people get the good news.
+    let good_news = || all_is_well(&cluster).filter(|_| io::stderr().is_terminal());
+    if args.connect.output == OutputFormat::Text
+        && let Some(verdict) = cluster.degradation().or_else(good_news)
     {
-        output::print_stderr(format_args!("zabkeeper: {text}"));
+        output::print_stderr(format_args!("zabkeeper: {verdict}"));
     }
     match cluster.leader() {
         Some(_) => Ok(()),
         None => Err(Failure::new(NOT_EXECUTED, cluster.describe_missing_leader())),
     }
+}
+
+/// The verdict if every member serves, and nothing needs the attention of an operator.
+fn all_is_well(cluster: &ClusterStatus) -> Option<String> {
+    let leader = cluster.leader()?;
+    let members = &leader.membership;
+    let is_healthy = |node: &NodeId| {
+        cluster.statuses().any(|status| {
+            status.node == *node
+                && status.role.is_serving()
+                && cluster.has_matching_digest(status) != Some(false)
+        })
+    };
+    let mut warnings = Vec::new();
+    print_warnings(cluster, &mut warnings).ok()?;
+    let has_reached_all = cluster.reports().iter().all(|report| report.said.is_ok());
+    if !warnings.is_empty() || !has_reached_all || !members.members().keys().all(is_healthy) {
+        return None;
+    }
+    let voters = members.voters().count();
+    let tolerated = match voters.saturating_sub(members.quorum_size()) {
+        0 => "none".to_owned(),
+        count => count.to_string(),
+    };
+    let voters = output::pluralize(voters, "voter");
+    Some(format!("all is well: {} leads, and {tolerated} of {voters} may fail", leader.node))
 }
 
 /// Prints the status as a table or as a JSON object.

@@ -122,7 +122,8 @@ fn measure_all(ports: &AdminPorts, args: &TopArgs) -> Result<Vec<LoadSample>, Fa
             failure.report_code();
         }
         output::print_stderr(format_args!(
-            "zabkeeper: the clients of {unmeasured} were not measured; run this on their machines too"
+            "zabkeeper: the clients of {unmeasured} were not measured; `zabkeeper status` shows \
+             which nodes are running"
         ));
     }
     Ok(samples)
