@@ -3,6 +3,7 @@
 // `println!` and `eprintln!` panic if the stream is closed. Use the functions of `output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod acl;
 mod admin_http;
 mod certs_dir;
 mod command_line;

@@ -5,6 +5,7 @@ use crate::config::drop_in::{
 };
 use crate::config::own_ensemble::OwnEnsemble;
 use crate::exit::Failure;
+use crate::local_ensemble::pointer::find_dev_config;
 use crate::output::{self, OutputFormat};
 use crate::tls_options::{TlsArgs, TlsSettings};
 use crate::{duration, env};
@@ -71,6 +72,25 @@ fn parse_endpoints(text: &str) -> Result<Endpoints, String> {
     endpoint_list(text).map(Endpoints).map_err(|error| error.to_string())
 }
 
+/// False if `ZABKEEPER_ENDPOINTS` names another ensemble than that of `zabkeeper dev`.
+pub(crate) fn defaults_to_dev() -> Result<bool, Failure> {
+    let endpoints = env::read_var(ENDPOINTS_ENV_VAR).map_err(Failure::usage)?;
+    Ok(endpoints.is_none_or(|endpoints| {
+        let endpoints = endpoints.replace("localhost", "127.0.0.1");
+        let mut endpoints = endpoints.split(',').map(str::trim);
+        endpoints.any(|endpoint| DEFAULT_ENDPOINTS.split(',').any(|default| default == endpoint))
+    }))
+}
+
+/// The file in `ZABKEEPER_CONFIG`, or else that of a node of `zabkeeper dev`. It is for commands that
+/// need a node's files, if their command line names no ensemble.
+pub(crate) fn default_node_config() -> Result<Option<PathBuf>, Failure> {
+    match config_from_env()? {
+        None if defaults_to_dev()? => Ok(find_dev_config()),
+        config => Ok(config),
+    }
+}
+
 /// The file in `ZABKEEPER_CONFIG`, for a command line that names no ensemble.
 pub(crate) fn config_from_env() -> Result<Option<PathBuf>, Failure> {
     let invalid = |reason: &str| Failure::usage(env::var_error(CONFIG_ENV_VAR, reason));
@@ -132,6 +152,14 @@ impl Args for ConnectOptions {
 }
 
 impl ConnectOptions {
+    /// The configuration of the node whose history `--at` reads.
+    pub(crate) fn node_config(&self) -> Result<Option<PathBuf>, Failure> {
+        match (&self.config, &self.endpoints) {
+            (None, None) => default_node_config(),
+            (config, _) => Ok(config.clone()),
+        }
+    }
+
     /// The client addresses of the nodes: from the command line, the configuration file, the
     /// environment variable, or the default.
     pub(super) fn endpoints(&self) -> Result<Vec<String>, Failure> {

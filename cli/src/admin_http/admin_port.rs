@@ -5,7 +5,7 @@ use crate::config::drop_in::{load_admin_config, load_client_config, load_data_di
 use crate::config::own_ensemble::OwnEnsemble;
 use crate::exit::{Failure, NOT_EXECUTED};
 use crate::options::{
-    DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR, config_from_env,
+    DEFAULT_TIMEOUT, TIMEOUT_ENV_VAR, config_from_env, default_node_config, defaults_to_dev,
 };
 use crate::output::excerpt;
 use crate::tls_options::TlsArgs;
@@ -38,7 +38,7 @@ const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_TEXT_BYTES: usize = 16 << 10;
 
 /// The options that name the admin port.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct AdminPortArgs {
     /// The admin port of any node (see AdminAddr): HOST:PORT, a URL, or a port of this machine. If
     /// you list several, the first one that sends a backup is used [default: that of `zabkeeper
@@ -65,6 +65,15 @@ impl AdminPortArgs {
         match (&self.config, &self.admin) {
             (None, None) => config_from_env(),
             (config, _) => Ok(config.clone()),
+        }
+    }
+
+    /// Adds the configuration of `zabkeeper dev` if no other ensemble is named, for a command that
+    /// needs a node's history or token.
+    pub(crate) fn with_default_config(&self) -> Result<Self, Failure> {
+        match (&self.config, &self.admin) {
+            (None, None) => Ok(Self { config: default_node_config()?, ..self.clone() }),
+            _ => Ok(self.clone()),
         }
     }
 }
@@ -356,13 +365,7 @@ fn wildcard_to_loopback(address: String) -> String {
 
 /// The admin port of `zabkeeper dev`, unless `ZABKEEPER_ENDPOINTS` names another ensemble.
 fn default_address() -> Result<String, Failure> {
-    let endpoints = env::read_var(ENDPOINTS_ENV_VAR).map_err(Failure::usage)?;
-    let is_dev = endpoints.is_none_or(|endpoints| {
-        let endpoints = endpoints.replace("localhost", "127.0.0.1");
-        let mut endpoints = endpoints.split(',').map(str::trim);
-        endpoints.any(|endpoint| DEFAULT_ENDPOINTS.split(',').any(|default| default == endpoint))
-    });
-    if is_dev {
+    if defaults_to_dev()? {
         Ok(DEV_ADMIN_ADDRS[0].to_owned())
     } else {
         Err(Failure::usage(

@@ -106,7 +106,7 @@ fn for_each_past_key(
     path: &Path,
     mut print: impl FnMut(&KeyValue) -> io::Result<()>,
 ) -> Result<(), Failure> {
-    let store = args.past.load(args.connect.config.as_deref())?.store;
+    let store = args.past.load(args.connect.node_config()?.as_deref())?.store;
     let top = get_key(&store, path).ok_or_else(|| keys::not_found(path))?;
     if !is_created_implicitly_by_import(&top) {
         print(&top)?;

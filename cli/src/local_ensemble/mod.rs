@@ -2,6 +2,7 @@
 
 pub(crate) mod child;
 pub(crate) mod layout;
+pub(crate) mod pointer;
 mod ports;
 pub(crate) mod probe;
 pub(crate) mod setting;

@@ -56,13 +56,12 @@ impl LocalAuthority {
 /// The directories with the certificates of a local ensemble.
 #[derive(Clone, Debug)]
 pub(crate) struct TlsDirs {
-    pub(crate) node: PathBuf,
     pub(crate) admin: PathBuf,
 }
 
 impl TlsDirs {
     pub(super) fn new(dir: &Path) -> Self {
         let issued_dir = CertsDir::new(dir).issued_dir();
-        Self { node: issued_dir.join("node"), admin: issued_dir.join(AccessName::ADMIN) }
+        Self { admin: issued_dir.join(AccessName::ADMIN) }
     }
 }

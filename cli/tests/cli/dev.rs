@@ -1,11 +1,13 @@
 //! Runs `zabkeeper dev` with real processes, which are started, used, killed and stopped.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, is_alive, run, send_signal, wait_until, zabkeeper_command,
+    DevEnsemble, TestProcess, is_alive, open_pty, run, send_signal, to_run_output, wait_until,
+    zabkeeper_command,
 };
 use crate::support::{Addresses, unused_addr};
 use serde_json::Value;
 use std::ffi::OsStr;
+use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -63,6 +65,18 @@ fn stop_dev(mut dev: DevEnsemble) {
     assert_eq!(pids.iter().filter(|pid| is_alive(**pid)).count(), 0);
 }
 
+/// Returns what `status` prints to stdout, and to a terminal that is its stderr.
+fn status_on_terminal(dev: &DevEnsemble) -> (String, String) {
+    let (mut master, slave) = open_pty();
+    let mut command = zabkeeper_command(&["status", "--endpoints", dev.endpoints()]);
+    let table = command.stderr(slave).output().unwrap().stdout;
+    drop(command);
+    let mut terminal = Vec::new();
+    // Linux reports an error instead of the end, once the other side is closed.
+    let _ = master.read_to_end(&mut terminal);
+    (String::from_utf8(table).unwrap(), String::from_utf8(terminal).unwrap())
+}
+
 #[test]
 fn status_finds_all_nodes_from_one_and_names_missing_ones() {
     let dev = DevEnsemble::start(&[]);
@@ -82,6 +96,13 @@ fn status_finds_all_nodes_from_one_and_names_missing_ones() {
     let leaders: Vec<_> = leaders.map(|node| &node["node"]).collect();
     assert_eq!(leaders, [&status["leader"]]);
 
+    let verdict =
+        format!("all is well: {} leads, and 1 of 3 voters may fail", leaders[0].as_str().unwrap());
+    // After a pause of this machine, the nodes warn of a blocked event loop instead.
+    let (table, terminal) = status_on_terminal(&dev);
+    assert_eq!(terminal.contains(&verdict), table.lines().count() == 4, "{table}{terminal}");
+    assert!(!dev.run(&["status"]).stderr.contains("all is well"));
+
     let follower = nodes.iter().find(|node| node["role"] == "following").unwrap();
     let name = follower["node"].as_str().unwrap();
     let index = usize::from(name.as_bytes()[1] - b'1');
@@ -92,6 +113,7 @@ fn status_finds_all_nodes_from_one_and_names_missing_ones() {
     assert!(!event["log_tail"].as_array().unwrap().is_empty());
 
     assert_eq!(dev.run(&["set", "still", "here", "--timeout", "30s"]).exit_code, 0);
+    assert!(!status_on_terminal(&dev).1.contains("all is well"));
     let table = dev.run(&["status"]);
     assert_eq!(table.exit_code, 0, "{table:#?}");
     assert!(table.stdout.starts_with("node  address"), "{}", table.stdout);
@@ -135,17 +157,50 @@ fn dev_on_non_default_ports_prints_the_endpoints_variable() {
     // Two ensembles cannot use the default ports at the same time, so one of them gets other ports.
     let start = || TestProcess::start(&mut zabkeeper_command(&["dev", "--nodes", "1"]));
     let advice = [start(), start()].map(|dev| {
-        let mut is_default = false;
-        let mut has_advice = false;
+        let mut lines = Vec::new();
         dev.wait_for_line(|line| {
-            is_default |= line.ends_with("get answer --endpoints 127.0.0.1:4213");
-            has_advice |= line.contains("export ZABKEEPER_ENDPOINTS=127.0.0.1:");
+            lines.push(line.to_owned());
             line.starts_with("Ctrl-C")
         });
-        assert_ne!(is_default, has_advice);
+        let text = lines.join("\n");
+        assert!(lines.len() <= 13 && !text.contains("--endpoints"), "{text}");
+        let has_advice = text.contains("export ZABKEEPER_ENDPOINTS=127.0.0.1:");
+        assert_ne!(text.contains("clients 127.0.0.1:4213 "), has_advice, "{text}");
         has_advice
     });
     assert!(advice.contains(&true));
+}
+
+/// Parallel tests compete for the default ports, so this test writes the file that points to `dev`.
+/// The commands in docs/start.md use the file that `dev` writes itself.
+#[test]
+fn history_and_undelete_find_dev_unless_another_ensemble_is_named() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let temp = tempfile::tempdir().unwrap();
+    let pointer =
+        temp.path().join(format!("zabkeeper-dev.{}", rustix::process::geteuid().as_raw()));
+    std::fs::write(&pointer, dev.ready_event["data_dir"].as_str().unwrap()).unwrap();
+    let pointer = std::fs::File::open(pointer).unwrap();
+    pointer.lock().unwrap();
+    let command = |line: &str| {
+        let mut command = zabkeeper_command(&line.split(' ').collect::<Vec<_>>());
+        command.env("TMPDIR", temp.path());
+        command
+    };
+    let output = |command: &mut std::process::Command| to_run_output(&command.output().unwrap());
+
+    assert_eq!(dev.run(&["set", "app/a", "1"]).exit_code, 0);
+    assert_eq!(dev.run(&["delete", "app/a"]).exit_code, 0);
+    wait_until("the deletion is recorded", || {
+        output(&mut command("history app")).stdout.contains("delete")
+    });
+    for line in ["history app", "undelete app --yes", "get app --at 1s"] {
+        let refused = output(command(line).env("ZABKEEPER_ENDPOINTS", unused_addr()));
+        assert!(refused.exit_code == 2 && refused.stderr.contains("--config"), "{refused:#?}");
+    }
+    let undeleted = output(&mut command("undelete app --yes"));
+    assert_eq!(undeleted.exit_code, 0, "{undeleted:#?}");
+    assert_eq!(dev.run(&["get", "app/a"]).stdout, "1\n");
 }
 
 #[test]

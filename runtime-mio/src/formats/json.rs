@@ -152,7 +152,8 @@ pub fn permission_letters(permissions: Permissions) -> String {
     granted.map(|(_, letter)| letter).collect()
 }
 
-pub(crate) fn acl_json(acl: &Acl) -> Value {
+/// The entries of an ACL, each with its scheme, id and permissions.
+pub fn acl_json(acl: &Acl) -> Value {
     let open = [AclEntry { permissions: Permissions::ALL, id: ZkId::anyone() }];
     let entries = acl.entries().unwrap_or(&open).iter().map(|entry| {
         let (scheme, id) = entry.id.scheme_and_id();

@@ -99,7 +99,11 @@ impl<R: Read, W: Write> Read for TeeReader<'_, R, W> {
 pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
     let config;
     let source = if args.past.is_given() {
-        config = if args.past.from.is_some() { None } else { args.source.config()? };
+        config = if args.past.from.is_some() {
+            None
+        } else {
+            args.source.with_default_config()?.config()?
+        };
         Source::Past(&args.past, config.as_deref())
     } else {
         Source::Node(AdminPorts::new(&args.source)?)

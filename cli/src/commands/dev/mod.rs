@@ -6,6 +6,7 @@ mod output;
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::local_ensemble::child::{NodeProcess, ProcessEvent, describe_exit};
 use crate::local_ensemble::layout::{EnsembleLayout, LayoutOptions, NodeSpec};
+use crate::local_ensemble::pointer::DevPointer;
 use crate::local_ensemble::probe::{ProbeResult, spawn_write_probe};
 use crate::local_ensemble::setting::{Setting, parse_setting};
 use crate::output::OutputFormat;
@@ -47,6 +48,8 @@ Examples:
 
 ZooKeeper's clients can connect to every node, and to the first one at port 2181 if that is free.
 With --tls, they need a certificate, and port 2181 is not used.
+
+Other commands find these nodes without options. If they need variables for that, `dev` prints them.
 
 Each node is a separate process with its own files. To try a failure, kill one with kill -9 PID:
 the others continue, and `dev` prints the command that restarts it.
@@ -144,6 +147,8 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
         wants_default_zookeeper_port: true,
         records_history: true,
     })?;
+    // Without this file, `history` and `undelete` only ask for --config.
+    let _pointer = layout.uses_default_ports().then(|| DevPointer::create(&layout.dir));
     let chaos = args.chaos.map(|mode| Chaos::bind(&layout, mode == ChaosMode::Random, args.seed));
     let chaos = chaos.transpose().map_err(|error| {
         Failure::new(OTHER_FAILURE, format_args!("cannot open the ports for --chaos: {error}"))

@@ -6,6 +6,7 @@ use crate::local_ensemble::child::NodeProcess;
 use crate::local_ensemble::layout::{EnsembleLayout, NodeSpec};
 use crate::local_ensemble::tls::TlsDirs;
 use crate::nonblocking_writer::NonblockingWriter;
+use crate::options::{CONFIG_ENV_VAR, ENDPOINTS_ENV_VAR};
 use crate::output::{OutputFormat, escape_for_terminal, escape_json, pluralize, shell_quote};
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -13,12 +14,9 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 use zabkeeper_runtime_mio::certs::CA_FILE;
-use zabkeeper_runtime_mio::config::AdminConfig;
 
 /// Time limit for writing the remaining output before the process ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Example address for an additional node. On most machines, no other program uses it.
-const EXAMPLE_NODE_ADDR: &str = "127.0.0.4:5003";
 const JAVA_TLS_OPTIONS: &str = "-Dzookeeper.client.secure=true \
     -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty \
     -Dzookeeper.ssl.keyStore.location=client.pem -Dzookeeper.ssl.trustStore.location=ca.crt \
@@ -60,22 +58,17 @@ impl DevOutput {
             None => "kept",
         };
         self.print_text(&format!(
-            "Zabkeeper: {} on this machine.\nData, configuration and logs: {} ({retention})\n",
+            "Zabkeeper: {} on this machine.\nData, configuration and logs: {} ({retention})",
             pluralize(nodes.len(), "node"),
             layout.dir.display()
         ));
         // With `--chaos`, only the layout has the ZooKeeper addresses that clients should use.
         for (node, spec) in nodes.iter().zip(&layout.specs) {
             self.print_text(&format!(
-                "  {}  pid {:<8} clients {:<16} ZooKeeper {:<16} log {}",
-                node.spec.name,
-                node.pid,
-                node.spec.endpoint,
-                spec.zookeeper_addr,
-                node.spec.log_file.display()
+                "  {}  pid {:<8} clients {:<16} ZooKeeper {}",
+                node.spec.name, node.pid, node.spec.endpoint, spec.zookeeper_addr
             ));
         }
-        self.print_text("\nWaiting for the first write to be on the disks of a majority ...");
     }
 
     /// Reports the first successful write.
@@ -129,73 +122,36 @@ impl DevOutput {
         self.print_next_steps(layout);
         if let Some(Chaos { control_url, seed, .. }) = chaos {
             let mode = seed.map_or(" on request".to_owned(), |seed| format!(", seed {seed}"));
-            self.print_text(&format!("\nInjecting faults{mode}. Control: {control_url}"));
+            self.print_text(&format!("Injecting faults{mode}. Control: {control_url}"));
         }
-        self.print_text("\nCtrl-C stops all nodes.");
+        self.print_text("Ctrl-C stops all nodes.");
     }
 
     fn print_next_steps(&self, layout: &EnsembleLayout) {
-        self.print_text("\nTry in another terminal:");
+        self.print_text("Try in another terminal:");
         if let Some(dirs) = &layout.tls_dirs {
             self.print_text(&format!("  export ZABKEEPER_TLS={}", quoted_path(&dirs.admin)));
         }
-        let program = program_name();
-        let endpoints = layout.endpoints();
-        let options = format!("--endpoints {endpoints}");
-        for command in ["set answer 42", "get answer", "status", "client"] {
-            self.print_text(&format!("  {program} {command} {options}"));
+        let Some(first_node) = layout.specs.first() else { return };
+        let is_set = |name| std::env::var_os(name).is_some();
+        // The commands below must not reach another ensemble.
+        if !layout.uses_default_ports() || is_set(ENDPOINTS_ENV_VAR) || is_set(CONFIG_ENV_VAR) {
+            self.print_text(&format!("  export ZABKEEPER_ENDPOINTS={}", layout.endpoints()));
+            let config = quoted_path(&first_node.config_file);
+            self.print_text(&format!("  export ZABKEEPER_CONFIG={config}"));
         }
-        if let Some(spec) = layout.specs.first() {
-            let config = quoted_path(&spec.config_file);
-            self.print_text(&format!("  {program} history answer --values --config {config}"));
-            self.print_text(&format!(
-                "\nFor all commands without options, including history and undelete:\n  export \
-                 ZABKEEPER_CONFIG={config}"
-            ));
+        for command in ["set answer 42", "get answer", "status"] {
+            self.print_text(&format!("  {} {command}", program_name()));
         }
-        if !layout.uses_default_ports() {
-            self.print_text(&format!(
-                "\nThese nodes do not use the default ports. For commands without --endpoints, first \
-                 run:\n  export ZABKEEPER_ENDPOINTS={endpoints}"
-            ));
-        }
-        self.print_curl_steps(layout);
         let hosts = layout.zookeeper_hosts();
-        self.print_text(&format!("\nConnect string for ZooKeeper's clients:\n  {hosts}"));
+        self.print_text(&format!("Connect string for ZooKeeper's clients: {hosts}"));
         if let Some(dirs) = &layout.tls_dirs {
             self.print_zookeeper_tls_steps(&hosts, &dirs.admin);
-        }
-        let node_tls =
-            layout.tls_dirs.as_ref().map(|it| format!(" --tls {}", quoted_path(&it.node)));
-        self.print_text(&format!(
-            "\nAdd another node:\n  {program} server --join {endpoints} --address {EXAMPLE_NODE_ADDR} --data-dir new-node{}\n  \
-             {program} member add {EXAMPLE_NODE_ADDR} {options}",
-            node_tls.unwrap_or_default()
-        ));
-        if let Some(dirs) = &layout.tls_dirs {
             self.print_tls_steps(layout, dirs);
-        } else if let Some(spec) = layout.specs.first() {
-            self.print_text(&format!("\nSee all nodes in a browser: {}", admin_url(layout, spec)));
+        } else {
+            let url = admin_url(layout, first_node);
+            self.print_text(&format!("See all nodes in a browser: {url}"));
         }
-    }
-
-    fn print_curl_steps(&self, layout: &EnsembleLayout) {
-        let Some(spec) = layout.specs.first() else { return };
-        // A directory of an earlier release lacks the setting.
-        if !matches!(AdminConfig::load(&spec.config_file), Ok(Some(config)) if config.has_key_api) {
-            return self.print_text(&format!(
-                "\nFor keys over HTTP, add \"AdminKeyApi\": true to {} and the other nodes' files.",
-                spec.config_file.display()
-            ));
-        }
-        let tls_options = layout.tls_dirs.as_ref().map(|dirs| {
-            let file = |name| quoted_path(&dirs.admin.join(name));
-            let (certificate, key) = (file("client.crt"), file("client.key"));
-            format!(" --cacert {} --cert {certificate} --key {key}", file(CA_FILE))
-        });
-        let curl = format!("curl{}", tls_options.unwrap_or_default());
-        let url = format!("{}v1/kv/answer", admin_url(layout, spec));
-        self.print_text(&format!("\nOr over HTTP:\n  {curl} -X PUT -d 42 {url}\n  {curl} {url}"));
     }
 
     fn print_zookeeper_tls_steps(&self, hosts: &str, client_dir: &Path) {
@@ -212,7 +168,7 @@ impl DevOutput {
 
     fn print_tls_steps(&self, layout: &EnsembleLayout, dirs: &TlsDirs) {
         self.print_text(&format!(
-            "\nZABKEEPER_TLS makes you admin. The CA is in {}. Issue another certificate:\n  \
+            "ZABKEEPER_TLS makes you admin. The CA is in {}. Issue another certificate:\n  \
              {} certs client alice --dir {}",
             CertsDir::new(&layout.dir).authority_dir().display(),
             program_name(),
@@ -220,7 +176,7 @@ impl DevOutput {
         ));
         if let Some(spec) = layout.specs.first() {
             self.print_text(&format!(
-                "\nSee all nodes in a browser, with a token from `{} user add NAME`: {}\n\
+                "See all nodes in a browser, with a token from `{} user add NAME`: {}\n\
                  The browser must trust {}.",
                 program_name(),
                 admin_url(layout, spec),

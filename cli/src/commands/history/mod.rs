@@ -11,7 +11,7 @@ pub(crate) mod source;
 
 use crate::exit::{Failure, REFUSED};
 use crate::keys::{parse_list_path, parse_path, printable_path};
-use crate::options::config_from_env;
+use crate::options::default_node_config;
 use crate::output::{self, OutputFormat};
 use changes::ChangeTracker;
 use clap::Args;
@@ -51,7 +51,7 @@ pub(crate) struct HistoryArgs {
     #[arg(long)]
     values: bool,
     /// The configuration file of a node on this machine, which may be a zoo.cfg [default: the
-    /// variable ZABKEEPER_CONFIG]
+    /// variable ZABKEEPER_CONFIG, or a node of `zabkeeper dev`]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// A history directory [default: that of the node in --config]
@@ -74,7 +74,7 @@ pub(crate) fn run(args: &HistoryArgs) -> Result<(), Failure> {
     let selection = Selection::new(args)?;
     let Selection { since, until, .. } = selection;
     let config = if args.config.is_none() && args.from.is_none() {
-        config_from_env()?
+        default_node_config()?
     } else {
         args.config.clone()
     };

@@ -14,7 +14,8 @@ pub(crate) struct PastArgs {
     /// such as 2027-01-05T09:30:00Z, or an age such as 45m
     #[arg(long, value_name = "WHEN", value_parser = parse_point)]
     pub(crate) at: Option<Point>,
-    /// A history directory, or without --at a backup [default: the history of the node in --config]
+    /// A history directory, or without --at a backup [default: the history of the node in --config,
+    /// or of `zabkeeper dev`]
     #[arg(long, value_name = "PATH")]
     pub(crate) from: Option<PathBuf>,
 }

@@ -3,13 +3,12 @@
 use super::author::Author;
 use super::changes::{Change, Content};
 use super::point::format_time;
+use crate::acl::acl_entries;
 use crate::keys::printable_path;
-use crate::output::{self, OutputFormat, permission_letters, printable};
+use crate::output::{self, OutputFormat, printable};
 use serde_json::{Map, Value, json};
 use std::io::{self, BufWriter, StdoutLock, Write};
-use zabkeeper_core::api::{Acl, AclEntry, AclScheme};
 use zabkeeper_core::zab::Entry;
-use zabkeeper_zookeeper::login_name;
 
 /// The table is aligned in parts, because it can have millions of rows.
 const MAX_BUFFERED_ROWS: usize = 1_000;
@@ -100,17 +99,4 @@ fn content_text(content: &Content) -> String {
         Content::Value(value) => format!("\"{}\"", printable(value)),
         Content::Acl(acl) => output::shorten(&acl_entries(acl).join(","), MAX_CELL_BYTES),
     }
-}
-
-/// The entries in the notation of zkCli, without password hashes.
-fn acl_entries(acl: &Acl) -> Vec<String> {
-    let Some(entries) = acl.entries() else { return vec!["world:anyone:cdrwa".to_owned()] };
-    let describe = |AclEntry { permissions, id }: &AclEntry| {
-        let (scheme, name) = id.scheme_and_id();
-        // The id of an unknown scheme may be a secret.
-        let name = if id.scheme == AclScheme::Other { "?" } else { name };
-        let id = output::quote_login(&login_name(id).unwrap_or_else(|| format!("{scheme}:{name}")));
-        format!("{id}:{}", permission_letters(*permissions))
-    };
-    entries.iter().map(describe).collect()
 }

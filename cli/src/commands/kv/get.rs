@@ -1,5 +1,6 @@
 //! `get`: prints the value of a key.
 
+use super::acl::{acl_failure, print_acl};
 use crate::commands::history::past::PastArgs;
 use crate::duration;
 use crate::exit::Failure;
@@ -9,10 +10,10 @@ use crate::output::{self, OutputFormat};
 use clap::Args;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
-use zabkeeper_core::api::{KeyValue, Path};
+use zabkeeper_core::api::{KeyValue, Op, Path, Query};
 use zabkeeper_core::types::{Micros, Revision};
 use zabkeeper_runtime_mio::backup::get_key;
-use zabkeeper_runtime_mio::client::{Operations, Read};
+use zabkeeper_runtime_mio::client::{Completion, Operations, Read};
 use zabkeeper_runtime_mio::formats::json::read_json;
 
 #[derive(Args, Debug)]
@@ -23,6 +24,7 @@ Examples:
   zabkeeper get app/config --local         # from one node, without asking a majority
   zabkeeper get app/config --max-age 2s    # the same, if it is at most two seconds old
   zabkeeper get app/config --at 45m --config zabkeeper.json    # as it was 45 minutes ago
+  zabkeeper get app/config --acl           # its ZooKeeper ACL, like getAcl in zkCli
   zabkeeper get app/config --output json")]
 pub(crate) struct GetArgs {
     /// The key: names joined by /
@@ -34,6 +36,10 @@ pub(crate) struct GetArgs {
     #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime)]
     #[arg(conflicts_with_all = ["local", "at", "from"])]
     pub(crate) max_age: Option<Duration>,
+    /// Print the key's ZooKeeper ACL instead of its value, one entry per line. Password hashes are
+    /// never shown, and the names of digest users only to an admin
+    #[arg(long, conflicts_with = "no_newline")]
+    acl: bool,
     /// Print the value without a newline after it
     #[arg(long, short)]
     pub(crate) no_newline: bool,
@@ -46,13 +52,23 @@ pub(crate) struct GetArgs {
 pub(crate) fn run(args: &GetArgs) -> Result<(), Failure> {
     let path = parse_path_or_root(&args.key).map_err(|error| with_list_hint(error, &args.key))?;
     if args.past.is_given() {
-        let past = args.past.load(args.connect.config.as_deref())?;
+        let past = args.past.load(args.connect.node_config()?.as_deref())?;
         let revision = Revision::new(past.header.revision);
+        if args.acl {
+            let response = past.store.query_ignoring_acls(&Query::Acl { path: path.clone() });
+            return print_acl(response, revision, &path, args.connect.output);
+        }
         let read = Read { revision, answer: get_key(&past.store, &path) };
         return print_read(read, &path, None, args.connect.output, !args.no_newline);
     }
     let mut client = args.connect.client()?;
     let level = read_level(args.local, args.max_age);
+    if args.acl {
+        let result = client.execute(Op::Read { query: Query::Acl { path: path.clone() }, level });
+        let Completion { revision, response, .. } =
+            result.map_err(|error| acl_failure(&path, error))?;
+        return print_acl(response, revision, &path, args.connect.output);
+    }
     let read = client.get(&path, level);
     let read = read.map_err(|error| read_failure(&mut client, &path, level, error))?;
     let output = args.connect.output;

@@ -1,5 +1,6 @@
 //! Commands that read and write keys.
 
+mod acl;
 pub(crate) mod add;
 pub(crate) mod cas;
 pub(crate) mod delete;

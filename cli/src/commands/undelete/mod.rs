@@ -64,8 +64,9 @@ pub(crate) struct UndeleteArgs {
 
 pub(crate) fn run(args: &UndeleteArgs) -> Result<(), Failure> {
     let top = parse_path(&args.key)?;
-    let ports = AdminPorts::new(&args.ports)?;
-    let config = args.ports.config()?;
+    let port_args = args.ports.with_default_config()?;
+    let ports = AdminPorts::new(&port_args)?;
+    let config = port_args.config()?;
     let (source, deletions) = choose_source(&args.past, &top, config.as_deref())?;
     let past = source.load(config.as_deref())?;
     let mut plan = UndeletePlan::new(&past.store, &top, args.overwrite)

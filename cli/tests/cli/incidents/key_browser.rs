@@ -1,6 +1,8 @@
 //! The routes behind the console's filter, orders and ACLs.
 
-use super::fixtures::{ensemble, zookeeper_client};
+use super::fixtures::{ensemble, zoo_cfg_node, zookeeper_client};
+use crate::cli_support::run;
+use crate::security::{expect_failure, expect_success, path_str};
 use crate::support::{Http, Port, TestNode};
 use crate::zookeeper::acls;
 use serde_json::{Value, json};
@@ -89,4 +91,63 @@ fn an_acl_is_shown_to_its_readers_and_never_with_hashes() {
     assert_eq!(acl_of(node.http().with_token(token), "private"), json!([masked("ann:x")]));
     node.http().get("/v1/kv/private?acl").expect_error(403, "permission_denied");
     node.http().get("/v1/kv/missing?acl").expect_error(404, "key_not_found");
+
+    assert_eq!(node.succeed(&["get", "open", "--acl"]), "world:anyone:cdrwa\n");
+    assert_eq!(node.succeed(&["get", "shared", "--acl"]), "digest:?:cdrwa\nworld:anyone:r\n");
+    let json = node.succeed(&["get", "shared", "--acl", "--local", "--output", "json"]);
+    let json: Value = serde_json::from_str(&json).unwrap();
+    assert_eq!((&json["key"], &json["acl"]), (&json!("/shared"), &acl_of(node.http(), "shared")));
+    expect_failure(&node.run(&["get", "missing", "--acl"]), 1, "does not exist");
+    expect_failure(&node.run(&["get", "private", "--acl"]), 1, "add --from FILE");
+    let backup = node.path("backup.zkb");
+    expect_success(run(&["backup", path_str(&backup), "--config", &node.config_file]));
+    let from_backup = run(&["get", "private", "--acl", "--from", path_str(&backup)]);
+    assert_eq!(expect_success(from_backup), "digest:ann:cdrwa\n");
+}
+
+#[test]
+fn children_are_ordered_by_their_sequence_numbers() {
+    let ensemble = ensemble(1, json!({}));
+    let http = ensemble[0].http();
+    let queue = ["f9-0000000002", "a10000000009", "é0000000010", "+000000001", "leases"];
+    for name in queue.iter().rev() {
+        ensemble[0].succeed(&["set", &format!("lock/{name}"), ""]);
+    }
+    assert_eq!(names(&search(&http, "lock?order=sequence")), queue);
+    assert_eq!(names(&search(&http, "lock?order=sequence&contains=9&limit=1")), queue[..2]);
+    assert_eq!(names(&search(&http, "lock?order=-sequence"))[2..], [queue[2], queue[1], queue[0]]);
+}
+
+#[test]
+fn without_the_key_api_the_token_of_the_node_only_reads() {
+    let node = zoo_cfg_node();
+    let mut client = zookeeper_client(&node);
+    acls::create(&mut client, "/private", acls::unreadable(), CreateFlags::Persistent);
+    let token = std::fs::read_to_string(node.path("zabkeeper/undelete-token")).unwrap();
+    let owner = || node.http().with_token(token.trim());
+    for target in ["/v1/kv/private", "/v1/kv/private?acl", "/v1/kv/?list", "/v1/sessions"] {
+        owner().get(target).expect(200);
+        for stranger in [node.http(), node.http().with_token("owner-wrong")] {
+            stranger.get(target).expect_error(404, "disabled");
+        }
+        owner().with("X-Forwarded-For", "192.0.2.1").get(target).expect_error(404, "disabled");
+        owner().with("Sec-Fetch-Site", "cross-site").get(target).expect_error(403, "cross_origin");
+    }
+    owner().get("/v1/kv/private?watch").expect_error(404, "disabled");
+    for (method, target) in [("PUT", "/v1/kv/a"), ("DELETE", "/v1/kv/private"), ("POST", "/v1/txn")]
+    {
+        owner().request(method, target, b"").expect_error(404, "disabled");
+    }
+}
+
+#[test]
+fn without_the_key_api_the_admin_token_only_reads() {
+    let node = TestNode::new().with_port(Port::Admin);
+    node.write("token", "a-token-that-is-long-enough");
+    let node = node.with(json!({"AdminTokenFile": "token"})).start();
+    node.succeed(&["set", "a", "1"]);
+    let admin = node.http().with_token("a-token-that-is-long-enough");
+    assert_eq!(admin.get("/v1/kv/a").expect(200).text(), "1");
+    admin.put("/v1/kv/a", "2").expect_error(404, "disabled");
+    node.http().get("/v1/kv/a").expect_error(404, "disabled");
 }
