@@ -209,7 +209,7 @@ table! {
         AuditMissingCredentials "audit.missing_credentials" Times "Requests refused because their client has no certificate or token."
         AuditPlainText "audit.plain_text" Times "Requests refused because their connection is not encrypted."
         AuditChanges "audit.changes" Times "Changes of users, roles or the access mode that this node has received."
-        AuditDropped "audit.dropped" Times "Audit events that came too fast to be logged or counted by kind."
+        AuditDropped "audit.dropped" Times "Audit events that were dropped because too many came at once. The other audit counters omit them."
 
         ZooKeeperAuthFailed "zookeeper.auth_failed" Times "Connections of the ZooKeeper port on which SASL or addauth failed."
         ClientUnknownHost "client.unknown_host" Times "Client connections closed because their address is not in RequestHosts."
@@ -260,7 +260,7 @@ table! {
         RequestWaiting "request.waiting" Times "Requests that the node has accepted and not answered."
         RequestMemory "request.memory" Bytes "Memory of waiting writes."
         DiskQueue "disk.queue" Bytes "Data that waits to be written to the disk."
-        LogMemory "log.memory" Bytes "Memory of the log that is kept for other nodes."
+        LogMemory "log.memory" Bytes "Memory of the recent entries of the replicated log, from which other nodes can catch up."
         StateKeys "state.keys" Times "Keys, including the root."
         StateSessions "state.sessions" Times "Open sessions."
         StateMemory "state.memory" Bytes "Approximate memory of all keys, values and sessions."

@@ -116,8 +116,8 @@ function showLoad() {
   const samples = [loadSample, ...loadSample.others ?? []];
   const clients = samples.flatMap(({ node, clients }) => clients.map(client => ({ ...client, node })));
   const others = members.filter(member => !samples.some(sample => sample.node === member));
-  render(byId("load-time"), `Measured on ${samples.map(sample => sample.node).sort().join(", ")} `,
-    `for ${formatDuration(duration_ms)} at ${formatClock(endedAt)}`,
+  render(byId("load-time"), `Measured for ${formatDuration(duration_ms)} at ${formatClock(endedAt)}`,
+    ` on ${samples.map(sample => sample.node).sort().join(", ")}`,
     others.length > 0 && `, without the clients of ${others.join(", ")}`);
   const grouping = byId("load-grouping").value;
   const rows = rankLoad(clients, grouping);
