@@ -171,6 +171,14 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
+    /// A row that is inserted before the last one of a release changes that row's number.
+    #[test]
+    fn released_metrics_keep_their_numbers() {
+        assert_eq!(Counter::HistoryWarnings as usize, 152);
+        assert_eq!(Timer::ClientMonitoring as usize, 5);
+        assert_eq!(Gauge::ServerLinesWarnings as usize, 25);
+    }
+
     #[test]
     fn every_metric_has_a_unique_name_and_an_explanation() {
         let counters = Counter::ALL.iter().map(|counter| counter.info());

@@ -273,12 +273,12 @@ table! {
         TlsPlainTextMembers "tls.plain_text_members" Times "Members that the node reaches in plain text."
         TlsPlainTextClients "tls.plain_text_clients" Times "Open client connections without TLS."
         ReloadRefused "reload.refused" Times "1 while the node refuses to reload its TLS settings, certificates or SASL users. It may then fail to start again."
-        CheckpointFailing "disk.checkpoint_failing" Times "1 while an embedded node cannot encode its state, or decode it again. Its log then grows."
         HistoryRecording "history.recording" Times "1 while the node records its history, 0 while it cannot. Absent without `History`."
         HistoryOldest "history.oldest" Seconds "The Unix time since which the node has history."
         HistoryLag "history.lag_entries" Times "Applied log entries that the history does not have yet."
         HistorySize "history.size" Bytes "Size of the history's files."
         ServerLinesPending "server_lines.pending" Times "Changed lines `server.N` of `zoo.cfg` that the members do not match yet."
         ServerLinesWarnings "server_lines.warnings" Times "Differences between the members and the lines `server.N` of `zoo.cfg`. Without a leader, it is 1 if the nodes wait for an operator. `zabkeeper status` names them."
+        CheckpointFailing "disk.checkpoint_failing" Times "1 while an embedded node cannot encode its state, or decode it again. Its log then grows."
     }
 }
