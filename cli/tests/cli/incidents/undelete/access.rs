@@ -28,7 +28,9 @@ fn token_in_the_data_directory_is_private_and_valid_only_locally_until_a_restart
     }
     node.wait_for_log(&["audit: the admin port refused a request to undelete"]);
     owner.request("POST", "/v1/changes", b"{}").expect(403);
-    owner.get("/v1/kv/app").expect(401);
+    owner.get("/v1/kv/app").expect(200);
+    owner.put("/v1/kv/app", "2").expect(401);
+    owner.request("DELETE", "/v1/kv/app", b"").expect(401);
     owner.get("/v1/undelete").expect(405);
     let delete = Command::Delete { path: key("app"), recursive: true }.encode();
     for body in [&b""[..], b"{}", &delete, &Command::Undelete(Vec::new()).encode()] {
@@ -55,6 +57,7 @@ fn token_in_the_data_directory_ends_with_access_control() {
     post_undelete(&owner).expect(401);
     owner.get("/v1/backup").expect(401);
     owner.get("/v1/top").expect(401);
+    owner.get("/v1/kv/app").expect(401);
 }
 
 #[test]
