@@ -18,6 +18,10 @@ impl Setting {
     pub(crate) fn is_address(&self) -> bool {
         self.name.to_ascii_lowercase().ends_with("addr")
     }
+
+    pub(crate) fn disables_history(&self) -> bool {
+        self.section == "History" && self.name.eq_ignore_ascii_case("Hours") && self.value == 0
+    }
 }
 
 /// Parses a setting. Its name and the range of its value are checked later, with the configuration.

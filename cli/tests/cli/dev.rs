@@ -14,6 +14,7 @@ use std::path::Path;
 use zabkeeper_core::api::{Command, Op, Path as KeyPath, Response};
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Completion, Operations};
+use zabkeeper_runtime_mio::recorder::History;
 
 #[test]
 fn commands_work_through_every_node() {
@@ -169,6 +170,16 @@ fn dev_on_non_default_ports_prints_the_endpoints_variable() {
         has_advice
     });
     assert!(advice.contains(&true));
+}
+
+#[test]
+fn all_nodes_record_their_history_when_dev_is_ready() {
+    let dev = DevEnsemble::start(&[]);
+    let dir = Path::new(dev.ready_event["data_dir"].as_str().unwrap());
+    for node in ["n1", "n2", "n3"] {
+        let history = History::open(&dir.join(node).join("history")).unwrap();
+        assert!(!history.ranges().is_empty(), "{node} has no history");
+    }
 }
 
 /// Parallel tests compete for the default ports, so this test writes the file that points to `dev`.

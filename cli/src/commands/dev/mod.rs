@@ -1,6 +1,7 @@
 //! `zabkeeper dev`: an ensemble of real node processes on this machine.
 
 mod chaos;
+mod history;
 mod output;
 
 use crate::exit::{Failure, OTHER_FAILURE};
@@ -122,6 +123,8 @@ enum SupervisorEvent {
     /// An event of the node with this index.
     Process(usize, ProcessEvent),
     Probe(ProbeResult),
+    /// The node with this name has not begun its history in time.
+    NoHistory(String),
     Chaos(ChaosEvent),
 }
 
@@ -166,7 +169,10 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
         chaos,
         pending_restarts: BTreeMap::new(),
     };
-    let result = supervisor.start(&layout).and_then(|()| supervisor.supervise(&layout));
+    // An ensemble that has run before continues its history, and so misses no write.
+    let begins_history = !layout.has_formed && !args.set.iter().any(Setting::disables_history);
+    let result =
+        supervisor.start(&layout, begins_history).and_then(|()| supervisor.supervise(&layout));
     supervisor.stop();
     drop(supervisor.nodes);
     for spec in &layout.specs {
@@ -197,7 +203,7 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    fn start(&mut self, layout: &EnsembleLayout) -> Result<(), Failure> {
+    fn start(&mut self, layout: &EnsembleLayout, begins_history: bool) -> Result<(), Failure> {
         let specs = self.chaos.as_ref().map_or(&layout.specs, |chaos| &chaos.specs);
         for (index, spec) in specs.iter().enumerate() {
             let node = self.start_node(index, spec)?;
@@ -206,7 +212,13 @@ impl Supervisor {
         self.output.report_started(layout, &self.nodes);
         let sender = self.sender.clone();
         let endpoints = layout.specs.iter().map(|spec| spec.endpoint.clone()).collect();
+        let specs = layout.specs.clone();
         spawn_write_probe(endpoints, layout.tls(), move |result| {
+            if begins_history && matches!(result, ProbeResult::Succeeded { .. }) {
+                for name in history::wait_until_recording(&specs) {
+                    let _ = sender.send(SupervisorEvent::NoHistory(name));
+                }
+            }
             sender.send(SupervisorEvent::Probe(result)).is_ok()
         })
     }
@@ -274,6 +286,10 @@ impl Supervisor {
                     );
                     self.start_chaos()?;
                 }
+                SupervisorEvent::NoHistory(name) => self.output.print_text(&format!(
+                    "{name} records no history yet; its log says why. Until it does, `history` \
+                     and `undelete` miss changes."
+                )),
                 SupervisorEvent::Chaos(event) => self.on_chaos_event(event),
             }
         }
