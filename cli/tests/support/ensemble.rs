@@ -49,6 +49,12 @@ impl TestEnsembleBuilder {
         self.config(json!({"Timeouts": null}))
     }
 
+    /// Nodes that write checkpoints often, and keep only the newest segment of their journal.
+    pub(crate) fn forgetful(self) -> Self {
+        let limits = json!({"CheckpointEntries": 10, "RetainEntries": 1, "JournalBytes": 0});
+        self.config(json!({"Limits": limits}))
+    }
+
     pub(crate) fn port(mut self, port: Port) -> Self {
         self.ports.push(port);
         self

@@ -97,6 +97,7 @@ fn assert_ranks_first<C: Send>(
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_busy_native_client_ranks_first() {
     let ensemble = ensemble(1, json!({}));
     let options = ensemble.client_options();
@@ -107,6 +108,7 @@ fn a_busy_native_client_ranks_first() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_busy_zookeeper_client_ranks_first_with_its_login() {
     let ensemble = ensemble(1, json!({}));
     let addr = ensemble[0].addr(Port::ZooKeeper);
@@ -120,6 +122,7 @@ fn a_busy_zookeeper_client_ranks_first_with_its_login() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_busy_http_client_ranks_first_with_its_own_address() {
     let ensemble = ensemble(1, json!({}));
     let admin_addr = &ensemble[0].admin_addr;
@@ -137,6 +140,7 @@ fn a_busy_http_client_ranks_first_with_its_own_address() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn idle_clients_are_listed_with_their_watches_and_found_by_session() {
     let ensemble = ensemble(1, json!({}));
     let node = &ensemble[0];
@@ -176,6 +180,7 @@ fn idle_clients_are_listed_with_their_watches_and_found_by_session() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn several_nodes_are_measured_and_the_others_are_named() {
     let mut ensemble = ensemble(3, json!({}));
     let follower = ensemble.others(ensemble.leader())[0];

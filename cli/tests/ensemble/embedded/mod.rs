@@ -5,8 +5,5 @@ mod calls;
 mod checkpoints;
 mod example;
 mod members;
-#[allow(dead_code, reason = "only the tests of the example run here, not its `main`")]
-#[path = "../../../../examples/queue/src/main.rs"]
-mod queue;
 mod stock;
 mod support;

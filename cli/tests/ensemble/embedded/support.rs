@@ -3,7 +3,6 @@
 use crate::cli_support::wait_until;
 use crate::support::{TestEnsemble, TestEnsembleBuilder, TestNode};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::time::Duration;
 use zabkeeper_machine::{EntryMeta, Machine};
 use zabkeeper_runtime_mio::Node;
@@ -29,10 +28,8 @@ impl Machine for Words {
     }
 }
 
-/// Nodes that write checkpoints often, and keep only the newest segment of their journal.
 pub(super) fn forgetful(count: usize) -> TestEnsembleBuilder {
-    let limits = json!({"CheckpointEntries": 10, "RetainEntries": 1, "JournalBytes": 0});
-    TestEnsemble::builder().nodes(count).config(json!({"Limits": limits}))
+    TestEnsemble::builder().nodes(count).forgetful()
 }
 
 pub(super) fn options(node: &TestNode) -> ServerOptions {

@@ -52,7 +52,7 @@ fn restarted_node_and_new_node_know_the_booking() -> Result<(), Box<dyn Error>> 
 #[test]
 fn guide_shows_these_blocks() {
     let without_indentation = |code: &str| code.lines().map(str::trim).collect::<String>();
-    let guide = include_str!("../../../../../../docs/embedding.md");
+    let guide = include_str!("../../../../../docs/embedding.md");
     let (_, sections) = guide.split_once("\n## Calls\n").unwrap();
     let (sections, _) = sections.split_once("\n## Changing the machine\n").unwrap();
     let blocks: Vec<&str> = sections.split("```rust\n").skip(1).collect();
