@@ -80,7 +80,8 @@ fn status_on_terminal(dev: &DevEnsemble) -> (String, String) {
 
 #[test]
 fn status_finds_all_nodes_from_one_and_names_missing_ones() {
-    let dev = DevEnsemble::start(&[]);
+    // A pause that is long enough to cause an election then also causes a warning.
+    let dev = DevEnsemble::start(&["--set", "Timeouts.SyncMs=2500"]);
     let first = dev.endpoints().split(',').next().unwrap();
     let all_agree = |status: &Value| {
         let nodes = status["nodes"].as_array().unwrap();
@@ -100,8 +101,12 @@ fn status_finds_all_nodes_from_one_and_names_missing_ones() {
     let verdict =
         format!("all is well: {} leads, and 1 of 3 voters may fail", leaders[0].as_str().unwrap());
     // After a pause of this machine, the nodes warn of a blocked event loop instead.
-    let (table, terminal) = status_on_terminal(&dev);
-    assert_eq!(terminal.contains(&verdict), table.lines().count() == 4, "{table}{terminal}");
+    wait_until("a table without warnings gets the verdict", || {
+        let (table, terminal) = status_on_terminal(&dev);
+        let has_warnings = table.lines().count() != 4;
+        assert!(!(has_warnings && terminal.contains("all is well")), "{table}{terminal}");
+        has_warnings || terminal.contains(&verdict)
+    });
     assert!(!dev.run(&["status"]).stderr.contains("all is well"));
 
     let follower = nodes.iter().find(|node| node["role"] == "following").unwrap();
@@ -157,10 +162,14 @@ fn dev_shutdown_also_stops_restarted_nodes() {
 fn dev_on_non_default_ports_prints_the_endpoints_variable() {
     // Two ensembles cannot use the default ports at the same time, so one of them gets other ports.
     let start = || TestProcess::start(&mut zabkeeper_command(&["dev", "--nodes", "1"]));
-    let advice = [start(), start()].map(|dev| {
+    let ensembles = [start(), start()];
+    let advice = ensembles.each_ref().map(|dev| {
         let mut lines = Vec::new();
         dev.wait_for_line(|line| {
-            lines.push(line.to_owned());
+            // A busy machine adds these lines.
+            if !line.starts_with("Still waiting") && !line.contains("records no history yet") {
+                lines.push(line.to_owned());
+            }
             line.starts_with("Ctrl-C")
         });
         let text = lines.join("\n");

@@ -1,11 +1,11 @@
 //! Feature level 5 with the nodes, clients and certificates of earlier releases.
 
-use crate::cli_support::BUILT;
+use crate::cli_support::{BUILT, wait_until};
 use crate::data::fixtures;
 use crate::releases::released;
 use crate::support::{Port, TestEnsemble, TestNode};
 use crate::tls_client::TlsClient;
-use crate::zookeeper_client::{ZkClient, set_request};
+use crate::zookeeper_client::{ZkClient, send_word, set_request};
 use serde_json::{Value, json};
 use zabkeeper_core::api::{MAX_LARGE_VALUE_BYTES, ZkError};
 use zabkeeper_zookeeper::client::{CreateFlags, Request, Response};
@@ -90,6 +90,7 @@ fn ensemble_with_a_node_of_0_3_0_refuses_large_writes_until_its_level_is_raised(
 #[ignore = "needs the older releases"]
 fn released_clients_get_a_large_value_or_an_error_that_names_their_limit() {
     let mut node = TestNode::new().with_port(Port::ZooKeeper).with(settings_of_level_5()).start();
+    wait_until("the node serves", || send_word(node.addr(Port::ZooKeeper), "isro") == "rw");
     let mut client = ZkClient::connect(node.addr(Port::ZooKeeper));
     let value = "x".repeat(8_000_000);
     client.create("/large", value.as_bytes(), CreateFlags::Persistent);

@@ -179,7 +179,9 @@ fn each_client_clone_has_its_own_timeout() {
     let mut short_timeout = long_timeout.clone();
     let timeout = Duration::from_millis(300);
     short_timeout.set_timeout(timeout);
-    short_timeout.get(&key("a"), ReadLevel::Local(Revision::ZERO)).unwrap();
+    wait_until("a read ends in time", || {
+        short_timeout.get(&key("a"), ReadLevel::Local(Revision::ZERO)).is_ok()
+    });
     ensemble.kill(1);
     ensemble.kill(2);
     let pending = long_timeout.send(Op::Status);

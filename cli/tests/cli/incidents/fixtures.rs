@@ -17,7 +17,10 @@ fn builder(nodes: usize, settings: Value) -> TestEnsembleBuilder {
 
 /// Serves all three client protocols, accepts the largest values, and has the key `started`.
 pub(super) fn ensemble(nodes: usize, settings: Value) -> TestEnsemble {
-    builder(nodes, settings).port(Port::ZooKeeper).start()
+    let ensemble = builder(nodes, settings).port(Port::ZooKeeper).start();
+    // A node refuses ZooKeeper's clients until it has applied the first entry.
+    ensemble.wait_until_converged();
+    ensemble
 }
 
 /// Requires TLS, has access control on, and no ZooKeeper port. Commands act as `admin`.

@@ -1,11 +1,11 @@
 //! Feature level 5: values and multis above 1 MiB, and ZooKeeper's session passwords.
 //! `compat/large_values.rs` adds TLS and earlier releases.
 
-use crate::cli_support::{TestProcess, run_with_input};
+use crate::cli_support::{TestProcess, run_with_input, wait_until};
 use crate::console::browser::Browser;
 use crate::http::event_reader::EventReader;
 use crate::support::{Port, TestEnsemble, TestNode};
-use crate::zookeeper_client::{ZkClient, create_request, set_request};
+use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::{Value, json};
 use std::{iter, thread};
 use zabkeeper_core::api::{MAX_LARGE_VALUE_BYTES, ZkError, ZkEventKind};
@@ -25,7 +25,10 @@ fn text_of(bytes: usize) -> Vec<u8> {
 }
 
 fn connect(node: &TestNode) -> ZkClient {
-    ZkClient::connect(node.addr(Port::ZooKeeper))
+    let addr = node.addr(Port::ZooKeeper);
+    // A new node refuses ZooKeeper's clients until it has applied the first entry.
+    wait_until("the node serves", || send_word(&addr, "isro") == "rw");
+    ZkClient::connect(addr)
 }
 
 fn default_node() -> TestNode {

@@ -110,7 +110,7 @@ fn only_a_session_that_was_not_closed_counts_as_a_dropped_connection() {
 
 #[test]
 fn leader_counts_proposals_commits_and_syncs() {
-    let ensemble = TestEnsemble::builder().default_timeouts().port(Port::ZooKeeper).start();
+    let ensemble = TestEnsemble::builder().port(Port::ZooKeeper).start();
     ensemble.wait_until_converged();
     let leader = ensemble.leader();
     let [addr, follower] =
