@@ -191,6 +191,29 @@ fn all_nodes_record_their_history_when_dev_is_ready() {
     }
 }
 
+#[test]
+fn dev_does_not_wait_for_a_history_that_is_turned_off() {
+    let dev = DevEnsemble::start(&["--nodes", "1", "--set", "History.Hours=0"]);
+    assert_eq!(dev.ready_event.get("without_history"), None);
+}
+
+#[test]
+#[ignore = "needs time"]
+fn dev_names_a_node_that_cannot_record_its_history() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [text_args, json_args] = dirs.each_ref().map(|dir| {
+        std::fs::create_dir(dir.path().join("n1")).unwrap();
+        std::fs::write(dir.path().join("n1/history"), "in the way of a directory").unwrap();
+        ["--nodes", "1", "--data-dir", dir.path().to_str().unwrap()]
+    });
+    let text = TestProcess::start(zabkeeper_command(&["dev"]).args(text_args));
+    let dev = DevEnsemble::start(&json_args);
+    assert_eq!(dev.ready_event["without_history"], serde_json::json!(["n1"]));
+    assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
+    text.wait_for_line(|line| line.starts_with("n1 records no history yet"));
+    text.wait_for_line(|line| line.starts_with("Ctrl-C"));
+}
+
 /// Parallel tests compete for the default ports, so this test writes the file that points to `dev`.
 /// The commands in docs/start.md use the file that `dev` writes itself.
 #[test]

@@ -123,8 +123,8 @@ enum SupervisorEvent {
     /// An event of the node with this index.
     Process(usize, ProcessEvent),
     Probe(ProbeResult),
-    /// The node with this name has not begun its history in time.
-    NoHistory(String),
+    /// The nodes with these names have not begun their history in time.
+    NoHistory(Vec<String>),
     Chaos(ChaosEvent),
 }
 
@@ -215,9 +215,8 @@ impl Supervisor {
         let specs = layout.specs.clone();
         spawn_write_probe(endpoints, layout.tls(), move |result| {
             if begins_history && matches!(result, ProbeResult::Succeeded { .. }) {
-                for name in history::wait_until_recording(&specs) {
-                    let _ = sender.send(SupervisorEvent::NoHistory(name));
-                }
+                let names = history::wait_until_recording(&specs);
+                let _ = sender.send(SupervisorEvent::NoHistory(names));
             }
             sender.send(SupervisorEvent::Probe(result)).is_ok()
         })
@@ -235,6 +234,7 @@ impl Supervisor {
 
     fn supervise(&mut self, layout: &EnsembleLayout) -> Result<(), Failure> {
         let started_at = Instant::now();
+        let mut without_history = Vec::new();
         loop {
             let event = match self.events.recv_timeout(LIVENESS_CHECK_INTERVAL) {
                 Ok(event) => event,
@@ -283,13 +283,11 @@ impl Supervisor {
                         &leader_addr,
                         started_at.elapsed(),
                         self.chaos.as_ref(),
+                        &without_history,
                     );
                     self.start_chaos()?;
                 }
-                SupervisorEvent::NoHistory(name) => self.output.print_text(&format!(
-                    "{name} records no history yet; its log says why. Until it does, `history` \
-                     and `undelete` miss changes."
-                )),
+                SupervisorEvent::NoHistory(names) => without_history = names,
                 SupervisorEvent::Chaos(event) => self.on_chaos_event(event),
             }
         }

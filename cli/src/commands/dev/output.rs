@@ -79,6 +79,7 @@ impl DevOutput {
         leader: &str,
         elapsed: Duration,
         chaos: Option<&Chaos>,
+        without_history: &[String],
     ) {
         let leader_name = nodes.iter().find(|node| node.spec.endpoint == leader);
         let leader_name = leader_name.map(|node| node.spec.name.as_str());
@@ -113,7 +114,16 @@ impl DevOutput {
         if let Some(chaos) = chaos {
             event["chaos"] = json!({"control": chaos.control_url, "seed": chaos.seed});
         }
+        if !without_history.is_empty() {
+            event["without_history"] = without_history.into();
+        }
         self.print_json(&event);
+        for name in without_history {
+            self.print_text(&format!(
+                "{name} records no history yet; its log says why. Until it does, `history` and \
+                 `undelete` miss changes."
+            ));
+        }
         self.print_text(&format!(
             "A write works after {:.1} s{}.",
             elapsed.as_secs_f64(),
