@@ -63,6 +63,10 @@ fn changed_reports_commands_the_leader_and_the_end() {
 fn retried_proposals_count_once_across_elections_and_snapshots() {
     let mut ensemble = forgetful(3).build();
     let mut nodes: Vec<Node<Words>> = (0..3).map(|index| start(&ensemble[index])).collect();
+    // Two nodes can only elect a leader once they know that the ensemble has formed.
+    wait_until("all nodes serve", || {
+        nodes.iter().all(|node| node.handle().status().unwrap().role.is_serving())
+    });
     let mut sent = Vec::new();
     for round in 0..4 {
         let ids: Vec<_> =
