@@ -39,17 +39,21 @@ fn secured<const COUNT: usize>(
 fn only_a_connection_that_sends_plain_text_is_audited() {
     let certs = Certificates::new();
     let [Machine { node, .. }] = secured(&certs, "sslQuorum=true", json!({}));
-    let connect_and_send = |bytes: &[u8]| {
-        let mut stream = TcpStream::connect(node.addr(Port::Message)).unwrap();
-        stream.write_all(bytes).unwrap();
-        stream.shutdown(Shutdown::Write).unwrap();
-        // The node closes or resets the connection once it has judged it.
-        let _ = stream.read(&mut [0]);
-        format!("{}: it does not use TLS", stream.local_addr().unwrap())
-    };
-    let (silent, plain) = (connect_and_send(b""), connect_and_send(b"plain text"));
-    node.wait_for_log(&[&plain]);
-    assert!(!node.log().contains(&silent), "{}", node.log());
+    let connect = || TcpStream::connect(node.addr(Port::Message)).unwrap();
+    let audit_line =
+        |stream: &TcpStream| format!("{}: it does not use TLS", stream.local_addr().unwrap());
+
+    let mut silent = connect();
+    silent.shutdown(Shutdown::Write).unwrap();
+    // The node closes the connection once it has judged it.
+    assert_eq!(silent.read(&mut [0]).unwrap(), 0);
+
+    let mut plain = connect();
+    // The node resets this connection at its first byte, so any later call on it can fail.
+    let plain_line = audit_line(&plain);
+    plain.write_all(b"plain text").unwrap();
+    node.wait_for_log(&[&plain_line]);
+    assert!(!node.log().contains(&audit_line(&silent)), "{}", node.log());
 }
 
 #[test]
