@@ -2,11 +2,9 @@
 
 use super::machine::{Machine, machines, run_all};
 use crate::cli_support::{run, wait_until};
-use crate::support::{Http, Port, unused_addr};
+use crate::support::{Http, unused_addr};
 use serde_json::Value;
 use std::fs;
-use std::io::{self, Write};
-use std::net::TcpStream;
 
 /// Running servers with the key `a`.
 pub(super) fn ensemble<const COUNT: usize>() -> [Machine; COUNT] {
@@ -21,15 +19,8 @@ pub(super) fn erase(machine: &mut Machine) {
     fs::remove_dir_all(machine.node.path("zabkeeper")).unwrap();
 }
 
-/// A server that is starting may refuse or reset the connection.
-fn ask(machine: &Machine, word: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect(machine.node.addr(Port::ZooKeeper))?;
-    stream.write_all(word.as_bytes())?;
-    io::read_to_string(stream)
-}
-
 pub(super) fn is_ok(machine: &Machine) -> bool {
-    ask(machine, "ruok").is_ok_and(|reply| reply == "imok")
+    machine.try_word("ruok").is_some_and(|reply| reply == "imok")
 }
 
 /// Such as `n1 voter server.1`.
@@ -159,7 +150,7 @@ fn two_restored_servers_do_not_go_on_as_two_ensembles() {
     machines[..4].iter().for_each(|machine| machine.node.resume());
     let waits = |machine: &Machine| {
         machine.node.log().contains("stops serving")
-            && ask(machine, "srvr").is_ok_and(|reply| reply.contains("not currently serving"))
+            && machine.try_word("srvr").is_some_and(|reply| reply.contains("not currently serving"))
     };
     wait_until("one of them stops serving", || machines[..2].iter().any(waits));
     for machine in &machines[..2] {

@@ -1,11 +1,13 @@
 //! The machine of one ZooKeeper server.
 
-use crate::cli_support::{RunOutput, run_with_input, to_run_output, wait_until, zabkeeper_command};
+use crate::cli_support::{
+    RunOutput, TEST_TIMEOUT, run_with_input, to_run_output, wait_until, zabkeeper_command,
+};
 use crate::support::{Port, TestNode, own_host};
 use crate::zookeeper::convert::copy_sample;
-use crate::zookeeper_client::send_word;
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
@@ -115,10 +117,26 @@ impl Machine {
         assert!(output.exit_code == 2 && output.stderr.contains(message), "{output:#?}");
     }
 
+    /// `None` if the connection ends without a reply. A starting node first refuses connections,
+    /// and it closes the open ones when it stops waiting for the other servers.
+    pub(crate) fn try_word(&self, word: &str) -> Option<String> {
+        let mut stream = TcpStream::connect(self.node.addr(Port::ZooKeeper)).ok()?;
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        stream.write_all(word.as_bytes()).ok()?;
+        match io::read_to_string(stream) {
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => None,
+            result => Some(result.unwrap()).filter(|reply| !reply.is_empty()),
+        }
+    }
+
+    /// Returns the first reply to a four-letter word.
     pub(crate) fn word(&self, word: &str) -> String {
-        let addr = self.node.addr(Port::ZooKeeper);
-        wait_until("the ZooKeeper port is open", || TcpStream::connect(&addr).is_ok());
-        send_word(addr, word)
+        let mut reply = None;
+        wait_until("the ZooKeeper port answers", || {
+            reply = self.try_word(word);
+            reply.is_some()
+        });
+        reply.unwrap()
     }
 }
 
