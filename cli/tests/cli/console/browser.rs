@@ -30,6 +30,9 @@ impl Browser {
         let profile = tempfile::tempdir().unwrap();
         let mut command = Command::new("sh");
         command.args(["-c", script]).arg(profile.path());
+        // Otherwise Chromium adds this variable while its other threads read the environment, and
+        // occasionally crashes.
+        command.env("FC_FONTATIONS", "1");
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(process.stdout.take().unwrap());
         let (sender, messages) = channel();

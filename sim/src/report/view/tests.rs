@@ -103,6 +103,9 @@ fn a_browser_runs_the_page_without_an_error() {
         .args(["--disable-background-networking", "--dump-dom"])
         .arg(format!("--user-data-dir={}", folder.join("profile").display()))
         .arg(format!("file://{}", file.display()))
+        // Otherwise Chromium adds this variable while its other threads read the environment, and
+        // occasionally crashes.
+        .env("FC_FONTATIONS", "1")
         .output();
     let dom = String::from_utf8_lossy(&out.expect("started").stdout).into_owned();
     let _ = std::fs::remove_dir_all(&folder);
