@@ -36,12 +36,6 @@
 //!
 //! Both kinds of node run on the private module `engine`: the event loop, elections and peers.
 //!
-//! # Features
-//!
-//! The default feature `server` contains what only the tree of keys needs: the modules `server`,
-//! `admin_port`, `cluster_status` and `certs`, with tokio and hyper. A program that replicates its
-//! own state builds faster with `default-features = false`.
-//!
 //! # Linking
 //!
 //! This crate defines the C function `sync_file_range`, because sled's flush would otherwise not
@@ -54,27 +48,18 @@
 
 // The print macros panic if the output is closed, so avoid them.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
-// Only the modules of the feature `server` use or export some items of the shared modules.
-#![cfg_attr(
-    not(feature = "server"),
-    allow(dead_code, unreachable_pub, unused_imports, clippy::wrong_self_convention)
-)]
 
 pub mod admin_client;
-#[cfg(feature = "server")]
 pub mod admin_port;
 pub mod backup;
 pub mod build_info;
-#[cfg(feature = "server")]
 pub mod certs;
-#[cfg(feature = "server")]
 pub mod cluster_status;
 pub mod config;
 pub mod embedded;
 mod engine;
 mod event_log;
 pub mod exit_code;
-#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod formats;
 // The guide's code is one program in several blocks, so it cannot run as documentation tests.
@@ -87,11 +72,9 @@ mod host_filter;
 mod kerberos;
 pub mod metrics;
 mod net;
-#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod recorder;
 mod reload;
-#[cfg(feature = "server")]
 pub mod server;
 pub mod storage;
 pub mod text;

@@ -1,7 +1,6 @@
 //! The header of a backup.
 
 use super::stopped_node::StoppedNode;
-#[cfg(feature = "server")]
 use crate::server::state_copy::StateCopy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,7 +32,6 @@ pub struct BackupHeader {
 
 impl BackupHeader {
     /// Creates the header for a backup of a running node.
-    #[cfg(feature = "server")]
     pub fn for_running_node(copy: &StateCopy, status: &zabkeeper_core::zab::Status) -> Self {
         let header = Self::new(status.node, copy.position(), copy.digest(), &status.membership);
         // The level may have been raised since the status was taken.

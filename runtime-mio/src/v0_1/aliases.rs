@@ -3,7 +3,6 @@
 pub(crate) mod root {
     #[doc(hidden)]
     pub use crate::admin_client as admin;
-    #[cfg(feature = "server")]
     #[doc(hidden)]
     pub use crate::cluster_status as survey;
 }
@@ -23,7 +22,6 @@ pub(crate) mod backup {
     pub use crate::v0_1::functions::keys;
 }
 
-#[cfg(feature = "server")]
 pub(crate) mod cluster_status {
     #[doc(hidden)]
     pub use crate::cluster_status::{
@@ -54,7 +52,6 @@ pub(crate) mod metrics {
     pub use crate::metrics::{DurationHistogram as Spans, MetricInfo as Meaning, Timer as Span};
 }
 
-#[cfg(feature = "server")]
 pub(crate) mod server {
     #[doc(hidden)]
     pub use crate::server::{JoiningNode as Joining, NotRunningError as NotRunning};

@@ -6,5 +6,4 @@ mod functions;
 mod methods;
 #[cfg(test)]
 mod path_tests;
-#[cfg(feature = "server")]
 mod server_methods;

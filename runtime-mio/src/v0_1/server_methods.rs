@@ -1,4 +1,4 @@
-//! The former names of the public methods that need the feature `server`.
+//! The former names of the public methods of the tree's node and its tools.
 
 use crate::backup::BackupHeader;
 use crate::cluster_status::{ClusterStatus, NodeReport};

@@ -3,9 +3,6 @@
 use super::entries::{Certificates, KeyAndChain};
 use super::error::StoreProblem;
 use super::format::{BinaryFormat, detect};
-#[cfg(not(feature = "server"))]
-use super::no_readers as readers;
-#[cfg(feature = "server")]
 use super::readers;
 use super::settings::StoreSettings;
 use crate::tls::error::TlsError;

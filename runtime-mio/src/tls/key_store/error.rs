@@ -17,8 +17,6 @@ pub(super) enum StoreProblem {
     PasswordTooLarge(PathBuf),
     Jceks,
     Bcfks,
-    #[cfg(not(feature = "server"))]
-    NeedsFeature,
     Damaged,
     WrongPassword,
     WrongKeyPassword,
@@ -62,10 +60,6 @@ impl StoreProblem {
                  bc-fips.jar -providerclass \
                  org.bouncycastle.jcajce.provider.BouncyCastleFipsProvider`"
             ),
-            #[cfg(not(feature = "server"))]
-            Self::NeedsFeature => "is a Java key store or an encrypted key; use plain PEM, or \
-                                   build zabkeeper-runtime-mio with its feature `server`"
-                .to_owned(),
             Self::Damaged => "is damaged or cut off; copy the file again".to_owned(),
             Self::WrongPassword => format!(
                 "the password is wrong or missing, or the file is damaged; check {password}"

@@ -7,9 +7,6 @@ mod contents;
 mod entries;
 mod error;
 mod format;
-#[cfg(not(feature = "server"))]
-mod no_readers;
-#[cfg(feature = "server")]
 mod readers;
 mod settings;
 mod store;
@@ -20,5 +17,5 @@ pub(crate) use entries::KeyAndChain;
 pub(crate) use settings::StoreSettings;
 pub(crate) use store::{KeyStore, StorePassword};
 
-#[cfg(all(test, feature = "server"))]
+#[cfg(test)]
 mod tests;
