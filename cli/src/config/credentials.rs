@@ -61,7 +61,7 @@ impl TlsFields {
             fields.set_trust_store(tls, &mut files)?;
             remarks.push(tls.location.diagnostic(
                 "unlike ZooKeeper, the node refuses client certificates with X.509 version 1, \
-                 SHA-1, DSA, P-521, or RSA below 2,048 bits, and expired ones in the trust store; \
+                 SHA-1, DSA, P-521, or RSA below 2,048 bits, and those from an expired CA; \
                  check yours with openssl x509 -text, and replace such certificates first",
             ));
         }

@@ -67,13 +67,14 @@ impl OwnTrust {
     ) -> Result<(), Error> {
         let holder = chain.first().ok_or(Error::NoCertificatesPresented)?;
         match (self.listed.get(holder), &self.issuers) {
-            (Some(info), _) => check_validity(info, now),
+            // Java ignores these dates too, so the owners of such certificates never renew them.
+            (Some(_), _) => Ok(()),
             (None, Some(issuers)) => issuers.verify_chain(chain, now),
             (None, None) => Err(CertificateError::UnknownIssuer.into()),
         }
     }
 
-    fn lists(&self, certificate: &CertificateDer<'_>) -> bool {
+    pub(super) fn lists(&self, certificate: &CertificateDer<'_>) -> bool {
         self.listed.contains_key(certificate)
     }
 
@@ -100,7 +101,7 @@ impl OwnTrust {
         self.issuers.as_ref().is_some_and(|issuers| issuers.have_valid_cas_changed(before, now))
     }
 
-    /// The deadline after which no client is accepted.
+    /// The deadline of the last entry.
     pub(super) fn deadline(&self) -> Deadline {
         Deadline::latest(self.listed.values().map(Deadline::of))
     }

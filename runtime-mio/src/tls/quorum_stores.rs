@@ -14,6 +14,7 @@ use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 use zabkeeper_client::parts::tls::CertificateInfo;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -66,16 +67,19 @@ impl QuorumStores {
         let own_names = HostNames::of(&own_certificate, &holder);
         let verdict = store.verify_ignoring_ca_dates(&key.cert, now);
         let accepts_own_chain = verdict.is_ok();
+        let checks_own_dates = !store.lists(&own_certificate) && is_from_ca(&store, &key, &holder);
         let trust = QuorumTrust {
             store,
             own_certificate,
             own_names,
+            checks_own_dates,
             accepts_own_chain,
             own_ca,
             server_hosts,
         };
         let lifetime = Lifetime { certificate: trust.store.chain_deadline(&key.cert), ca: own_ca };
-        check_holder(&holder, now).map_err(|problem| key_store_error(settings, problem))?;
+        check_holder(&holder, checks_own_dates, now)
+            .map_err(|problem| key_store_error(settings, problem))?;
         // A trust store may list only the other servers. But if it has accepted this one, the others
         // probably have a copy of it, and would refuse a certificate that it refuses.
         let must_be_accepted =
@@ -94,7 +98,13 @@ impl QuorumStores {
     }
 }
 
-fn check_holder(holder: &CertificateInfo, now: UnixTime) -> Result<(), String> {
+/// A CA can issue a certificate with its own subject, which only looks self-signed.
+fn is_from_ca(store: &OwnTrust, key: &CertifiedKey, holder: &CertificateInfo) -> bool {
+    let end = UnixTime::since_unix_epoch(Duration::from_secs(Deadline::of(holder).expires_at));
+    holder.subject != holder.issuer || store.verify_ignoring_ca_dates(&key.cert, end).is_ok()
+}
+
+fn check_holder(holder: &CertificateInfo, checks_dates: bool, now: UnixTime) -> Result<(), String> {
     if !holder.allows_server_auth || !holder.allows_client_auth {
         return Err(
             "the certificate needs the extended key usages serverAuth and clientAuth; issue \
@@ -104,7 +114,7 @@ fn check_holder(holder: &CertificateInfo, now: UnixTime) -> Result<(), String> {
     }
     let deadline = Deadline::of(holder);
     match deadline.describe_problem(now.as_secs()) {
-        Some(problem) if !deadline.is_valid(now.as_secs()) => {
+        Some(problem) if checks_dates && !deadline.is_valid(now.as_secs()) => {
             Err(format!("the certificate {problem}; renew it, or check the clocks"))
         }
         _ => Ok(()),

@@ -21,6 +21,8 @@ pub(super) struct QuorumTrust {
     /// the node's own line has `0.0.0.0`.
     pub(super) own_certificate: CertificateDer<'static>,
     pub(super) own_names: HostNames,
+    /// False if the own certificate counts because trust stores list it.
+    pub(super) checks_own_dates: bool,
     /// False if the trust store accepts only the other servers.
     pub(super) accepts_own_chain: bool,
     /// The deadline of the CA of this node's own certificate.
@@ -51,7 +53,7 @@ impl QuorumTrust {
         let certificate = chain.first().ok_or(Error::NoCertificatesPresented)?;
         let holder = CertificateInfo::parse(certificate).ok_or(CertificateError::BadEncoding)?;
         if *certificate == self.own_certificate {
-            return check_validity(&holder, now);
+            return if self.checks_own_dates { check_validity(&holder, now) } else { Ok(()) };
         }
         let names = HostNames::of(certificate, &holder);
         let verified = self.store.verify_ignoring_ca_dates(chain, now);

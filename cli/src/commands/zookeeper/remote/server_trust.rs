@@ -55,7 +55,7 @@ impl ServerCertVerifier for ServerTrust {
         let info = CertificateInfo::parse(holder).ok_or(CertificateError::BadEncoding)?;
         let parsed = parse(holder)?;
         if self.listed.contains(holder) {
-            check_dates(&info, now)?;
+            // Java checks neither the issuer nor the dates of a listed certificate.
         } else if parsed.version() == X509Version::V1 {
             if !self.has_issued_version_1(&parsed) {
                 return Err(CertificateError::UnknownIssuer.into());
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_self_signed_certificate_must_be_listed_and_valid() {
+    fn a_self_signed_certificate_must_be_listed_but_may_have_expired() {
         let mut params = params("zk1", &[]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let [listed, other] = [(); 2].map(|()| self_signed(&params));
@@ -227,6 +227,6 @@ mod tests {
         assert!(!accepts(&listed, &listed, "zk2") && !accepts(&listed, &other, "zk1"));
         params.not_after = date_time_ymd(2020, 1, 1);
         let expired = self_signed(&params);
-        assert!(!accepts(&expired, &expired, "zk1"));
+        assert!(accepts(&expired, &expired, "zk1") && !accepts(&listed, &expired, "zk1"));
     }
 }

@@ -183,6 +183,30 @@ fn self_signed_certificates_need_only_a_cn_and_may_be_cas() {
 }
 
 #[test]
+fn listed_certificates_count_after_their_expiry() {
+    let ca = SelfSigned::ca("ca");
+    let mut expired = params(&own_host().to_string(), &[]);
+    expired.not_after = date_time_ymd(2020, 1, 1);
+    let (self_signed, issued) = (SelfSigned::new(expired).store, issue_expired_server(&ca));
+    let mut machines = machines::<2>();
+    secure_quorum(&machines[0], &self_signed, &issued.cert);
+    secure_quorum(&machines[1], &issued, &format!("{}{}", self_signed.cert, issued.cert));
+    run_all(&mut machines, 2);
+    for machine in &machines {
+        machine.succeed(&["set", "a", "1", "--config"]);
+        machine.node.wait_for_log(&["WARN", "ssl.quorum.keyStore.location has expired"]);
+    }
+}
+
+#[test]
+fn expired_certificate_with_the_subject_of_its_ca_is_not_self_signed() {
+    let ca = SelfSigned::ca("server");
+    let [machine] = machines();
+    secure_quorum(&machine, &issue_expired_server(&ca), &ca.store.cert);
+    machine.assert_start_fails("has expired");
+}
+
+#[test]
 fn without_hostname_verification_each_trusted_certificate_is_a_server() {
     let ca = SelfSigned::ca("ca");
     let mut machines = machines::<2>();

@@ -89,6 +89,7 @@ fn listed_certificates_count_until_a_reload_removes_them() {
     let keytool = SelfSigned::new(params("keytool", &[]));
     let mut expired = params("expired", &[]);
     expired.not_after = rcgen::date_time_ymd(2000, 1, 1);
+    let unlisted = ca.sign(expired.clone());
     let expired = SelfSigned::new(expired);
     let mut expired_ca = params("expired CA", &[]);
     expired_ca.not_after = rcgen::date_time_ymd(2000, 1, 1);
@@ -98,10 +99,10 @@ fn listed_certificates_count_until_a_reload_removes_them() {
     let (node, dialer) = start_node(&ca, &trusted, "need");
     for version in [&TLS12, &TLS13] {
         let dialer = Dialer { version, ..dialer.clone() };
-        for accepted in [&keytool.store, &ca.store] {
+        for accepted in [&keytool.store, &ca.store, &expired.store, &expired_ca.store] {
             assert_eq!(dialer.send_word(Some(accepted), "ruok").unwrap(), "imok");
         }
-        for refused in [None, Some(&expired.store), Some(&keytool.issue("forged", &[]))] {
+        for refused in [None, Some(&unlisted), Some(&keytool.issue("forged", &[]))] {
             dialer.expect_alert(refused);
         }
     }
@@ -112,7 +113,7 @@ fn listed_certificates_count_until_a_reload_removes_them() {
     dialer.expect_alert(Some(&version_1_certificate()));
     node.wait_for_log(&["not X.509 version 3", "-extfile"]);
 
-    let mut removed = dialer.connect(Some(&keytool.store)).unwrap();
+    let mut removed = dialer.connect(Some(&expired.store)).unwrap();
     let mut kept = dialer.connect(Some(&ca.issue("kept", &[]))).unwrap();
     node.write("trusted.pem", "");
     node.wait_for_log(&["cannot reload TLS", "ZooKeeper.Tls.Ca"]);
