@@ -8,12 +8,13 @@ use super::server_config::{ZkLayout, ZkServerConfig, is_zoo_cfg};
 use crate::exit::Failure;
 use crate::files::fence::Fence;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use zabkeeper_runtime_mio::config::{
     self, AdminConfig, ClientConfig, ConfigOverrides, DEFAULT_HISTORY_DIR, ServerConfig,
     ServerOptions, TranslatedConfig,
 };
 use zabkeeper_runtime_mio::server::takeover::{
-    NativePorts, ServerList, ServerPaths, founder_config,
+    NativePorts, Reloader, ServerList, ServerPaths, founder_config,
 };
 use zabkeeper_runtime_mio::tls::TlsConfig;
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaFlags};
@@ -24,13 +25,29 @@ pub(crate) struct ReplacedServer {
     pub(crate) layout: ZkLayout,
     pub(crate) zoo_cfg: PathBuf,
     pub(crate) origin: String,
-    pub(crate) reloads_servers: bool,
+    reloads_servers: bool,
+    overrides: ConfigOverrides,
     /// Names each of Java's flags that the node uses, and where it comes from.
     pub(crate) flag_sources: String,
     first_request_port: u16,
 }
 
 impl ReplacedServer {
+    /// `None` unless the node follows changes of the lines `server.N`.
+    pub(crate) fn reloader(&self) -> Option<Reloader> {
+        let overrides = self.overrides.clone();
+        let accepted = Mutex::new(self.servers.clone());
+        let read = move |path: &Path| {
+            let mut accepted = accepted.lock().unwrap_or_else(PoisonError::into_inner);
+            let (members, _) = read_addresses(path).map_err(|failure| failure.message)?;
+            if members.list != *accepted {
+                *accepted = load_again(path, &overrides)?.1.servers;
+            }
+            Ok(accepted.clone())
+        };
+        self.reloads_servers.then(|| Reloader::new(&self.servers, read))
+    }
+
     pub(crate) fn paths(&self, options: &ServerOptions) -> ServerPaths {
         ServerPaths {
             zoo_cfg: self.zoo_cfg.clone(),
@@ -48,7 +65,7 @@ pub(crate) struct Translation {
     pub(crate) node: Option<(ServerOptions, ReplacedServer)>,
     /// The node must not start unless this is empty.
     pub(crate) errors: Vec<String>,
-    /// These stop only a takeover. Later, the ACLs are in use with the node's reading of the keys.
+    /// These stop only a takeover. Later, clients rely on the node's reading of keys and flags.
     pub(crate) takeover_errors: Vec<String>,
     pub(crate) remarks: Vec<Diagnostic>,
 }
@@ -88,6 +105,12 @@ impl Translation {
         self.remarks.clone_from(&config.remarks);
         let errors = config.unsupported.iter().chain(&config.lost_restrictions);
         self.errors.extend(errors.chain(&server.unseen_flags).map(ToString::to_string));
+        let doubts = [config.ambiguous_keys.as_slice(), &server.flag_doubts].concat();
+        if !doubts.is_empty() && server.may_await_takeover(overrides.data_dir.as_deref()) {
+            self.takeover_errors.extend(doubts.iter().map(ToString::to_string));
+        } else {
+            self.remarks.extend(doubts);
+        }
         let members = read_members(&server)?;
         let node = NodeConfig::new(&server, &members, Purpose::Run, &mut self.remarks)?;
         let json = serde_json::to_string(&node)?;
@@ -124,11 +147,6 @@ impl Translation {
         }
         let origin = origin_of(&server, &members);
         let (layout, zoo_cfg) = (server.layout()?, std::path::absolute(path)?);
-        if !config.ambiguous_keys.is_empty() && layout.awaits_takeover(&options.node().data_dir) {
-            self.takeover_errors.extend(config.ambiguous_keys.iter().map(ToString::to_string));
-        } else {
-            self.remarks.extend_from_slice(&config.ambiguous_keys);
-        }
         let (servers, reloads_servers) = (members.list, config.reloads_servers);
         let first_request_port = first_request_port(config);
         let replaced = ReplacedServer {
@@ -137,6 +155,7 @@ impl Translation {
             zoo_cfg,
             origin,
             reloads_servers,
+            overrides: overrides.clone(),
             flag_sources: server.flag_sources,
             first_request_port,
         };
@@ -181,9 +200,13 @@ pub(crate) fn read_client_addr(path: &Path) -> Option<String> {
     }
 }
 
-/// The lines `server.N` that a `zoo.cfg` has now.
-pub(crate) fn read_servers(path: &Path) -> Result<ServerList, String> {
-    read_addresses(path).map(|(members, _)| members.list).map_err(|failure| failure.message)
+/// Loads a `zoo.cfg` for a running node, by the rules of a restart.
+fn load_again(
+    path: &Path,
+    overrides: &ConfigOverrides,
+) -> Result<(ServerOptions, ReplacedServer), String> {
+    let Translation { node, errors, .. } = Translation::of(path, overrides, None);
+    node.filter(|_| errors.is_empty()).ok_or_else(|| errors.join("; "))
 }
 
 /// Reads a node's configuration in either format, and logs the remarks on a `zoo.cfg`.
@@ -203,7 +226,8 @@ pub(crate) fn load_server_options(
     let mut translation = Translation::of(path, overrides, None);
     translation.errors.append(&mut translation.takeover_errors);
     let (options, server) = translation.into_node()?;
-    Ok((options, Some(server)))
+    let (path, overrides) = (server.zoo_cfg.clone(), overrides.clone());
+    Ok((options.with_loader(move || Ok(load_again(&path, &overrides)?.0)), Some(server)))
 }
 
 /// The configuration with which `restore` and `recover` create an ensemble.

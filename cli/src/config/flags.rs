@@ -37,8 +37,10 @@ type Script = (String, Vec<u8>);
 #[derive(Default)]
 pub(super) struct FoundFlags {
     pub(super) flags: JavaFlags,
-    /// The reasons why ZooKeeper may get relevant flags that `flags` lacks.
+    /// The reasons why `flags` may lack a protection that a script has.
     pub(super) errors: Vec<Diagnostic>,
+    /// Further reasons why ZooKeeper may get other flags. They stop only a takeover.
+    pub(super) doubts: Vec<Diagnostic>,
     pub(super) remarks: Vec<Diagnostic>,
 }
 
@@ -62,43 +64,54 @@ pub(super) fn read_flags(zoo_cfg: &Path, main: &Properties) -> FoundFlags {
     let unused = [&KAFKA_VARIABLES[..], &[DEBIAN_VARIABLE]].concat();
     let is_used = |name: &str| debian.is_empty() && APACHE_VARIABLES.contains(&name);
     found.add_scripts(&zoo_cfg, &apache, &unused, is_used);
-    for (name, text) in debian.iter().chain(&apache) {
+    let mut scripts = [debian, apache].concat();
+    for (name, text) in &scripts {
         found.flags.add_unseen(name, text);
     }
+    // Debian's defaults override all other scripts.
+    scripts.sort_by_key(|(name, _)| name == DEBIAN_DEFAULTS);
+    let mut plain =
+        JavaFlags::from_plain_assignments(initial_variables(&zoo_cfg), &scripts, &VARIABLES);
     for name in VARIABLES {
         let mut flags = JavaFlags::default();
         flags.add(name, &env::var_os(name).unwrap_or_default().to_string_lossy());
         match flags.doubt() {
             Some(doubt) if APACHE_VARIABLES.contains(&name) => {
-                found.errors.push(doubt.with_remedy("write them into SERVER_JVMFLAGS instead"));
+                found.doubts.push(doubt.with_remedy("write them into SERVER_JVMFLAGS instead"));
             }
             doubt => found.add_doubt(doubt),
         }
         found.flags.extend(&flags);
+        plain.extend(&flags);
     }
     // `SERVER_JVMFLAGS` may be left over from ZooKeeper's environment, and have only the size of the
     // heap. So it must not silence a flag without which the node would be more open.
     let (exempting, others) = found.flags.find_uncertain(main);
-    if has_stated_flags() { &mut found.remarks } else { &mut found.errors }.extend(exempting);
-    found.errors.extend(others);
+    if has_stated_flags() { &mut found.remarks } else { &mut found.doubts }.extend(exempting);
+    found.doubts.extend(others);
+    if !found.doubts.is_empty() {
+        found.errors.extend(found.flags.fall_back_to(&plain, main));
+        found.doubts.retain(|doubt| !found.errors.contains(doubt));
+    }
     found
 }
 
 impl FoundFlags {
     fn read_scripts(&mut self, paths: &[PathBuf]) -> Vec<Script> {
-        let variables: Vec<_> = APACHE_VARIABLES.iter().filter_map(env::var_os).collect();
-        // An empty variable states that ZooKeeper runs without the scripts.
-        if !variables.is_empty() && variables.iter().all(|value| value.is_empty()) {
+        let has_flags = APACHE_VARIABLES.into_iter().any(has_value);
+        // An empty `SERVER_JVMFLAGS` states that ZooKeeper runs without the scripts.
+        if has_stated_flags() && !has_flags {
             return Vec::new();
         }
         let mut scripts = Vec::new();
         for path in paths.iter().filter(|path| path.is_file()) {
             match read_file(path) {
                 Ok(text) => scripts.push((path.display().to_string(), text)),
-                // systemd reads such a file as root, and passes the variables on.
-                Err(error)
-                    if error.kind() == io::ErrorKind::PermissionDenied && !variables.is_empty() => {
+                Err(error) if !has_flags => {
+                    self.errors.push(file_error(path, error).with_remedy(ASK_FOR_FLAGS))
                 }
+                // systemd reads such a file as root, and passes the variables on.
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
                 Err(error) => self.add_doubt(Some(&file_error(path, error))),
             }
         }
@@ -114,14 +127,7 @@ impl FoundFlags {
         unused: &[&str],
         is_used: impl Fn(&str) -> bool,
     ) {
-        let mut variables = ScriptVariables::default();
-        variables.set("ZOOCFGDIR", &zoo_cfg.parent().unwrap_or(zoo_cfg).to_string_lossy());
-        for name in VARIABLES {
-            // The flags of the environment are added later, so a script needs to know only whether
-            // there are any.
-            let has_flags = env::var_os(name).is_some_and(|value| !value.is_empty());
-            variables.set(name, if has_flags { " " } else { "" });
-        }
+        let mut variables = initial_variables(zoo_cfg);
         for (name, text) in scripts {
             variables.read(name, text);
         }
@@ -136,15 +142,31 @@ impl FoundFlags {
         if has_stated_flags() {
             self.remarks.push(doubt.with_remedy("the node relies on SERVER_JVMFLAGS"));
         } else {
-            self.errors.push(doubt.with_remedy(ASK_FOR_FLAGS));
+            self.doubts.push(doubt.with_remedy(ASK_FOR_FLAGS));
         }
     }
 }
 
+fn has_value(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+fn initial_variables(zoo_cfg: &Path) -> ScriptVariables {
+    let mut variables = ScriptVariables::default();
+    variables.set("ZOOCFGDIR", &zoo_cfg.parent().unwrap_or(zoo_cfg).to_string_lossy());
+    for name in VARIABLES {
+        // The flags of the environment are added later, so a script needs to know only whether
+        // there are any.
+        variables.set(name, if has_value(name) { " " } else { "" });
+    }
+    variables
+}
+
 fn script_paths(zoo_cfg: &Path, names: &[&str]) -> Vec<PathBuf> {
     let mut paths: Vec<_> = names.iter().map(|name| zoo_cfg.with_file_name(name)).collect();
-    if let Some(dir) = env::var_os("ZOOCFGDIR").filter(|dir| zoo_cfg.parent() != Some(dir.as_ref()))
-    {
+    // An empty value would name the working directory, whose scripts ZooKeeper does not run.
+    let dir = env::var_os("ZOOCFGDIR").filter(|dir| !dir.is_empty());
+    if let Some(dir) = dir.filter(|dir| zoo_cfg.parent() != Some(dir.as_ref())) {
         paths.extend(names.iter().map(|name| Path::new(&dir).join(name)));
     }
     paths

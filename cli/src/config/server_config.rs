@@ -25,6 +25,8 @@ pub(crate) struct ZkServerConfig {
     pub(super) flag_sources: String,
     /// Flags that ZooKeeper gets, or probably gets, but that a node would lack.
     pub(crate) unseen_flags: Vec<Diagnostic>,
+    /// Further reasons why ZooKeeper may get other flags. They stop only a takeover.
+    pub(crate) flag_doubts: Vec<Diagnostic>,
     /// The file of `zabkeeper.settings`.
     pub(super) settings: Option<PathBuf>,
     /// The directory at which relative paths in the translated configuration begin.
@@ -63,9 +65,13 @@ impl ZkServerConfig {
         let mut remarks = Vec::new();
         let key = main.get(DYNAMIC_FILE_KEY).filter(|property| !property.value.is_empty());
         let dynamic = key.map(|key| read_dynamic_file(key, path, &mut remarks)).transpose()?;
-        let FoundFlags { mut flags, errors: mut unseen_flags, remarks: doubts } =
-            read_flags(path, &main);
-        remarks.extend(doubts);
+        let FoundFlags {
+            mut flags,
+            errors: mut unseen_flags,
+            doubts: flag_doubts,
+            remarks: flag_remarks,
+        } = read_flags(path, &main);
+        remarks.extend(flag_remarks);
         let flag_sources = flags.describe_sources();
         if let Some(running) = running {
             flags.resolve_paths(&env::current_dir().unwrap_or_default());
@@ -86,6 +92,7 @@ impl ZkServerConfig {
             flags,
             flag_sources,
             unseen_flags,
+            flag_doubts,
             settings,
             base_dir,
         })
@@ -107,6 +114,12 @@ impl ZkServerConfig {
     pub(super) fn has_tls_setting(&self) -> Result<bool, Diagnostic> {
         let Some(path) = &self.settings else { return Ok(false) };
         Ok(read_setting(path, "Tls")?.is_some())
+    }
+
+    /// Also true if the server's directories cannot be examined. `node_dir` replaces the usual one.
+    pub(crate) fn may_await_takeover(&self, node_dir: Option<&Path>) -> bool {
+        let Ok(layout) = self.layout() else { return true };
+        layout.awaits_takeover(node_dir.unwrap_or(&layout.node_dir))
     }
 
     pub(super) fn layout(&self) -> Result<ZkLayout, Diagnostic> {
@@ -131,7 +144,7 @@ impl ZkServerConfig {
 impl ZkLayout {
     /// True if no node has served in the place of this server. A server of an ensemble that has no
     /// files of ZooKeeper takes nothing over, and usually joins nodes that already run.
-    pub(super) fn awaits_takeover(&self, node_dir: &Path) -> bool {
+    fn awaits_takeover(&self, node_dir: &Path) -> bool {
         let has_zookeeper_files =
             [&self.data_dir, &self.log_dir].iter().any(|dir| dir.join("version-2").exists());
         let is_fenced = Fence::new(&self.data_dir, &self.log_dir).exists().unwrap_or(false);

@@ -14,6 +14,7 @@ use crate::storage::StorageEngine;
 use crate::tls::{
     ListenerStores, TlsConfig, TlsError, ZOOKEEPER_PORT_CONFLICT, ZooKeeperCertificate,
 };
+use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
@@ -95,7 +96,31 @@ impl ServerOptions {
         overrides: &ConfigOverrides,
     ) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        Self::load_fields(parse_root(&file, &read_config(path)?)?, path, overrides)
+        let mut options =
+            Self::load_fields(parse_root(&file, &read_config(path)?)?, path, overrides)?;
+        if let Some(listener) = options.zookeeper.as_mut().and_then(|port| port.tls.as_mut()) {
+            listener.fall_back_to_converted_files();
+        }
+        // The program may change its working directory later.
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let overrides = overrides.clone();
+        Ok(options.with_loader(move || {
+            Self::load_with_overrides(&path, &overrides).map_err(|error| error.to_string())
+        }))
+    }
+
+    /// Names the function that has loaded these options, so that a reload of `Tls` refuses whatever
+    /// a start refuses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_loader(
+        mut self,
+        load: impl Fn() -> Result<Self, String> + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        match self.tls.take() {
+            Some(tls) => self.with_tls(tls.with_loader(move || Ok(load()?.tls))),
+            None => self,
+        }
     }
 
     pub(super) fn load_fields(

@@ -58,6 +58,20 @@ impl TlsConfig {
         Self { source, ..Self::from_settings(settings) }
     }
 
+    /// Makes a reload take changed settings from `load`, which applies the rules of a start.
+    pub(crate) fn with_loader(
+        mut self,
+        load: impl Fn() -> Result<Option<Self>, String> + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        if let Some(source) = &mut self.source {
+            source.load = Some(Arc::new(move || match load()? {
+                Some(config) if config.source.is_some() => Ok(config.settings),
+                _ => Err("the configuration no longer has Tls; restart the node".to_owned()),
+            }));
+        }
+        self
+    }
+
     /// Sets the mode with which the node starts. [`NodeTls::set_mode`] changes it later.
     #[must_use]
     pub fn with_mode(self, mode: TlsMode) -> Self {
@@ -128,7 +142,7 @@ impl TlsConfig {
         let settings = self.settings.clone();
         let tls = NodeTls::new(self.load()?, settings.mode);
         Ok(Connector::from_fn(move |endpoint| {
-            if let Err(error) = reload::load_if_changed(&tls, &settings, false) {
+            if let Err(error) = reload::load_if_changed(&tls, &settings) {
                 log::warn!("cannot reload TLS, so the previous files stay in use: {error}");
             }
             // The local lines may lack a member. Its address comes from the user or from a verified

@@ -13,13 +13,17 @@ use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use zabkeeper_proto::TlsMode;
 
+type ReadSettings = Arc<dyn Fn() -> Result<TlsSettings, String> + Send + Sync + RefUnwindSafe>;
+
 /// The configuration file from which settings came.
 #[derive(Clone)]
 pub(super) struct SettingsSource {
     /// Settings are adopted only when they change in the file, so that a reload does not undo what
     /// the program has set.
     last_adopted: TlsSettings,
-    read: Arc<dyn Fn() -> Result<TlsSettings, String> + Send + Sync + RefUnwindSafe>,
+    read: ReadSettings,
+    /// Loads the whole configuration as a start does, because other settings can exclude these.
+    pub(super) load: Option<ReadSettings>,
 }
 
 impl SettingsSource {
@@ -27,7 +31,7 @@ impl SettingsSource {
         settings: TlsSettings,
         read: impl Fn() -> Result<TlsSettings, String> + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
-        Self { last_adopted: settings, read: Arc::new(read) }
+        Self { last_adopted: settings, read: Arc::new(read), load: None }
     }
 }
 
@@ -73,7 +77,7 @@ impl Reloader {
     pub(super) fn reload(&mut self, tls: &NodeTls) {
         // A mistake in the configuration file must not keep a renewed certificate from being used.
         let settings_result = self.reload_settings(tls);
-        let files_result = load_if_changed(tls, &self.settings, false);
+        let files_result = load_if_changed(tls, &self.settings);
         let problem = settings_result.and(files_result.map_err(|error| error.to_string())).err();
         tls.reload_failures().record(problem.map(|problem| {
             format!("cannot reload TLS, so the previous files or settings stay in use: {problem}")
@@ -90,15 +94,26 @@ impl Reloader {
     fn reload_settings(&mut self, tls: &NodeTls) -> Result<(), String> {
         let Some(source) = &mut self.source else { return Ok(()) };
         let settings = (source.read)()?;
+        if settings == source.last_adopted {
+            return Ok(());
+        }
+        let settings = match &source.load {
+            Some(load) => load()?,
+            None => settings,
+        };
+        // Nothing takes effect before all checks have passed.
+        let credentials = NodeFiles::read(&settings)
+            .and_then(|files| check_files(files, &settings, &tls.credentials()))
+            .map_err(|error| error.to_string())?;
+        let only_new_mode = TlsSettings { mode: settings.mode, ..source.last_adopted.clone() };
         if settings.mode != source.last_adopted.mode {
             tls.set_mode(settings.mode).map_err(|error| error.to_string())?;
-            source.last_adopted.mode = settings.mode;
         }
-        if settings != source.last_adopted {
-            load_if_changed(tls, &settings, true).map_err(|error| error.to_string())?;
-            source.last_adopted = settings.clone();
-            self.settings = settings;
+        if settings != only_new_mode {
+            adopt(tls, credentials);
+            self.settings = settings.clone();
         }
+        source.last_adopted = settings;
         Ok(())
     }
 
@@ -111,24 +126,31 @@ impl Reloader {
     }
 }
 
-pub(super) fn load_if_changed(
-    tls: &NodeTls,
-    settings: &TlsSettings,
-    has_new_settings: bool,
-) -> Result<(), TlsError> {
+pub(super) fn load_if_changed(tls: &NodeTls, settings: &TlsSettings) -> Result<(), TlsError> {
     let current = tls.credentials();
     let files = NodeFiles::read(settings)?;
-    if has_new_settings || files != current.files {
-        let credentials = Credentials::new(files, settings, Some(&current))?;
-        let (new_ca, old_ca) = (credentials.summary.lifetime.ca, current.summary.lifetime.ca);
-        new_ca.check_replaces(
-            &old_ca,
-            if settings.quorum.is_some() { TRUST_STORE.location } else { "Tls.Ca" },
-            "the CA of the node's certificate",
-            unix_time(),
-        )?;
-        log::info!("reloaded TLS: {}", credentials.summary);
-        tls.replace_credentials(credentials);
+    if files != current.files {
+        adopt(tls, check_files(files, settings, &current)?);
     }
     Ok(())
+}
+
+fn check_files(
+    files: NodeFiles,
+    settings: &TlsSettings,
+    current: &Credentials,
+) -> Result<Credentials, TlsError> {
+    let credentials = Credentials::new(files, settings, Some(current))?;
+    credentials.summary.lifetime.ca.check_replaces(
+        &current.summary.lifetime.ca,
+        if settings.quorum.is_some() { TRUST_STORE.location } else { "Tls.Ca" },
+        "the CA of the node's certificate",
+        unix_time(),
+    )?;
+    Ok(credentials)
+}
+
+fn adopt(tls: &NodeTls, credentials: Credentials) {
+    log::info!("reloaded TLS: {}", credentials.summary);
+    tls.replace_credentials(credentials);
 }

@@ -4,7 +4,7 @@ use super::diagnostic::{Diagnostic, Location};
 use super::encoding::decode_text;
 use super::properties::{Properties, Property};
 use super::script::ScriptVariables;
-use super::script_words::{MAYBE, UNKNOWN};
+use super::script_words::{MAYBE, Scope, UNKNOWN, split_name};
 use super::unsupported::is_security_key;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,6 +22,11 @@ const OPTIONS_FILE_PREFIXES: [&str; 3] = ["@", "-XX:VMOptionsFile=", "-XX:Flags=
 const MEMORY_AND_LOG_PREFIXES: [&str; 4] = ["-Xm", "-Xss", "-Xlog", AGENT_PREFIX];
 /// Parts of the names of the flags that exempt clients from ACLs.
 const EXEMPTING_FLAGS: [&str; 3] = ["skipACL", "superUser", "superDigest"];
+/// The relevant flags that restrict no client's access, so that a node may start without them.
+const OPTIONAL_FLAGS: [&str; 4] =
+    [MAX_BUFFER_FLAG, KERBEROS_FILE_FLAG, KERBEROS_REALM_FLAG, "zookeeper.extendedTypesEnabled"];
+/// The variable with the flags of `zkCli.sh`.
+const CLIENT_VARIABLE: &str = "CLIENT_JVMFLAGS";
 /// The beginnings of ZooKeeper's settings that have no prefix, and work only as flags.
 const UNPREFIXED_KEYS: [&str; 2] = ["readonlymode.", "znode.container."];
 /// The beginnings of the flags with which the start scripts configure the log.
@@ -85,11 +90,14 @@ impl JavaFlags {
             flags
                 .add_doubt(location.diagnostic("only a shell can tell which flags this line sets"));
         }
+        let mut possible = Vec::new();
         for name in names {
             if let Some((text, location)) = variables.scope.values.get(*name) {
-                flags.add_script_variable(name, text, location, is_used(name));
+                possible.extend(flags.add_script_variable(name, text, location, is_used(name)));
             }
         }
+        possible.retain(|flag| flags.value(&flag.key) != Some(&flag.value));
+        flags.uncertain.extend(possible.into_iter().map(|flag| (flag.key.clone(), flag)));
         // What is unknown may override any flag.
         let is_uncertain = |key: &String, _: &mut Property| {
             flags.uncertain.contains_key(key) || flags.doubt.is_some() && is_relevant(key)
@@ -99,13 +107,62 @@ impl JavaFlags {
         flags
     }
 
+    /// The flags that scripts set if only their plain assignments outside of blocks have an effect.
+    /// Release 0.5.0 reads scripts in this way. Each script comes with its name.
+    #[doc(hidden)]
+    pub fn from_plain_assignments(
+        mut variables: ScriptVariables,
+        scripts: &[(String, Vec<u8>)],
+        names: &[&str],
+    ) -> Self {
+        variables.is_plain_only = true;
+        for (name, script) in scripts {
+            variables.read(name, decode_script(script).as_bytes());
+        }
+        let mut flags = Self::default();
+        for (text, location) in names.iter().filter_map(|name| variables.scope.values.get(*name)) {
+            for word in text.split_whitespace().filter(|word| !word.contains(UNKNOWN)) {
+                flags.insert(&word.replace(MAYBE, ""), location);
+            }
+        }
+        flags
+    }
+
+    /// Takes the missing flags from `plain`, except those that exempt clients from ACLs. Returns an
+    /// error for each flag that may protect the node, and that still has no value, or has two.
+    #[doc(hidden)]
+    pub fn fall_back_to(&mut self, plain: &Self, main: &Properties) -> Vec<Diagnostic> {
+        let is_needed = |flag: &&Property| matters(flag, main) && !is_exempting(flag);
+        self.by_name
+            .retain(|key, flag| !is_exempting(flag) || plain.value(key) == Some(&flag.value));
+        let mut unknown = Vec::new();
+        for flag in plain.by_name.values().filter(is_needed) {
+            let used = self.by_name.entry(flag.key.clone()).or_insert_with(|| flag.clone());
+            if used.value != flag.value {
+                unknown.push(flag);
+            }
+        }
+        let missing = self.uncertain.values().filter(|flag| self.value(&flag.key).is_none());
+        unknown.extend(missing.filter(is_needed));
+        unknown.retain(|flag| !OPTIONAL_FLAGS.contains(&flag.key.as_str()));
+        unknown.into_iter().map(describe_uncertain).collect()
+    }
+
     /// Adds the certain flags in the variable `name` of scripts.
     #[doc(hidden)]
     pub fn add_from_script(&mut self, variables: &ScriptVariables, name: &str) {
         self.extend(&Self::from_scripts(variables, &[name], |_| true));
     }
 
-    fn add_script_variable(&mut self, name: &str, text: &str, location: &Location, is_used: bool) {
+    /// Returns the flags whose values are known, but that ZooKeeper may not get.
+    fn add_script_variable(
+        &mut self,
+        name: &str,
+        text: &str,
+        location: &Location,
+        is_used: bool,
+    ) -> Vec<Property> {
+        let mut possible = Vec::new();
         for word in text.split_ascii_whitespace() {
             let (is_conditional, word) = (word.contains(MAYBE), &word.replace(MAYBE, ""));
             let start = word.split(UNKNOWN).next().unwrap_or_default();
@@ -119,11 +176,16 @@ impl JavaFlags {
                 let text = format!("only a shell can tell which flags {name} has");
                 self.add_doubt(location.diagnostic(text));
             } else if let Some(flag) = parse_flag(start, location).filter(is_uncertain) {
-                self.uncertain.insert(flag.key.clone(), flag);
+                if is_complete {
+                    possible.push(flag);
+                } else {
+                    self.uncertain.insert(flag.key.clone(), flag);
+                }
             } else if is_complete {
                 self.insert(word, location);
             }
         }
+        possible
     }
 
     fn insert(&mut self, argument: &str, location: &Location) {
@@ -294,7 +356,7 @@ impl JavaFlags {
 
     /// Finds the flags in a shell script that are relevant, but that are not among these.
     pub fn add_unseen(&mut self, name: &str, script: &[u8]) {
-        for (number, line) in (1..).zip(decode_text(script).lines()) {
+        for (number, line) in (1..).zip(without_client_flags(&decode_script(script)).lines()) {
             let location = Location::file(name).at_line(number);
             let words = line
                 .split_whitespace()
@@ -326,16 +388,42 @@ impl JavaFlags {
             if self.by_name.contains_key(&flag.key) || !matters(flag, main) {
                 continue;
             }
-            let is_exempting = EXEMPTING_FLAGS.iter().any(|part| flag.key.contains(part));
-            let list = if is_exempting { &mut exempting } else { &mut others };
-            list.push(flag.location.diagnostic(format!(
-                "only a shell can tell whether and how -D{} applies; pass it in the variable \
-                 SERVER_JVMFLAGS, or remove it if ZooKeeper runs without it",
-                flag.key
-            )));
+            let list = if is_exempting(flag) { &mut exempting } else { &mut others };
+            list.push(describe_uncertain(flag));
         }
         (exempting, others)
     }
+}
+
+fn describe_uncertain(flag: &Property) -> Diagnostic {
+    flag.location.diagnostic(format!(
+        "only a shell can tell whether and how -D{} applies; pass it in the variable \
+         SERVER_JVMFLAGS, or remove it if ZooKeeper runs without it",
+        flag.key
+    ))
+}
+
+fn is_exempting(flag: &Property) -> bool {
+    EXEMPTING_FLAGS.iter().any(|part| flag.key.contains(part))
+}
+
+fn decode_script(script: &[u8]) -> String {
+    decode_text(script).replace("\r\n", "\n")
+}
+
+/// Keeps only the line breaks of the commands that set nothing but [`CLIENT_VARIABLE`].
+fn without_client_flags(script: &str) -> String {
+    let (mut rest, mut kept) = (script.chars(), String::new());
+    while !rest.as_str().is_empty() {
+        let start = rest.as_str();
+        let words = Scope::default().read_command(&mut rest).unwrap_or_default();
+        let is_for_client = words.split_last().is_some_and(|(last, others)| {
+            split_name(last).0 == CLIENT_VARIABLE && !others.iter().any(|word| word.contains('='))
+        });
+        let command = start[..start.len() - rest.as_str().len()].chars();
+        kept.extend(command.filter(|character| !is_for_client || *character == '\n'));
+    }
+    kept
 }
 
 fn parse_flag(word: &str, location: &Location) -> Option<Property> {

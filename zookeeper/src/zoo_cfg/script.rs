@@ -23,6 +23,8 @@ pub struct ScriptVariables {
     /// True if no further assignment is certain, as after `return` or a function.
     may_skip: bool,
     open_blocks: usize,
+    /// True if all plain assignments outside of blocks count, and nothing else.
+    pub(super) is_plain_only: bool,
 }
 
 impl ScriptVariables {
@@ -39,8 +41,7 @@ impl ScriptVariables {
         while !rest.as_str().is_empty() {
             let (start, location) = (rest.as_str(), Location::file(file_name).at_line(line));
             let words = self.scope.read_command(&mut rest).unwrap_or(vec![UNKNOWN.to_owned()]);
-            let words = words.iter().map(String::as_str);
-            let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+            let words: Vec<_> = words.iter().map(String::as_str).collect();
             self.may_skip |= matches!(words[..], [.., "&" | "|"]) || words.contains(&"(");
             if words.first().is_some_and(|word| is_among(word, BLOCK_ENDS)) {
                 self.may_skip |= self.open_blocks == 0 || words.contains(&")");
@@ -81,7 +82,7 @@ impl ScriptVariables {
             self.open_blocks += usize::from(is_among(word, BLOCK_STARTS));
             self.may_skip |= is_among(&unquoted, SKIPPING_WORDS);
             self.may_skip |= command == "set" && rest.contains('n');
-            let is_certain = is_plain && is_alone && !self.may_skip && self.open_blocks == 0;
+            let is_certain = is_plain && is_alone && self.open_blocks == 0;
             match (rest.chars().next(), word.split_once('=')) {
                 (Some('='), Some((_, value))) => self.assign(name, value, is_certain, location),
                 (Some('+'), Some((_, value))) => {
@@ -106,7 +107,8 @@ impl ScriptVariables {
         let added = new.strip_prefix(&format!("{old} ")).or(new.strip_suffix(&format!(" {old}")));
         let value = match added {
             _ if self.scope.expanded_bytes >= MAX_EXPANDED_BYTES => UNKNOWN.to_owned(),
-            _ if is_certain => new.to_owned(),
+            _ if is_certain && (self.is_plain_only || !self.may_skip) => new.to_owned(),
+            _ if self.is_plain_only => old,
             Some(added) => format!("{old} {}", mark_words(added)),
             None => mark_words(&format!("{old} {new}")),
         };

@@ -57,6 +57,7 @@ impl Scope {
                 _ => word.push(character),
             }
         }
+        words.retain(|word| !word.is_empty());
         quote.is_none().then_some(words)
     }
 
@@ -81,13 +82,11 @@ impl Scope {
         let Some((_, start)) = assignment else { return Some(UNKNOWN.to_owned()) };
         let value = self.values.get(name).map_or(UNKNOWN, |(value, _)| value);
         let begins_word = start.is_empty() || start.ends_with([' ', '\t', '\n']);
+        let is_uncertain = value.contains(MAYBE) && !(begins_word && default.is_empty());
         self.expanded_bytes += value.len();
         Some(match value {
             "" => default.trim_matches('"').replace(['`', '"', '\'', '\\'], UNKNOWN),
-            _ if self.expanded_bytes >= MAX_EXPANDED_BYTES => UNKNOWN.to_owned(),
-            _ if value.contains(MAYBE) && !(begins_word && default.is_empty()) => {
-                UNKNOWN.to_owned()
-            }
+            _ if is_uncertain || self.expanded_bytes >= MAX_EXPANDED_BYTES => UNKNOWN.to_owned(),
             _ => value.to_owned(),
         })
     }
@@ -102,6 +101,5 @@ fn mark_name(word: &mut String) {
 
 /// The name of a variable at the beginning of `text`, and the rest.
 pub(super) fn split_name(text: &str) -> (&str, &str) {
-    let is_end = |character: char| !character.is_ascii_alphanumeric() && character != '_';
-    text.split_at(text.find(is_end).unwrap_or(text.len()))
+    text.split_at(text.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').count())
 }

@@ -4,14 +4,14 @@ use super::fence_watch;
 use super::retry::{BIND_TIMEOUT, StartupRetry};
 use super::systemd::notify;
 use crate::commands::zookeeper::convert::local::LocalFiles;
-use crate::config::drop_in::{ReplacedServer, read_servers};
+use crate::config::drop_in::ReplacedServer;
 use crate::exit::{Failure, OTHER_FAILURE};
 use log::{info, warn};
 use std::io::ErrorKind;
 use std::sync::mpsc::Receiver;
 use zabkeeper_runtime_mio::admin_port::ZooKeeperHttp;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
-use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread, Reloader};
+use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread};
 use zabkeeper_runtime_mio::server::{JoiningNode, Server, Sockets, StartError};
 
 impl From<StartError> for Failure {
@@ -77,7 +77,7 @@ pub(super) fn start_in_place_of(
     } else if let Some(error) = fence.log_changed_at().and_then(|_| fence.find_later_writes()) {
         return Err(Failure::usage(error));
     }
-    let reloader = replaced.reloads_servers.then(|| Reloader::new(&replaced.servers, read_servers));
+    let reloader = replaced.reloader();
     let paths = replaced.paths(&options);
     let on_wait = || notify("READY=1\nSTATUS=taking over from ZooKeeper");
     let servers = &mut replaced.servers;

@@ -44,7 +44,11 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), Failure> {
     let invalid = |error: Diagnostic| Failure::usage(&error).with_hint(&error.to_string());
     let server = ZkServerConfig::read(&args.file).map_err(invalid)?;
     let config = &server.config;
-    let errors = [config.quorum_security.as_slice(), &config.unsupported].concat();
+    let mut errors =
+        [config.quorum_security.as_slice(), &config.unsupported, &server.unseen_flags].concat();
+    if server.may_await_takeover(None) {
+        errors.extend_from_slice(&server.flag_doubts);
+    }
     if !errors.is_empty() {
         return Err(Failure::usage_of_several(&errors));
     }
@@ -52,7 +56,7 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), Failure> {
         config.remarks.as_slice(),
         &config.lost_restrictions,
         &config.ambiguous_keys,
-        &server.unseen_flags,
+        &server.flag_doubts,
     ]
     .concat();
     let json = node_config_json(args, &server, &mut remarks).map_err(invalid)?;

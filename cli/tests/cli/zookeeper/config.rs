@@ -1,6 +1,7 @@
 //! Tests `zookeeper config`. Each result must pass `server --check`.
 
 use super::tls::key_stores::{PASSWORD, store};
+use super::tls::pki::{KeyStore, SelfSigned};
 use crate::cli_support::{RunOutput, run_with_input, to_run_output, zabkeeper_command};
 use serde_json::{Value, json};
 use std::fs;
@@ -221,6 +222,30 @@ fn stores_carry_over_with_files_for_their_passwords() {
     assert_eq!(config["ZooKeeper"]["Tls"], tls);
     assert!(remarks.contains("zoo.cfg:3: save the store's password as key-store-password"));
     assert!(!format!("{config}{remarks}").contains("-secret"), "{config}{remarks}");
+}
+
+#[test]
+fn files_that_are_converted_afterwards_replace_stores_without_password_files() {
+    let ca = SelfSigned::ca("ca");
+    let KeyStore { cert, key } = ca.issue("zk", &["localhost"]);
+    let both = format!("{cert}{key}");
+    for (name, converted, content) in
+        [("k.p12", "zookeeper-tls.pem", both), ("k.pem", "zookeeper-tls.key", key)]
+    {
+        let dir = ConfigDir::new(format!(
+            "dataDir=/d\nsecureClientPort=2281\nssl.keyStore.location={name}\n\
+             ssl.keyStore.password=a\nssl.trustStore.location=t.jks\nssl.trustStore.password=b"
+        ));
+        let json = dir.run(&["zookeeper", "config", "zoo.cfg"]).stdout;
+        let check = |dir: &ConfigDir| dir.run(&["server", "--check", "--config", "node.json"]);
+        let dir = dir.with_file("node.json", json).with_file("k.pem", &cert);
+        assert_eq!(check(&dir).exit_code, 2);
+        let dir = dir.with_file(converted, content).with_file("zookeeper-ca.pem", &ca.store.cert);
+        let output = check(&dir);
+        assert!(output.exit_code == 0 && output.stderr.contains(converted), "{output:#?}");
+        let output = check(&dir.with_file("trust-store-password", "b"));
+        assert!(output.exit_code == 2 && output.stderr.contains("t.jks"), "{output:#?}");
+    }
 }
 
 #[test]

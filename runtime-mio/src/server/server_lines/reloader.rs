@@ -1,17 +1,20 @@
 //! Notices changed lines `server.N` while a node runs.
 
 use super::report::{ServerLine, ServerList};
+use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 type ReadResult = Result<ServerList, String>;
+type ReadLines = Arc<dyn Fn(&Path) -> ReadResult + Send + Sync + RefUnwindSafe>;
 
 /// Rereads the lines of a `zoo.cfg`.
-#[derive(Debug)]
 pub struct Reloader {
-    read: fn(&Path) -> ReadResult,
+    read: ReadLines,
     read_at: Instant,
     /// As it is in the file, whereas the node may have replaced a wildcard.
     own_line: Option<ServerLine>,
@@ -19,11 +22,20 @@ pub struct Reloader {
     is_last_result_handled: bool,
 }
 
+impl fmt::Debug for Reloader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reloader").finish_non_exhaustive()
+    }
+}
+
 impl Reloader {
     /// `servers` is what `read` has returned at the start.
-    pub fn new(servers: &ServerList, read: fn(&Path) -> ReadResult) -> Self {
+    pub fn new(
+        servers: &ServerList,
+        read: impl Fn(&Path) -> ReadResult + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
         Self {
-            read,
+            read: Arc::new(read),
             read_at: Instant::now(),
             own_line: servers.own_line().cloned(),
             last_result: Ok(servers.clone()),

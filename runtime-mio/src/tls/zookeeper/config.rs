@@ -83,6 +83,22 @@ impl ZooKeeperTlsConfig {
         }
     }
 
+    /// Scripts for release 0.5.0 convert the stores after `zookeeper config`, and do not write the
+    /// password files that its output now names.
+    pub(crate) fn fall_back_to_converted_files(&mut self) {
+        if self.key.is_none() {
+            let mut take =
+                |name| take_converted(&mut self.cert_password_file, "key-store-password", name);
+            match take("zookeeper-tls.pem") {
+                Some(file) => self.cert = Some(file),
+                None => self.key = take("zookeeper-tls.key"),
+            }
+        }
+        let ca =
+            take_converted(&mut self.ca_password_file, "trust-store-password", "zookeeper-ca.pem");
+        self.ca = ca.or(self.ca.take());
+    }
+
     /// There is no key store if the certificate is the node's, or if the key has its own file.
     pub(super) fn stores(&self) -> ListenerStores {
         let ListenerStores { key, trust } = &self.zoo_cfg_stores;
@@ -93,6 +109,24 @@ impl ZooKeeperTlsConfig {
             trust: self.ca.as_deref().map(|path| store_at(path, ca_password, trust, CA_SETTINGS)),
         }
     }
+}
+
+/// Clears `password_file` if it has its usual name and is missing, but the converted file exists.
+fn take_converted(
+    password_file: &mut Option<PathBuf>,
+    usual_name: &str,
+    converted_name: &str,
+) -> Option<PathBuf> {
+    let converted = password_file.as_ref()?.with_file_name(converted_name);
+    let missing = password_file.take_if(|file| {
+        file.ends_with(usual_name) && file.symlink_metadata().is_err() && converted.is_file()
+    })?;
+    log::warn!(
+        "{} is missing, so {} takes the place of the store",
+        missing.display(),
+        converted.display()
+    );
+    Some(converted)
 }
 
 /// The store of `zoo.cfg` applies unless the operator's settings name another file or password.

@@ -10,6 +10,7 @@ mod local_users;
 pub(crate) mod machine;
 mod quorum_stores;
 mod quorum_tls;
+mod reloads;
 mod scripts;
 mod secured_quorum;
 mod settings;

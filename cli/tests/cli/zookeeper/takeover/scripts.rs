@@ -2,9 +2,13 @@
 
 use super::machine::{Machine, machines, run_all};
 use crate::cli_support::{RunOutput, run_with_input, to_run_output, zabkeeper_command};
+use crate::support::Port;
+use crate::zookeeper_client::ZkClient;
 use std::fs;
+use zabkeeper_zookeeper::client::{Request, Response};
 
 const ACLS_ARE_OFF: &str = "ACLs are off";
+const LOGIN: &str = "-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest";
 /// From Debian's package `zookeeper`.
 const DEBIAN_ENVIRONMENT: &str = "\
 ZOOMAIN=org.apache.zookeeper.server.quorum.QuorumPeerMain
@@ -234,4 +238,84 @@ fn start_logs_the_origin_of_each_flag_and_that_acls_are_off() {
     node.wait_for_log(&["skipACL from", "java.env:2", "superUser from SERVER_JVMFLAGS"]);
     node.wait_for_log(&["WARN", ACLS_ARE_OFF]);
     assert!(!node.log().contains("secret"));
+}
+
+/// Runs `zookeeper config` with a `java.env`, in which `LOGIN` stands for the flags that require one.
+fn convert(machine: &Machine, script: &str) -> RunOutput {
+    machine.node.write("java.env", &script.replace("LOGIN", LOGIN));
+    machine.run(&["zookeeper", "config"])
+}
+
+#[test]
+fn doubts_stop_only_a_takeover_and_keep_the_login_and_the_acls() {
+    let [mut upgraded] = machines();
+    run_all(std::slice::from_mut(&mut upgraded), 1);
+    upgraded.node.stop();
+    let [fresh] = machines();
+    for script in [
+        "JVMFLAGS=\"LOGIN $GC_OPTS\"",
+        "JVMFLAGS='LOGIN @/etc/jvm.options'",
+        "KAFKA_OPTS='LOGIN'",
+        "JVMFLAGS=\"-Xmx1g \\\r\n LOGIN\"\r\n",
+        "log() {\n echo a\n}\nA=digest\nJVMFLAGS=\"LOGIN -Dzookeeper.enforce.auth.schemes=$A\"",
+        "JVMFLAGS='LOGIN'\n[ -f /a ] && JVMFLAGS=-Dzookeeper.enforce.auth.enabled=false",
+        "JVMFLAGS=\"LOGIN -Djava.security.krb5.conf=$A -Djute.maxbuffer=$B\"",
+        ". /etc/profile\nJVMFLAGS='LOGIN -Dzookeeper.skipACL=yes -Dzookeeper.superUser=a'",
+    ] {
+        assert_asks_for_flags(&convert(&fresh, script), script);
+        assert_asks_for_flags(&check(&fresh, &[], &[]), script);
+        let output = convert(&upgraded, script);
+        let fields = ["RequiredSchemes", "SuperUsers"].map(|name| output.stdout.contains(name));
+        assert_eq!(fields, [true, false], "{script}: {output:#?}");
+        assert_passes(&check(&upgraded, &[], &[]), true, script);
+    }
+    run_all(std::slice::from_mut(&mut upgraded), 1);
+    upgraded.node.wait_for_log(&["WARN", "java.env:1: only a shell can tell"]);
+    let mut stranger = ZkClient::connect(upgraded.node.addr(Port::ZooKeeper));
+    assert_eq!(stranger.call(&Request::Ping), Response::Error(-124));
+}
+
+#[test]
+fn node_with_data_does_not_guess_the_value_of_a_protection() {
+    let [mut machine] = machines();
+    run_all(std::slice::from_mut(&mut machine), 1);
+    machine.node.stop();
+    let overriding = ". /etc/profile\nJVMFLAGS=-Dzookeeper.skipACL=no";
+    let scripts = [("environment", "JAVA_OPTS=SKIP"), ("java.env", overriding)];
+    assert_passes(&check(&machine, &scripts, &[]), true, overriding);
+    machine.node.write("environment", "JAVA_OPTS=-Dzookeeper.ssl.clientAuth=need");
+    for script in [
+        "[ -f /a ] && JVMFLAGS='LOGIN'",
+        "JVMFLAGS=-Dzookeeper.sessionRequireClientSASLAuth=$A",
+        ". /etc/profile\nJVMFLAGS=-Dzookeeper.ssl.clientAuth=none",
+    ] {
+        assert_asks_for_flags(&convert(&machine, script), script);
+        assert_asks_for_flags(&check(&machine, &[], &[]), script);
+    }
+}
+
+#[test]
+fn other_empty_variables_count_as_unset() {
+    let [machine] = machines();
+    let output = check(&machine, &[("java.env", "JVMFLAGS=SKIP")], &[("JVMFLAGS", "")]);
+    assert_passes(&output, false, "JVMFLAGS");
+    let elsewhere = tempfile::tempdir().unwrap();
+    fs::write(elsewhere.path().join("java.env"), "JVMFLAGS=-Dzookeeper.skipACL=yes").unwrap();
+    let mut command = zabkeeper_command(&["server", "--check", "--config"]);
+    command.arg(&machine.node.config_file).env("ZOOCFGDIR", "").current_dir(&elsewhere);
+    assert_passes(&to_run_output(&run_with_input(&mut command, b"")), true, "ZOOCFGDIR");
+}
+
+#[test]
+fn repeated_flags_and_those_of_the_client_cause_no_doubt() {
+    let [machine] = machines();
+    let puppet = "JAVA_OPTS=SKIP\nSERVER_JVMFLAGS=$JAVA_OPTS";
+    assert_passes(&check(&machine, &[("environment", puppet)], &[]), false, puppet);
+    let differing = "JAVA_OPTS=SKIP\nSERVER_JVMFLAGS=-Dzookeeper.skipACL=no\nJVMFLAGS=SKIP";
+    assert_asks_for_flags(&check(&machine, &[("environment", differing)], &[]), differing);
+    for script in ["CLIENT_JVMFLAGS=\"\nSKIP\n\"", "export CLIENT_JVMFLAGS+=\" \\\n SKIP\" # a"] {
+        assert_passes(&check(&machine, &[("java.env", script)], &[]), true, script);
+        let script = format!("{script}\nKAFKA_OPTS=SKIP");
+        assert_asks_for_flags(&check(&machine, &[("java.env", &script)], &[]), &script);
+    }
 }
