@@ -22,7 +22,7 @@ pub(crate) fn allow_already_done(
     already_done: &ChangeError,
 ) -> Result<(), Failure> {
     match result {
-        Err(AdminError::Refused(reason)) if reason == already_done.to_string() => Ok(()),
+        Err(AdminError::Refused(reason)) if already_done.matches(&reason) => Ok(()),
         result => result.map_err(Failure::from),
     }
 }

@@ -142,7 +142,7 @@ pub fn explain_refusal(reason: String, current: &Membership, steps: &[ChangeStep
             let mut members = current.members().iter();
             let owner = members.find(|(_, member)| member.addresses.get(purpose) == address);
             if let Some((node, _)) = owner
-                && reason == ChangeError::DuplicateAddress(address.to_owned()).to_string()
+                && ChangeError::DuplicateAddress(address.to_owned()).matches(&reason)
             {
                 let new_address = addresses.get(Addresses::REQUEST);
                 return format!(

@@ -114,9 +114,9 @@ impl MemberCall {
             }
             // A voter that has just started may catch up before the deadline.
             let may_pass = |reason: &str| {
-                reason == ChangeError::NoEffect.to_string()
-                    || reason == ChangeError::NoSuccessor(to).to_string()
-                        && leader.membership.is_voter(to)
+                ChangeError::NoEffect.matches(reason)
+                    || (ChangeError::NoSuccessor(to).matches(reason)
+                        && leader.membership.is_voter(to))
             };
             let obstacle = match self.execute(&AdminRequest::MoveLeader(Some(to))) {
                 Ok(()) => format!("{} still leads", leader.node),
@@ -216,12 +216,10 @@ impl MemberCall {
     }
 }
 
-/// True if the leader has refused a change because another one came first. The protocol carries
-/// only the text of a refusal, whose numbers are those of the other change.
+/// True if the leader has refused a change because another one came first.
 fn is_overtaken(reason: &str) -> bool {
-    let without_numbers = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
     let errors = [ChangeError::Running(ChangeId::new(1)), ChangeError::Stale(Txid::ZERO)];
-    errors.iter().any(|error| without_numbers(&error.to_string()) == without_numbers(reason))
+    errors.iter().any(|error| error.matches(reason))
 }
 
 fn incomplete_change(members: &Membership) -> Option<ChangeId> {

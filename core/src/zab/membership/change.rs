@@ -121,6 +121,22 @@ pub enum ChangeError {
     NoSuccessor(NodeId),
 }
 
+impl ChangeError {
+    /// True if a node that refuses with the text `reason` means this error. The values of
+    /// [`Self::Running`] and [`Self::Stale`] are ignored, because the caller cannot know them.
+    ///
+    /// The protocol carries only the text, and the node may run another release. So the wording of
+    /// each error that a program looks for must never change, and `change_tests.rs` must list it.
+    pub fn matches(&self, reason: &str) -> bool {
+        let text = self.to_string();
+        let without_numbers = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
+        match self {
+            Self::Running(_) | Self::Stale(_) => without_numbers(&text) == without_numbers(reason),
+            _ => text == reason,
+        }
+    }
+}
+
 impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

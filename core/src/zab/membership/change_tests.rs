@@ -238,3 +238,40 @@ fn length_of_an_address_is_limited() {
     let addresses = Member::initial(&too_long, "m4:2").addresses;
     assert_eq!(add_learner(addresses), Err(ChangeError::Address(too_long)));
 }
+
+/// Never change these sentences: the programs of earlier releases send and expect them.
+#[test]
+fn refusals_that_programs_recognise_keep_their_released_wording() {
+    let released = [
+        (ChangeError::NoEffect, "the members already are as requested"),
+        (ChangeError::NotHigher(Version::new(5)), "the ensemble already has feature level 5"),
+        (ChangeError::Running(ChangeId::new(7)), "change 7 is running; wait for it, or cancel it"),
+        (
+            ChangeError::Stale(version(23)),
+            "the members have changed meanwhile (version 1.23); try again",
+        ),
+        (
+            ChangeError::DuplicateAddress("m1:2".into()),
+            "another member already has the address m1:2",
+        ),
+        (
+            ChangeError::NoSuccessor(NodeId::new(2)),
+            "n2 cannot lead now: it must be a voter and up to date",
+        ),
+    ];
+    for (error, sentence) in &released {
+        assert_eq!(error.to_string(), *sentence);
+        for (other, _) in &released {
+            assert_eq!(other.matches(sentence), other == error, "{other:?}: {sentence}");
+        }
+    }
+}
+
+#[test]
+fn only_the_numbers_of_a_competing_change_are_ignored_in_a_refusal() {
+    let matches = |make: fn(u32) -> ChangeError| make(1).matches(&make(23).to_string());
+    assert!(matches(|id| ChangeError::Running(ChangeId::new(id.into()))));
+    assert!(matches(|counter| ChangeError::Stale(version(counter.into()))));
+    assert!(!matches(|node| ChangeError::NoSuccessor(NodeId::new(node))));
+    assert!(!matches(|port| ChangeError::DuplicateAddress(format!("m:{port}"))));
+}
