@@ -11,6 +11,7 @@ ZABKEEPER = "kubectl exec zk-zookeeper-0 -- zabkeeper"
 UPGRADE = "helm upgrade zk contrib/helm/zabkeeper --reuse-values"
 ROLLOUT = "kubectl rollout status statefulset/zk-zookeeper"
 RELEASE_0_5_0 = "ca17f671166c686b2fe527640a69899af6a0d850"
+RELEASE_0_6_0 = "4cf99d69c61f4181aa61920f42d8bbbe8699aa4b"
 READY_PODS = "kubectl get statefulset zk-zookeeper -o jsonpath={.status.readyReplicas}"
 JAAS = (
     "Server { org.apache.zookeeper.server.auth.DigestLoginModule required "
@@ -147,19 +148,52 @@ def unusable_setting() -> None:
     shell.log("the node keeps its settings, and the pod is not ready")
 
 
+def released_chart(shell: Shell, commit: str) -> str:
+    """Copies the chart of a release into the lab, and returns its path there."""
+    tree = f"{commit}:contrib/helm/zabkeeper"
+    archive = ["git", "archive", "--prefix=zabkeeper/", "--format=tgz", tree]
+    chart = subprocess.check_output(archive, cwd=REPOSITORY)
+    name = f"{shell.name}-{commit}.tgz"
+    (LAB_DIR / "share" / name).write_bytes(chart)
+    return f"/lab/{name}"
+
+
+def upgrade_adds_no_policy() -> None:
+    """A new policy could open ports that the user's own policies have closed."""
+    shell = new_namespace("policy")
+    # Only the objects matter, so no machine runs the pods.
+    values = "--set nodeSelector.machine=none,persistence.enabled=false"
+    upgrade = f"helm upgrade --install zk contrib/helm/zabkeeper {values}"
+    policies = "kubectl get networkpolicies -o jsonpath={.items[*].spec}"
+
+    shell.run(f"helm install zk {released_chart(shell, RELEASE_0_5_0)} {values}")
+    for preparation in "true", "true", "kubectl delete statefulset zk-zookeeper":
+        notes = shell.run(preparation, upgrade)
+        assert shell.run(policies) == ""
+        assert "has no NetworkPolicy" in notes
+    shell.run(f"{upgrade} --set networkPolicy.allowExternal=false")
+    assert "zk-zookeeper-client" in shell.run(policies)
+
+    shell.run("helm uninstall zk --wait")
+    shell.run(f"helm install zk {released_chart(shell, RELEASE_0_6_0)} {values}")
+    released = shell.run(policies)
+    assert "endPort" in released
+    for preparation in "true", "helm uninstall zk --wait":
+        assert "denies by default" in shell.run(preparation, upgrade)
+        assert shell.run(policies) == released
+    shell.log("an upgrade keeps a policy, but adds none")
+
+
 def upgrade_from_0_5_0() -> None:
     """Only the chart is that of the release. Both run the present program."""
     shell = new_namespace("upgrade")
-    tree = f"{RELEASE_0_5_0}:contrib/helm/zabkeeper"
-    archive = ["git", "archive", "--prefix=zabkeeper/", "--format=tgz", tree]
-    chart = subprocess.check_output(archive, cwd=REPOSITORY)
-    (LAB_DIR / "share/chart-0.5.0.tgz").write_bytes(chart)
+    chart = released_chart(shell, RELEASE_0_5_0)
     values = (
         "image.repository=registry.example.com/zabkeeper-zookeeper,image.tag=0.6.1,"
         "commonLabels.team=a,commonAnnotations.owner=b,persistence.size=8192Mi,"
         "extraEnvVars[0].name=ZOO_LOG_LEVEL,extraEnvVars[0].value=INFO,heapSize=256"
     )
-    shell.run(f"helm install zk /lab/chart-0.5.0.tgz --set '{values}' --wait")
+    shell.run(f"helm install zk {chart} --set '{values}' --wait")
     writer = through_service(shell, "zk-zookeeper:2181")
     with writer.step("the upgrade"):
         shell.run(f"{UPGRADE} --set commonLabels.tier=c", ROLLOUT, "helm test zk")

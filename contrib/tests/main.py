@@ -46,6 +46,7 @@ GROUPS: list[tuple[str, list[Scenario]]] = [
             chart.unusable_setting,
             chart.lost_majority,
             chart.upgrade_from_0_5_0,
+            chart.upgrade_adds_no_policy,
             moves.rendered,
         ],
     ),

@@ -13,6 +13,8 @@ import yaml
 FOLDER = Path(__file__).resolve().parent
 CHART = FOLDER.parent / "helm/zabkeeper"
 Values = dict[str, Any]
+LOGINS = {"jaas": {"secretName": "logins"}}
+TLS = {"certificates": {"secretName": "tls"}}
 
 # Each of these restricts access, protects availability, or could not work.
 REFUSED = {
@@ -96,6 +98,11 @@ def variables(**values: str) -> Values:
     return {"extraEnvVars": [{"name": k, "value": v} for k, v in values.items()]}
 
 
+def hidden_variables(*names: str) -> Values:
+    source = {"secretKeyRef": {"name": "a", "key": "b"}}
+    return {"extraEnvVars": [{"name": name, "valueFrom": source} for name in names]}
+
+
 class Rendering(unittest.TestCase):
     def test_values_of_other_charts_render_in_a_parent_chart(self) -> None:
         dependency = {"name": "zabkeeper", "version": "*", "alias": "zookeeper"}
@@ -154,14 +161,27 @@ class Rendering(unittest.TestCase):
         values = variables(ZOO_CFG_enforce_auth_enabled="true", ZOO_MAX_CNXNS="7")
         lines = set(Rendered(values).lines)
         self.assertLess({"enforce.auth.enabled=true", "maxCnxns=7"}, lines)
-        hidden = {"name": "ZOO_CFG_a", "valueFrom": {"secretKeyRef": {"key": "a"}}}
         for refused in [
-            {"extraEnvVars": [hidden]},
+            hidden_variables("ZOO_CFG_enforce_auth_enabled"),
+            hidden_variables("ZOO_CFG_dataLogDir"),
+            hidden_variables("ZOO_CFG_EXTRA"),
+            hidden_variables("ZOO_ENABLE_AUTH"),
             variables(ZOO_ENABLE_AUTH="yes"),
             variables(ALLOW_ANONYMOUS_LOGIN="no"),
             variables(ZOO_CFG_dataDir="/tmp"),
             variables(ZOO_CFG_EXTRA="a=b dataDir=/tmp"),
-            variables(ZOO_PORT_NUMBER="2182"),
+            variables(ZOO_DATA_DIR="/tmp"),
+            {**LOGINS, **variables(ZOO_TLS_CLIENT_ENABLE="true")},
+            {**LOGINS, **variables(ZOO_ENABLE_QUORUM_AUTH="yes")},
+            {**TLS, **variables(ZOO_SERVER_USERS="a")},
+            {
+                "jaas": {"secretName": "a", "requireLogin": False},
+                **variables(ALLOW_ANONYMOUS_LOGIN="no"),
+            },
+            {
+                "certificates": {"secretName": "a", "mode": "allow"},
+                **variables(ZOO_TLS_QUORUM_ENABLE="true"),
+            },
             {"jaas": {"secretName": "a"}, **variables(SERVER_JVMFLAGS="-Da=b")},
         ]:
             with self.subTest(refused):
@@ -170,6 +190,61 @@ class Rendering(unittest.TestCase):
         self.assertEqual(
             [v["value"] for v in env if v["name"] == "JVMFLAGS"], ["-Da=b"]
         )
+
+    def test_variables_that_lose_no_protection_and_no_data_are_listed(self) -> None:
+        cases: list[tuple[Values, Values]] = [
+            (LOGINS, variables(ZOO_ENABLE_AUTH="yes", ALLOW_ANONYMOUS_LOGIN="no")),
+            (LOGINS, hidden_variables("ZOO_SERVER_USERS", "ZOO_SERVER_PASSWORDS")),
+            (TLS, variables(ZOO_TLS_CLIENT_ENABLE="true", ZOO_TLS_QUORUM_ENABLE="1")),
+            (TLS, variables(ZOO_ENABLE_QUORUM_AUTH="yes")),
+            ({}, variables(ZOO_ENABLE_AUTH="False", ALLOW_ANONYMOUS_LOGIN="YES")),
+            ({}, variables(ZOO_SERVER_ID="3", ZOO_PORT_NUMBER="2182")),
+            ({}, variables(ZOO_CFG_dataDir="/bitnami/zookeeper/data/")),
+            ({}, variables(ZOO_MAX_CNXNS="$(LIMIT)", ZOO_CFG_dataLogDir="")),
+            ({}, hidden_variables("ZOO_CFG_snapCount", "ZOO_MAX_CLIENT_CNXNS")),
+            ({}, hidden_variables("ZOO_CFG_DigestAuthenticationProvider_superDigest")),
+            ({}, hidden_variables("ZOO_DATA_DIR", "ALLOW_ANONYMOUS_LOGIN")),
+        ]
+        for values, added in cases:
+            with self.subTest(added):
+                rendered = Rendered({**values, **added})
+                self.assertEqual(rendered.lines, Rendered(values).lines)
+                for variable in added["extraEnvVars"]:
+                    if variable["name"] != "ZOO_DATA_DIR":
+                        self.assertIn(f"extraEnvVars.{variable['name']}", rendered.text)
+
+    def test_a_number_in_place_of_a_text_renders_like_that_text(self) -> None:
+        def values(value: object) -> Values:
+            return {
+                "image": {"tag": value, "pullSecrets": [value, {"name": value}]},
+                "persistence": {"size": value, "storageClass": value},
+                "certificates": {"secretName": value},
+                "serviceAccount": {"name": value},
+                "priorityClassName": value,
+                "commonLabels": {"build": value},
+                "podAnnotations": {"example.com/build": value},
+                "nodeSelector": {"pool": value},
+                "tolerations": [{"key": "pool", "value": value}],
+                "extraEnvVars": [{"name": "ZOO_MAX_CNXNS", "value": value}],
+                "pdb": {"minAvailable": value},
+            }
+
+        for number in 7, 1.5, 20261229, 20261229235959:
+            expected = Rendered(values(str(number))).objects
+            self.assertEqual(Rendered(values(number)).objects, expected)
+
+    def test_large_numbers_stay_numbers(self) -> None:
+        number = 1000660000
+        values = {
+            "maxSessionTimeout": number,
+            "settings": {"Limits": {"DataBytes": number}},
+            "podSecurityContext": {"fsGroup": number},
+            "tolerations": [{"tolerationSeconds": number}],
+        }
+        rendered = Rendered(values)
+        self.assertIn(f"maxSessionTimeout={number}", rendered.lines)
+        for field in '"DataBytes"', "fsGroup", "tolerationSeconds":
+            self.assertIn(f"{field}: {number}\n", rendered.text)
 
     def test_the_policy_closes_what_the_values_ask_for(self) -> None:
         ports = [2181, 2888, 3888, 5003, 5004, 8080, 9141]
@@ -194,6 +269,10 @@ class Rendering(unittest.TestCase):
         ]:
             budget = Rendered({"pdb": pdb}).objects["PodDisruptionBudget"]
             self.assertEqual(budget["spec"]["maxUnavailable"], expected, pdb)
+
+    def test_null_turns_the_budget_off(self) -> None:
+        rendered = Rendered({"pdb": {"create": None}})
+        self.assertNotIn("PodDisruptionBudget", rendered.objects)
 
     def test_common_labels_stay_out_of_immutable_fields(self) -> None:
         common = {"team": "a"}

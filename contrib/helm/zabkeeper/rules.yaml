@@ -6,7 +6,7 @@
 
 # The chart's own values.
 - keys:
-    - 'enabled|url|urlOverride'
+    - 'enabled|(url|urlOverride)(\..*)?'
     - 'image\.(registry|repository|tag|digest|pullSecrets)'
     - '(name|fullname)Override|clusterDomain|jvmFlags|extraConfig|extraEnvVars|extraVolumes|extraVolumeMounts'
     - '(settings|resources|affinity|nodeSelector|dnsConfig|(pod|common)(Labels|Annotations))\..*'

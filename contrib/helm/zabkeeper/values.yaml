@@ -94,6 +94,7 @@ metrics:
 networkPolicy:
   # `auto` closes the ports between the servers, 2888 and 3888, to all other pods. `true` closes all ports except those
   # of ZooKeeper's clients and, with metrics.enabled, those for metrics. `false` creates no policy.
+  # `auto` opens the other ports despite your own policies, so an upgrade adds it only with `allowExternal: false`.
   enabled: auto
   # If false, only the pods with the label RELEASE-zookeeper-client: "true" reach the open ports. With `enabled: true`,
   # those for metrics stay open to all.

@@ -64,8 +64,8 @@ those in extraEnvVars, and the same lists as that of judgeValues.
 {{- $keys := dict "ZOO_4LW_COMMANDS_WHITELIST" "4lw.commands.whitelist" "ZOO_MAX_CLIENT_CNXNS" "maxClientCnxns"
   "ZOO_MAX_CNXNS" "maxCnxns" "ZOO_MAX_SESSION_TIMEOUT" "maxSessionTimeout" "ZOO_TICK_TIME" "tickTime"
   "ZOO_SYNC_LIMIT" "syncLimit" }}
-{{- $fixed := dict "ZOO_PORT_NUMBER" "2181" "ZOO_SERVER_ID" (int .Values.minServerId | toString)
-  "ZOO_DATA_DIR" (include "zabkeeper.dataDir" .) }}
+{{- $dirs := dict "dataDir" (include "zabkeeper.dataDir" .) "dataLogDir" .Values.dataLogDir }}
+{{- $missing := include "zabkeeper.missingProtections" . | fromYaml }}
 {{- $lines := list }}
 {{- $refusals := list }}
 {{- $withoutEffect := list }}
@@ -74,29 +74,28 @@ those in extraEnvVars, and the same lists as that of judgeValues.
 {{- $value := .value | default "" | toString }}
 {{- $key := hasPrefix "ZOO_CFG_" $name | ternary (trimPrefix "ZOO_CFG_" $name | replace "_" ".") (get $keys $name) }}
 {{- $remedy := "" }}
-{{- if regexMatch "^ZOO_(ENABLE_(QUORUM_)?AUTH|TLS_(CLIENT|QUORUM)_ENABLE|SERVER_(USERS|PASSWORDS))$" $name }}
-{{- if or .valueFrom (not (has $value (list "" "no" "false"))) }}{{ $remedy = "use jaas or certificates instead" }}{{ end }}
-{{- else if eq $name "ALLOW_ANONYMOUS_LOGIN" }}
-{{- if not (has $value (list "" "yes" "true")) }}{{ $remedy = "use jaas instead" }}{{ end }}
-{{- else if hasKey $fixed $name }}
-{{- if not (has $value (list "" (get $fixed $name))) }}{{ $remedy = "the chart decides this; remove the variable" }}{{ end }}
+{{- $isHidden := or .valueFrom (regexMatch "\\$\\(|\\{\\{" $value) }}
+{{- $isOn := or $isHidden (not (regexMatch "(?i)^(|no|false|0)$" $value)) }}
+{{- if eq $name "ALLOW_ANONYMOUS_LOGIN" }}{{ $isOn = not (regexMatch "(?i)^(|yes|true|1)$" $value) }}{{ end }}
+{{- if and $isOn (hasKey $missing $name) }}
+{{- $remedy = printf "use %s instead" (get $missing $name) }}
+{{- else if eq $name "ZOO_DATA_DIR" }}
+{{- if and $value (ne (clean $value) $dirs.dataDir) }}{{ $remedy = "use persistence.dataDir instead" }}{{ end }}
 {{- else if and (eq $name "SERVER_JVMFLAGS") $.Values.jaas.secretName }}
 {{- if not (or .valueFrom (contains "java.security.auth.login.config" $value)) }}
 {{- $remedy = "it would turn off the logins of jaas.secretName; put these flags into jvmFlags" }}
 {{- end }}
-{{- else if or (regexMatch "^data(Log)?Dir$" $key) (and (eq $key "EXTRA") (regexMatch "\\bdata(Log)?Dir\\b" $value)) }}
+{{- else if or (and $value (hasKey $dirs $key) (ne (clean $value) (get $dirs $key | toString | clean)))
+  (and (eq $key "EXTRA") (regexMatch "\\bdata(Log)?Dir\\b" $value)) }}
 {{- $remedy = "use persistence.dataDir or dataLogDir instead" }}
-{{- else if and $key (or .valueFrom (regexMatch "\\$\\(|\\{\\{" $value)) }}
-{{- if has $key (list "tickTime" "syncLimit") }}
-{{- $withoutEffect = append $withoutEffect (printf "extraEnvVars.%s" $name) }}
-{{- else }}
+{{- else if and $isHidden (not (regexMatch "(?i)super|password" $key))
+  (regexMatch "(?i)auth|ssl|sasl|secure|https|enforce|(address|host|dir|settings|^extra)$" $key) }}
 {{- $remedy = "the chart cannot see its value; write the line in extraConfig instead" }}
-{{- end }}
 {{- else if eq $name "ZOO_CFG_EXTRA" }}
 {{- $lines = concat $lines (regexFindAll "\\S+" $value -1) }}
-{{- else if and $key $value }}
+{{- else if and $key $value (not $isHidden) (not (hasKey $dirs $key)) }}
 {{- $lines = append $lines (printf "%s=%s" $key $value) }}
-{{- else if hasPrefix "ZOO_" $name }}
+{{- else if regexMatch "^(ZOO|ALLOW_ANONYMOUS)_" $name }}
 {{- $withoutEffect = append $withoutEffect (printf "extraEnvVars.%s" $name) }}
 {{- end }}
 {{- with $remedy }}{{ $refusals = append $refusals (printf "%s in extraEnvVars cannot be honoured: %s." $name .) }}{{ end }}
@@ -112,7 +111,7 @@ those in extraEnvVars, and the same lists as that of judgeValues.
 
 {{- define "zabkeeper.validateValues" -}}
 {{- range $key := list "image" "persistence" "certificates" "jaas" "metrics" "networkPolicy" "pdb" }}
-{{- if not (get $.Values $key) }}{{ fail (printf "%s must not be null; remove it to get the defaults" $key) }}{{ end }}
+{{- if not (kindIs "map" (get $.Values $key)) }}{{ fail (printf "%s must not be null; remove it to get the defaults" $key) }}{{ end }}
 {{- end }}
 {{- with (include "zabkeeper.judgeValues" . | fromJson).refusals }}{{ fail (print "\n" (join "\n" .)) }}{{ end }}
 {{- $name := include "zabkeeper.fullname" . }}

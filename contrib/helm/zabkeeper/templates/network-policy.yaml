@@ -1,9 +1,7 @@
 {{- $policy := .Values.networkPolicy }}
 {{- $mode := toString $policy.enabled }}
 {{- $config := include "zabkeeper.config" . }}
-{{- /* Servers outside this release would be cut off. */}}
-{{- $hasOtherServers := regexMatch "(?m)^\\s*server\\." $config }}
-{{- if or (eq $mode "true") (and (ne $mode "false") (not (and $hasOtherServers $policy.allowExternal))) }}
+{{- if include "zabkeeper.hasPolicy" . }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {{- include "zabkeeper.metadata" (list . "" nil) | nindent 2 }}

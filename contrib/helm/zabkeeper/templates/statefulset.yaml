@@ -1,3 +1,4 @@
+{{- include "zabkeeper.quoteNumbers" (list .Values "") }}
 {{- include "zabkeeper.validateValues" . }}
 {{- include "zabkeeper.validateUpgrade" . }}
 {{- $pod := include "zabkeeper.pod" . }}

@@ -1,4 +1,5 @@
-{{- /* Helm renders this file first, and a wrong value should give a sentence, not the error of a template. */}}
+{{- /* Helm renders this file first, so the values are checked and their numbers quoted before any template uses them. */}}
+{{- include "zabkeeper.quoteNumbers" (list .Values "") }}
 {{- include "zabkeeper.validateValues" . }}
 {{- $name := include "zabkeeper.fullname" . }}
 {{- $secrets := include "zabkeeper.secrets" . | fromYaml }}
