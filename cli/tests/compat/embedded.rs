@@ -8,7 +8,7 @@ use crate::v0_5_0::machine;
 use std::fs;
 use std::path::Path;
 
-const RELEASES: [&str; 1] = ["0.5.0"];
+const RELEASES: [&str; 2] = ["0.5.0", "0.6.0"];
 
 const DATA: &str = "embedded-n1.data";
 const PROPOSALS: &str = "embedded.json";

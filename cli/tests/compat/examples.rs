@@ -54,6 +54,15 @@ mod v0_5_0 {
     mod three_nodes;
 }
 
+#[rustfmt::skip]
+#[path = "0.6.0/examples"]
+mod v0_6_0 {
+    #[path = "queue/src/main.rs"]
+    mod queue;
+    #[path = "three_nodes/main.rs"]
+    mod three_nodes;
+}
+
 #[test]
 fn every_recorded_example_is_a_module_here() {
     let source = include_str!("examples.rs");

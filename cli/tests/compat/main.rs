@@ -18,6 +18,7 @@ mod report;
 mod scripts;
 mod secured;
 mod server_lines;
+mod ssl_quorum;
 #[path = "../support/mod.rs"]
 mod support;
 mod takeovers;

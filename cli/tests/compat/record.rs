@@ -6,7 +6,7 @@ use crate::layouts::Layout;
 use crate::releases::DAY_MILLIS;
 use crate::report::report;
 use crate::support::{Port, TestEnsemble};
-use crate::{archive, embedded, level_5, secured, server_lines, takeovers};
+use crate::{archive, embedded, level_5, secured, server_lines, ssl_quorum, takeovers};
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -55,6 +55,13 @@ fn record_wildcards() {
 fn record_server_lines() {
     let (program, to) = arguments();
     server_lines::record(&program, &to);
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_ssl_quorum() {
+    let (program, to) = arguments();
+    ssl_quorum::record(&program, &to);
 }
 
 /// This uses the library that the test is built with, so it must run in the release's checkout.

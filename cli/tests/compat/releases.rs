@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// A session timeout that no test outlasts.
 pub(crate) const DAY_MILLIS: u64 = 24 * 3_600_000;
 
-pub(crate) const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+pub(crate) const RELEASES: [&str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 pub(crate) const PREVIOUS_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 
 fn program_path(version: &str) -> PathBuf {

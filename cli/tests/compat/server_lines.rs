@@ -29,7 +29,7 @@ fn new_ensemble(program: &Path, listed_count: usize) -> TestEnsemble {
 }
 
 /// Waits until the servers that run are the voters, and no change is in progress.
-fn wait_for_voters(ensemble: &TestEnsemble) {
+pub(crate) fn wait_for_voters(ensemble: &TestEnsemble) {
     wait_until("the running servers are the voters", || {
         ensemble.members().into_iter().all(|node| {
             let status = ensemble[node].status();

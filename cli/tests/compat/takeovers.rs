@@ -20,7 +20,7 @@ use zabkeeper_zookeeper::data_tree::session_password;
 /// The releases that have recorded each [`Step`].
 const RELEASES: [&str; 1] = ["0.4.0"];
 /// The releases that have recorded a takeover with `0.0.0.0` in each server's own line.
-const WILDCARD_RELEASES: [&str; 1] = ["0.5.0"];
+const WILDCARD_RELEASES: [&str; 2] = ["0.5.0", "0.6.0"];
 
 const FENCE: &str = "version-2/log.7fffffffffffffff";
 const PROMISE: &str = "zabkeeper/takeover-promise";
@@ -261,6 +261,7 @@ fn ensemble_that_a_release_has_taken_over_continues() {
 #[test]
 fn ensemble_that_a_release_has_taken_over_with_wildcards_continues() {
     for release in WILDCARD_RELEASES {
+        assert_copy_does_not_take_the_stored_host(release);
         let mut ensemble = new_wildcard_ensemble(Path::new(BUILT));
         add_sample(&ensemble);
         for node in 0..ensemble.count() {
@@ -278,6 +279,17 @@ fn ensemble_that_a_release_has_taken_over_with_wildcards_continues() {
         ensemble.assert_voters(&[("n1", 0), ("n2", 1)]);
         write_and_revert(&mut ensemble);
     }
+}
+
+/// Starts `server.2` with a copy of the directory of `server.1`, which remembers its `myid`.
+fn assert_copy_does_not_take_the_stored_host(release: &str) {
+    let mut ensemble = new_wildcard_ensemble(Path::new(BUILT));
+    add_sample(&ensemble);
+    let packed = fs::read(fixtures().join(release).join(wildcard_file(0)));
+    archive::unpack(&packed.expect("an archive"), &ensemble[1].data_dir());
+    ensemble.write_myid(1);
+    ensemble[1].spawn();
+    ensemble[1].wait_for_log(&["own line has no host: waiting for server.1"]);
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use crate::cli_support::{BUILT, TestProcess};
 use crate::data::fixtures;
 use crate::releases::{PREVIOUS_RELEASE, built_releases, built_releases_since, released};
-use crate::server_lines;
 use crate::support::{Port, TestEnsemble, TestNode};
 use crate::takeovers::{self, Step};
 use crate::tls_client::TlsClient;
+use crate::{server_lines, ssl_quorum};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
@@ -123,6 +123,12 @@ fn sessions_of_zookeeper_clients_survive_an_upgrade_from_0_4_0_with_tls() {
 }
 
 #[test]
+#[ignore = "needs the older releases"]
+fn sessions_of_zookeeper_clients_survive_an_upgrade_from_0_5_0_with_tls() {
+    upgrade_with_tls(&released("0.5.0"), Path::new(BUILT));
+}
+
+#[test]
 #[ignore = "needs the previous release"]
 fn sessions_of_zookeeper_clients_survive_an_upgrade_from_the_previous_release_with_tls() {
     upgrade_with_tls(&released(PREVIOUS_RELEASE), Path::new(BUILT));
@@ -138,6 +144,20 @@ fn ensemble_that_runs_from_zoo_cfg_changes_its_release_node_by_node() {
         for (program, order) in [new, old, new].into_iter().zip(ORDERS) {
             roll(&mut ensemble, &order, program, &mut writer);
             takeovers::check(&ensemble);
+        }
+        ensemble.stop_all();
+    }
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn ensemble_with_ssl_quorum_changes_its_release_node_by_node() {
+    for release in built_releases_since("0.6.0") {
+        let (old, new) = (&released(release), Path::new(BUILT));
+        let mut ensemble = ssl_quorum::open("0.6.0", old);
+        let mut writer = Writer::new(&ensemble);
+        for (program, order) in [new, old].into_iter().zip(ORDERS) {
+            roll(&mut ensemble, &order, program, &mut writer);
         }
         ensemble.stop_all();
     }

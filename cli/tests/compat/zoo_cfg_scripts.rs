@@ -26,7 +26,7 @@ use Security::{Logins, Plain, Roles, SslQuorum};
 
 /// The scripts that use the node which they are given, and the settings with which they must work.
 /// The other scripts of the releases start their own nodes.
-const SCRIPTS: [(&str, &[Security]); 8] = [
+const SCRIPTS: [(&str, &[Security]); 9] = [
     ("0.1.0/gometa.sh", &[Plain, SslQuorum, Roles]),
     ("0.1.0/keys.sh", &[Plain, SslQuorum, Roles]),
     ("0.2.0/backups.sh", &[Plain, SslQuorum]),
@@ -35,6 +35,7 @@ const SCRIPTS: [(&str, &[Security]); 8] = [
     ("0.4.0/zoo_cfg/dashboards.sh", &[Plain, SslQuorum, Logins, Roles]),
     ("0.4.0/zoo_cfg/nightly_jobs.sh", &[Plain, SslQuorum]),
     ("0.5.0/zoo_cfg/own_machine.sh", &[Plain, SslQuorum, Logins, Roles]),
+    ("0.6.0/zoo_cfg/probes.sh", &[Plain, SslQuorum]),
 ];
 
 fn run(script: &str, security: Security, program: &Path) {
