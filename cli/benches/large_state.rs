@@ -25,6 +25,8 @@ const READ_INTERVAL: Duration = Duration::from_millis(2);
 const CHECKPOINTS_PER_NODE: u64 = 2;
 
 trait Map: Clone + Default + Debug + Serialize + DeserializeOwned + Send + 'static {
+    const IS_PERSISTENT: bool = false;
+
     fn set(&mut self, key: u32, value: String);
 }
 
@@ -35,6 +37,8 @@ impl Map for HashMap<u32, String> {
 }
 
 impl Map for rpds::RedBlackTreeMapSync<u32, String> {
+    const IS_PERSISTENT: bool = true;
+
     fn set(&mut self, key: u32, value: String) {
         self.insert_mut(key, value);
     }
@@ -51,6 +55,7 @@ enum Command {
 
 impl<T: Map> Machine for Table<T> {
     const NAME: &'static str = "table";
+    const CLONE_IS_SNAPSHOT: bool = T::IS_PERSISTENT;
     type Command = Command;
     type Response = ();
 
@@ -109,7 +114,7 @@ fn measure<T: Map>(name: &str, entry_bytes: u32) -> Result<(), Box<dyn Error>> {
                 let _ = handles[0].propose(command).wait();
             })
         });
-        // A local read waits only for the event loop of its node.
+        // A local read waits only for its own node.
         let readers = Vec::from_iter(handles.iter().map(|handle| {
             let read = move || handle.read_local(|_| ()).wait().expect("the node runs");
             scope.spawn(move || longest_call(is_done, READ_INTERVAL, read))

@@ -8,7 +8,8 @@
 //! | retry safely | the same id from [`new_proposal_id`] in each attempt |
 //! | read | a `Request::Read` with the query `()`, and after its reply `replica.app().machine().get()` |
 //! | notice a state that cannot be saved | `Replica::save_error` |
-//! | keep checkpoints off the replica's thread | `Replica::delegate_jobs` and `Replica::take_job` |
+//! | keep checkpoints off the replica's thread | `Replica::delegate_jobs`, `Replica::allow_lending` and `Replica::take_job` |
+//! | save the state before a stop | `Replica::final_checkpoint` |
 //! | survive deeply nested states | threads with a stack of [`STACK_BYTES`] |
 //!
 //! ```

@@ -1,5 +1,6 @@
 //! Turns a [`Machine`] into the core's [`Application`], whose jobs encode and decode the state.
 
+use crate::encoding::{Encoded, Encoding, encode};
 use crate::machine::Machine;
 use crate::state::{MachineState, NoResponse};
 use crate::task::Task;
@@ -12,13 +13,15 @@ use zabkeeper_core::types::{ConnId, Digest, EntryMeta, Payload, Revision};
 use zabkeeper_core::zab::{ItemChange, SnapshotItem};
 
 type Inner<M> = StateMachineApp<MachineState<M>>;
-type Encoding<M> = Task<MachineState<M>, Result<Vec<SnapshotItem>, SaveError>>;
+type Loan<M> = Task<MachineState<M>, (MachineState<M>, Encoded)>;
 type Decoding<M> = Task<(Inner<M>, Revision), Result<Inner<M>, LoadError>>;
 
 /// The [`Application`] that replicates the machine `M`. [`Application::empty`] creates it, and
 /// `From<MachineState<M>>` begins with another state.
 ///
-/// A checkpoint or snapshot clones the machine. A [`Job`] then encodes the clone, and decodes the
+/// For a checkpoint or snapshot, a [`Job`] encodes a clone of the machine if
+/// [`Machine::CLONE_IS_SNAPSHOT`] is set, or else borrows the machine if the runtime has called
+/// `Replica::allow_lending`. Without either, the machine is encoded at once. A job then decodes the
 /// result for a test, so that the log is never given up for bytes that cannot be read.
 ///
 /// # Panics
@@ -27,6 +30,9 @@ type Decoding<M> = Task<(Inner<M>, Revision), Result<Inner<M>, LoadError>>;
 #[derive(Clone, Debug, Default)]
 pub struct MachineApp<M> {
     inner: Inner<M>,
+    allows_lending: bool,
+    /// The job that has the state. It must return it even if nobody wants its bytes any more.
+    loan: Option<Loan<M>>,
     checkpoint: Option<Encoding<M>>,
     snapshots: BTreeMap<ConnId, Encoding<M>>,
     decoding: Option<Decoding<M>>,
@@ -36,14 +42,27 @@ pub struct MachineApp<M> {
 
 impl<M: Machine> MachineApp<M> {
     /// The current state. [`MachineState::get`] returns the machine in it.
+    ///
+    /// # Panics
+    /// While a job has borrowed the state, which happens only after `Replica::allow_lending`.
     pub const fn machine(&self) -> &MachineState<M> {
+        assert!(self.loan.is_none(), "a job has borrowed the state");
         self.inner.machine()
     }
 
     fn begin_encoding(&self) -> Encoding<M> {
-        Task::new(self.machine().clone(), |state| {
-            state.into_verified_bytes().map(|bytes| Inner::<M>::split_into_items(&bytes))
-        })
+        if M::CLONE_IS_SNAPSHOT {
+            Encoding::of_clone(self.machine())
+        } else if self.allows_lending {
+            // The state stays until the job is taken, because the reads of this step still need it.
+            Encoding::Waiting
+        } else {
+            Encoding::verifying(encode(self.machine()))
+        }
+    }
+
+    fn encodings_mut(&mut self) -> impl Iterator<Item = &mut Encoding<M>> {
+        self.checkpoint.iter_mut().chain(self.snapshots.values_mut())
     }
 
     fn is_saved(poll: Poll<Result<(), SaveError>>) -> bool {
@@ -98,9 +117,44 @@ impl<M: Machine> Application for MachineApp<M> {
         self.inner.digest()
     }
 
+    fn on_new_epoch(&mut self) {
+        self.inner.machine_mut().response_digest.on_new_epoch();
+    }
+
+    fn response_digests(&self, applied: Revision) -> BTreeMap<Revision, Digest> {
+        self.inner.machine().response_digest.by_revision(applied)
+    }
+
+    fn allow_lending(&mut self) {
+        self.allows_lending = true;
+    }
+
+    fn is_state_lent(&self) -> bool {
+        let mut encodings = self.checkpoint.iter().chain(self.snapshots.values());
+        self.loan.is_some() || encodings.any(|encoding| matches!(encoding, Encoding::Waiting))
+    }
+
+    fn reclaim_state(&mut self) {
+        let Some((state, encoded)) = self.loan.as_ref().and_then(Task::take_output) else { return };
+        self.loan = None;
+        *self.inner.machine_mut() = state;
+        for encoding in self.encodings_mut() {
+            if matches!(encoding, Encoding::Waiting) {
+                *encoding = Encoding::verifying(encoded.clone());
+            }
+        }
+    }
+
     fn take_job(&mut self) -> Option<Job> {
-        let mut encodings = self.checkpoint.iter_mut().chain(self.snapshots.values_mut());
-        encodings.find_map(Task::take_job).or_else(|| self.decoding.as_mut()?.take_job())
+        if self.loan.is_none() && self.is_state_lent() {
+            let loan = Task::new(self.inner.machine_mut().lend(), |state| {
+                let encoded = encode(&state);
+                (state, encoded)
+            });
+            return self.loan.insert(loan).take_job();
+        }
+        let job = self.encodings_mut().find_map(Encoding::take_job);
+        job.or_else(|| self.decoding.as_mut()?.take_job())
     }
 
     fn begin_checkpoint(&mut self) {
@@ -115,7 +169,7 @@ impl<M: Machine> Application for MachineApp<M> {
     }
 
     fn read_checkpoint(&mut self, max: usize) -> (Vec<ItemChange>, bool) {
-        if let Some(job) = self.checkpoint.as_mut().and_then(Task::take_job) {
+        if let Some(job) = self.checkpoint.as_mut().and_then(Encoding::take_job) {
             job();
         }
         if !Self::is_saved(self.poll_checkpoint()) {
@@ -136,7 +190,7 @@ impl<M: Machine> Application for MachineApp<M> {
     }
 
     fn read_snapshot(&mut self, id: ConnId, max_bytes: usize) -> (Vec<SnapshotItem>, bool) {
-        if let Some(job) = self.snapshots.get_mut(&id).and_then(Task::take_job) {
+        if let Some(job) = self.snapshots.get_mut(&id).and_then(Encoding::take_job) {
             job();
         }
         if !Self::is_saved(self.poll_snapshot(id)) {

@@ -5,8 +5,10 @@
 pub mod adapter;
 mod app;
 mod cbor;
+mod encoding;
 mod machine;
 mod proposal;
+mod response_digest;
 mod responses;
 mod state;
 mod task;

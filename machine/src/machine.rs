@@ -8,8 +8,8 @@ use zabkeeper_core::types::EntryMeta;
 /// A state that every node holds in memory, and changes by the same commands in the same order.
 ///
 /// [`Default`] must return the state before the first command. The state, commands and responses
-/// are stored as CBOR, so all their fields must survive serialization. A checkpoint clones the
-/// state while the node does nothing else, so a large state should be cheap to clone.
+/// are stored as CBOR, so all their fields must survive serialization. The calls on a node wait
+/// while it encodes the state for a checkpoint, unless you set [`Machine::CLONE_IS_SNAPSHOT`].
 ///
 /// A state cannot be saved if it contains one of the following:
 ///
@@ -42,6 +42,13 @@ pub trait Machine: Clone + Default + Debug + Serialize + DeserializeOwned + Send
     /// Identifies the application, with up to 64 ASCII letters, digits, `-`, `_` or `.`. A node
     /// refuses the directories and nodes of other applications, so the name must never change.
     const NAME: &'static str;
+    /// Promises that `apply` never changes an earlier clone. A node then encodes a clone for each
+    /// checkpoint, and serves meanwhile. It does nothing else during `clone`, so set this only if
+    /// that is cheap, as with persistent maps.
+    ///
+    /// **Never set it if clones share mutable data,** as with `Arc<Mutex<..>>`: a restart would apply
+    /// commands twice. `Simulation` checks the promise.
+    const CLONE_IS_SNAPSHOT: bool = false;
     /// A request to change the state.
     type Command: Serialize + DeserializeOwned;
     /// The result of a command. An invalid command should get an error as its response.

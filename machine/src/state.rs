@@ -1,12 +1,14 @@
 //! The replicated state: a [`Machine`], and the responses to its latest commands with ids.
 //!
-//! The serialized state is a version byte, the digest (8 bytes), the recent responses, and the
-//! machine as CBOR.
+//! The serialized state is a version byte, the digest (8 bytes), the recent responses, the
+//! machine as CBOR, and perhaps a [`ResponseDigest`].
 
 use crate::cbor::{self, LOAD_STACK_BYTES, SAVE_STACK_BYTES, panic_message};
 use crate::machine::Machine;
 use crate::proposal::{decode_command, take_number};
+use crate::response_digest::ResponseDigest;
 use crate::responses::{Lookup, RecentResponses};
+use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use zabkeeper_core::replica::{LoadError, SaveError, StateMachine};
 use zabkeeper_core::types::{Digest, Digester, EntryMeta, Revision};
@@ -35,6 +37,7 @@ pub struct MachineState<M> {
     /// Covers all commands and responses. A digest of the serialized machine would take long, and
     /// would depend on the order of its hash maps.
     digest: Digest,
+    pub(crate) response_digest: ResponseDigest,
 }
 
 impl<M> MachineState<M> {
@@ -44,12 +47,18 @@ impl<M> MachineState<M> {
             machine,
             responses: RecentResponses::forgotten_up_to(revision),
             digest: Digest::ZERO,
+            response_digest: ResponseDigest::default(),
         }
     }
 
     /// The machine.
     pub const fn get(&self) -> &M {
         &self.machine
+    }
+
+    /// The machine, without its responses.
+    pub fn into_machine(self) -> M {
+        self.machine
     }
 }
 
@@ -60,16 +69,21 @@ impl<M: Machine> MachineState<M> {
         bytes.extend(self.digest.get().to_be_bytes());
         self.responses.encode(&mut bytes);
         cbor::encode(&self.machine, &mut bytes).map_err(|error| error.to_string())?;
+        self.response_digest.encode(self.digest, &mut bytes);
         Ok(bytes)
     }
 
-    /// Serializes the state, and tests that this program can decode the result.
-    pub(crate) fn into_verified_bytes(self) -> Result<Vec<u8>, SaveError> {
-        let bytes = self.try_snapshot().map_err(SaveError::Unencodable)?;
-        // The decoded copy can then reuse the memory.
-        drop(self);
-        match Self::decode(&bytes, SAVE_STACK_BYTES) {
-            Ok(_) => Ok(bytes),
+    /// Moves the state out. Only the digests remain, which a status needs.
+    pub(crate) fn lend(&mut self) -> Self {
+        let response_digest = self.response_digest.clone();
+        let digests = Self { digest: self.digest, response_digest, ..Self::default() };
+        mem::replace(self, digests)
+    }
+
+    /// Tests that this program can decode a serialized state.
+    pub(crate) fn verify(bytes: &[u8]) -> Result<(), SaveError> {
+        match Self::decode(bytes, SAVE_STACK_BYTES) {
+            Ok(_) => Ok(()),
             Err(LoadError::Undecodable { reason, .. }) => Err(SaveError::Undecodable(reason)),
             Err(error) => Err(SaveError::Undecodable(error.to_string())),
         }
@@ -84,7 +98,9 @@ impl<M: Machine> MachineState<M> {
         let (digest, responses) = head.ok_or(LoadError::Malformed(DESCRIPTION))?;
         let machine = cbor::decode(bytes, max_stack_bytes)
             .map_err(|error| LoadError::Undecodable { name: M::NAME, reason: error.to_string() })?;
-        Ok(Self { machine, responses, digest: Digest::new(digest) })
+        let digest = Digest::new(digest);
+        let response_digest = ResponseDigest::decode(digest, bytes).unwrap_or_default();
+        Ok(Self { machine, responses, digest, response_digest })
     }
 
     pub(crate) fn may_grow(&self, bytes: &[u8]) -> bool {
@@ -134,6 +150,7 @@ impl<M: Machine> StateMachine for MachineState<M> {
         let sum =
             encoded.iter().map(|byte| (u64::from(*byte) + 1).pow(3)).fold(0, u64::wrapping_add);
         self.digest = Digester::after(self.digest).bytes(bytes).number(sum).finish();
+        self.response_digest.add(meta.revision, sum);
         Ok(response)
     }
 

@@ -4,10 +4,11 @@ use crate::{EntryMeta, Machine, ProposalId, Revision, WallTime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{LoadError, SaveError, StateMachine};
-use zabkeeper_core::types::Digest;
+use zabkeeper_core::types::{ConnId, Digest};
 
 /// Counts how often each pair was sent. The response has all counts.
 #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
@@ -276,4 +277,126 @@ fn checkpoint_has_the_state_at_its_beginning_also_for_a_clone_of_the_application
         loaded.finish_load(Revision::ZERO).unwrap();
         assert!(is_last && loaded.machine().get().applied == 1);
     }
+}
+
+/// Counts its commands in a place that its clones share.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(from = "u32", into = "u32")]
+struct Shared(Arc<Mutex<u32>>);
+
+impl From<u32> for Shared {
+    fn from(count: u32) -> Self {
+        Self(Arc::new(Mutex::new(count)))
+    }
+}
+
+impl From<Shared> for u32 {
+    fn from(shared: Shared) -> Self {
+        *shared.0.lock().unwrap()
+    }
+}
+
+impl Machine for Shared {
+    const NAME: &'static str = "shared";
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: EntryMeta, (): ()) {
+        *self.0.lock().unwrap() += 1;
+    }
+}
+
+fn increment(app: &mut MachineApp<Shared>) {
+    app.apply(EntryMeta::default(), &encode_command(None, &()).unwrap()).unwrap();
+}
+
+fn count_in_snapshot(app: &mut MachineApp<Shared>, id: ConnId) -> u32 {
+    let mut loaded = MachineApp::<Shared>::empty();
+    for item in app.read_snapshot(id, usize::MAX).0 {
+        loaded.load(&item.key, &item.value).unwrap();
+    }
+    loaded.finish_load(Revision::ZERO).unwrap();
+    loaded.machine().get().clone().into()
+}
+
+#[test]
+fn runtime_that_does_not_lend_keeps_its_machine_and_gets_an_exact_snapshot() {
+    let mut app = MachineApp::<Shared>::empty();
+    increment(&mut app);
+    app.open_snapshot(ConnId::new(1));
+    let job = app.take_job().unwrap();
+    increment(&mut app);
+    assert_eq!(*app.machine().get().0.lock().unwrap(), 2);
+    job();
+    assert_eq!(count_in_snapshot(&mut app, ConnId::new(1)), 1);
+}
+
+#[test]
+fn lent_machine_returns_although_its_snapshot_was_closed_and_serves_a_later_one() {
+    let [closed, later] = [1, 2].map(ConnId::new);
+    let mut app = MachineApp::<Shared>::empty();
+    app.allow_lending();
+    increment(&mut app);
+    let digest = app.digest();
+    app.open_snapshot(closed);
+    let job = app.take_job().unwrap();
+    app.close_snapshot(closed);
+    app.reclaim_state();
+    assert!(app.is_state_lent() && app.digest() == digest);
+    app.open_snapshot(later);
+    job();
+    app.reclaim_state();
+    assert!(!app.is_state_lent());
+    increment(&mut app);
+    assert_eq!(count_in_snapshot(&mut app, later), 1);
+}
+
+#[test]
+fn response_digest_survives_a_snapshot_and_ignores_the_order_of_a_hash_map() {
+    let mut state = MachineState::<Pairs>::default();
+    for number in 1..30 {
+        if number % 10 == 1 {
+            state.response_digest.on_new_epoch();
+        }
+        let (mut restored, at) = (copy(&state), Revision::new(number.into()));
+        let digests = [&mut state, &mut restored].map(|state| {
+            apply(state, at.get(), None, (number, 1)).unwrap();
+            state.response_digest.by_revision(at)[&at]
+        });
+        assert_eq!(digests[0], digests[1]);
+    }
+}
+
+#[test]
+fn state_of_an_earlier_release_lacks_only_the_response_digest_until_the_next_epoch() {
+    let [mut old, mut new] = [(); 2].map(|()| MachineState::<Filler>::default());
+    new.response_digest.on_new_epoch();
+    for state in [&mut old, &mut new] {
+        apply(state, 1, None, 1).unwrap();
+    }
+    assert!(new.snapshot().starts_with(&old.snapshot()));
+    let mut upgraded = copy(&old);
+    assert!(upgraded.response_digest.by_revision(Revision::new(1)).is_empty());
+    let digests = [&mut upgraded, &mut new].map(|state| {
+        state.response_digest.on_new_epoch();
+        apply(state, 3, None, 1).unwrap();
+        state.response_digest.by_revision(Revision::new(3))
+    });
+    assert!(digests[0] == digests[1] && !digests[0].is_empty());
+}
+
+#[test]
+fn nodes_at_different_revisions_have_a_response_digest_to_compare() {
+    let digests = |first_command, last| {
+        let mut state = MachineState::<Filler>::default();
+        state.response_digest.on_new_epoch();
+        apply(&mut state, 1, None, first_command).unwrap();
+        for revision in 2..=last {
+            apply(&mut state, revision, None, 0).unwrap();
+        }
+        state.response_digest.by_revision(Revision::new(last))
+    };
+    let common = Revision::new(512);
+    assert_eq!(digests(1, 700)[&common], digests(1, 999)[&common]);
+    assert_ne!(digests(1, 700)[&common], digests(2, 999)[&common]);
 }

@@ -4,9 +4,10 @@ use crate::client::{mode_from_wire, mode_to_wire};
 use crate::frame::{self, Frame, Kind};
 use crate::wire;
 use prost::Message as _;
+use std::collections::BTreeMap;
 use std::fmt;
 use zabkeeper_core::api::AccessMode;
-use zabkeeper_core::types::{Incarnation, NodeId};
+use zabkeeper_core::types::{Digest, Incarnation, NodeId, Revision};
 use zabkeeper_core::zab::Status;
 
 /// Which connections of a node must use TLS.
@@ -117,6 +118,8 @@ pub struct StatusDetails {
     pub checkpoint_error: String,
     /// True for an embedded node whose digest covers its state. False before 0.6.0.
     pub has_state_digest: bool,
+    /// Digests of the recent responses of an embedded node. Empty before 0.7.0.
+    pub response_digests: BTreeMap<Revision, Digest>,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -131,6 +134,10 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.takeover_report.clone_from(&details.takeover_report);
     status.checkpoint_error.clone_from(&details.checkpoint_error);
     status.has_state_digest = details.has_state_digest;
+    for (revision, digest) in &details.response_digests {
+        let sample = wire::ResponseDigest { revision: revision.get(), digest: digest.get() };
+        status.response_digests.push(sample);
+    }
     if details.access_mode != AccessMode::Off {
         status.access_mode = mode_to_wire(details.access_mode);
     }
@@ -160,6 +167,11 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         takeover_report: status.takeover_report,
         checkpoint_error: status.checkpoint_error,
         has_state_digest: status.has_state_digest,
+        response_digests: status
+            .response_digests
+            .iter()
+            .map(|sample| (Revision::new(sample.revision), Digest::new(sample.digest)))
+            .collect(),
     };
     Some((Incarnation::new(status.incarnation), details))
 }
@@ -272,6 +284,7 @@ mod tests {
                 takeover_report: "{}".into(),
                 checkpoint_error: "checkpoint".into(),
                 has_state_digest: true,
+                response_digests: [(Revision::new(3), Digest::new(4))].into(),
             };
             let mut bytes = Vec::new();
             encode_status(1, &status(), &details, &mut bytes);

@@ -6,6 +6,7 @@ use crate::types::{
 };
 use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -306,6 +307,29 @@ pub trait Application: Clone + fmt::Debug {
 
     /// The digest of the current state. Equal states have equal digests.
     fn digest(&self) -> Digest;
+
+    /// Called before the first entry of each epoch, and so at the same positions on every replica.
+    fn on_new_epoch(&mut self) {}
+
+    /// A few digests of recent responses, each with the revision at which it was taken. Tools warn
+    /// if two nodes have different digests for one revision. The state is at `applied`.
+    fn response_digests(&self, _applied: Revision) -> BTreeMap<Revision, Digest> {
+        BTreeMap::new()
+    }
+
+    /// Permits the application to lend its state to jobs. See
+    /// [`Replica::allow_lending`](super::Replica::allow_lending).
+    fn allow_lending(&mut self) {}
+
+    /// True from the beginning of a checkpoint or snapshot whose job needs the state itself, until
+    /// [`Application::reclaim_state`] gets it back. Meanwhile, the replica passes no commands or
+    /// queries to any method. The digest must remain available.
+    fn is_state_lent(&self) -> bool {
+        false
+    }
+
+    /// Takes the state back if the job that has borrowed it has ended.
+    fn reclaim_state(&mut self) {}
 
     /// Hands out work that [`Application::begin_checkpoint`], [`Application::open_snapshot`] or
     /// [`Application::prepare_finish_load`] has left. Until that job has ended, the matching `poll_`

@@ -1,7 +1,7 @@
 //! What a replica remembers about the jobs of its application.
 
 use super::application::{Application, SaveError};
-use crate::types::{ConnId, Digest, Instant, Micros, Now};
+use crate::types::{ConnId, Digest, Instant, Micros, Now, Txid};
 use crate::zab::Position;
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,10 @@ pub(super) const CHECKPOINT_RETRY_DELAY: Micros = Micros::millis(60_000);
 pub(super) struct JobState {
     /// See [`Replica::delegate_jobs`](super::Replica::delegate_jobs).
     pub(super) is_delegated: bool,
+    /// See [`Replica::allow_lending`](super::Replica::allow_lending).
+    pub(super) allows_lending: bool,
+    /// The position of the last checkpoint that the application has prepared since the start.
+    pub(super) last_prepared: Txid,
     /// The position and digest of the checkpoint that cannot be read yet.
     pub(super) checkpoint: Option<(Position, Digest)>,
     /// The digest and size of each snapshot that cannot be announced to its follower yet.
@@ -45,6 +49,7 @@ impl JobState {
             && let Some(job) = app.take_job()
         {
             job();
+            app.reclaim_state();
         }
     }
 }

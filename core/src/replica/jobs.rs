@@ -4,7 +4,7 @@
 use super::Replica;
 use super::application::{Application, Job, SaveError};
 use crate::types::{ConnId, Now};
-use crate::zab::{Actions, Event, Position};
+use crate::zab::{Actions, Event, Position, Upcall};
 use alloc::vec::Vec;
 use core::mem;
 use core::task::Poll;
@@ -14,6 +14,17 @@ impl<A: Application> Replica<A> {
     /// after its inputs. By default, the replica runs them within its steps.
     pub const fn delegate_jobs(&mut self) {
         self.jobs.is_delegated = true;
+    }
+
+    /// Lets the application lend its state to a job, which saves a copy of it. Commands and reads
+    /// then wait for that job, while heartbeats, elections and flushes go on.
+    ///
+    /// The runtime must process the replies of a step before it calls [`Replica::take_job`]. After
+    /// that call, it must not look at the state while [`Application::is_state_lent`] is true. It
+    /// should also hold back new requests meanwhile, because the replica refuses them as busy.
+    pub fn allow_lending(&mut self) {
+        self.jobs.allows_lending = true;
+        self.app.allow_lending();
     }
 
     /// The next job to run on another thread. Pass an [`Event::Tick`] when it has ended.
@@ -33,10 +44,17 @@ impl<A: Application> Replica<A> {
     pub(super) fn report_job_progress(&mut self, now: Now, actions: &mut Actions) {
         let is_loading =
             self.incoming_snapshot.as_ref().is_some_and(|incoming| incoming.stage.is_some());
-        if self.jobs.checkpoint.is_some() || is_loading {
+        if self.jobs.checkpoint.is_some() || is_loading || self.app.is_state_lent() {
             self.node.handle(now, Event::StateProgress(0), actions);
         }
-        for &conn in self.jobs.snapshots.keys() {
+        let mut waiting = Vec::from_iter(self.jobs.snapshots.keys().copied());
+        if self.app.is_state_lent() {
+            waiting.extend(self.pending_upcalls.iter().filter_map(|upcall| match upcall {
+                Upcall::OpenSnapshot(conn) => Some(*conn),
+                _ => None,
+            }));
+        }
+        for conn in waiting {
             let empty_part = Event::SnapshotRead { conn, items: Vec::new(), last: false };
             self.node.handle(now, empty_part, actions);
         }
@@ -75,6 +93,7 @@ impl<A: Application> Replica<A> {
             Poll::Ready(Ok(())) => {
                 self.jobs.checkpoint = None;
                 self.active_checkpoint = Some(checkpoint);
+                self.jobs.last_prepared = checkpoint.0.txid;
                 self.jobs.clear_error();
                 self.restart_failed_snapshots(now, actions);
             }

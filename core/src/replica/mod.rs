@@ -6,6 +6,7 @@ pub mod application;
 mod backup;
 mod cancel;
 mod dedup;
+mod final_checkpoint;
 mod incoming_snapshot;
 mod inputs;
 mod job_state;
@@ -178,6 +179,7 @@ impl<A: Application> Replica<A> {
         }
         if is_tick {
             self.report_job_progress(now, &mut actions);
+            self.app.reclaim_state();
         }
         match input {
             Input::Event(event) => {
@@ -193,6 +195,11 @@ impl<A: Application> Replica<A> {
                     mutant!(ReportAfterRequests, self.queue_keepalive_reports(now, *conn) => ());
                 }
                 self.node.handle(now, event, &mut actions);
+            }
+            Input::Requests(requests) if self.app.is_state_lent() => {
+                for request in requests {
+                    out.reply(request.ticket, ReplicaResult::Refused(RefuseReason::Busy));
+                }
             }
             Input::Requests(requests) => self.submit_requests(now, requests, &mut actions),
         }
@@ -287,7 +294,8 @@ impl<A: Application> Replica<A> {
     /// committed entries.
     pub fn deadline(&self) -> Option<Instant> {
         let is_checkpointing = self.active_checkpoint.is_some() && !self.checkpoints_paused;
-        if is_checkpointing || !self.deferred_reads.is_empty() || !self.pending_upcalls.is_empty() {
+        let has_calls = !self.deferred_reads.is_empty() || !self.pending_upcalls.is_empty();
+        if is_checkpointing || (has_calls && !self.app.is_state_lent()) {
             return Some(Instant::default());
         }
         Instant::earliest([self.node.deadline(), self.next_leader_step_at])

@@ -91,6 +91,12 @@ impl<M: StateMachine> StateMachineApp<M> {
         &self.machine
     }
 
+    /// The current state, for an application that wraps this one. Replicas differ unless they all
+    /// make the same changes.
+    pub const fn machine_mut(&mut self) -> &mut M {
+        &mut self.machine
+    }
+
     /// Like [`Application::begin_checkpoint`], for a state that was serialized elsewhere.
     pub fn begin_checkpoint_with(&mut self, items: Vec<SnapshotItem>) {
         let chunk_count = items.len() as u64;

@@ -18,7 +18,7 @@ impl<A: Application> Replica<A> {
         self.pending_upcalls
             .front()
             .and_then(command_of)
-            .is_some_and(|command| self.app.is_slow_to_apply(command))
+            .is_some_and(|command| !self.app.is_state_lent() && self.app.is_slow_to_apply(command))
     }
 
     /// Makes the requested calls to the application, in order, until a limit is reached.
@@ -46,6 +46,7 @@ impl<A: Application> Replica<A> {
             };
         }
         while self.budget.read_cost > 0
+            && !self.app.is_state_lent()
             && let Some(request_id) = self.deferred_reads.pop_front()
         {
             self.reply_to_read(request_id, out);
@@ -85,6 +86,7 @@ impl<A: Application> Replica<A> {
         self.queue_upcalls(actions);
         // A step reads at most one part of an outgoing snapshot.
         while !has_read_snapshot
+            && !self.app.is_state_lent()
             && self.budget.apply_cost > 0
             && self.budget.apply_bytes > 0
             && !self.is_blocked_by_ordered_read()
@@ -123,7 +125,7 @@ impl<A: Application> Replica<A> {
     }
 
     /// Reads the next part of a checkpoint, if one is in progress, and passes it to the runtime.
-    fn continue_checkpoint(&mut self, max_elements: usize, actions: &mut Actions) {
+    pub(super) fn continue_checkpoint(&mut self, max_elements: usize, actions: &mut Actions) {
         if self.node.is_halted() {
             // A halted node must not output any more actions.
             self.active_checkpoint = None;
@@ -143,7 +145,7 @@ impl<A: Application> Replica<A> {
 
     /// Makes one call to the application. Returns its result as an event, if the consensus node
     /// expects one.
-    fn run_upcall(
+    pub(super) fn run_upcall(
         &mut self,
         now: Now,
         upcall: Upcall,
@@ -198,6 +200,9 @@ impl<A: Application> Replica<A> {
             Upcall::FinishInstall => {
                 if let Some(incoming) = self.incoming_snapshot.take() {
                     self.app = incoming.app;
+                    if self.jobs.allows_lending {
+                        self.app.allow_lending();
+                    }
                     self.jobs.clear_error();
                     self.app.set_feature_level(incoming.header.membership.level());
                     self.applied_position = incoming.header.at;
@@ -220,6 +225,9 @@ impl<A: Application> Replica<A> {
         actions: &mut Actions,
         out: &mut Outputs<A>,
     ) {
+        if position.txid.epoch() != self.applied_position.txid.epoch() {
+            self.app.on_new_epoch();
+        }
         self.applied_position = position;
         let command = match body {
             EntryBody::Command(command) => command,

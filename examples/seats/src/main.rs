@@ -7,11 +7,13 @@ use zabkeeper_runtime_mio::Node;
 use zabkeeper_runtime_mio::config::ServerOptions;
 
 #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Seats {
     owners: HashMap<u32, String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 enum Command {
     Book(u32, String),
     Cancel(u32),
@@ -56,7 +58,8 @@ fn serve() -> Result<(), Box<dyn Error>> {
             (Some(seat), ["owner", _]) => {
                 seats.read(move |seats| format!("{:?}", seats.owners.get(&seat))).wait()
             }
-            _ => Ok("type book SEAT NAME, cancel SEAT or owner SEAT".to_owned()),
+            (_, ["stop"]) => return Ok(()),
+            _ => Ok("type book SEAT NAME, cancel SEAT, owner SEAT or stop".to_owned()),
         };
         println!("{line}: {}", result.unwrap_or_else(|error| error.to_string()));
     }

@@ -2246,6 +2246,9 @@ pub struct Status {
     /// Set by an embedded node whose digest covers its state. The digest of the tree always does.
     #[prost(bool, tag = "42")]
     pub has_state_digest: bool,
+    /// Digests of the recent responses of an embedded node. At one revision, all nodes should have the same.
+    #[prost(message, repeated, tag = "43")]
+    pub response_digests: ::prost::alloc::vec::Vec<ResponseDigest>,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }
@@ -2262,6 +2265,13 @@ pub mod status {
         #[prost(message, tag = "6")]
         Halted(super::Empty),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResponseDigest {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(fixed64, tag = "2")]
+    pub digest: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StorageStatus {

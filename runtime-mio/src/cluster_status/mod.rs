@@ -17,6 +17,7 @@ mod query;
 mod quorum;
 mod release;
 mod reports;
+mod responses;
 mod security;
 mod server_lines;
 mod session_clients;

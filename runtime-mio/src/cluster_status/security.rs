@@ -44,6 +44,7 @@ impl ClusterStatus {
         if !details.checkpoint_error.is_empty() {
             warnings.push(details.checkpoint_error.clone());
         }
+        warnings.extend(self.response_warning(status));
         if details.access_mode == AccessMode::LogOnly {
             warnings.extend(describe_zookeeper_lockout(details.zookeeper_clients_without_user));
         }

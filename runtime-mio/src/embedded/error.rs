@@ -20,7 +20,7 @@ pub enum CallError {
 pub enum Refusal {
     /// No leader with a majority of the voters has answered in time.
     NoLeader,
-    /// Too many calls are waiting.
+    /// Too many calls are waiting, or the time was up while the node encoded its state.
     Busy,
     /// The encoded command exceeds the limit, by default a little more than 1 MiB.
     TooLarge,

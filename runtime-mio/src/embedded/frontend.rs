@@ -17,13 +17,28 @@ use zabkeeper_core::replica::{ClientOutput, ClientRequest, Replica, Request};
 use zabkeeper_core::types::{Micros, RequestId};
 
 const SAVE_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(20);
+
+struct AcceptedCall<A: Application> {
+    is_write: bool,
+    deadline: Instant,
+    callback: Callback<A>,
+}
+
+impl<A: Application> AcceptedCall<A> {
+    /// Ends the call without a result from the replica, which may still apply a write.
+    fn abandon(self, refusal: Refusal) {
+        (self.callback)(Err(if self.is_write { CallError::Unknown } else { refusal.into() }));
+    }
+}
 
 pub(super) struct EmbeddedFrontend<A: Application> {
     queue: Arc<CallQueue<A>>,
     operators: OperatorPort,
     requests: Vec<ClientRequest<A::Query>>,
-    /// The calls that the replica has, or gets next. True marks a write.
-    callbacks: FxHashMap<RequestId, (bool, Callback<A>)>,
+    /// The calls that the replica has, or gets next.
+    callbacks: FxHashMap<RequestId, AcceptedCall<A>>,
+    next_expiry_at: Instant,
     last_ticket: u64,
     published: (NodeState, bool),
     /// `None` while the state can be saved.
@@ -37,9 +52,25 @@ impl<A: Application> EmbeddedFrontend<A> {
             operators: OperatorPort::default(),
             requests: Vec::new(),
             callbacks: FxHashMap::default(),
+            next_expiry_at: Instant::now(),
             last_ticket: 0,
             published: Default::default(),
             save_error_logged_at: None,
+        }
+    }
+
+    /// Ends the calls whose time is up. The replica answers none while a job has its state.
+    fn expire_calls(&mut self) {
+        let now = Instant::now();
+        if now < self.next_expiry_at {
+            return;
+        }
+        self.next_expiry_at = now + EXPIRY_INTERVAL;
+        for call in self.queue.take_expired_calls(now) {
+            (call.callback)(Err(Refusal::Busy.into()));
+        }
+        for (_, call) in self.callbacks.extract_if(|_, call| call.deadline <= now) {
+            call.abandon(Refusal::Busy);
         }
     }
 
@@ -65,14 +96,18 @@ impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
     }
 
     fn process_inbox(&mut self, cx: &mut AppContext<A>) {
-        let (calls, now) = (self.queue.take_calls(), Instant::now());
+        // Calls wait for the state in the queue, because that limits their number and size.
+        let is_lent = cx.replica.app().is_state_lent();
+        let calls = if is_lent { Vec::new() } else { self.queue.take_calls() };
+        let now = Instant::now();
         cx.telemetry.metrics().add(Counter::ClientRequests, calls.len() as u64);
         for Call { request, deadline, callback } in calls {
             self.last_ticket += 1;
             let ticket = RequestId::new(self.last_ticket);
+            let is_write = matches!(request, Request::Write(_));
+            self.callbacks.insert(ticket, AcceptedCall { is_write, deadline, callback });
             let timeout = deadline.saturating_duration_since(now).as_micros();
             let deadline = cx.now.at.after(Micros::new(timeout as u64));
-            self.callbacks.insert(ticket, (matches!(request, Request::Write(_)), callback));
             self.requests.push(ClientRequest { ticket, deadline, request });
         }
         for observer in self.queue.take_observers() {
@@ -90,7 +125,9 @@ impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
 
     fn on_output(&mut self, replica: &Replica<A>, output: ClientOutput<A>, _: &[A::Effect]) {
         let Some((ticket, result)) = output.into_reply() else { return };
-        let Some((is_write, callback)) = self.callbacks.remove(&ticket) else { return };
+        let Some(AcceptedCall { is_write, callback, .. }) = self.callbacks.remove(&ticket) else {
+            return;
+        };
         callback(match to_call_result(result) {
             Ok(response) => Ok((replica, response)),
             Err(CallError::Unknown) if !is_write => Err(Refusal::NoLeader.into()),
@@ -114,6 +151,9 @@ impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
     fn end_iteration(&mut self, cx: &mut AppContext<A>) {
         self.publish(cx);
         self.log_save_error(cx);
+        if cx.replica.app().is_state_lent() {
+            self.expire_calls();
+        }
     }
 
     fn begin_shutdown(&mut self) {
@@ -121,7 +161,7 @@ impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
     }
 
     fn is_drained(&self) -> bool {
-        self.callbacks.is_empty()
+        self.callbacks.is_empty() && !self.queue.has_calls()
     }
 }
 
@@ -129,11 +169,12 @@ impl<A: Application + 'static> Frontend<A> for EmbeddedFrontend<A> {
 impl<A: Application> Drop for EmbeddedFrontend<A> {
     fn drop(&mut self) {
         self.queue.close();
+        drop(self.queue.take_calls());
         for request in &self.requests {
             self.callbacks.remove(&request.ticket);
         }
-        for (_, (is_write, callback)) in self.callbacks.drain() {
-            callback(Err(if is_write { CallError::Unknown } else { Refusal::Stopped.into() }));
+        for (_, call) in self.callbacks.drain() {
+            call.abandon(Refusal::Stopped);
         }
     }
 }

@@ -148,7 +148,7 @@ impl<M: Machine> NodeHandle<M> {
     }
 
     /// Asks the node to stop. A leader first hands over its role, and the node then waits up to a
-    /// second for the results of its calls.
+    /// second for the results of its calls. Finally, it writes a checkpoint.
     pub fn stop(&self) {
         self.0.stop();
     }

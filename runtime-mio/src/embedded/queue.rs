@@ -36,6 +36,15 @@ pub(super) struct Call<A: Application> {
     pub(super) callback: Callback<A>,
 }
 
+impl<A: Application> Call<A> {
+    fn command_bytes(&self) -> usize {
+        match &self.request {
+            Request::Write(command) => command.len(),
+            Request::Read { .. } => 0,
+        }
+    }
+}
+
 pub(super) struct CallQueue<A: Application> {
     limits: Limits,
     inner: Mutex<Inner<A>>,
@@ -63,10 +72,7 @@ impl<A: Application> CallQueue<A> {
 
     /// Returns true if the event loop must be woken.
     pub(super) fn push(&self, call: Call<A>) -> bool {
-        let bytes = match &call.request {
-            Request::Write(command) => command.len(),
-            Request::Read { .. } => 0,
-        };
+        let bytes = call.command_bytes();
         let mut inner = lock(&self.inner);
         let refusal = if bytes > self.limits.command_bytes {
             Refusal::TooLarge
@@ -86,10 +92,21 @@ impl<A: Application> CallQueue<A> {
         false
     }
 
+    pub(super) fn has_calls(&self) -> bool {
+        !lock(&self.inner).calls.is_empty()
+    }
+
     pub(super) fn take_calls(&self) -> Vec<Call<A>> {
         let mut inner = lock(&self.inner);
         inner.command_bytes = 0;
         mem::take(&mut inner.calls)
+    }
+
+    pub(super) fn take_expired_calls(&self, now: Instant) -> Vec<Call<A>> {
+        let mut inner = lock(&self.inner);
+        let expired = Vec::from_iter(inner.calls.extract_if(.., |call| call.deadline <= now));
+        inner.command_bytes -= expired.iter().map(Call::command_bytes).sum::<usize>();
+        expired
     }
 
     /// Drops `observer` if the event loop has ended, or has left too many unanswered.
@@ -134,12 +151,12 @@ impl<A: Application> CallQueue<A> {
         }
     }
 
-    /// Refuses the queued calls, and all later ones.
+    /// Refuses all later calls.
     pub(super) fn close(&self) {
         let mut inner = lock(&self.inner);
         inner.is_closed = true;
         inner.observers.clear();
-        let unanswered = (mem::take(&mut inner.calls), mem::take(&mut inner.watchers));
+        let unanswered = mem::take(&mut inner.watchers);
         drop(inner);
         drop(unanswered);
     }

@@ -31,7 +31,7 @@ use super::node_tls::{self, TlsWatcher};
 use super::peer::handler::PeerHandler;
 use super::port_handler::PortHandler;
 use super::ports::{self, PORT_SPECS, Port, PortSpec, handler_specs};
-use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage};
+use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage, enqueue_final_checkpoint};
 use crate::event_log::halt_level;
 use crate::metrics::Counter;
 use crate::net::PortClass;
@@ -126,6 +126,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
     pub(super) fn with_job_thread(mut self, jobs: Option<JobThread>) -> Self {
         if jobs.is_some() {
             self.cx.replica.delegate_jobs();
+            self.cx.replica.allow_lending();
         }
         Self { jobs, ..self }
     }
@@ -147,13 +148,18 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             }
         };
         self.flush_final_replies();
-        let Self { mut cx, listeners, handlers, disk, inbox, .. } = self;
+        let Self { mut cx, listeners, handlers, mut disk, inbox, jobs, .. } = self;
         // Close the connections first, because the storage threads may take minutes to finish on a
         // slow disk.
         drop((listeners, handlers, inbox, cx.handshakes.take()));
         if matches!(reason, ExitReason::Halted(HaltReason::StateStoreStalled)) {
             // The storage thread hangs, so do not wait for it.
             return reason;
+        }
+        if F::RUNS_USER_CODE && matches!(reason, ExitReason::Stopped) {
+            disk.submit_pending(&cx);
+            drop(jobs);
+            enqueue_final_checkpoint(&mut cx, &mut disk);
         }
         match (reason, disk.stop(&cx)) {
             (ExitReason::Stopped, Some(failure)) => ExitReason::StorageFailed(failure),
@@ -170,8 +176,11 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             self.check_tls();
             self.handlers.clients.process_inbox(&mut self.cx);
             self.process_inbox();
-            if self.jobs.as_ref().is_some_and(JobThread::take_ended) {
+            if F::RUNS_USER_CODE && self.jobs.as_ref().is_some_and(JobThread::take_ended) {
                 self.handle_event(Event::Tick);
+                // The calls that have waited for the state come before the next job can borrow it.
+                self.handlers.clients.process_inbox(&mut self.cx);
+                self.submit_requests();
             }
         }
         if self.cx.handshakes.is_some() {
@@ -383,6 +392,9 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
 
     /// Passes the requests of this iteration to the node.
     fn submit_requests(&mut self) {
+        if self.cx.replica.app().is_state_lent() {
+            return;
+        }
         self.handlers.clients.report_keepalives(&mut self.cx);
         let cancelled = self.handlers.clients.take_cancelled_requests();
         if !cancelled.is_empty() {
@@ -432,11 +444,6 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             }
         }
         self.outputs.actions = actions;
-        while let Some(jobs) = &self.jobs
-            && let Some(job) = self.cx.replica.take_job()
-        {
-            jobs.submit(job);
-        }
         self.cx.telemetry.count_entries(self.cx.replica.node(), self.cx.replica.applied_revision());
         let Outputs { news: client_outputs, effects, .. } = &mut self.outputs;
         for output in client_outputs.drain(..) {
@@ -444,6 +451,12 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
         }
         effects.clear();
         effects.shrink_to(MAX_IDLE_EFFECT_CAPACITY);
+        // A job may borrow the state, so the reads above must come first.
+        while let Some(jobs) = &self.jobs
+            && let Some(job) = self.cx.replica.take_job()
+        {
+            jobs.submit(job);
+        }
     }
 
     fn execute_action(&mut self, action: Action) {

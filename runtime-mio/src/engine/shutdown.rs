@@ -1,6 +1,11 @@
 //! The stages through which a node passes after a stop request.
 
+use super::disk::DiskQueue;
+use super::frontend::AppContext;
+use crate::storage::StorageCommand;
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{Instant, Micros};
+use zabkeeper_core::zab::Action;
 
 /// Maximum time for which a stopping server waits for pending replies.
 const DRAIN_TIMEOUT: Micros = Micros::millis(1_000);
@@ -63,5 +68,29 @@ impl ClientDrain {
             return true;
         }
         !clients.has_pending_replies && (!clients.has_connections || self.linger_ends_at <= now)
+    }
+}
+
+/// Saves the state of a user's application, whose next version may apply commands differently. The
+/// event loop and all jobs must have ended.
+pub(super) fn enqueue_final_checkpoint<A: Application>(
+    cx: &mut AppContext<A>,
+    disk: &mut DiskQueue,
+) {
+    for action in cx.replica.final_checkpoint(cx.now) {
+        match action {
+            Action::CheckpointPart { at, changes } => {
+                disk.enqueue(StorageCommand::CheckpointPart { at, changes });
+            }
+            Action::Checkpoint(checkpoint) => disk.enqueue(StorageCommand::Checkpoint(checkpoint)),
+            _ => {}
+        }
+    }
+    if let Some(error) = cx.replica.save_error() {
+        log::error!(
+            "{} stops without a checkpoint of its state, because {error}. Its next start applies \
+             the commands since the last checkpoint again",
+            cx.shared.node
+        );
     }
 }

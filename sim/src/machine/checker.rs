@@ -4,6 +4,7 @@ use super::text::{is_same, show, show_difference};
 use crate::panics::catch_as_violation;
 use crate::violation::{CheckResult, Violation, ensure};
 use std::fmt::Debug;
+use std::mem;
 use std::panic::Location;
 use std::sync::Arc;
 use zabkeeper_core::replica::{LoadError, StateMachine};
@@ -16,6 +17,7 @@ pub(super) const DETERMINISM_CHECK: &str = "apply is deterministic";
 pub(super) const DETERMINISM_ADVICE: &str =
     "Look for the order of a HashMap, statics, clocks, random numbers and skipped fields";
 pub(super) const SNAPSHOT_CHECK: &str = "a restored snapshot equals the state";
+const CLONE_CHECK: &str = "a clone is a snapshot";
 const RESPONSE_CHECK: &str = "responses can be stored";
 
 /// What the simulation needs beyond [`Machine`].
@@ -104,7 +106,17 @@ impl<M: Simulated> Checker<M> {
         meta: EntryMeta,
         command: &M::Command,
     ) -> Result<M::Response, Violation> {
+        let clone = M::CLONE_IS_SNAPSHOT.then(|| self.state.clone());
         let response = apply_caught(&mut self.state, meta, command)?;
+        if let Some(clone) = clone {
+            ensure!(
+                is_same(&self.copy, &clone),
+                CLONE_CHECK,
+                "after the last command, an earlier clone differs from the state that was cloned. \
+                 Remove CLONE_IS_SNAPSHOT, or let clones share no mutable data{}",
+                show_difference(("original", &self.copy), ("clone", &clone))
+            );
+        }
         // The copy has not applied the command yet, which saves a clone of the state.
         let transition = Transition {
             before: &self.copy,
@@ -147,30 +159,36 @@ impl<M: Simulated> Checker<M> {
         Ok(())
     }
 
-    /// Replaces the copy by way of a snapshot, and returns the size of that snapshot.
-    pub(super) fn restore_copy(&mut self) -> Result<usize, Violation> {
+    /// Replaces the copy by way of a snapshot, and returns that snapshot.
+    pub(super) fn restore_copy(&mut self) -> Result<Vec<u8>, Violation> {
+        let stored = MachineState::restored(mem::take(&mut self.state), Revision::ZERO);
+        let snapshot = catch_as_violation(|| Ok(stored.try_snapshot()));
+        self.state = stored.into_machine();
         let failure = |what, reason: String| {
             let detail = format!("the state cannot be {what}: {reason}\n  {}", show(&self.state));
             Violation::new(SNAPSHOT_CHECK, detail)
         };
-        let stored = MachineState::restored(self.state.clone(), Revision::ZERO);
-        let snapshot = catch_as_violation(|| Ok(stored.try_snapshot()))
+        let snapshot = snapshot
             .map_err(|panic| failure("serialized", panic.detail))?
-            .map_err(|error| failure("serialized", error.to_string()))?;
-        let restored = catch_as_violation(|| Ok(MachineState::<M>::restore(&snapshot)))
-            .map_err(|panic| failure("deserialized", panic.detail))?
-            .map_err(|error| match error {
-                LoadError::Undecodable { reason, .. } => failure("deserialized", reason),
-                error => failure("deserialized", error.to_string()),
-            })?;
+            .map_err(|error| failure("serialized", error))?;
+        let restored = restore(&snapshot).map_err(|error| failure("deserialized", error.detail))?;
         ensure!(
-            is_same(&self.state, restored.get()),
+            is_same(&self.state, &restored),
             SNAPSHOT_CHECK,
             "the state changes when it is stored. Serialize every field{}",
-            show_difference(("original", &self.state), ("restored", restored.get()))
+            show_difference(("original", &self.state), ("restored", &restored))
         );
-        self.copy = restored.get().clone();
-        Ok(snapshot.len())
+        self.copy = restored;
+        Ok(snapshot)
+    }
+}
+
+/// The simulation copies machines only by way of snapshots, because a clone may share its data.
+pub(super) fn restore<M: Machine>(snapshot: &[u8]) -> Result<M, Violation> {
+    match catch_as_violation(|| Ok(MachineState::restore(snapshot)))? {
+        Ok(state) => Ok(state.into_machine()),
+        Err(LoadError::Undecodable { reason, .. }) => Err(Violation::new(SNAPSHOT_CHECK, reason)),
+        Err(error) => Err(Violation::new(SNAPSHOT_CHECK, error.to_string())),
     }
 }
 

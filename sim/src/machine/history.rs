@@ -1,9 +1,8 @@
 //! The commands that a run has applied, and the results that the nodes must therefore give.
 
-use super::checker::{Simulated, apply_caught};
+use super::checker::{Simulated, apply_caught, restore};
 use super::replay::Commands;
 use crate::violation::Violation;
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use zabkeeper_core::types::{EntryMeta, Payload, Revision};
 use zabkeeper_machine::Machine;
@@ -16,17 +15,13 @@ pub(super) struct History<M: Machine> {
     pub(super) commands: Vec<(EntryMeta, Payload)>,
     /// The response at the revision of each committed attempt.
     pub(super) responses: BTreeMap<Revision, M::Response>,
-    /// The states after some commands. A clone after each command would be slow for a large state.
-    pub(super) states: BTreeMap<Revision, M>,
+    /// Some serialized states, by the number of commands that they contain.
+    pub(super) snapshots: BTreeMap<usize, Vec<u8>>,
 }
 
 impl<M: Simulated> History<M> {
     pub(super) fn new() -> Self {
-        Self {
-            commands: Vec::new(),
-            responses: BTreeMap::new(),
-            states: BTreeMap::from([(Revision::ZERO, M::default())]),
-        }
+        Self { commands: Vec::new(), responses: BTreeMap::new(), snapshots: BTreeMap::new() }
     }
 
     pub(super) fn decoded_commands(&self) -> Commands<M> {
@@ -44,14 +39,14 @@ impl<M: Simulated> History<M> {
         ends.map_or(0, |((first, _), (last, _))| last.time.as_millis() - first.time.as_millis())
     }
 
-    pub(super) fn state_at(&self, revision: Revision) -> Result<Cow<'_, M>, Violation> {
-        let (saved_at, saved) =
-            self.states.range(..=revision).next_back().expect("the initial state");
-        let count_up_to = |last| self.commands.partition_point(|(meta, _)| meta.revision <= last);
-        let missing = &self.commands[count_up_to(*saved_at)..count_up_to(revision)];
-        let mut state = Cow::Borrowed(saved);
-        for (meta, command) in decode::<M>(missing) {
-            apply_caught(state.to_mut(), meta, &command)?;
+    pub(super) fn state_at(&self, revision: Revision) -> Result<M, Violation> {
+        let count = self.commands.partition_point(|(meta, _)| meta.revision <= revision);
+        let (saved_count, mut state) = match self.snapshots.range(..=count).next_back() {
+            Some((saved_count, snapshot)) => (*saved_count, restore(snapshot)?),
+            None => (0, M::default()),
+        };
+        for (meta, command) in decode::<M>(&self.commands[saved_count..count]) {
+            apply_caught(&mut state, meta, &command)?;
         }
         Ok(state)
     }

@@ -66,7 +66,6 @@ impl<M: Simulated> Reference<M> {
         let response = self.checker.apply(meta, &command)?;
         if self.applied_commands() >= self.next_snapshot_at {
             self.check_snapshot()?;
-            self.history.states.insert(meta.revision, self.checker.state().clone());
         }
         Ok(response)
     }
@@ -113,12 +112,13 @@ impl<M: Simulated> ReferenceMachine for Reference<M> {
     }
 
     fn check_snapshot(&mut self) -> CheckResult {
-        let size = self.checker.restore_copy()?;
+        let snapshot = self.checker.restore_copy()?;
         let applied = self.applied_commands();
         if applied >= COMMANDS_WITH_OWN_SNAPSHOT {
-            let distance = size.div_ceil(SNAPSHOT_BYTES_PER_COMMAND);
+            let distance = snapshot.len().div_ceil(SNAPSHOT_BYTES_PER_COMMAND);
             self.next_snapshot_at = applied + distance.min(MAX_COMMANDS_PER_SNAPSHOT);
         }
+        self.history.snapshots.insert(applied, snapshot);
         Ok(())
     }
 

@@ -68,12 +68,14 @@ fn check_last<M: Simulated>(
             return Some(Failure { violation, condition: None, command_count });
         }
     }
-    let mut checker = Checker::new(conditions, state.clone(), state);
-    let result = if check == CONDITION_CHECK {
-        checker.apply(*meta, last).map(drop)
-    } else {
-        checker.restore_copy().and_then(|_| apply_and_restore(&mut checker, *meta, last))
-    };
+    let mut checker = Checker::new(conditions, state, M::default());
+    let result = checker.restore_copy().and_then(|_| {
+        if check == CONDITION_CHECK {
+            checker.apply(*meta, last).map(drop)
+        } else {
+            apply_and_restore(&mut checker, *meta, last)
+        }
+    });
     let condition = checker.failed_condition();
     Some(Failure { violation: result.err()?, condition, command_count: commands.len() })
 }

@@ -30,6 +30,7 @@ pub(super) struct Guarded<M> {
 
 impl<M: Simulated> Machine for Guarded<M> {
     const NAME: &'static str = M::NAME;
+    const CLONE_IS_SNAPSHOT: bool = M::CLONE_IS_SNAPSHOT;
     type Command = M::Command;
     /// An error from the first panic on.
     type Response = Result<M::Response, ()>;
@@ -150,7 +151,7 @@ impl<M: Simulated> SimulatedReplica<M> {
             is_same(found, &expected),
             DETERMINISM_CHECK,
             "a read on {node} sees another state at {at}. {DETERMINISM_ADVICE}{}",
-            show_difference(("expected", &*expected), ("found", found))
+            show_difference(("expected", &expected), ("found", found))
         );
         Ok(())
     }

@@ -26,6 +26,7 @@ use zabkeeper_machine::Machine;
 ///
 /// - `apply` is deterministic, and does not panic;
 /// - states, commands and responses are the same after they have been stored;
+/// - `apply` changes no earlier clone, if the machine sets [`Machine::CLONE_IS_SNAPSHOT`];
 /// - every response and every read is linearizable, and a repeated `propose_once` is applied once;
 /// - your invariants and checks hold after every command.
 ///

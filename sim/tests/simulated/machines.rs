@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::{env, process};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_machine::{EntryMeta, Machine};
@@ -39,6 +40,7 @@ enum Command {
 
 impl<const BUG: u8> Machine for Jobs<BUG> {
     const NAME: &'static str = "jobs";
+    const CLONE_IS_SNAPSHOT: bool = true;
     type Command = Command;
     type Response = Option<u64>;
 
@@ -301,4 +303,52 @@ fn summary_is_visible_under_cargo_test() {
     assert!(text.starts_with("simulation of means: 2 seeds, "), "{text}");
     assert!(text.contains(" days of meta.time, ") && text.ends_with(" faults\n"), "{text}");
     assert_eq!(text.lines().count(), 1, "{text}");
+}
+
+/// A sum that all clones share.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(from = "u64", into = "u64")]
+struct Shared<const CLONE_IS_SNAPSHOT: bool>(Arc<Mutex<u64>>);
+
+impl<const C: bool> From<u64> for Shared<C> {
+    fn from(sum: u64) -> Self {
+        Self(Arc::new(Mutex::new(sum)))
+    }
+}
+
+impl<const C: bool> From<Shared<C>> for u64 {
+    fn from(shared: Shared<C>) -> Self {
+        *shared.0.lock().unwrap()
+    }
+}
+
+impl<const C: bool> PartialEq for Shared<C> {
+    fn eq(&self, other: &Self) -> bool {
+        u64::from(self.clone()) == u64::from(other.clone())
+    }
+}
+
+impl<const C: bool> Machine for Shared<C> {
+    const NAME: &'static str = "shared";
+    const CLONE_IS_SNAPSHOT: bool = C;
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, _: EntryMeta, amount: u64) -> u64 {
+        let mut sum = self.0.lock().unwrap();
+        *sum += amount;
+        *sum
+    }
+}
+
+#[test]
+#[ignore = "needs time"]
+fn clones_may_share_their_data_unless_the_machine_promises_otherwise() {
+    let correct =
+        Simulation::<Shared<false>>::new(|_, _| 1).check(|step| step.before != step.after);
+    correct.run(0..2);
+    let limited = correct.invariant(|shared| *shared != Shared::from(3));
+    assert_finds(limited.try_run([0]), "the invariants hold", "\n3 command(s) of");
+    let result = Simulation::<Shared<true>>::new(|_, _| 1).try_run([0]);
+    assert_finds(result, "a clone is a snapshot", "Remove CLONE_IS_SNAPSHOT");
 }

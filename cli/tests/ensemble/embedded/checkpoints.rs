@@ -51,6 +51,7 @@ impl<'de, const IS_CORRECTED: bool> Deserialize<'de> for Labels<IS_CORRECTED> {
 
 impl<const IS_CORRECTED: bool> Machine for Labels<IS_CORRECTED> {
     const NAME: &'static str = "labels";
+    const CLONE_IS_SNAPSHOT: bool = IS_CORRECTED;
     type Command = Command;
     /// The number of labels.
     type Response = usize;
@@ -182,7 +183,7 @@ fn follower_installs_no_snapshot_that_it_cannot_decode() {
 }
 
 #[test]
-fn node_serves_while_its_state_is_encoded_for_a_checkpoint_and_a_snapshot() {
+fn node_serves_while_a_clone_is_encoded_for_a_checkpoint_and_a_snapshot() {
     let ensemble = forgetful(1).build();
     let leader = start_restored(&ensemble[0], Corrected::default());
     let joining = TestNode::new().with(json!({"Join": [ensemble[0].endpoint]}));

@@ -4,6 +4,8 @@ mod applications;
 mod calls;
 mod checkpoints;
 mod example;
+mod lending;
 mod members;
 mod stock;
 mod support;
+mod versions;

@@ -201,12 +201,17 @@ impl<A: Application> Ensemble<A> {
         panic!("the nodes are not in sync");
     }
 
-    /// Sends a request to the leader, and returns the response.
-    pub(super) fn execute(&mut self, request: Request<A::Query>) -> A::Response {
+    /// Sends a request to the leader.
+    pub(super) fn submit(&mut self, request: Request<A::Query>) {
         let leader = self.run_until_in_sync();
         let deadline = Instant::from_micros(u64::MAX);
         let request = ClientRequest { ticket: RequestId::new(self.next_id()), deadline, request };
         self.inputs.push_back((leader, Input::Requests(vec![request])));
+    }
+
+    /// Sends a request to the leader, and returns the response.
+    pub(super) fn execute(&mut self, request: Request<A::Query>) -> A::Response {
+        self.submit(request);
         self.run_until_in_sync();
         match self.results.pop() {
             Some(ReplicaResult::Done { answer, .. }) => answer,

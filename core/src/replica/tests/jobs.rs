@@ -5,7 +5,7 @@ use crate::replica::application::{Application, Job};
 use crate::replica::job_state::CHECKPOINT_RETRY_DELAY;
 use crate::replica::{LoadError, Request, SaveError, StateMachine, StateMachineApp};
 use crate::types::{ConnId, Digest, EntryMeta, Micros, NodeId, Payload, Revision};
-use crate::zab::{ItemChange, Position, SnapshotItem};
+use crate::zab::{Action, ItemChange, Position, SnapshotItem};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec;
@@ -48,11 +48,14 @@ struct SlowApp {
     /// Each job that has not ended owns a clone.
     job_token: Arc<()>,
     frozen: u8,
+    allows_lending: bool,
+    is_lent: bool,
 }
 
 impl SlowApp {
     fn freeze(&mut self) {
         self.has_new_job = true;
+        self.is_lent = self.allows_lending;
         self.frozen = self.inner.machine().0;
     }
 
@@ -84,6 +87,7 @@ impl Application for SlowApp {
     }
 
     fn apply(&mut self, meta: EntryMeta, command: &Payload) {
+        assert!(!self.is_lent);
         self.inner.apply(meta, command);
     }
 
@@ -95,6 +99,18 @@ impl Application for SlowApp {
 
     fn digest(&self) -> Digest {
         self.inner.digest()
+    }
+
+    fn allow_lending(&mut self) {
+        self.allows_lending = true;
+    }
+
+    fn is_state_lent(&self) -> bool {
+        self.is_lent
+    }
+
+    fn reclaim_state(&mut self) {
+        self.is_lent &= self.poll().is_pending();
     }
 
     fn take_job(&mut self) -> Option<Job> {
@@ -223,4 +239,57 @@ fn arriving_snapshot_ends_a_checkpoint_that_waits_for_its_job() {
     assert_eq!(ensemble.disks[&lagging].position, installed);
     write(&mut ensemble, 3, 2 * CHECKPOINT_ENTRIES);
     assert!(ensemble.disks[&lagging].position.txid > installed.txid);
+}
+
+/// Lets a follower lend its state, and then commits the value 2, which it cannot apply yet.
+fn lend_state_of_follower(ensemble: &mut Ensemble<SlowApp>) -> NodeId {
+    let [lender, _] = followers(ensemble);
+    ensemble.replicas.get_mut(&lender).unwrap().allow_lending();
+    ensemble.job_duration = Some(JOB_DURATION);
+    while !ensemble.replicas[&lender].app().is_lent {
+        write(ensemble, 1, 1);
+    }
+    ensemble.job_duration = None;
+    ensemble.run_jobs_except(lender);
+    ensemble.submit(Request::Write(vec![2].into()));
+    ensemble.run_for(Micros::millis(5000));
+    lender
+}
+
+#[test]
+fn replica_follows_without_spinning_while_its_state_is_lent() {
+    let mut ensemble = Ensemble::<SlowApp>::new();
+    let lender = lend_state_of_follower(&mut ensemble);
+    let replica = &ensemble.replicas[&lender];
+    assert!(replica.is_applying() && replica.node().is_serving());
+    assert!(replica.deadline() > Some(ensemble.now().at));
+    ensemble.run_until_in_sync();
+    assert_eq!(ensemble.replicas[&lender].app().inner.machine().0, 2);
+}
+
+#[test]
+fn arriving_snapshot_waits_for_the_lent_state() {
+    let mut ensemble = Ensemble::<SlowApp>::new();
+    let lender = lend_state_of_follower(&mut ensemble);
+    let replica = ensemble.replicas[&lender].clone();
+    ensemble.crash(lender);
+    write(&mut ensemble, 3, 5 * CHECKPOINT_ENTRIES);
+    ensemble.replicas.insert(lender, replica);
+    ensemble.run_until_in_sync();
+    assert_eq!(ensemble.disks[&lender].installed_snapshot_count, 1);
+    let app = ensemble.replicas[&lender].app();
+    assert!(app.inner.machine().0 == 3 && app.allows_lending);
+}
+
+#[test]
+fn final_checkpoint_contains_the_entries_that_have_waited_for_the_lent_state() {
+    let mut ensemble = Ensemble::<SlowApp>::new();
+    let lender = lend_state_of_follower(&mut ensemble);
+    ensemble.run_jobs_except(NODES.into_iter().find(|node| *node != lender).unwrap());
+    let mut replica = ensemble.replicas.remove(&lender).unwrap();
+    let actions = replica.final_checkpoint(ensemble.now());
+    let [Action::Checkpoint(checkpoint)] = &actions[..] else { panic!("{actions:?}") };
+    assert_eq!(checkpoint.at.txid, replica.status().committed);
+    assert_eq!(checkpoint.digest, Register(2).digest());
+    assert_eq!(replica.final_checkpoint(ensemble.now()), []);
 }

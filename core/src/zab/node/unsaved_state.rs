@@ -2,7 +2,7 @@
 
 use super::Node;
 use super::role::Role;
-use crate::types::{ConnId, Now};
+use crate::types::{ConnId, Now, Txid};
 use crate::zab::context::Context;
 use crate::zab::error::CloseReason;
 use crate::zab::event::{Action, Actions, Event};
@@ -24,6 +24,12 @@ impl Node {
         if !self.is_halted() && self.state.checkpointer.can_begin() {
             Context { state: &mut self.state, out, now }.begin_checkpoint();
         }
+    }
+
+    /// True if the state store has an older state than that at `applied`, and no snapshot is about
+    /// to replace it.
+    pub(crate) fn lacks_checkpoint(&self, applied: Txid) -> bool {
+        applied > self.state.checkpointed_upto() && self.state.snapshot.pending_install.is_none()
     }
 
     /// Makes a follower connect again, whose snapshot has failed.

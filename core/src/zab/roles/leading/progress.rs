@@ -89,7 +89,12 @@ impl Progress {
             catch_up_bytes: 0,
             matched: Txid::ZERO,
         };
-        let floor = cx.state.log.floor(ack.last.txid);
+        // The entries before the checkpoint may have been applied by another version of a user's
+        // application. A new node that applied them again could arrive at another state.
+        let needs_snapshot = ack.last.txid.is_zero()
+            && !cx.state.checkpointed_upto().is_zero()
+            && cx.state.ensemble.latest().application().is_some();
+        let floor = cx.state.log.floor(ack.last.txid).filter(|_| !needs_snapshot);
         let can_resume = |suspended: &SnapshotSender| {
             ack.staged.is_some_and(|resume_point| {
                 suspended.can_resume(resume_point.at, resume_point.received)
@@ -123,7 +128,7 @@ impl Progress {
         let is_readable =
             unreadable_after.is_none_or(|unreadable_after| unreadable_after < ack.last.txid);
         mutant!(SnapshotOfLess: is_readable = ack.last == cx.state.log.last());
-        if floor.is_none() && is_readable {
+        if floor.is_none() && is_readable && !needs_snapshot {
             progress.log_reader.request_read(cx, conn, ack.last.txid);
             return (progress, None);
         }

@@ -1,0 +1,121 @@
+//! The guide's procedures for a changed `apply` and for a rollback.
+
+use super::support::{forgetful, handle, options, start};
+use crate::cli_support::wait_until;
+use crate::support::{TestEnsemble, TestNode};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use zabkeeper_machine::{EntryMeta, Machine};
+use zabkeeper_runtime_mio::Node;
+
+/// Grants this number of calls.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Quota<const LIMIT: u64> {
+    calls: u64,
+}
+
+impl<const LIMIT: u64> Machine for Quota<LIMIT> {
+    const NAME: &'static str = "quota";
+    type Command = ();
+    type Response = bool;
+
+    fn apply(&mut self, _: EntryMeta, (): ()) -> bool {
+        let is_granted = self.calls < LIMIT;
+        self.calls += u64::from(is_granted);
+        is_granted
+    }
+}
+
+/// The next version of an unlimited [`Quota`], with a new field and a new command.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WithBans {
+    calls: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    banned: Vec<String>,
+}
+
+impl Machine for WithBans {
+    const NAME: &'static str = "quota";
+    /// `None` has the encoding of the old command.
+    type Command = Option<String>;
+    type Response = bool;
+
+    fn apply(&mut self, _: EntryMeta, ban: Option<String>) -> bool {
+        match ban {
+            Some(user) => self.banned.push(user),
+            None => self.calls += 1,
+        }
+        true
+    }
+}
+
+fn call<M: Machine<Command: Default>>(node: &Node<M>, count: usize) {
+    for _ in 0..count {
+        handle(node).propose(M::Command::default()).wait().unwrap();
+    }
+}
+
+fn state<M: Machine>(node: &Node<M>) -> M {
+    handle(node).read(M::clone).wait().unwrap()
+}
+
+fn has_warning(node: &TestNode) -> bool {
+    let status = node.run(&["status"]).stdout;
+    assert!(status.contains("revision"), "{status}");
+    status.contains("its responses differ from those of n")
+}
+
+#[test]
+fn changed_apply_leaves_the_past_alone_also_on_a_node_that_joins_later() {
+    let ensemble = TestEnsemble::builder().nodes(3).build();
+    let old = [0, 1, 2].map(|index| start::<Quota<5>>(&ensemble[index]));
+    call(&old[0], 5);
+    assert!(old.iter().all(|node| state(node).calls == 5));
+    let mut new = Vec::new();
+    for (index, node) in old.into_iter().enumerate() {
+        drop(node);
+        new.push(start::<Quota<3>>(&ensemble[index]));
+        assert_eq!(state(&new[index]).calls, 5);
+    }
+    let joining = TestNode::new().with(json!({"Join": [ensemble[0].endpoint]}));
+    new.push(Node::start(options(&joining).with_learner(true)).unwrap());
+    for _ in 0..2 {
+        assert!(new.iter().all(|node| state(node).calls == 5));
+        assert!(!has_warning(&ensemble[0]));
+        call(&new[0], 1);
+    }
+}
+
+#[test]
+fn status_warns_of_different_responses_until_the_first_command_of_a_new_epoch() {
+    let ensemble = TestEnsemble::builder().nodes(2).build();
+    let old = start::<Quota<5>>(&ensemble[0]);
+    let new = start::<Quota<3>>(&ensemble[1]);
+    call(&old, 5);
+    assert_eq!(state(&new).calls, 3);
+    wait_until("status warns", || has_warning(&ensemble[0]));
+    drop((old, new));
+    let nodes = [0, 1].map(|index| start::<Quota<3>>(&ensemble[index]));
+    wait_until("status still warns", || has_warning(&ensemble[0]));
+    call(&nodes[0], 1);
+    assert_eq!(state(&nodes[1]).calls, 3);
+    assert!(!has_warning(&ensemble[0]));
+}
+
+#[test]
+fn rollback_works_until_a_new_field_is_used_and_then_loses_nothing() {
+    type Old = Quota<{ u64::MAX }>;
+    let ensemble = forgetful(1).build();
+    call(&start::<WithBans>(&ensemble[0]), 2);
+    assert_eq!(state(&start::<Old>(&ensemble[0])).calls, 2);
+
+    let node = start::<WithBans>(&ensemble[0]);
+    handle(&node).propose(Some("eve".into())).wait().unwrap();
+    call(&node, 30);
+    drop(node);
+    let error = Node::<Old>::start(options(&ensemble[0])).unwrap_err();
+    assert!(error.to_string().contains("unknown field `banned`"), "{error}");
+    assert_eq!(state(&start::<WithBans>(&ensemble[0])).banned, ["eve"]);
+}
