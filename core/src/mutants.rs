@@ -407,4 +407,7 @@ pub enum Mutant {
     /// M227: an undelete does not raise the sequence counter of a key that a client has created
     /// again.
     ConflictKeepsCounter,
+    /// M228: after a pause, a node replies because of an old confirmation, so a ZooKeeper client
+    /// relies on an expired session.
+    ReplyAfterStall,
 }

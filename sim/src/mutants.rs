@@ -168,6 +168,7 @@ pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::ServeWhileReplaying, "M223"),
     (Mutant::UndeleteOverLaterWrite, "M226"),
     (Mutant::ConflictKeepsCounter, "M227"),
+    (Mutant::ReplyAfterStall, "M228"),
 ];
 
 /// Returns the mutant with this name.

@@ -56,7 +56,7 @@ fn no_seed_breaks_an_invariant() {
     }
 }
 
-/// In the even seeds from 2,000 on, ZooKeeper's clients wait for a leader as with `zoo.cfg`.
+/// In the even seeds, ZooKeeper's clients wait for a leader as with `zoo.cfg`.
 #[test]
 #[ignore = "needs time"]
 fn longer_wait_for_a_leader_breaks_no_invariant() {

@@ -140,6 +140,7 @@ impl Service {
             wire_id: request.inbound.id,
             request_id: self.outbox.last_request_id(),
             session,
+            started_at: self.now,
             memory_bytes: request.inbound.bytes + cost.list_bytes,
             has_paged_reply: cost.has_paged_reply,
             txn_steps: cost.txn_steps,
@@ -341,6 +342,13 @@ impl Service {
     ) -> Result<(), BlockedOn> {
         if self.is_fresh_enough(level) {
             return Ok(());
+        }
+        if let Some(conn) = self.conns.get_mut(conn_id)
+            && let Some(zookeeper) = conn.protocol.zookeeper_mut()
+        {
+            // The leader receives the keepalives before a linearizable read, so this renews the lease.
+            zookeeper.confirmation_requested_at = self.now;
+            self.outbox.keep_alive(conn.session);
         }
         let empty_query = self.empty_query();
         let request_id = self.outbox.submit_read(slot_index(conn_id), deadline, empty_query, level);

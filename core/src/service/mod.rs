@@ -192,7 +192,7 @@ impl Service {
             self.outbox.cancel(request.request_id);
             self.access.audit.on_result(request.request_id, &RequestResult::Unknown);
         }
-        if let Some(request_id) = conn.input.awaited_read() {
+        for request_id in [conn.input.awaited_read(), conn.renewal_read()].into_iter().flatten() {
             self.outbox.cancel(request_id);
         }
         self.outbox.discard_requests_of(slot_index(conn_id));

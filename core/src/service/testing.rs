@@ -139,10 +139,10 @@ impl Service {
             && conn.last_keepalive < self.sweep_schedule.last_sweep_at();
         assert!(!misses_keepalive, "the session of a waiting client ends: {conn:?}");
 
-        let will_send =
-            output.is_queued() || memory.is_reply_waiting_for_memory() || output.has_unsent_bytes();
+        let will_write =
+            output.is_queued() || output.has_unsent_bytes() || conn.renewal_read().is_some();
+        let will_send = will_write || memory.is_reply_waiting_for_memory();
         assert!(will_send || !pipeline.has_ready_reply(), "a reply waits for nothing");
-        let will_write = output.is_queued() || output.has_unsent_bytes();
         assert!(will_write || !conn.has_due_event(), "an event waits for nothing");
     }
 }

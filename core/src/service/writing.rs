@@ -42,11 +42,20 @@ impl Service {
         // connection has no request with this id.
         let Some(conn_id) = self.conns.id_at_slot(slot) else { return };
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        if conn.renewal_read() == Some(request_id) {
+            self.on_renewal_result(conn_id, &result);
+            return;
+        }
         if conn.input.awaited_read() != Some(request_id) {
             self.complete_request(conn_id, request_id, result);
             return;
         }
         if conn.input.blocked_on() == Some(BlockedOn::FreshState(request_id)) {
+            if let Some(zookeeper) = conn.protocol.zookeeper_mut()
+                && matches!(result, RequestResult::Done { .. })
+            {
+                zookeeper.on_confirmed(zookeeper.confirmation_requested_at);
+            }
             conn.input.on_fresh_state_result(result);
         } else if matches!(result, RequestResult::Done { .. }) {
             conn.access.on_looked_up();
@@ -67,6 +76,8 @@ impl Service {
         let Some(&PendingRequest {
             wire_id,
             session,
+            started_at,
+            is_write,
             starts_watch,
             implicit_key_count: implicit_keys,
             ..
@@ -100,6 +111,10 @@ impl Service {
             result = reply;
         }
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        // The leader receives the keepalives before a write.
+        if is_write && let Some(zookeeper) = conn.protocol.zookeeper_mut() {
+            zookeeper.on_confirmed(started_at);
+        }
         conn.pipeline.set_result(request_id, result);
         let is_ready = conn.pipeline.has_ready_reply();
         let has_large_lists = is_zookeeper
@@ -189,6 +204,8 @@ impl Service {
             && !self.fanout.is_reported_through(self.applied_revision);
         mutant!(ReplyBeforeChange: must_report_first = false);
         let is_zookeeper = conn.protocol.is_zookeeper();
+        let awaits_lease = is_zookeeper && self.maybe_renew_lease(conn_id);
+        let max_replies = if awaits_lease { 0 } else { max_replies };
         if must_report_first {
             self.report_conn_changes(conn_id, transport);
         }
@@ -210,7 +227,7 @@ impl Service {
             conn.on_written(written, self.now);
         }
         self.update_buffer_charge(conn_id, transport);
-        self.schedule_after_write(conn_id, transport);
+        self.schedule_after_write(conn_id, awaits_lease, transport);
     }
 
     /// True if the next reply of a connection is ready and may be encoded now. If there is no
@@ -266,7 +283,12 @@ impl Service {
         }
     }
 
-    fn schedule_after_write(&mut self, conn_id: ConnId, transport: &mut impl Transport) {
+    fn schedule_after_write(
+        &mut self,
+        conn_id: ConnId,
+        awaits_lease: bool,
+        transport: &mut impl Transport,
+    ) {
         if self.close_if_finished(conn_id, transport) {
             return;
         }
@@ -277,7 +299,7 @@ impl Service {
         let can_resume_reading = conn.input.blocked_on() == Some(BlockedOn::UnsentReplies)
             && conn.may_start_request(&self.limits, self.budget.is_under_pressure());
         mutant!(KeepPaused: can_resume_reading = false);
-        if has_output && !conn.output.has_unsent_bytes() {
+        if has_output && !awaits_lease && !conn.output.has_unsent_bytes() {
             self.queue_for_writing(conn_id);
         }
         if can_resume_reading {

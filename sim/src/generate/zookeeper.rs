@@ -4,7 +4,7 @@ use super::faults::{random_node, random_times};
 use crate::plan::Plan;
 use crate::plan::fault::{Fault, HostileKind, PlannedFault, ZkHostileKind};
 use crate::plan::op::{OpKind, PROTECTED_KEYS, PlannedOp};
-use crate::plan::zookeeper::ZooKeeperOptions;
+use crate::plan::zookeeper::{ZOOKEEPER_WRITE_TRIGGER, ZooKeeperOptions};
 use zabkeeper_core::types::{Rng, RngExt};
 
 /// Chance, in parts per million, that a seed has ZooKeeper clients.
@@ -19,7 +19,7 @@ const ISOLATION_PPM: u32 = 400_000;
 /// Chance, in parts per million, that a seed with a long session timeout provokes snapshots.
 const SNAPSHOT_PPM: u32 = 700_000;
 
-/// Simulating an isolation for a longer session timeout takes too long.
+/// With a longer session timeout, an isolation takes long to simulate, so it only follows a pause.
 const MAX_ISOLATED_TIMEOUT_MICROS: u64 = 2_500_000;
 
 const SESSION_TIMEOUTS_MICROS: [u64; 6] =
@@ -39,7 +39,7 @@ pub(super) fn maybe_add_zookeeper_clients(rng: &mut Rng, plan: &mut Plan) {
     let round_trips = 20 * plan.options.net.latency_max + 10 * plan.options.disk.flush_max;
     // An upgrade causes elections, which some runs with limited bandwidth must not have.
     let needs_upgrade = plan.options.codec && plan.options.wide.is_none() && rng.chance(750_000);
-    let options = ZooKeeperOptions {
+    let mut options = ZooKeeperOptions {
         clients,
         session_timeout: session_timeout.max(round_trips),
         burst_interval: rng.log_uniform(20_000, 500_000).max(duration / MAX_BURSTS_PER_CLIENT),
@@ -57,6 +57,9 @@ pub(super) fn maybe_add_zookeeper_clients(rng: &mut Rng, plan: &mut Plan) {
     if options.session_timeout > MAX_ISOLATED_TIMEOUT_MICROS {
         if plan.options.wide.is_none() && rng.chance(SNAPSHOT_PPM) {
             add_isolations_with_snapshots(rng, plan);
+        }
+        if plan.options.wide.is_none() && rng.chance(ISOLATION_PPM) {
+            append_pause_during_write(rng, plan, &mut options);
         }
     } else if rng.chance(ISOLATION_PPM) {
         append_long_isolation(rng, plan, options.session_timeout);
@@ -90,6 +93,19 @@ fn append_long_isolation(rng: &mut Rng, plan: &mut Plan, session_timeout: u64) {
     let fault = Fault::IsolateZooKeeperNode { inbound, outbound, duration, pause };
     plan.faults.push(PlannedFault { at, trigger: None, fault });
     plan.options.duration = at + duration;
+}
+
+/// Extends the run by a pause that ends just before the client of a write would give up. The node
+/// then finds the commit in its socket, but has lost the other nodes.
+fn append_pause_during_write(rng: &mut Rng, plan: &mut Plan, options: &mut ZooKeeperOptions) {
+    let at = plan.options.duration + 2 * plan.options.timeouts.sync;
+    let timeout = options.session_timeout;
+    let duration = timeout * 3 / 2;
+    let fault =
+        Fault::PauseAndIsolate { pause: rng.between(timeout / 2, timeout * 2 / 3), duration };
+    plan.faults.push(PlannedFault { at, trigger: Some(ZOOKEEPER_WRITE_TRIGGER.into()), fault });
+    options.idle_from = at + 4 * options.burst_interval;
+    plan.options.duration = options.idle_from + duration;
 }
 
 /// Isolates a node so briefly that it keeps its ZooKeeper connections. Meanwhile, watched keys

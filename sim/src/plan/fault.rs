@@ -223,6 +223,9 @@ pub enum Fault {
     /// paused for the time `pause`, so that it notices the isolation late. Faults that wait for a
     /// trigger are dropped, so that the other nodes can go on.
     IsolateZooKeeperNode { inbound: bool, outbound: bool, duration: u64, pause: u64 },
+    /// The node that triggers this fault is paused for the time `pause`. The answers to its last
+    /// messages still arrive, and then it is isolated.
+    PauseAndIsolate { pause: u64, duration: u64 },
 }
 
 impl Fault {
@@ -261,6 +264,7 @@ impl Fault {
             Self::ChangeMembers { .. } => "change of the members",
             Self::RaiseFeatureLevel => "raise of the feature level",
             Self::IsolateZooKeeperNode { .. } => "isolation of a ZooKeeper client's node",
+            Self::PauseAndIsolate { .. } => "pause and isolation",
         }
     }
 }

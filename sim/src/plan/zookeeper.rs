@@ -21,3 +21,6 @@ pub struct ZooKeeperOptions {
     /// the ZooKeeper port.
     pub upgrade_at: u64,
 }
+
+/// Triggers a fault when a node starts a write of a ZooKeeper client.
+pub(crate) const ZOOKEEPER_WRITE_TRIGGER: &str = "ZooKeeperWrite";

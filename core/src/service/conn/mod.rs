@@ -16,13 +16,13 @@ pub(super) use memory::MemoryGrantOrder;
 pub(super) use pipeline::{PendingRequest, UnansweredTotals};
 pub(super) use protocol::Protocol;
 pub(super) use watches::{ActiveWatch, ReportingTopic};
-pub(super) use zookeeper::{ResultAction, ZkConn, ZkStage};
+pub(super) use zookeeper::{LeaseRenewal, ResultAction, ZkConn, ZkStage};
 
 use super::budget::{MAX_UNRESERVED_BYTES, ResourceCharge};
 use super::limits::Limits;
 use super::transport::{ClientFault, InboundRequest, MAX_REQUEST_TIMEOUT, SocketWriteResult};
 use crate::api::Refusal;
-use crate::types::{Instant, Micros, SessionId};
+use crate::types::{Instant, Micros, RequestId, SessionId};
 use access::ConnAccess;
 use core::net::IpAddr;
 use input::ConnInput;
@@ -112,6 +112,11 @@ impl Conn {
     pub(super) fn has_due_event(&self) -> bool {
         let Protocol::ZooKeeper(conn) = &self.protocol else { return false };
         conn.has_event_before(self.pipeline.oldest_request_id())
+    }
+
+    /// The read with which the lease of a ZooKeeper client is being renewed.
+    pub(super) fn renewal_read(&self) -> Option<RequestId> {
+        Some(self.protocol.zookeeper()?.renewal?.request_id)
     }
 
     pub(super) fn add_request(&mut self, request: PendingRequest) {
@@ -339,12 +344,15 @@ impl Conn {
     ) -> bool {
         mutant!(PingWithoutLeader => return false);
         let Protocol::ZooKeeper(conn) = &self.protocol else { return false };
+        if matches!(conn.stage, ZkStage::Established(_)) && conn.is_session_in_doubt(now) {
+            return true;
+        }
         if let (ZkStage::Established(_), Some(sync_limit)) = (conn.stage, conn.sync_limit) {
             // A reply vouches for the session for two ping intervals. A client that has no timer of
             // its own must learn then that it cannot rely on the session any more.
-            let is_session_in_doubt = duration >= conn.ping_interval()
+            let is_reply_too_old = duration >= conn.ping_interval()
                 && now.since(conn.last_answered_at).get() >= 2 * conn.ping_interval().get();
-            return is_session_in_doubt || duration >= sync_limit;
+            return is_reply_too_old || duration >= sync_limit;
         }
         let has_sent_handshake =
             !matches!(conn.stage, ZkStage::Accepted(_)) || self.input.has_waiting_request();

@@ -2,7 +2,7 @@
 
 use crate::api::{RequestResult, Response};
 use crate::service::budget::{MESSAGE_OVERHEAD_BYTES, reply_memory_bytes};
-use crate::types::{RequestId, SessionId};
+use crate::types::{Instant, RequestId, SessionId};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -17,6 +17,7 @@ pub(crate) struct PendingRequest {
     /// repeats the last id, so that the pipeline stays sorted.
     pub(crate) request_id: RequestId,
     pub(crate) session: Option<SessionId>,
+    pub(crate) started_at: Instant,
     /// The kind of request, for the audit log.
     pub(crate) operation: &'static str,
     pub(crate) is_write: bool,

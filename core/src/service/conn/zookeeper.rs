@@ -33,6 +33,13 @@ pub(crate) enum ResultAction {
     Close,
 }
 
+/// A linearizable read that follows a keepalive, and for which the connection's output waits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseRenewal {
+    pub(crate) request_id: RequestId,
+    pub(crate) started_at: Instant,
+}
+
 #[derive(Clone, Debug)]
 struct QueuedEvent {
     event: ZkEvent,
@@ -50,9 +57,11 @@ impl QueuedEvent {
 pub(crate) struct ZkConn {
     pub(crate) stage: ZkStage,
     pub(crate) session_timeout: Micros,
-    /// When the node sent the last keepalive that the leader had to confirm. The connection waits
-    /// for the confirmation, and is closed if there is none.
+    /// When the node sent the last keepalive that the leader has confirmed.
     pub(crate) confirmed_at: Instant,
+    /// When the node sent the last read of [`BlockedOn::FreshState`](super::BlockedOn::FreshState).
+    pub(crate) confirmation_requested_at: Instant,
+    pub(crate) renewal: Option<LeaseRenewal>,
     /// When the node last sent data to the client, or got a request while it owed no reply.
     pub(crate) last_served_at: Instant,
     /// When the last request got its result.
@@ -86,6 +95,8 @@ impl ZkConn {
             stage: ZkStage::Accepted(now),
             session_timeout: Micros::millis(MIN_SESSION_MILLIS),
             confirmed_at: now,
+            confirmation_requested_at: now,
+            renewal: None,
             last_served_at: now,
             last_answered_at: now,
             sync_limit,
@@ -107,6 +118,23 @@ impl ZkConn {
     /// The interval in which a client pings. It gives up on a node after two such intervals.
     pub(crate) const fn ping_interval(&self) -> Micros {
         Micros::new(self.session_timeout.get() / 3)
+    }
+
+    /// Of the third of the timeout that the client leaves, a twelfth remains for the drift of clocks.
+    pub(crate) fn lease_end(&self) -> Instant {
+        self.confirmed_at.after(Micros::new(self.session_timeout.get() / 4))
+    }
+
+    /// A result proves only that the session was alive when the request started.
+    pub(crate) fn on_confirmed(&mut self, request_started_at: Instant) {
+        self.confirmed_at = self.confirmed_at.max(request_started_at);
+    }
+
+    /// True if a client of a node without a leader may still rely on a session that can soon expire.
+    pub(crate) fn is_session_in_doubt(&self, now: Instant) -> bool {
+        mutant!(ReplyAfterStall => return false);
+        self.last_served_at > self.lease_end()
+            && now.since(self.lease_end()).get() >= 2 * self.ping_interval().get()
     }
 
     pub(crate) fn take_action(&mut self, request_id: RequestId) -> Option<ResultAction> {

@@ -11,6 +11,7 @@ use alloc::format;
 use alloc::string::String;
 
 mod feature_levels;
+mod late_replies;
 mod load;
 mod sync_limit;
 

@@ -1,6 +1,6 @@
 //! What decides whether the node may serve ZooKeeper's clients.
 
-use super::lease::ClockJumpDetector;
+use super::lease::StallDetector;
 use crate::service::conn::ZkConn;
 use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::BTreeSet;
@@ -13,7 +13,7 @@ pub(in crate::service) struct ZkAvailability {
     pub(super) leader_waiters: Vec<ConnId>,
     pub(super) leaderless_since: Option<Instant>,
     pub(super) sync_limit: Option<Micros>,
-    pub(super) clock_jumps: ClockJumpDetector,
+    pub(super) stalls: StallDetector,
 }
 
 impl ZkAvailability {
@@ -42,6 +42,6 @@ impl ZkAvailability {
     }
 
     pub(super) fn has_lease(&self, conn: &ZkConn, now: Instant) -> bool {
-        self.clock_jumps.has_lease(conn, now)
+        self.stalls.has_lease(conn, now)
     }
 }

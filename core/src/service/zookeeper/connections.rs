@@ -31,10 +31,10 @@ impl Service {
         self.zookeeper_availability.sync_limit = Some(limit.max(self.limits.leader_wait));
     }
 
-    /// Lets the service notice that the machine was suspended. Must precede
+    /// Lets the service notice that the machine was paused or suspended. Must precede
     /// [`Service::read_requests`].
     pub fn check_clocks(&mut self, now: Now) {
-        self.zookeeper_availability.clock_jumps.observe(now);
+        self.zookeeper_availability.stalls.observe(now);
     }
 
     /// The watches of ZooKeeper's clients.
@@ -46,6 +46,7 @@ impl Service {
     pub(in crate::service) fn track_leader(&mut self) {
         if self.backlog.is_leaderless {
             self.zookeeper_availability.leaderless_since.get_or_insert(self.now);
+            self.zookeeper_availability.stalls.on_stall(self.now);
             return;
         }
         self.zookeeper_availability.leaderless_since = None;

@@ -60,13 +60,10 @@ impl Service {
                 }
                 let has_lease = self.zookeeper_availability.has_lease(conn, self.now);
                 mutant!(PingWithoutLeader: has_lease = true);
-                // The leader receives the keepalives before a write or a linearizable read.
                 if let Op::Read { level, .. } = op
                     && !has_lease
                 {
                     *level = ReadLevel::Linearizable;
-                    conn.confirmed_at = self.now;
-                    self.outbox.keep_alive(Some(attachment.session));
                 }
                 if self.access.policy.mode != AccessMode::Off {
                     self.check_zookeeper_watches(conn_id, op, transport.access());
@@ -80,7 +77,6 @@ impl Service {
                     transport,
                 )
                 .map_err(ZkInterruption::Failed)?;
-                conn.confirmed_at = self.now;
             }
             (_, ZkRequest::FourLetterWord(word)) => {
                 conn.next_action = Some(ResultAction::Close);

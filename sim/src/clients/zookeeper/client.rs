@@ -2,7 +2,8 @@
 //! gives up on a node after two thirds, resumes its session elsewhere, and restores its watches.
 //!
 //! ZooKeeperLease (82): if a request was answered, the session lasts for two thirds of its timeout
-//! after the request was sent. The client would not notice an earlier end.
+//! after the request was sent. The client would not notice an earlier end. The session also lasts
+//! until the client gives up its connection, unless the network or a pause of the client delays that.
 
 use super::link::{InboundPacket, Link, LinkState};
 use super::workload::{Workload, probe_write};
@@ -84,6 +85,8 @@ pub(crate) struct ZkClient {
     burst_at: u64,
     /// The client sends nothing until this time, as during a long garbage collection.
     paused_until: u64,
+    /// When the client would give up its connection if the network had no delay.
+    vouched_until: u64,
     actions: Vec<ZkAction>,
 }
 
@@ -109,6 +112,7 @@ impl ZkClient {
             connect_at: rng.between(0, 500_000),
             burst_at: 0,
             paused_until: 0,
+            vouched_until: 0,
             actions: Vec::new(),
             rng,
         }
@@ -145,8 +149,32 @@ impl ZkClient {
         self.options.session_timeout * 2 / 3
     }
 
+    pub(crate) const fn on_node_sent(&mut self, now: u64) {
+        // Without pings, events alone would keep the connection beyond the end of the session.
+        if now >= self.paused_until {
+            self.vouched_until = now + self.lease_micros();
+        }
+    }
+
+    pub(crate) fn on_node_closed(&mut self, now: u64) {
+        self.vouched_until = self.vouched_until.min(now);
+    }
+
+    /// Checks that the session has lasted for as long as the client has seemed connected.
+    fn check_connected_session(&self, now: u64, log: &mut GlobalLog) -> CheckResult {
+        let (Some(link), Some(session)) = (&self.link, &self.session) else { return Ok(()) };
+        if link.state != LinkState::Established || session.is_closing || self.is_finished() {
+            return Ok(());
+        }
+        let until = now.min(self.give_up_at(link)).min(self.vouched_until);
+        log.sessions.record_lease(session.id(), until)
+    }
+
     /// Handles an input, and checks all replies and events in it.
     pub(crate) fn handle(&mut self, now: u64, input: ZkInput, log: &mut GlobalLog) -> CheckResult {
+        if !matches!(input, ZkInput::EnsembleReplaced) {
+            self.check_connected_session(now, log)?;
+        }
         match input {
             ZkInput::Tick => self.on_tick(now, log)?,
             ZkInput::Opened => self.on_opened(now),

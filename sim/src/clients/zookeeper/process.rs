@@ -10,5 +10,7 @@ pub(crate) struct ZkProcess {
     pub(crate) attempt_number: usize,
     /// The client's end of its connection in the simulated network, once that is open.
     pub(crate) net_conn: Option<ConnId>,
+    /// The node's end of the last connection.
+    pub(crate) server_conn: Option<ConnId>,
     pub(crate) tick_at: Option<u64>,
 }

@@ -282,6 +282,10 @@ impl World {
         if let Some(connections) = self.connections_mut(node) {
             connections.by_net_conn.remove(&net_conn);
         }
+        let now = self.now;
+        if let Some(client) = self.zookeeper_client_at(net_conn) {
+            client.on_node_closed(now);
+        }
         self.net.close(net_conn, self.now, &mut self.queue);
         Ok(())
     }

@@ -8,6 +8,7 @@ use crate::model::event::WorldEvent;
 use crate::model::host::{Process, host_index};
 use crate::model::net::pipe::{Packet, client_of};
 use crate::plan::bandwidth::transfer_micros;
+use crate::plan::zookeeper::ZOOKEEPER_WRITE_TRIGGER;
 use crate::violation::{CheckResult, Violation, ensure};
 use crate::world::World;
 use zabkeeper_core::api::{
@@ -98,6 +99,10 @@ impl World {
     }
 
     fn send_reply(&mut self, net_conn: ConnId, packet: Packet) {
+        let now = self.now;
+        if let Some(client) = self.zookeeper_client_at(net_conn) {
+            client.on_node_sent(now);
+        }
         let packet = match packet {
             Packet::Reply(reply) if self.plan.options.codec => {
                 Packet::Reply(Box::new(codec::round_trip_reply(*reply)))
@@ -191,6 +196,7 @@ impl World {
             let next = process.replica.status().revision.next();
             evaluate_checks_early(process.replica.app(), next, &mut requests);
         }
+        let mut has_zookeeper_write = false;
         for request in &requests {
             let origin = process.connections.service.request_origin(request.ticket);
             let origin = origin.filter(|_| !is_barrier(&request.request));
@@ -209,12 +215,17 @@ impl World {
                     && let Some(client) = self.net.peer(net_conn).and_then(client_of)
                 {
                     self.history.record_submission(client, caller, now);
+                    has_zookeeper_write |=
+                        conn.zookeeper.is_some() && matches!(request.request, Request::Write(_));
                 }
             }
         }
         for request_id in &cancelled {
             process.pending_requests.remove(request_id);
             process.cancelled_requests.insert(*request_id);
+        }
+        if has_zookeeper_write {
+            self.trigger_armed_fault(node, ZOOKEEPER_WRITE_TRIGGER);
         }
         if !cancelled.is_empty() {
             self.step(node, Input::Event(Event::Forget(cancelled)))?;

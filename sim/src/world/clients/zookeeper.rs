@@ -3,13 +3,13 @@
 use crate::clients::zookeeper::client::{ZkAction, ZkClient, ZkInput};
 use crate::clients::zookeeper::process::ZkProcess;
 use crate::model::event::WorldEvent;
-use crate::model::net::pipe::{Packet, PipeEnd, machine_of};
+use crate::model::net::pipe::{Packet, PipeEnd, client_of, machine_of};
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, ensure};
 use crate::world::World;
 use std::net::Ipv4Addr;
 use zabkeeper_core::api::{ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts};
-use zabkeeper_core::types::{NodeId, RngExt};
+use zabkeeper_core::types::{ConnId, NodeId, RngExt};
 
 /// Id of the first ZooKeeper client.
 const FIRST_ZOOKEEPER_CLIENT_ID: u32 = 3_000;
@@ -27,7 +27,13 @@ impl World {
             }
             let client = ZkClient::new(index as u8, options.clone(), rng.split(0));
             let attempt_number = rng.below(self.hosts.len() as u64) as usize;
-            let process = ZkProcess { client, attempt_number, net_conn: None, tick_at: None };
+            let process = ZkProcess {
+                client,
+                attempt_number,
+                net_conn: None,
+                server_conn: None,
+                tick_at: None,
+            };
             self.zookeeper_clients.insert(id, process);
             self.set_zookeeper_timer(id);
         }
@@ -113,6 +119,7 @@ impl World {
         let [net_conn, server_conn] =
             self.net.open((machine, 0), (node, host.boot_count), self.now, &mut self.queue);
         self.zookeeper_process(id).net_conn = Some(net_conn);
+        self.zookeeper_process(id).server_conn = Some(server_conn);
         self.accept_zookeeper_client(node, server_conn, address.into());
         Ok(())
     }
@@ -131,6 +138,13 @@ impl World {
             Packet::Message(..) | Packet::Request(_) | Packet::Reply(_) => return Ok(()),
         };
         self.drive_zookeeper_client(id, input)
+    }
+
+    /// The client at the other end of a node's connection, unless it has turned to another node.
+    pub(crate) fn zookeeper_client_at(&mut self, server_conn: ConnId) -> Option<&mut ZkClient> {
+        let id = client_of(self.net.peer(server_conn)?)?;
+        let process = self.zookeeper_clients.get_mut(&id)?;
+        (process.server_conn == Some(server_conn)).then_some(&mut process.client)
     }
 
     fn zookeeper_process(&mut self, id: u32) -> &mut ZkProcess {

@@ -177,7 +177,15 @@ impl World {
             Fault::RaiseFeatureLevel => self.raise_feature_level(leader)?,
             Fault::IsolateZooKeeperNode { inbound, outbound, duration, pause } => {
                 let isolation = Fault::Isolate { node: 0, inbound, outbound, duration };
-                self.pause_and_isolate_zookeeper_node(pause, isolation)
+                let mut conns =
+                    self.zookeeper_clients.values().filter_map(|process| process.net_conn);
+                if let Some(node) = conns.find_map(|conn| self.net.peer(conn)) {
+                    self.pause_and_isolate(node, pause, isolation);
+                }
+            }
+            Fault::PauseAndIsolate { pause, duration } => {
+                let isolation = Fault::Isolate { node: 0, inbound: true, outbound: true, duration };
+                self.pause_and_isolate(leader, pause, isolation);
             }
         }
         Ok(())
@@ -217,9 +225,7 @@ impl World {
         }
     }
 
-    fn pause_and_isolate_zookeeper_node(&mut self, pause: u64, isolation: Fault) {
-        let mut conns = self.zookeeper_clients.values().filter_map(|process| process.net_conn);
-        let Some(node) = conns.find_map(|conn| self.net.peer(conn)) else { return };
+    fn pause_and_isolate(&mut self, node: NodeId, pause: u64, isolation: Fault) {
         self.armed_faults.clear();
         if pause > 0 {
             self.pause_process(node, pause);

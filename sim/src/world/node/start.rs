@@ -13,10 +13,6 @@ use zabkeeper_core::replica::{Outputs, Replica};
 use zabkeeper_core::types::{BootToken, Micros, NodeId, Version, VersionRange};
 use zabkeeper_core::zab::{HaltReason, MIN_RECONFIG_LEVEL};
 
-/// From this seed on, every second run treats ZooKeeper's clients like a node that runs from
-/// `zoo.cfg`. The lower seeds keep the runs that `hashes.txt` and `mutants.txt` record.
-const FIRST_SEED_WITH_ZOO_CFG: u64 = 2_000;
-
 impl World {
     /// Starts the process of a node. Does nothing if the machine has been started since this start
     /// was scheduled, if the node halted after its disk was lost or replaced, or if it is not a
@@ -84,8 +80,8 @@ impl World {
             connections.service.set_authenticates_members(true);
             connections.service.set_zookeeper_user(Some(access_name(ZOOKEEPER_USER)));
         }
+        // Every second run treats ZooKeeper's clients like a node that runs from `zoo.cfg`.
         if let Some(zookeeper) = &options.zookeeper
-            && self.plan.seed >= FIRST_SEED_WITH_ZOO_CFG
             && self.plan.seed.is_multiple_of(2)
         {
             // With this limit, only the session timeout ends the wait for a leader.

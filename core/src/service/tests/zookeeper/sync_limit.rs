@@ -78,8 +78,11 @@ fn request_that_waits_keeps_its_session_alive_until_its_reply() {
     assert_eq!(harness.advance_and_sweep(1_500), []);
     assert_eq!(harness.service.take_keepalives(), [SessionId::new(1)]);
 
+    harness.read_all();
     harness.backlog = NO_BACKLOG;
     harness.deliver_result_to_all(&requests, &reply(ZkResponse::Empty));
+    assert!(harness.packets(conn).is_empty(), "the lease has ended during the stall");
+    harness.read_and_answer_all(&reply(ZkResponse::Empty));
     assert_eq!(harness.packets(conn).len(), 1);
     harness.service.take_keepalives();
     assert_eq!(harness.advance_and_sweep(100), []);
