@@ -410,4 +410,14 @@ pub enum Mutant {
     /// M228: after a pause, a node replies because of an old confirmation, so a ZooKeeper client
     /// relies on an expired session.
     ReplyAfterStall,
+    /// M229: a `sync` uses a confirmation for which the node had asked before the `sync` arrived.
+    ReuseConfirmation,
+    /// M230: the leader answers a learner's READ-INDEX without a heartbeat round.
+    LearnerConfirmsRead,
+    /// M231: a follower and the leader confirm a read, although they are no quorum of the new voters.
+    ReadIgnoresNewVoters,
+    /// M232: a follower's READ-INDEX also confirms reads that began after it was sent.
+    QuestionConfirmsOtherReads,
+    /// M233: a follower's read does not wait for the end of a session that the leader has proposed.
+    ReadOvertakesSessionEnd,
 }

@@ -169,6 +169,11 @@ pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::UndeleteOverLaterWrite, "M226"),
     (Mutant::ConflictKeepsCounter, "M227"),
     (Mutant::ReplyAfterStall, "M228"),
+    (Mutant::ReuseConfirmation, "M229"),
+    (Mutant::LearnerConfirmsRead, "M230"),
+    (Mutant::ReadIgnoresNewVoters, "M231"),
+    (Mutant::QuestionConfirmsOtherReads, "M232"),
+    (Mutant::ReadOvertakesSessionEnd, "M233"),
 ];
 
 /// Returns the mutant with this name.

@@ -1,5 +1,6 @@
 //! Linearizable (23), checked at the leader. Before a leader answers a linearizable read, a quorum
-//! must have answered a round of heartbeats that began after the read arrived.
+//! must have answered a round of heartbeats that began after the read arrived, unless the
+//! read comes from a follower that forms a quorum with the leader.
 //!
 //! Checks of the answers that clients receive rarely find a violation of this rule, because an
 //! answer based on an older round is wrong only if another leader has been elected.
@@ -9,8 +10,9 @@ use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
-use zabkeeper_core::types::{ConnId, Epoch, NodeId, RequestId};
-use zabkeeper_core::zab::Membership;
+use zabkeeper_core::api::{Command, SessionCommand};
+use zabkeeper_core::types::{ConnId, Epoch, NodeId, RequestId, Txid};
+use zabkeeper_core::zab::{Entry, EntryBody, Membership, Node};
 
 /// Heartbeat round, identified by the epoch of the leader and the nonce of the round.
 type HeartbeatRound = (Epoch, u64);
@@ -20,7 +22,8 @@ type HeartbeatRound = (Epoch, u64);
 pub struct ReadRoundChecker {
     /// Rounds of each leader in ascending order, and when they began.
     round_starts: BTreeMap<NodeId, Vec<(HeartbeatRound, u64)>>,
-    /// Follower at the other end of each connection that carried a heartbeat. Closed connections
+    /// Follower at the other end of each connection that carried a PING or UP-TO-DATE.
+    /// Closed connections
     /// are kept, because the leader may handle an answer after its connection has closed.
     follower_by_conn: BTreeMap<ConnId, NodeId>,
     /// Last round that each follower answered, by leader and follower. Only answers that have
@@ -28,9 +31,73 @@ pub struct ReadRoundChecker {
     last_acked_rounds: BTreeMap<(NodeId, NodeId), HeartbeatRound>,
     /// Time at which a leader accepted each read, and the epoch of the leader.
     accepted_reads: BTreeMap<RequestId, (u64, Epoch)>,
+    /// The unanswered READ-INDEX messages, by connection and id.
+    follower_reads: BTreeMap<(ConnId, u64), FollowerRead>,
+    /// The last entry with which the leader of each epoch has let a session expire.
+    last_session_ends: BTreeMap<Epoch, Txid>,
+}
+
+#[derive(Debug)]
+struct FollowerRead {
+    accepted_at: u64,
+    needs_round: bool,
+    min_index: Txid,
 }
 
 impl ReadRoundChecker {
+    pub(crate) fn on_proposed(&mut self, entries: &[Entry]) {
+        for entry in entries.iter().filter(|entry| entry.origin.is_none()) {
+            if let EntryBody::Command(body) = &entry.body
+                && let Ok(command) = Command::decode(body)
+                && matches!(command.split_caller().1, Command::Session(SessionCommand::End(_)))
+            {
+                let last = self.last_session_ends.entry(entry.txid.epoch()).or_default();
+                *last = entry.txid.max(*last);
+            }
+        }
+    }
+
+    /// Records a READ-INDEX before the leader `node` handles it.
+    pub(crate) fn on_read_index(
+        &mut self,
+        leader: NodeId,
+        node: &Node,
+        (conn, id): (ConnId, u64),
+        now: u64,
+    ) {
+        let Some(epoch) = node.leader_epoch() else { return };
+        let follower = self.follower_by_conn.get(&conn).copied();
+        let are_quorum = |members: &Membership| {
+            is_quorum(members, true, |id| id == leader || Some(id) == follower)
+        };
+        let needs_round = !are_quorum(node.ensemble().committed())
+            || node.ensemble().pending().is_some_and(|members| !are_quorum(members));
+        let min_index = self.last_session_ends.get(&epoch).copied().unwrap_or_default();
+        self.follower_reads
+            .insert((conn, id), FollowerRead { accepted_at: now, needs_round, min_index });
+    }
+
+    /// Checks the answer to a READ-INDEX. See [`Self::check_read_confirmed`] for `latest`.
+    pub(crate) fn check_read_index(
+        &mut self,
+        leader: NodeId,
+        question: (ConnId, u64),
+        index: Txid,
+        latest: &[Arc<Membership>],
+    ) -> CheckResult {
+        let Some(read) = self.follower_reads.remove(&question) else { return Ok(()) };
+        ensure!(
+            index >= read.min_index,
+            "ZooKeeperLease (82)",
+            "{leader} confirms keepalives at {index}, but has ended a session at {}",
+            read.min_index
+        );
+        if read.needs_round {
+            self.check_read_confirmed(leader, read.accepted_at, latest)?;
+        }
+        Ok(())
+    }
+
     /// Records a heartbeat, which may begin a new round.
     pub fn on_ping(&mut self, leader: NodeId, round: HeartbeatRound, now: u64) {
         let round_starts = self.round_starts.entry(leader).or_default();

@@ -74,7 +74,6 @@ impl World {
             return Err(Violation::new("one answer a request", detail));
         };
         let led_epoch = process.node().leader_epoch();
-        let pending = process.node().ensemble().pending().cloned();
         process.connections.service.on_result(request_id, result.clone());
         let result = match result {
             RequestResult::Done { revision, response } => {
@@ -93,9 +92,7 @@ impl World {
             (self.checks.read_rounds.finish_read(request_id, led_epoch), &result)
             && !is_refused_keepalive(response)
         {
-            let committed = self.checks.log.memberships();
-            let latest = committed[committed.len().saturating_sub(2)..].iter().cloned();
-            let latest: Vec<_> = latest.chain(pending).collect();
+            let latest = self.latest_memberships(node);
             self.checks.read_rounds.check_read_confirmed(node, accepted_at, &latest)?;
         }
         Ok(())

@@ -143,15 +143,7 @@ impl World {
 
     fn send_message(&mut self, node: NodeId, to: &[ConnId], msg: Message) -> CheckResult {
         let now = self.now;
-
-        if let Message::Ping { epoch, nonce, .. } = &msg {
-            self.checks.read_rounds.on_ping(node, (*epoch, *nonce), now);
-            for &conn in to {
-                if let Some(peer) = self.net.peer(conn) {
-                    self.checks.read_rounds.record_follower(conn, peer);
-                }
-            }
-        }
+        self.check_read_rounds(node, to, &msg)?;
         for &conn in to {
             let Some(peer) = self.net.peer(conn) else { continue };
             self.trace.record_event(now, node.get(), || TraceEventKind::MessageSent {

@@ -8,11 +8,12 @@ use crate::report::describe;
 use crate::report::trace::TraceEventKind;
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
+use std::sync::Arc;
 use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::{ClientRequest, Input, Outputs, Request};
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{NodeId, ReadLevel};
-use zabkeeper_core::zab::{Action, Event, Message, Note};
+use zabkeeper_core::types::{ConnId, NodeId, ReadLevel};
+use zabkeeper_core::zab::{Action, Event, Membership, Message, Note};
 
 impl World {
     /// Records which linearizable reads a leader accepts, and which heartbeats its followers
@@ -21,6 +22,16 @@ impl World {
         match input {
             Input::Event(Event::Received { conn, msg: Message::Pong { epoch, nonce, .. } }) => {
                 self.checks.read_rounds.on_pong(node, *conn, (*epoch, *nonce));
+            }
+            Input::Event(Event::Received { conn, msg: Message::ReadIndex { id } }) => {
+                if let Some(process) = &self.hosts[host_index(node)].process {
+                    self.checks.read_rounds.on_read_index(
+                        node,
+                        process.node(),
+                        (*conn, *id),
+                        self.now,
+                    );
+                }
             }
             Input::Event(_) => {}
             Input::Requests(requests) => {
@@ -35,6 +46,44 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Records or checks what a message of a leader means for linearizable reads.
+    pub(super) fn check_read_rounds(
+        &mut self,
+        node: NodeId,
+        to: &[ConnId],
+        msg: &Message,
+    ) -> CheckResult {
+        if matches!(msg, Message::Ping { .. } | Message::UpToDate { .. }) {
+            for &conn in to {
+                if let Some(peer) = self.net.peer(conn) {
+                    self.checks.read_rounds.record_follower(conn, peer);
+                }
+            }
+        }
+        match msg {
+            Message::Ping { epoch, nonce, .. } => {
+                self.checks.read_rounds.on_ping(node, (*epoch, *nonce), self.now)
+            }
+            Message::Propose { entries, .. } => self.checks.read_rounds.on_proposed(entries),
+            Message::ReadIndexAck { id, index } => {
+                let latest = self.latest_memberships(node);
+                for &conn in to {
+                    self.checks.read_rounds.check_read_index(node, (conn, *id), *index, &latest)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The memberships of which a quorum may have confirmed a read that this leader answers now.
+    pub(crate) fn latest_memberships(&self, leader: NodeId) -> Vec<Arc<Membership>> {
+        let process = self.host(leader).process.as_ref();
+        let pending = process.and_then(|process| process.node().ensemble().pending());
+        let committed = self.checks.log.memberships();
+        committed[committed.len().saturating_sub(2)..].iter().chain(pending).cloned().collect()
     }
 
     pub(super) fn check_step(&mut self, node: NodeId, out: &Outputs<Store>) -> CheckResult {

@@ -1,7 +1,8 @@
 //! Linearizable reads, as with Raft's ReadIndex.
 //!
 //! Before a read is answered, a quorum must answer a heartbeat round that began after the read
-//! arrived. This proves that this node was still the leader when the read arrived.
+//! arrived. This proves that this node was still the leader when the read arrived. A follower
+//! that forms a quorum with the leader needs no round: see `Leading::on_read_index`.
 
 use crate::types::{ConnId, NodeId, Txid};
 use alloc::collections::{BTreeMap, VecDeque};

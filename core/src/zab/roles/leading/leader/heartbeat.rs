@@ -80,7 +80,23 @@ impl Leading {
         if !self.established {
             return Err(PeerFault::Unexpected("READ-INDEX"));
         }
-        self.queue_read_index(cx, ReadOrigin::Follower(conn, id));
+        // The question shows that the follower had promised no later epoch when its reads began, and
+        // neither has this node. If the two are a quorum, no later leader existed then. This says
+        // nothing about other reads, which may have begun after the question was sent.
+        let witnesses = [cx.state.node(), self.follower_mut(conn)?.peer.node];
+        let is_witness = |node| witnesses.contains(&node);
+        let is_confirmed = cx.state.is_quorum(is_witness);
+        mutant!(LearnerConfirmsRead: is_confirmed = is_confirmed || !cx.state.ensemble.is_voter(witnesses[1]));
+        mutant!(ReadIgnoresNewVoters: is_confirmed = cx.state.ensemble.committed().is_quorum(is_witness));
+        mutant!(QuestionConfirmsOtherReads => self.read_index.record_ack(witnesses[1], self.read_index.last_round() + 1));
+        let origin = ReadOrigin::Follower(conn, id);
+        if is_confirmed {
+            let index = self.next_read_index(cx);
+            mutant!(ReadOvertakesSessionEnd: index = cx.state.commit.index);
+            self.respond_with_read_index(cx, origin, index);
+        } else {
+            self.queue_read_index(cx, origin);
+        }
         Ok(Transition::Stay)
     }
 
@@ -89,8 +105,12 @@ impl Leading {
         self.min_read_index = txid;
     }
 
+    fn next_read_index(&self, cx: &Context<'_>) -> Txid {
+        cx.state.commit.index.max(self.min_read_index)
+    }
+
     pub(super) fn queue_read_index(&mut self, cx: &mut Context<'_>, origin: ReadOrigin) {
-        let index = cx.state.commit.index.max(self.min_read_index);
+        let index = self.next_read_index(cx);
         mutant!(ReadWithoutRound => return self.respond_with_read_index(cx, origin, index));
         self.read_index.push(origin, index);
         if self.read_index.needs_round() {
