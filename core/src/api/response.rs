@@ -96,7 +96,13 @@ impl Response {
         };
         match self {
             Self::KeyValue(Some(key_value)) => node_bytes(key_value),
-            Self::List(Some(page)) => page.nodes.iter().map(node_bytes).sum(),
+            Self::List(Some(page)) => page
+                .nodes
+                .iter()
+                .map(|node| {
+                    node_bytes(node) + node.path.as_str().len().saturating_sub(element_bytes)
+                })
+                .sum(),
             Self::Txn(result) => result.steps.iter().flatten().map(step_bytes).sum(),
             Self::Changes(report) => {
                 report.changes.iter().map(|entry| total_effect_bytes(&entry.effects)).sum()

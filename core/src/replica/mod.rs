@@ -17,7 +17,7 @@ mod ordered;
 mod outputs;
 mod state_machine;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod upcalls;
 
 pub use application::{LoadError, SaveError};

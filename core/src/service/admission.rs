@@ -14,6 +14,7 @@ use super::conn::{
 use super::limits::{MAX_LISTS_BEHIND_WRITES, NodeBacklog};
 use super::resuming::is_resume;
 use super::transport::{Freshness, Transport};
+use super::zookeeper::lists::list_growth_bytes;
 use super::zookeeper::requests::ZkInterruption;
 use crate::api::{CallerId, Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
 use crate::store::MAX_VALUE_BYTES;
@@ -42,6 +43,8 @@ struct RequestCost {
     /// Size of a list that is too small for a reservation.
     list_bytes: usize,
     is_bulk_write: bool,
+    list_growth_bytes: usize,
+    pipelined_list_bytes: usize,
 }
 
 impl Service {
@@ -112,7 +115,8 @@ impl Service {
             }
             conn.last_keepalive = self.now;
         }
-        if let Some(op) = op
+        conn.input.share_confirmation(&mut request.inbound);
+        if let Ok(op) = &request.inbound.op
             && let Some(conn) = self.conns.get(conn_id)
             && let Some(refusal) = self.conn_refusal(conn, op).or_else(|| self.node_refusal(op))
         {
@@ -127,7 +131,8 @@ impl Service {
         };
         // This sends the connection to the end of the queue, so that costly clients alternate.
         self.work_units_done += cost.implicit_key_count;
-        if cost.is_list {
+        let is_any_list = cost.is_list || cost.pipelined_list_bytes > 0;
+        if is_any_list {
             self.work_units_done += self.limits.list_work_units();
         }
         if let Some(attachment) = lost_session
@@ -146,6 +151,8 @@ impl Service {
             txn_steps: cost.txn_steps,
             implicit_key_count: cost.implicit_key_count,
             is_list: cost.is_list,
+            list_growth_bytes: cost.list_growth_bytes,
+            pipelined_list_bytes: cost.pipelined_list_bytes,
             ..PendingRequest::default()
         };
         self.dispatch(conn_id, caller, request, &mut pending, transport);
@@ -156,7 +163,7 @@ impl Service {
             Some(conn) if !conn.protocol.is_zookeeper() => conn.add_request(pending),
             _ => self.add_zookeeper_request(conn_id, pending),
         }
-        if cost.implicit_key_count > 0 || cost.is_list || cost.is_bulk_write {
+        if cost.implicit_key_count > 0 || is_any_list || cost.is_bulk_write {
             self.update_resource_charge(conn_id);
         }
         RequestStartOutcome::Started
@@ -244,6 +251,7 @@ impl Service {
     /// A list cannot be paged, so a large one reserves memory for its whole size. Small
     /// lists need no reservation, so that a connection can pipeline them. A scan counts as a large
     /// list: committed entries wait behind it, so a connection may have only one in progress.
+    /// Behind writes, each wait would take a round trip, so lists are pipelined while they fit.
     fn admit_zookeeper_read(
         &mut self,
         conn_id: ConnId,
@@ -257,20 +265,29 @@ impl Service {
             _ => return Ok(RequestCost::default()),
         };
         let pending = self.unanswered_totals(conn_id);
-        // A multiRead can repeat what a write adds hundreds of times, so it is sized after the write.
-        let may_follow_writes = !matches!(read.read, ZkRead::Multi(_))
-            && self.budget.total.list_count < MAX_LISTS_BEHIND_WRITES;
-        if pending.write_bytes > 0 && !may_follow_writes {
-            return Err(BlockedOn::UnsentReplies);
-        }
+        let follows_writes = pending.write_bytes > 0;
+        // A multiRead can repeat what a write adds hundreds of times, so its present size says little.
+        let may_grow_too_much = follows_writes
+            && (matches!(read.read, ZkRead::Multi(_))
+                || self.budget.total.list_count >= MAX_LISTS_BEHIND_WRITES);
         let cost = RequestCost { is_list: true, ..RequestCost::default() };
         let list_bytes = self.page_bytes(conn_id, query, transport).min(read.max_reply_bytes);
         let large_bytes = self.limits.large_request_bytes();
         if !is_scan
+            && !may_grow_too_much
             && list_bytes <= self.budget.buffer_limit_bytes(large_bytes)
             && pending.request_bytes < self.limits.max_unsent_bytes
         {
             return Ok(RequestCost { list_bytes, ..cost });
+        }
+        if follows_writes
+            && let Some(bytes) =
+                self.admit_pipelined_list(conn_id, &read.read, list_bytes, transport)
+        {
+            return Ok(RequestCost { pipelined_list_bytes: bytes, ..RequestCost::default() });
+        }
+        if may_grow_too_much {
+            return Err(BlockedOn::UnsentReplies);
         }
         self.reserve_page_memory(conn_id, query, list_bytes, transport)?;
         Ok(RequestCost { has_paged_reply: true, ..cost })
@@ -307,7 +324,14 @@ impl Service {
             return Err(BlockedOn::Disk);
         }
         let implicit_key_count = self.admit_write_keys(conn_id, command, transport)?;
-        Ok(RequestCost { txn_steps, implicit_key_count, is_bulk_write, ..RequestCost::default() })
+        let list_growth_bytes = list_growth_bytes(command);
+        Ok(RequestCost {
+            txn_steps,
+            implicit_key_count,
+            is_bulk_write,
+            list_growth_bytes,
+            ..RequestCost::default()
+        })
     }
 
     /// A client gets no reply to its pings while its write waits. So the writes of clients with
@@ -363,8 +387,7 @@ impl Service {
         transport: &mut impl Transport,
     ) -> Result<(), BlockedOn> {
         let Some(conn) = self.conns.get_mut(conn_id) else { return Ok(()) };
-        if conn.pipeline.has_pending_page() {
-            // A connection can have only one listing in progress.
+        if !conn.may_start_page(&self.limits, &self.budget) {
             return Err(BlockedOn::UnsentReplies);
         }
         if conn.memory.reply_reservation_bytes() >= full_page_bytes {
@@ -430,6 +453,7 @@ impl Service {
                 // the total size of pending writes has a limit of its own.
                 pending.memory_bytes = 0;
                 pending.is_write = true;
+                pending.needs_quorum = true;
                 pending.write_bytes = request.inbound.bytes;
                 pending.operation = command_name(&command);
                 mutant!(CheckedOnReceipt: caller = super::access::requests::caller_after_check_on_receipt(caller, &command, transport.access()));
@@ -457,6 +481,7 @@ impl Service {
                 }
                 if pending.result.is_none() {
                     pending.is_read = true;
+                    pending.needs_quorum = !matches!(level, ReadLevel::Local(_));
                     pending.operation = query_name(&query);
                     let query = match credential {
                         Some(credential) => Query::WithCredential(credential, Box::new(query)),

@@ -42,6 +42,12 @@ pub(super) struct ResourceCharge {
     pub(super) bulk_write_bytes: usize,
     /// Number of unanswered lists of ZooKeeper's clients.
     pub(super) list_count: usize,
+    /// Size of the names and ACLs that unanswered writes add.
+    pub(super) list_growth_bytes: usize,
+    /// Size of the pipelined lists that are not encoded yet.
+    pub(super) pipelined_list_bytes: usize,
+    /// Expected memory of the replies to all pending requests.
+    pub(super) expected_reply_bytes: usize,
 }
 
 /// The memory budget and its current use, in bytes.
@@ -74,6 +80,12 @@ impl MemoryBudget {
         total.bulk_write_bytes =
             total.bulk_write_bytes - old.bulk_write_bytes + new.bulk_write_bytes;
         total.list_count = total.list_count - old.list_count + new.list_count;
+        total.list_growth_bytes =
+            total.list_growth_bytes - old.list_growth_bytes + new.list_growth_bytes;
+        total.pipelined_list_bytes =
+            total.pipelined_list_bytes - old.pipelined_list_bytes + new.pipelined_list_bytes;
+        total.expected_reply_bytes =
+            total.expected_reply_bytes - old.expected_reply_bytes + new.expected_reply_bytes;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small
@@ -121,6 +133,11 @@ impl MemoryBudget {
     /// True if more than half of the budget is used. The node then keeps its buffers small.
     pub(super) const fn is_under_pressure(&self) -> bool {
         self.used_bytes() > self.limit_bytes / 2
+    }
+
+    /// True if even the expected replies would cause no memory pressure.
+    pub(super) const fn allows_long_pipelines(&self) -> bool {
+        self.used_bytes() + self.total.expected_reply_bytes <= self.limit_bytes / 2
     }
 
     /// Size at which a connection's buffer counts as full, in bytes: `max_bytes`, or only

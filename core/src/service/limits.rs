@@ -7,10 +7,11 @@ use crate::types::Micros;
 use crate::zab;
 
 /// A list can grow between its admission and its execution, and the node must then keep the whole
-/// reply. So only about this many lists of ZooKeeper's clients are in progress.
+/// reply. So only about this many lists of ZooKeeper's clients are in progress, besides the
+/// pipelined ones of `zookeeper/lists.rs`.
 const MAX_UNANSWERED_LISTS: usize = 64;
 
-/// Number of lists in progress from which a list first waits for its connection's writes. Slow
+/// Number of lists in progress from which a list behind writes must be pipelined, or wait. Slow
 /// writes thus cannot hold up the lists of other clients.
 pub(super) const MAX_LISTS_BEHIND_WRITES: usize = MAX_UNANSWERED_LISTS / 2;
 
@@ -115,6 +116,17 @@ impl Limits {
     /// the replica's flow-control window. More would only queue in front of other clients' writes.
     pub(super) const fn max_bulk_write_bytes(&self) -> usize {
         self.max_disk_backlog_bytes / 16
+    }
+
+    /// Size of the replies that one connection may expect while they wait for a quorum.
+    pub(super) fn max_pipeline_bytes(&self) -> usize {
+        self.max_unsent_bytes.saturating_mul(16).min(self.memory_bytes / 4)
+    }
+
+    /// Expected size of all pipelined lists. Committed entries wait while these are read, so the
+    /// limit does not grow with a large memory.
+    pub(super) fn max_pipelined_list_bytes(&self) -> usize {
+        (self.memory_bytes / 4).min(MAX_UNANSWERED_LISTS * MAX_PAGE_BYTES)
     }
 
     /// The work of a ZooKeeper client's list, which counts until the list is answered.

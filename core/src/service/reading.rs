@@ -149,7 +149,7 @@ impl Service {
             if conn.protocol.is_closing() {
                 return ReadStopReason::Waiting;
             }
-            let must_pause = conn.must_pause_reading(&self.limits, self.budget.is_under_pressure());
+            let must_pause = conn.must_pause_reading(&self.limits, &self.budget);
             mutant!(TakeAll: must_pause = false);
             if must_pause {
                 conn.input.block(BlockedOn::UnsentReplies, None);

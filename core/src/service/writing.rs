@@ -78,6 +78,8 @@ impl Service {
             session,
             started_at,
             is_write,
+            has_paged_reply,
+            pipelined_list_bytes,
             starts_watch,
             implicit_key_count: implicit_keys,
             ..
@@ -106,6 +108,9 @@ impl Service {
         if starts_watch {
             self.subscribe_watch(WatcherId { conn_id, wire_id }, &result);
         }
+        if pipelined_list_bytes > 0 && !self.keep_pipelined_list(conn_id, request_id, &result) {
+            return;
+        }
         if is_zookeeper {
             let Some(reply) = self.zookeeper_reply(conn_id, request_id, result) else { return };
             result = reply;
@@ -121,6 +126,8 @@ impl Service {
             && conn.pipeline.unencoded_reply_bytes() > self.limits.large_request_bytes();
         if is_ready {
             self.queue_for_writing(conn_id);
+        } else if has_paged_reply && conn.input.blocked_on() == Some(BlockedOn::UnsentReplies) {
+            self.queue_for_reading(conn_id);
         }
         if !is_ready || has_large_lists {
             // A reply that must wait until an earlier one is sent counts towards the connection's
@@ -297,7 +304,7 @@ impl Service {
         let has_output =
             conn.has_due_event() || (has_reply && !conn.memory.is_reply_waiting_for_memory());
         let can_resume_reading = conn.input.blocked_on() == Some(BlockedOn::UnsentReplies)
-            && conn.may_start_request(&self.limits, self.budget.is_under_pressure());
+            && conn.may_start_request(&self.limits, &self.budget);
         mutant!(KeepPaused: can_resume_reading = false);
         if has_output && !awaits_lease && !conn.output.has_unsent_bytes() {
             self.queue_for_writing(conn_id);

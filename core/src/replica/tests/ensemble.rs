@@ -7,8 +7,8 @@ use crate::types::{
     ReplicaResult, RequestId, Revision, Txid, Version, WallTime, WriteId,
 };
 use crate::zab::{
-    Action, Config, EpochPromise, Event, Identity, ItemChange, JournalState, LogBase, Member,
-    Membership, Position, Record, RecoveredState, RoleStatus, SnapshotItem,
+    Action, Config, EpochPromise, Event, Identity, ItemChange, JournalState, Limits, LogBase,
+    Member, Membership, Position, Record, RecoveredState, RoleStatus, SnapshotItem,
 };
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 use core::mem;
 
-pub(super) const NODES: [NodeId; 3] = [NodeId::new(1), NodeId::new(2), NodeId::new(3)];
+pub(crate) const NODES: [NodeId; 3] = [NodeId::new(1), NodeId::new(2), NodeId::new(3)];
 
 /// Number of log entries after which a node writes a checkpoint. It keeps no more than these.
 pub(super) const CHECKPOINT_ENTRIES: usize = 4;
@@ -33,17 +33,18 @@ pub(super) struct Disk {
     pub(super) installed_snapshot_count: usize,
 }
 
-pub(super) struct Ensemble<A: Application> {
-    pub(super) replicas: BTreeMap<NodeId, Replica<A>>,
+pub(crate) struct Ensemble<A: Application> {
+    pub(crate) replicas: BTreeMap<NodeId, Replica<A>>,
     pub(super) disks: BTreeMap<NodeId, Disk>,
     /// The two ends of each connection.
     conns: BTreeMap<ConnId, [NodeId; 2]>,
-    inputs: VecDeque<(NodeId, Input<A::Query>)>,
-    results: Vec<ReplicaResult<A::Response>>,
+    pub(crate) inputs: VecDeque<(NodeId, Input<A::Query>)>,
+    pub(crate) results: Vec<(RequestId, ReplicaResult<A::Response>)>,
     /// How long the jobs that begin from now on take. `None` if they end before the next tick.
     pub(super) job_duration: Option<Micros>,
     /// Each job with its node, and the time at which it ends.
     jobs: Vec<(NodeId, Instant, Job)>,
+    limits: Limits,
     time: Instant,
     last_id: u64,
 }
@@ -54,7 +55,7 @@ impl<A: Application> Ensemble<A> {
     }
 
     /// An ensemble whose nodes all begin with this state, as a restored node does.
-    pub(super) fn restored(mut state: A, revision: Revision, level: Version) -> Self {
+    pub(crate) fn restored(mut state: A, revision: Revision, level: Version) -> Self {
         let snapshot = ConnId::default();
         state.open_snapshot(snapshot);
         let (items, _) = state.read_snapshot(snapshot, usize::MAX);
@@ -109,6 +110,12 @@ impl<A: Application> Ensemble<A> {
             results: Vec::new(),
             job_duration: None,
             jobs: Vec::new(),
+            limits: Limits {
+                checkpoint_entries: CHECKPOINT_ENTRIES,
+                retain_entries: CHECKPOINT_ENTRIES,
+                checkpoint_part: 1,
+                ..Limits::default()
+            },
             time: Instant::from_micros(1),
             last_id: 0,
         };
@@ -118,12 +125,22 @@ impl<A: Application> Ensemble<A> {
         ensemble
     }
 
+    /// Must precede the first step.
+    pub(crate) fn with_default_limits(mut self) -> Self {
+        self.limits = Limits::default();
+        self.inputs.clear();
+        for node in NODES {
+            self.start(node);
+        }
+        self
+    }
+
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }
 
-    pub(super) fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         Now { at: self.time, wall: WallTime::from_millis(1 + self.time.as_micros() / 1000) }
     }
 
@@ -139,10 +156,7 @@ impl<A: Application> Ensemble<A> {
         }
         app.finish_load(disk.position.revision).unwrap();
         let recovered = disk.journal.clone().into_recovered(disk.identity, disk.position);
-        let mut config = Config::new(node);
-        config.limits.checkpoint_entries = CHECKPOINT_ENTRIES;
-        config.limits.retain_entries = CHECKPOINT_ENTRIES;
-        config.limits.checkpoint_part = 1;
+        let config = Config { limits: self.limits.clone(), ..Config::new(node) };
         let (mut replica, out) =
             Replica::restore(config, recovered, app, seed, self.now()).unwrap();
         replica.delegate_jobs();
@@ -182,7 +196,7 @@ impl<A: Application> Ensemble<A> {
 
     /// Runs until all running nodes serve clients and have applied the same entries. Returns the
     /// leader.
-    pub(super) fn run_until_in_sync(&mut self) -> NodeId {
+    pub(crate) fn run_until_in_sync(&mut self) -> NodeId {
         for _ in 0..10_000 {
             self.tick();
             let is_leader = |(_, replica): &(&NodeId, &Replica<A>)| {
@@ -214,7 +228,7 @@ impl<A: Application> Ensemble<A> {
         self.submit(request);
         self.run_until_in_sync();
         match self.results.pop() {
-            Some(ReplicaResult::Done { answer, .. }) => answer,
+            Some((_, ReplicaResult::Done { answer, .. })) => answer,
             other => panic!("{other:?}"),
         }
     }
@@ -224,7 +238,15 @@ impl<A: Application> Ensemble<A> {
     }
 
     fn handle_inputs(&mut self) {
-        while let Some((node, input)) = self.inputs.pop_front() {
+        while !self.inputs.is_empty() {
+            let inputs = mem::take(&mut self.inputs);
+            self.handle(inputs);
+        }
+    }
+
+    /// The messages and the completed flushes that result from this wait in `self.inputs`.
+    pub(crate) fn handle(&mut self, inputs: impl IntoIterator<Item = (NodeId, Input<A::Query>)>) {
+        for (node, input) in inputs {
             let now = self.now();
             let Some(replica) = self.replicas.get_mut(&node) else { continue };
             let mut out = Outputs::new();
@@ -249,7 +271,7 @@ impl<A: Application> Ensemble<A> {
 
     fn handle_outputs(&mut self, node: NodeId, out: Outputs<A>) {
         let replies = out.news.into_iter().filter_map(ClientOutput::into_reply);
-        self.results.extend(replies.map(|(_, result)| result));
+        self.results.extend(replies);
         for action in out.actions {
             match action {
                 Action::Notify { to, vote } => self.enqueue_event(to, Event::Notified(vote)),

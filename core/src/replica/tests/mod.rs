@@ -1,7 +1,7 @@
 //! Tests of replicas with an application other than the store, with an imported state, and of their
 //! clocks.
 
-mod ensemble;
+pub(crate) mod ensemble;
 mod imported_sessions;
 mod jobs;
 mod state_machine;

@@ -1,8 +1,8 @@
 //! The receiving side of a connection: whether it is read, and the request that waits to start.
 
-use crate::api::{Op, Refusal, RequestResult, Response};
+use crate::api::{Op, Query, Refusal, RequestResult, Response};
 use crate::service::transport::{InboundRequest, SocketReadResult};
-use crate::types::{Instant, Micros, ReadLevel, RequestId};
+use crate::types::{Instant, Micros, ReadLevel, RequestId, Revision};
 use alloc::boxed::Box;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -57,6 +57,9 @@ pub(crate) struct ConnInput {
     partial_request_since: Option<Instant>,
     /// The next request, if it could not start immediately.
     waiting_request: Option<ReceivedRequest>,
+    /// The level of the last read in [`BlockedOn::FreshState`], and the revision that satisfies it.
+    /// The socket has not been read since the node asked, so this holds for all buffered requests.
+    confirmation: Option<(ReadLevel, Revision)>,
     /// True once a listing has timed out waiting for a leader. Until there is a leader, further
     /// listings are refused immediately.
     has_timed_out_without_leader: bool,
@@ -125,7 +128,8 @@ impl ConnInput {
         self.may_have_unread_data = true;
     }
 
-    pub(crate) const fn on_read(&mut self, result: SocketReadResult) {
+    pub(crate) fn on_read(&mut self, result: SocketReadResult) {
+        mutant!(ReuseConfirmation, self.discard_confirmation() => ());
         self.may_have_unread_data = result.has_more;
         self.has_read_socket = true;
         if result.is_eof {
@@ -208,10 +212,29 @@ impl ConnInput {
         self.has_timed_out_without_leader = result == RequestResult::Refused(Refusal::NoLeader);
         match (result, &mut request.inbound.op) {
             (RequestResult::Done { revision, .. }, Ok(Op::Read { level, .. })) => {
+                if !matches!(level, ReadLevel::Local(_)) {
+                    self.confirmation = Some((*level, revision));
+                }
                 *level = ReadLevel::Local(revision);
             }
             (result, op) => *op = Err(Box::new(result)),
         }
+    }
+
+    /// Turns a read into a local one if the leader has confirmed the state after the read arrived.
+    pub(crate) fn share_confirmation(&self, request: &mut InboundRequest) {
+        if let Some((confirmed_level, revision)) = self.confirmation
+            && let Ok(Op::Read { query, level }) = &mut request.op
+            && *level == confirmed_level
+            // Other reads do not stop the connection, and a keepalive must reach the leader.
+            && (query.is_paged() || matches!(query, Query::ZooKeeper(_)))
+        {
+            *level = ReadLevel::Local(revision);
+        }
+    }
+
+    pub(crate) const fn discard_confirmation(&mut self) {
+        self.confirmation = None;
     }
 
     /// Makes `result` the reply to the waiting request.

@@ -18,7 +18,7 @@ pub(super) use protocol::Protocol;
 pub(super) use watches::{ActiveWatch, ReportingTopic};
 pub(super) use zookeeper::{LeaseRenewal, ResultAction, ZkConn, ZkStage};
 
-use super::budget::{MAX_UNRESERVED_BYTES, ResourceCharge};
+use super::budget::{MAX_UNRESERVED_BYTES, MemoryBudget, ResourceCharge};
 use super::limits::Limits;
 use super::transport::{ClientFault, InboundRequest, MAX_REQUEST_TIMEOUT, SocketWriteResult};
 use crate::api::Refusal;
@@ -137,27 +137,50 @@ impl Conn {
     /// True if the connection may start one more request. This depends on the number of its pending
     /// requests, the expected size of their replies, and the free memory. A connection without
     /// pending requests or unsent replies may always start one.
-    pub(super) fn may_start_request(&self, limits: &Limits, is_under_pressure: bool) -> bool {
+    pub(super) fn may_start_request(&self, limits: &Limits, budget: &MemoryBudget) -> bool {
         if self.pipeline.is_empty() && !self.output.has_unsent_bytes() {
             return true;
         }
         if self.pipeline.len() >= limits.max_pending_requests || self.is_unauthenticated() {
             return false;
         }
-        if is_under_pressure && self.memory.total_bytes() > MAX_UNRESERVED_BYTES {
+        if budget.is_under_pressure() && self.memory.total_bytes() > MAX_UNRESERVED_BYTES {
             return false;
         }
         let expected_unsent = self.output.unsent_bytes() + self.pipeline.expected_reply_bytes();
-        expected_unsent < limits.max_unsent_bytes || self.pipeline.len() < MIN_PIPELINE_DEPTH
+        expected_unsent < limits.max_unsent_bytes
+            || self.pipeline.len() < MIN_PIPELINE_DEPTH
+            || self.may_extend_pipeline(limits, budget)
+    }
+
+    /// True if the replies wait for a quorum rather than for the client, and there is memory for
+    /// more of them. To stop reading would then cost a round trip.
+    pub(super) fn may_extend_pipeline(&self, limits: &Limits, budget: &MemoryBudget) -> bool {
+        let reply_bytes =
+            self.pipeline.expected_reply_bytes().max(self.pipeline.pipelined_list_bytes());
+        self.pipeline.unanswered().quorum_request_count > 0
+            && self.output.unsent_bytes() < limits.max_unsent_bytes
+            && reply_bytes < limits.max_pipeline_bytes()
+            && budget.allows_long_pipelines()
+    }
+
+    /// The size of a page is known only once it is read, so one page is read at a time.
+    pub(super) fn may_start_page(&self, limits: &Limits, budget: &MemoryBudget) -> bool {
+        if !self.pipeline.has_pending_page() {
+            return true;
+        }
+        self.pipeline.unanswered().page_count == 0
+            && !self.memory.is_reply_waiting_for_memory()
+            && self.may_extend_pipeline(limits, budget)
     }
 
     /// True if the next request must wait until replies are sent. A request that already occupies
     /// memory does not wait: the replies may need this memory before they can be sent, so waiting
     /// could cause a deadlock.
-    pub(super) fn must_pause_reading(&self, limits: &Limits, is_under_pressure: bool) -> bool {
+    pub(super) fn must_pause_reading(&self, limits: &Limits, budget: &MemoryBudget) -> bool {
         let occupies_memory =
             self.memory.request_reservation_bytes() > 0 || self.input.has_waiting_request();
-        !occupies_memory && !self.may_start_request(limits, is_under_pressure)
+        !occupies_memory && !self.may_start_request(limits, budget)
     }
 
     /// True if all requests of this connection are answered, and all replies are sent.
@@ -188,6 +211,9 @@ impl Conn {
             watch_bytes: self.protocol.watch_bytes(),
             unencoded_reply_bytes: self.pipeline.unencoded_reply_bytes(),
             list_count: self.pipeline.unanswered().list_count,
+            list_growth_bytes: self.pipeline.unanswered().list_growth_bytes,
+            pipelined_list_bytes: self.pipeline.pipelined_list_bytes(),
+            expected_reply_bytes: self.pipeline.expected_reply_bytes(),
             ..ResourceCharge::default()
         };
         // If such a request counted as reserved, it could block the requests on which it depends,

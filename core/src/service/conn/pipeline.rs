@@ -38,6 +38,12 @@ pub(crate) struct PendingRequest {
     pub(crate) write_bytes: usize,
     /// True for a ZooKeeper client's read whose reply depends on the number of children or entries.
     pub(crate) is_list: bool,
+    /// True if the result takes a round trip to another node, or a flush.
+    pub(crate) needs_quorum: bool,
+    /// Size of the names and ACLs that a write adds.
+    pub(crate) list_growth_bytes: usize,
+    /// Expected, and later actual, size of a pipelined list. See `zookeeper/lists.rs`.
+    pub(crate) pipelined_list_bytes: usize,
 }
 
 /// Running totals over the unanswered requests.
@@ -48,6 +54,9 @@ pub(crate) struct UnansweredTotals {
     pub(crate) implicit_keys: usize,
     pub(crate) write_bytes: usize,
     pub(crate) list_count: usize,
+    pub(crate) page_count: usize,
+    pub(crate) quorum_request_count: usize,
+    pub(crate) list_growth_bytes: usize,
 }
 
 impl UnansweredTotals {
@@ -57,6 +66,9 @@ impl UnansweredTotals {
         self.implicit_keys += request.implicit_key_count;
         self.write_bytes += request.write_bytes;
         self.list_count += request.is_list as usize;
+        self.page_count += request.has_paged_reply as usize;
+        self.quorum_request_count += request.needs_quorum as usize;
+        self.list_growth_bytes += request.list_growth_bytes;
     }
 
     const fn remove(&mut self, request: &PendingRequest) {
@@ -65,6 +77,9 @@ impl UnansweredTotals {
         self.implicit_keys -= request.implicit_key_count;
         self.write_bytes -= request.write_bytes;
         self.list_count -= request.is_list as usize;
+        self.page_count -= request.has_paged_reply as usize;
+        self.quorum_request_count -= request.needs_quorum as usize;
+        self.list_growth_bytes -= request.list_growth_bytes;
     }
 }
 
@@ -76,7 +91,8 @@ pub(crate) struct Pipeline {
     unencoded_reply_bytes: usize,
     /// Moving average of a reply's size.
     average_reply_bytes: usize,
-    has_pending_page: bool,
+    page_count: usize,
+    pipelined_list_bytes: usize,
 }
 
 impl Pipeline {
@@ -86,7 +102,8 @@ impl Pipeline {
             unanswered: UnansweredTotals::default(),
             unencoded_reply_bytes: 0,
             average_reply_bytes: INITIAL_REPLY_ESTIMATE_BYTES,
-            has_pending_page: false,
+            page_count: 0,
+            pipelined_list_bytes: 0,
         }
     }
 
@@ -107,9 +124,8 @@ impl Pipeline {
             request.memory_bytes += MESSAGE_OVERHEAD_BYTES;
             self.unanswered.add(&request);
         }
-        if request.has_paged_reply {
-            self.has_pending_page = true;
-        }
+        self.page_count += usize::from(request.has_paged_reply);
+        self.pipelined_list_bytes += request.pipelined_list_bytes;
         self.requests.push_back(request);
     }
 
@@ -177,9 +193,8 @@ impl Pipeline {
     pub(crate) fn remove_ready_reply(&mut self) {
         let Some(request) = self.requests.pop_front() else { return };
         self.unencoded_reply_bytes -= request.memory_bytes;
-        if request.has_paged_reply {
-            self.has_pending_page = false;
-        }
+        self.page_count -= usize::from(request.has_paged_reply);
+        self.pipelined_list_bytes -= request.pipelined_list_bytes;
     }
 
     pub(crate) fn oldest_request_id(&self) -> Option<RequestId> {
@@ -194,14 +209,26 @@ impl Pipeline {
         } else {
             self.unanswered.remove(&request);
         }
-        if request.has_paged_reply {
-            self.has_pending_page = false;
-        }
+        self.page_count -= usize::from(request.has_paged_reply);
+        self.pipelined_list_bytes -= request.pipelined_list_bytes;
         Some(request)
     }
 
     pub(crate) const fn has_pending_page(&self) -> bool {
-        self.has_pending_page
+        self.page_count > 0
+    }
+
+    pub(crate) const fn pipelined_list_bytes(&self) -> usize {
+        self.pipelined_list_bytes
+    }
+
+    /// Replaces the expected size of an unanswered list with the actual one.
+    pub(crate) fn resize_pipelined_list(&mut self, request_id: RequestId, bytes: usize) {
+        let Some(index) = self.unanswered_index(request_id) else { return };
+        let Some(request) = self.requests.get_mut(index) else { return };
+        self.pipelined_list_bytes =
+            self.pipelined_list_bytes - request.pipelined_list_bytes + bytes;
+        request.pipelined_list_bytes = bytes;
     }
 
     pub(crate) const fn unanswered(&self) -> &UnansweredTotals {

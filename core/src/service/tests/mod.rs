@@ -5,7 +5,7 @@ use crate::api::{
     Command, Effect, KeyValue, Op, OperatorRequest, Page, Path, Refusal, Response, RevisionChanges,
     Stat, Token, TokenDigest, Watch, WatchReport, WatchScope, WatchStatus, ZkWatchCounts,
 };
-use crate::replica::Request;
+use crate::replica::{Replica, Request};
 use crate::store::Store;
 use crate::types::{ClusterId, Incarnation, Micros, NodeId, Payload, ReadLevel};
 use crate::zab::{Membership, Status};
@@ -142,6 +142,8 @@ struct FakeTransport {
     operator_refusal: Option<Refusal>,
     /// Only the tests of access control use it.
     store: Store,
+    /// Takes the place of `store` and `page_bytes`.
+    replica: Option<Replica<Store>>,
     /// `None` once the node has caught up.
     freshness: Option<Freshness>,
 }
@@ -232,7 +234,7 @@ impl Transport for FakeTransport {
     }
 
     fn store(&self) -> Option<&Store> {
-        Some(&self.store)
+        Some(self.replica.as_ref().map_or(&self.store, Replica::app))
     }
 
     fn freshness(&self) -> Freshness {
@@ -247,12 +249,18 @@ impl Transport for FakeTransport {
         word.as_slice().into()
     }
 
-    fn page_bytes(&mut self, _: &Query) -> usize {
+    fn page_bytes(&mut self, query: &Query) -> usize {
+        if let Some(replica) = &self.replica {
+            return replica.app().page_bytes(query);
+        }
         self.page_bytes.unwrap_or(usize::MAX)
     }
 
     /// The name of a deleted key is the number of keys below it.
     fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
+        if let Some(replica) = &self.replica {
+            return replica.app().implicit_key_count(command, limit);
+        }
         match command {
             Command::Delete { path, .. } => limit.min(path.as_str().parse().unwrap_or(0)),
             Command::AsCaller(..) => self.store.implicit_key_count(command, limit),

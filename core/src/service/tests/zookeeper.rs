@@ -13,6 +13,7 @@ use alloc::string::String;
 mod feature_levels;
 mod late_replies;
 mod load;
+mod pipelines;
 mod sync_limit;
 
 const SESSION_TIMEOUT_MILLIS: u64 = 3_000;

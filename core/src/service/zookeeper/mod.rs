@@ -13,6 +13,7 @@ pub(super) mod availability;
 mod connections;
 mod events;
 mod lease;
+pub(super) mod lists;
 mod renewal;
 pub(super) mod requests;
 mod results;

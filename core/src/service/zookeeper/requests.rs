@@ -62,7 +62,9 @@ impl Service {
                 mutant!(PingWithoutLeader: has_lease = true);
                 if let Op::Read { level, .. } = op
                     && !has_lease
+                    && let Some(conn) = self.conns.get_mut(conn_id)
                 {
+                    conn.input.discard_confirmation();
                     *level = ReadLevel::Linearizable;
                 }
                 if self.access.policy.mode != AccessMode::Off {

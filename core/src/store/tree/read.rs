@@ -74,6 +74,13 @@ impl Store {
         self.nodes.range::<[u8], _>(bounds).count()
     }
 
+    /// An upper bound that takes little time. It is exact for a small subtree.
+    pub(crate) fn max_descendant_count(&self, top: &Path) -> usize {
+        const MAX_COUNTED_NODES: usize = 1_024;
+        let count = self.descendants(&top.to_key(), None, true).take(MAX_COUNTED_NODES).count();
+        if count < MAX_COUNTED_NODES { count } else { self.len() }
+    }
+
     /// At most `max_keys` keys of a subtree, beginning with the last. `top` must not be the root.
     pub(super) fn last_keys_of_subtree(&self, top: &Key, max_keys: usize) -> Vec<Key> {
         let end = end_of_subtree(top);

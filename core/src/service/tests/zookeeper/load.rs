@@ -1,7 +1,7 @@
 //! A load delays ZooKeeper's clients, but costs them neither their connections nor their sessions.
 
 use super::*;
-use crate::api::{SessionCommand, ZOOKEEPER_FEATURE_LEVEL};
+use crate::api::{SessionCommand, ZOOKEEPER_FEATURE_LEVEL, ZkLifetime};
 use crate::replica::application::Application;
 use crate::types::EntryMeta;
 
@@ -69,13 +69,13 @@ fn lists_that_outgrow_their_estimate_are_all_answered_and_few_are_in_progress() 
 
 #[test]
 fn lists_behind_slow_writes_do_not_hold_up_those_of_other_clients() {
-    let mut harness = ServiceHarness::new(|_| ());
-    harness.transport.page_bytes = Some(100);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 14 << 20);
+    harness.transport.page_bytes = Some(60_000);
     let writers: Vec<ConnId> = (0..100).map(|_| harness.open_zookeeper_session()).collect();
     let reader = harness.open_zookeeper_session();
     let requests: Vec<_> =
         writers.iter().flat_map(|&it| harness.submit(it, [set_data(1), get_children()])).collect();
-    assert_eq!(requests.len(), 100 + 32);
+    assert_eq!(requests.len(), 100 + 32 + 60, "a quarter of the memory holds 60 pipelined lists");
     assert_eq!(harness.submit(reader, [get_children()]).len(), 1);
 
     harness.deliver_result(requests.last().unwrap(), reply(ZkResponse::Empty));
@@ -84,17 +84,55 @@ fn lists_behind_slow_writes_do_not_hold_up_those_of_other_clients() {
 }
 
 #[test]
-fn multi_reads_are_sized_after_the_writes_before_them_and_run_one_at_a_time() {
+fn multi_reads_that_earlier_writes_can_inflate_wait_for_them_and_run_one_at_a_time() {
     let mut harness = ServiceHarness::new(|_| ());
     harness.transport.page_bytes = Some(100);
     let conn = harness.open_zookeeper_session();
     let read = ZkRead::Multi(vec![ZkRead::GetChildren(path("a")); 700]);
     let multi_read = ZkRequest::Read { read, watch: false };
-    let writes = harness.submit(conn, [set_data(1), multi_read.clone(), multi_read]);
+    let create = ZkOp::Create {
+        parent: path("a"),
+        name: "n".repeat(4_000),
+        data: None,
+        acl: Acl::OPEN,
+        lifetime: ZkLifetime::Persistent,
+        is_sequential: true,
+    };
+    let writes =
+        harness.submit(conn, [ZkRequest::Write(vec![create; 10]), multi_read.clone(), multi_read]);
     assert_eq!(writes.len(), 1);
     harness.deliver_result(&writes[0], reply(ZkResponse::Empty));
     harness.packets(conn);
     assert_eq!(harness.read_all().len(), 1);
+}
+
+#[test]
+fn pipelined_lists_that_other_nodes_inflate_stay_within_the_budget() {
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 16 << 20);
+    harness.transport.page_bytes = Some(100_000);
+    let conn = harness.open_zookeeper_session();
+    let writes = harness.submit(conn, [set_data(1)]);
+    let lists = harness.submit(conn, [(); 30].map(|()| get_children()));
+    assert_eq!(lists.len(), 30);
+    harness.deliver_result(&writes[0], reply(ZkResponse::Empty));
+    harness.deliver_result_to_all(&lists, &children_reply(1 << 20));
+    assert!(harness.service.budget.total.unencoded_reply_bytes <= 16 << 20);
+    let reply_count: usize = lists.iter().map(|_| harness.packets(conn).len()).sum();
+    assert_eq!(reply_count, 1 + 14);
+    assert_eq!(harness.transport.closed_conns, [(conn, Some(ClientFault::MemoryPressure))]);
+}
+
+#[test]
+fn confirmation_serves_only_the_syncs_that_the_node_had_received_when_it_asked() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.open_zookeeper_session();
+    let question = harness.submit(conn, [ZkRequest::Sync, ZkRequest::Sync]);
+    assert_eq!(harness.submit(conn, [ZkRequest::Sync]), []);
+    harness.deliver_result_to_all(&question, &reply(ZkResponse::Empty));
+    let needs_leader = harness.read_all().into_iter().map(|request| {
+        matches!(request.request, Request::Read { level: ReadLevel::Linearizable, .. })
+    });
+    assert_eq!(Vec::from_iter(needs_leader), [false, false, true]);
 }
 
 #[test]
