@@ -61,6 +61,10 @@ pub struct Limits {
     pub max_disk_backlog_bytes: usize,
     /// Memory budget of the watches and unsent events of ZooKeeper's clients, in bytes.
     pub zookeeper_watch_bytes: usize,
+    /// Size in bytes of the largest list for a ZooKeeper client, if `memory_bytes` allows that much.
+    pub max_list_bytes: usize,
+    /// Memory of the events that one write may cause, if `zookeeper_watch_bytes` allows that much.
+    pub max_event_bytes_per_entry: usize,
     /// Longest time for which a ZooKeeper client stays connected while the node has no leader.
     pub leader_wait: Micros,
 }
@@ -162,10 +166,10 @@ impl Limits {
         self.work_per_iteration / 2
     }
 
-    /// Size of the largest reply to a ZooKeeper client, whose lists cannot be paged. It is all the
-    /// memory that reservations may use.
-    pub(super) const fn max_zookeeper_reply_bytes(&self) -> usize {
-        self.memory_bytes - self.memory_bytes / 4
+    /// Size of the largest reply to a ZooKeeper client, whose lists cannot be paged. It is at most
+    /// the memory that reservations may use.
+    pub(super) fn max_zookeeper_reply_bytes(&self) -> usize {
+        self.max_list_bytes.min(self.memory_bytes - self.memory_bytes / 4)
     }
 
     /// Memory reserved for a full page of a listing, in bytes.
@@ -201,6 +205,8 @@ impl Default for Limits {
             work_per_iteration: 2 << 10,
             max_disk_backlog_bytes: 64 << 20,
             zookeeper_watch_bytes: 256 << 20,
+            max_list_bytes: usize::MAX,
+            max_event_bytes_per_entry: usize::MAX,
             leader_wait: Micros::millis(2_000),
         }
     }

@@ -57,7 +57,9 @@ impl Service {
             return;
         }
         let event = ZkEvent { kind, path: Path::from_key(key) };
-        let max_work_units = self.limits.zookeeper_watch_bytes / MESSAGE_OVERHEAD_BYTES;
+        let max_bytes =
+            self.limits.zookeeper_watch_bytes.min(self.limits.max_event_bytes_per_entry);
+        let max_work_units = max_bytes / MESSAGE_OVERHEAD_BYTES;
         matched.sort_by_key(|watch| (watch.conn_id, watch.kind));
         *work_units += matched.len();
         matched.dedup();
