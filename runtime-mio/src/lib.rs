@@ -70,6 +70,7 @@ pub mod formats;
 pub mod guide {}
 mod host_filter;
 mod kerberos;
+mod memory;
 pub mod metrics;
 mod net;
 #[doc(hidden)]

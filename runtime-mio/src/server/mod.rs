@@ -24,12 +24,14 @@ pub use crate::engine::handle::NotRunningError;
 pub use crate::engine::join::JoiningNode;
 pub use crate::engine::monitoring::disk_space::DiskSpace;
 pub use crate::engine::monitoring::observation::{LogLine, Observation};
-pub(crate) use crate::engine::resources::max_key_connections;
 #[doc(hidden)]
-pub use crate::engine::resources::{available_memory_bytes, default_tree_bytes, used_memory_bytes};
+pub use crate::engine::resources::default_tree_bytes;
+pub(crate) use crate::engine::resources::max_key_connections;
 pub use crate::engine::sockets::Sockets;
 pub(crate) use crate::engine::sockets::listen_like_zookeeper;
 pub use crate::engine::start_error::StartError;
+#[doc(hidden)]
+pub use crate::memory::{available_memory_bytes, used_memory_bytes};
 pub(crate) use client::load_sampler::SampleResult;
 pub(crate) use client::sockets::InProcessClient;
 #[doc(hidden)]
