@@ -4,6 +4,21 @@ use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::path::Path;
 
+/// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory, and the
+/// watches of ZooKeeper's clients to the same amount.
+const CLIENT_MEMORY_DIVISOR: u64 = 8;
+
+/// The most memory that the buffers of clients may have, and likewise their watches. `None` if the
+/// size of the memory is unknown.
+pub(crate) fn client_share_bytes() -> Option<usize> {
+    Some(usize::try_from(memory_limit_bytes()? / CLIENT_MEMORY_DIVISOR).unwrap_or(usize::MAX))
+}
+
+/// The default of a budget for clients. On a small machine, a node's start lowers it to the share.
+pub(crate) fn default_budget_bytes(min_bytes: usize) -> usize {
+    client_share_bytes().unwrap_or(0).max(min_bytes)
+}
+
 /// Bytes of memory that this process may use: the minimum of the machine's memory, the limits of
 /// its control groups, and its own limits.
 pub(crate) fn memory_limit_bytes() -> Option<u64> {

@@ -62,8 +62,9 @@ fn capacity_remark(limits: ClientLimits) -> String {
     let watch_limit = if limits.lacks_memory { "its memory" } else { "ZooKeeper.WatchBytes" };
     format!(
         "a node on this machine accepts {connections} connections on all its ports, \
-         {connections_per_address} of them from one address, and up to {watches} watches; if the \
-         whole ensemble has more, raise {connection_limit} or {watch_limit}"
+         {connections_per_address} of them from one address, and up to {watches} watches on \
+         paths of 100 bytes; if the whole ensemble has more, raise {connection_limit} or \
+         {watch_limit}"
     )
 }
 

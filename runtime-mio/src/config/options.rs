@@ -54,6 +54,9 @@ pub struct ServerOptions {
     pub(crate) history: Option<HistoryConfig>,
     /// True if the options come from a `zoo.cfg`.
     pub(crate) is_translated: bool,
+    /// True if neither a `zoo.cfg` nor its settings limit the connections. ZooKeeper then has no
+    /// limit, so the node's follows the machine.
+    pub(crate) derives_max_clients: bool,
 }
 
 /// Settings that take precedence over a configuration file, such as those of a command line.
@@ -298,6 +301,7 @@ impl From<ServerConfig> for ServerOptions {
             anonymous_access: AnonymousAccess::Open,
             history: None,
             is_translated: false,
+            derives_max_clients: false,
         }
     }
 }

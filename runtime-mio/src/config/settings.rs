@@ -2,6 +2,7 @@
 
 use super::error::ConfigError;
 use super::json::{JsonValue, ObjectFields};
+use crate::memory::default_budget_bytes;
 use crate::storage;
 use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_core::types::Micros;
@@ -32,7 +33,7 @@ pub struct NetLimits {
     pub clients_of_one: Option<usize>,
     /// Maximum memory of all client connections together, in bytes. It includes buffers, unanswered
     /// requests and watches. The real limit is at most an eighth of the memory available to the
-    /// process.
+    /// process, and by default exactly that.
     pub clients_memory: usize,
     /// Maximum number of unanswered requests on one client connection. At this number, the node
     /// stops reading from the connection.
@@ -70,7 +71,7 @@ impl Default for NetLimits {
             value_bytes: service_limits.max_value_bytes,
             clients: service_limits.max_clients,
             clients_of_one: service_limits.max_clients_per_addr,
-            clients_memory: service_limits.memory_bytes,
+            clients_memory: default_budget_bytes(service_limits.memory_bytes),
             client_requests: service_limits.max_pending_requests,
             client_buffer: service_limits.max_unsent_bytes,
             client_stall: service_limits.stall_timeout,

@@ -33,8 +33,11 @@ impl TranslatedConfig<'_> {
         let file = path.display().to_string();
         let settings = self.settings.map_or_else(|| Ok("{}".to_owned()), read_config)?;
         let root = parse_patched_root(&file, self.json, &settings)?;
+        let limits = root.clone().take("Limits");
+        let max_clients = limits.as_ref().and_then(|limits| limits.field("Clients"));
         let mut options = ServerOptions::load_fields(root, path, overrides)?;
         options.is_translated = true;
+        options.derives_max_clients = matches!(max_clients, None | Some(JsonValue::Null));
         let settings = parse_json(&file, &settings)?;
         // A reload removes the host of a line once, so each line must add it only once.
         if let Some(hosts) = &mut options.request_hosts

@@ -1,7 +1,7 @@
 //! Determines the system's limits for this process, and adapts the configuration to them.
 
-use crate::config::{MIN_CLIENT_MEMORY_BYTES, MIN_WATCH_BYTES, ServerConfig};
-use crate::memory::memory_limit_bytes;
+use crate::config::{MIN_CLIENT_MEMORY_BYTES, MIN_WATCH_BYTES, NetLimits, ServerConfig};
+use crate::memory::{client_share_bytes, memory_limit_bytes};
 use crate::storage;
 use crate::tls::HANDSHAKE_RESERVED_FDS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -9,9 +9,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
 /// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
 const TREE_MEMORY_DIVISOR: u64 = 3;
-/// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory, and the
-/// watches of ZooKeeper's clients to the same amount.
-const CLIENT_MEMORY_DIVISOR: u64 = 8;
 /// On a small file system, limits each journal segment, and the log between two checkpoints, to
 /// 1/`DISK_SIZE_DIVISOR` of the file system's size. If that leaves the default, the log can still
 /// grow with a large state, which needs a larger disk anyway.
@@ -38,13 +35,7 @@ pub(crate) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
         );
         net.clients = max_clients;
     }
-    let memory = memory_limit_bytes();
-    let memory_share =
-        |divisor: u64| memory.map(|total| usize::try_from(total / divisor).unwrap_or(usize::MAX));
-    if let Some(limit) = memory_share(CLIENT_MEMORY_DIVISOR) {
-        let min_bytes = MIN_CLIENT_MEMORY_BYTES.max(net.client_memory_for_values());
-        net.clients_memory = net.clients_memory.min(limit.max(min_bytes));
-    }
+    net.clients_memory = fit_client_memory_to_host(net);
     fit_state_to_host(&mut config);
     log::info!(
         "memory limits: {} bytes for keys, {} bytes for clients",
@@ -114,6 +105,14 @@ pub(crate) fn fit_clients(configured: usize, has_key_api: bool, has_tls: bool) -
     clients
 }
 
+/// The number of clients that leaves all other users of descriptors as many as they can use.
+pub(crate) fn clients_with_spare_descriptors(has_key_api: bool, has_tls: bool) -> usize {
+    /// For the connections of the HTTP ports, and the files of backups and of the history.
+    const SPARE_FDS: usize = 512;
+    let handshake_fds = if has_tls { MAX_WAITING_HANDSHAKES + HANDSHAKE_RESERVED_FDS } else { 0 };
+    fit_clients(usize::MAX, has_key_api, false).saturating_sub(SPARE_FDS + handshake_fds)
+}
+
 /// Leaves descriptors for clients over HTTP, each of which has two more than other clients.
 pub(crate) fn fit_clients_to_key_api(config: &mut ServerConfig) {
     let clients = max_clients_with_key_api(raise_fd_limit());
@@ -147,8 +146,13 @@ fn key_connections(fd_limit: Option<usize>) -> usize {
 
 /// Adapts the memory for the watches of ZooKeeper's clients to the memory of this process.
 pub(crate) fn fit_watch_bytes_to_host(configured: usize) -> usize {
-    let share = memory_limit_bytes().map_or(u64::MAX, |total| total / CLIENT_MEMORY_DIVISOR);
-    configured.min(usize::try_from(share).unwrap_or(usize::MAX).max(MIN_WATCH_BYTES))
+    configured.min(client_share_bytes().unwrap_or(usize::MAX).max(MIN_WATCH_BYTES))
+}
+
+/// Adapts the memory for the buffers of clients to the memory of this process.
+pub(crate) fn fit_client_memory_to_host(net: &NetLimits) -> usize {
+    let min_bytes = MIN_CLIENT_MEMORY_BYTES.max(net.client_memory_for_values());
+    net.clients_memory.min(client_share_bytes().unwrap_or(usize::MAX).max(min_bytes))
 }
 
 /// Raises the soft limit for descriptors to the hard one. Returns the resulting limit, or `None` if

@@ -1,4 +1,4 @@
-//! The limits that the clients of a node will meet, for messages that precede its start.
+//! The limits that the clients of a node will meet on this machine.
 
 use super::start::service_limits;
 use crate::config::ServerOptions;
@@ -6,8 +6,11 @@ use crate::engine::resources;
 use zabkeeper_core::service::{Limits, Service};
 use zabkeeper_core::types::{Micros, RequestId};
 
-/// The memory that a watch of a ZooKeeper client needs, without its path.
-const WATCH_BYTES: usize = 256;
+/// The memory that a watch of a ZooKeeper client needs, with a path of 100 bytes.
+const WATCH_BYTES: usize = 388;
+/// A derived number of connections leaves each this much of the memory for buffers. Idle connections
+/// then cause no memory pressure, even with TLS.
+const BUFFER_BYTES_PER_CLIENT: usize = 16 << 10;
 
 /// The limits of a node that would start on this machine, with the resources of this process.
 #[doc(hidden)]
@@ -18,11 +21,13 @@ pub struct ClientLimits {
     pub connections_per_address: usize,
     /// The number of connections for which a full node makes room for each address.
     pub fair_share: Option<usize>,
-    /// The approximate number of watches of ZooKeeper's clients.
+    /// The memory for the buffers of all connections.
+    pub buffer_bytes: usize,
+    /// The number of watches of ZooKeeper's clients, if their paths have 100 bytes.
     pub watches: usize,
     /// True if the limit for descriptors lowers the number of connections.
     pub lacks_descriptors: bool,
-    /// True if the memory lowers the number of watches.
+    /// True if only more memory allows more watches.
     pub lacks_memory: bool,
     /// How long ZooKeeper's clients wait for a leader, unless their session timeout is too short.
     pub leader_wait: Micros,
@@ -32,9 +37,8 @@ impl ClientLimits {
     pub fn of(options: &ServerOptions) -> Self {
         let configured = service_limits(options.node());
         let zookeeper = options.zookeeper();
-        let has_tls = options.tls().is_some() || zookeeper.is_some_and(|port| port.tls.is_some());
-        let has_key_api = options.admin().is_some_and(|admin| admin.has_key_api);
-        let connections = resources::fit_clients(configured.max_clients, has_key_api, has_tls);
+        let connections =
+            resources::fit_clients(max_clients(options), has_key_api(options), has_tls(options));
         let configured_bytes = zookeeper.map_or(0, |port| port.watch_bytes);
         let watch_bytes = resources::fit_watch_bytes_to_host(configured_bytes);
         let zoo_cfg = zookeeper.and_then(|port| port.zoo_cfg.as_ref());
@@ -44,10 +48,35 @@ impl ClientLimits {
             connections,
             connections_per_address: Service::new(limits, RequestId::new(0)).max_clients_per_addr(),
             fair_share: zoo_cfg.and_then(|zoo_cfg| zoo_cfg.fair_share),
+            buffer_bytes: resources::fit_client_memory_to_host(&options.node().net),
             watches: watch_bytes / WATCH_BYTES,
-            lacks_descriptors: connections < configured.max_clients,
-            lacks_memory: watch_bytes < configured_bytes,
+            lacks_descriptors: connections < wanted_clients(options),
+            lacks_memory: watch_bytes == resources::fit_watch_bytes_to_host(usize::MAX),
             leader_wait: sync_limit.unwrap_or_default().max(configured.leader_wait),
         }
     }
+}
+
+/// `Limits.Clients`, or its default on this machine. A start lowers it if descriptors are scarce.
+pub(super) fn max_clients(options: &ServerOptions) -> usize {
+    let possible =
+        resources::clients_with_spare_descriptors(has_key_api(options), has_tls(options));
+    wanted_clients(options).min(possible).max(options.node().net.clients)
+}
+
+/// The number of clients if descriptors were unlimited.
+fn wanted_clients(options: &ServerOptions) -> usize {
+    let net = &options.node().net;
+    if !options.derives_max_clients {
+        return net.clients;
+    }
+    net.clients.max(resources::fit_client_memory_to_host(net) / BUFFER_BYTES_PER_CLIENT)
+}
+
+pub(super) fn has_key_api(options: &ServerOptions) -> bool {
+    options.admin().is_some_and(|admin| admin.has_key_api)
+}
+
+fn has_tls(options: &ServerOptions) -> bool {
+    options.tls().is_some() || options.zookeeper().is_some_and(|port| port.tls.is_some())
 }

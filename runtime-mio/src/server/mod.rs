@@ -99,7 +99,8 @@ impl Server {
         let sockets = sockets.with_options(&options)?;
         let endpoints = options.join_endpoints().to_vec();
         let mut config = JoinConfig { server: options.node().clone(), endpoints };
-        if options.admin().is_some_and(|admin| admin.has_key_api) {
+        config.server.net.clients = client_limits::max_clients(&options);
+        if client_limits::has_key_api(&options) {
             resources::fit_clients_to_key_api(&mut config.server);
         }
         let (node, handle) = start::prepare(config, sockets, options.storage_engine())?;

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
+use zabkeeper_runtime_mio::server::ClientLimits;
 use zabkeeper_runtime_mio::server::takeover::{
     DataSize, StoredData, ZooKeeperFiles, check_room, check_servers, has_finished_data,
 };
@@ -183,7 +184,9 @@ impl CheckReport {
             let text = "so the files were not compared with the data that it serves";
             self.remarks.push(format!("ZooKeeper does not answer srvr ({error}), {text}"));
         });
-        let (srvr, limit) = (srvr.ok()?, options.node().net.clients as u64);
+        let srvr = srvr.ok()?;
+        // The node's service may get more descriptors than this command has.
+        let limit = ClientLimits::of(options).connections.max(options.node().net.clients) as u64;
         if srvr.connections > limit {
             self.obstacles.push(format!(
                 "ZooKeeper has {} connections, but the node accepts {limit}; raise Limits.Clients",

@@ -11,6 +11,7 @@ use super::json::{JsonValue, ObjectFields};
 use super::sasl_users::SaslUsersFile;
 use super::server::ServerConfig;
 use crate::kerberos::KerberosConfig;
+use crate::memory::default_budget_bytes;
 use crate::tls::{ClientAuth, ZooKeeperTlsConfig};
 use logins::{
     SuperUsers, check_digest, take_kerberos, take_parsed_list, take_required_schemes,
@@ -76,7 +77,7 @@ pub struct ZooKeeperConfig {
     /// The four-letter words that the port answers.
     pub words: Whitelist,
     /// Maximum memory of all watches and unsent events, in bytes. The real limit is at most an
-    /// eighth of the memory available to the process.
+    /// eighth of the memory available to the process, and by default exactly that.
     pub watch_bytes: usize,
     /// The file with the digest of the user who passes all ACLs, as `name:hash`.
     pub super_digest_file: Option<PathBuf>,
@@ -129,7 +130,7 @@ impl ZooKeeperConfig {
             min_session_millis: codec.min_session_millis,
             max_session_millis: codec.max_session_millis,
             words: Whitelist::default(),
-            watch_bytes: Limits::default().zookeeper_watch_bytes,
+            watch_bytes: default_budget_bytes(Limits::default().zookeeper_watch_bytes),
             super_digest_file: None,
             sasl_users_file: None,
             user: None,

@@ -167,8 +167,9 @@ fn report_oversized_lists(lists: ListSizes, summary: &mut Summary) {
     }
     if paths.count > 0 {
         summary.warnings.push(format!(
-            "a list of children may take three quarters of Limits.ClientsBytes; raise that, or \
-             getChildren fails for {}",
+            "a list of children may take three quarters of Limits.ClientsBytes, which is at most an \
+             eighth of a node's memory; with a limit of {} MiB, getChildren fails for {}",
+            summary.limits.net.clients_memory >> 20,
             paths.join(", ")
         ));
     }

@@ -53,7 +53,7 @@ fn remarks_state_the_limits_that_the_node_gets() {
     let settings = json!({
         "Limits": {"Clients": 3200},
         "Timeouts": {"SyncMs": 1234},
-        "ZooKeeper": {"WatchBytes": 2_560_000},
+        "ZooKeeper": {"WatchBytes": 3_880_000},
     });
     machine.node.write("settings.json", &settings.to_string());
     let remarks = machine.run(&["server", "--check", "--config"]).stderr;
