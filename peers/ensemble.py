@@ -1,4 +1,4 @@
-"""Starts and stops ensembles of three nodes on loopback."""
+"""Starts and stops ensembles of three nodes."""
 
 import ctypes
 import glob
@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 import urllib.request
+from dataclasses import dataclass
 
 NODES = 3
 # Time limits for an ensemble to start, and for its nodes to stop after SIGTERM.
@@ -29,15 +30,25 @@ def tell(text):
     print(text, file=sys.stderr, flush=True)
 
 
+@dataclass(frozen=True)
+class Host:
+    address: str
+    # The words that run a command on this host.
+    prefix: tuple[str, ...] = ()
+
+
+LOOPBACK = [Host("127.0.0.1")] * NODES
+
+
 class Ensemble:
     """Base class of the three systems. Use it in a `with` statement, which stops the nodes."""
 
     name = package = ""
     ports_each = 2
-    host = "127.0.0.1"
 
-    def __init__(self, root):
+    def __init__(self, root, hosts=LOOPBACK):
         self.root = root
+        self.hosts = hosts
         ports = free_ports(NODES * self.ports_each)
         self.ports = [ports[i * self.ports_each :][: self.ports_each] for i in range(NODES)]
         self.processes = [None] * NODES
@@ -59,9 +70,12 @@ class Ensemble:
     def directory(self, node):
         return os.path.join(self.root, f"{self.name}-{node + 1}")
 
+    def address(self, node, port_index=0):
+        return f"{self.hosts[node].address}:{self.ports[node][port_index]}"
+
     def nodes(self):
         """The client addresses of all nodes, as a list separated by commas."""
-        return ",".join(f"{self.host}:{ports[0]}" for ports in self.ports)
+        return ",".join(map(self.address, range(NODES)))
 
     def pids(self):
         return [process.pid for process in self.processes]
@@ -70,7 +84,7 @@ class Ensemble:
         """Starts a node, which keeps its data from earlier runs."""
         with open(os.path.join(self.directory(node), "log"), "ab") as log:
             self.processes[node] = subprocess.Popen(
-                self.command(node),
+                [*self.hosts[node].prefix, *self.command(node)],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -139,23 +153,19 @@ class Zabkeeper(Ensemble):
         self.storage = {"Storage": storage} if storage else {}
 
     def command(self, node):
-        address = [[f"{self.host}:{port}" for port in ports] for ports in self.ports]
+        address = [[self.address(peer, index) for index in range(3)] for peer in range(NODES)]
         peers = [
             {"ElectionAddr": election, "MessageAddr": message} for _, message, election, *_ in address
         ]
         host = {"RequestAddr": address[node][0], **peers[node]}
         config = {"DataDir": os.path.join(self.directory(node), "data"), "Host": host, "Peer": peers}
         file = os.path.join(self.directory(node), "config.json")
-        write(file, json.dumps(config | self.storage | self.settings(node)))
+        write(file, json.dumps(config | self.storage))
         return [self.program, "server", f"--config={file}"]
-
-    def settings(self, node):
-        """Further fields of a node's configuration."""
-        return {}
 
     def status(self, node):
         """The status of a node, which includes its id."""
-        address = f"{self.host}:{self.ports[node][0]}"
+        address = self.address(node)
         command = [self.program, "status", f"--endpoints={address}", "--timeout=1s", "--output=json"]
         status = json.loads(subprocess.run(command, capture_output=True).stdout)
         return next(each for each in status["nodes"] if each.get("address") == address)
@@ -190,7 +200,38 @@ def resident(pid):
         return int(statm.read().split()[1]) * os.sysconf("SC_PAGESIZE")
 
 
-class ZooKeeper(Ensemble):
+class ZooCfgEnsemble(Ensemble):
+    """Servers that run from zoo.cfg. Their first ports are for clients, messages and elections."""
+
+    def write_zoo_cfg(self, node, *more_lines):
+        directory, (client, *_) = self.directory(node), self.ports[node]
+        lines = [
+            "tickTime=2000",
+            "initLimit=10",
+            "syncLimit=5",
+            f"dataDir={directory}",
+            f"clientPortAddress={self.hosts[node].address}",
+            f"clientPort={client}",
+            "maxClientCnxns=0",
+            "admin.enableServer=false",
+            *more_lines,
+        ]
+        for peer, ports in enumerate(self.ports):
+            lines.append(f"server.{peer + 1}={self.address(peer, 1)}:{ports[2]}")
+        write(os.path.join(directory, "zoo.cfg"), "\n".join(lines) + "\n")
+        write(os.path.join(directory, "myid"), f"{node + 1}\n")
+
+    def ask(self, node):
+        with socket.create_connection((self.hosts[node].address, self.ports[node][0]), 0.5) as connection:
+            connection.settimeout(0.5)
+            connection.sendall(b"srvr")
+            said = b"".join(iter(lambda: connection.recv(4096), b"")).decode()
+        modes = [line.split()[1] for line in said.splitlines() if line.startswith("Mode: ")]
+        # A node of Zabkeeper is an observer until it has been added as a voter.
+        return {"leader": True, "follower": False}.get(modes[0]) if modes else None
+
+
+class ZooKeeper(ZooCfgEnsemble):
     """ZooKeeper from Debian's package, with that package's default heap and timing."""
 
     name = package = "zookeeper"
@@ -209,21 +250,7 @@ class ZooKeeper(Ensemble):
         return os.path.basename(min(links, default=cls.jars[0])).removesuffix(".jar")
 
     def command(self, node):
-        directory, (client, *_) = self.directory(node), self.ports[node]
-        lines = [
-            "tickTime=2000",
-            "initLimit=10",
-            "syncLimit=5",
-            f"dataDir={directory}",
-            "clientPortAddress=127.0.0.1",
-            f"clientPort={client}",
-            "maxClientCnxns=0",
-            "admin.enableServer=false",
-        ]
-        for number, (_, quorum, election) in enumerate(self.ports, 1):
-            lines.append(f"server.{number}=127.0.0.1:{quorum}:{election}")
-        write(os.path.join(directory, "zoo.cfg"), "\n".join(lines) + "\n")
-        write(os.path.join(directory, "myid"), f"{node + 1}\n")
+        self.write_zoo_cfg(node)
         return [
             "java",
             *self.java_options,
@@ -234,14 +261,6 @@ class ZooKeeper(Ensemble):
             "org.apache.zookeeper.server.quorum.QuorumPeerMain",
             "zoo.cfg",
         ]
-
-    def ask(self, node):
-        with socket.create_connection(("127.0.0.1", self.ports[node][0]), 0.5) as connection:
-            connection.settimeout(0.5)
-            connection.sendall(b"srvr")
-            said = b"".join(iter(lambda: connection.recv(4096), b"")).decode()
-        modes = [line.split()[1] for line in said.splitlines() if line.startswith("Mode: ")]
-        return modes[0] == "leader" if modes else None
 
 
 class Etcd(Ensemble):

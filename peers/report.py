@@ -17,6 +17,9 @@ def medians(runs):
         result = {"load": load, "system": system, "keys": keys, "runs": len(group)}
         for figure in FIGURES:
             result[figure] = statistics.median(run[figure] for run in group)
+        if all("disk_bytes_per_op" in run for run in group):
+            # A median would ignore the few runs with a snapshot or a checkpoint.
+            result["disk_bytes_per_op"] = statistics.mean(run["disk_bytes_per_op"] for run in group)
         result["errors"] = sum(run["errors"] for run in group)
         results.append(result)
     return results

@@ -55,7 +55,7 @@ def lint(cache: Path) -> bool:
     scripts = FOLDER.parent / ".ci"
     results += [
         subprocess.run([*command, script], cwd=scripts, env=environment, check=False)
-        for script in ["fuzz", "mutants"]
+        for script in ["fuzz", "mutants", "../peers/variants"]
         for command in script_commands
     ]
     return all(result.returncode == 0 for result in results)

@@ -34,7 +34,9 @@ def measure(
         sides = []
         for program, own_recorder in zip(programs, recorders):
             root = stack.enter_context(tempfile.TemporaryDirectory(dir=data_dir))
-            nodes = MultiPortZabkeeper(root, os.path.abspath(program), systems)
+            nodes = MultiPortZabkeeper(
+                root, os.path.abspath(program), systems, plan.hosts
+            )
             stack.enter_context(nodes)
             sides.append(EnsembleMeasurement(plan, own_recorder, nodes, systems, keys))
             sides[-1].fill()

@@ -40,15 +40,32 @@ class Load:
     outstanding: int = 1
     # All connections go to one follower.
     uses_one_node: bool = False
+    # None stands for the option --value-size.
+    value_bytes: int | None = None
+    needs_zookeeper: bool = False
 
     def is_available(self, system: str) -> bool:
-        if self.kind in ("registry", "lock"):
+        if self.needs_zookeeper:
             return PROTOCOLS[system] == "zookeeper"
         if system == HTTP:
             return self.kind in ("write", "read") and self.connections == 64
         if system == ETCD:
             return self.kind in ("write", "read", "local-read", "mixed")
         return self.kind != "read" or system == NATIVE
+
+
+def one_session(kind: str, requests: str, outstanding: int = 1_000) -> Load:
+    description = f"one session pipelines {requests}" if outstanding > 1 else requests
+    return Load(
+        kind, 1, description, outstanding, uses_one_node=True, needs_zookeeper=True
+    )
+
+
+def large_values(kind: str, request: str, kilobytes: int) -> Load:
+    description = f"{request} of {kilobytes} kB, 6 connections"
+    return Load(
+        kind, 6, description, value_bytes=1_000 * kilobytes, needs_zookeeper=True
+    )
 
 
 IDLE_LOAD = "idle-10000"
@@ -73,10 +90,22 @@ LOADS = {
     "create-64": Load("create", 64, "create"),
     "watch-1000": Load("watch", 1_000, "one change to 1,000 watchers"),
     "registry-1000": Load(
-        "registry", 1_000, "registry: one change, 1,000 clients list it"
+        "registry",
+        1_000,
+        "registry: one change, 1,000 clients list it",
+        needs_zookeeper=True,
     ),
-    "lock-50": Load("lock", 50, "lock: 50 clients take turns"),
+    "lock-50": Load("lock", 50, "lock: 50 clients take turns", needs_zookeeper=True),
     "sessions-64": Load("sessions", 64, "open and close a session"),
+    "sync-1": one_session("read", "sync and getData, 1 connection", 1),
+    "pipeline-sync": one_session("read", "sync and getData", 500),
+    "pipeline-write": one_session("write", "setData"),
+    "pipeline-list": one_session("write-list", "setData and getChildren"),
+    "pipeline-multi-read": one_session("write-multi-read", "setData and multiRead"),
+    "read-100kB": large_values("large-read", "getData", 100),
+    "write-10kB": large_values("large-write", "setData", 10),
+    "write-100kB": large_values("large-write", "setData", 100),
+    "write-900kB": large_values("large-write", "setData", 900),
 }
 
 FIXED_RATE_LOAD = Load("fixed-rate", 64, "2,000 setData and 5,000 getData a second", 64)

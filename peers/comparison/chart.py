@@ -91,8 +91,9 @@ class Chart:
 
     def header(self) -> Iterator[str]:
         yield text(MARGIN, 36, TITLE, "title")
+        place = "in modelled zones" if self.results.has_zones else "on loopback"
         subtitle = (
-            f"Three nodes with {self.keys:,} keys of {self.results.value_bytes} bytes. "
+            f"Three nodes {place}, with {self.keys:,} keys of {self.results.value_bytes} bytes. "
             "The columns show operations per second."
         )
         yield text(MARGIN, 58, subtitle, "muted")

@@ -5,7 +5,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ensemble import Trouble, end_with_parent
 
@@ -86,7 +86,8 @@ class Generator:
             f"--seconds={timing.seconds}",
             f"--pids={','.join(map(str, pids))}",
         ]
-        return self._command("load", options)
+        sized = replace(self, value_bytes=load.value_bytes or self.value_bytes)
+        return sized._command("load", options)
 
     def _command(self, name: str, options: list[str]) -> list[str]:
         return [

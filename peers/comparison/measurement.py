@@ -3,9 +3,9 @@
 import time
 from dataclasses import dataclass, replace
 
-from ensemble import Ensemble, Trouble, tell
+from ensemble import LOOPBACK, NODES, Ensemble, Host, Trouble, tell
 
-from . import machine, servers
+from . import machine, servers, zones
 from .catalog import (
     FIXED_RATE_LOAD,
     HTTP,
@@ -50,6 +50,8 @@ class Plan:
     kills_leaders: bool
     # 0 omits the load at a fixed rate.
     fixed_rate_seconds: float
+    hosts: list[Host]
+    has_default_heap: bool
 
 
 @dataclass
@@ -81,6 +83,8 @@ class EnsembleMeasurement:
                     self.measure_failovers(system)
 
     def fill(self) -> None:
+        if self.plan.hosts != LOOPBACK:
+            zones.check_disks(self.ensemble.pids())
         system = NATIVE if self.systems == [HTTP] else self.systems[0]
         memory: Record = {"system": self.ensemble.name, "keys": self.keys}
         with self.recorder.step(self.label(system, "memory without keys")):
@@ -105,8 +109,13 @@ class EnsembleMeasurement:
 
     def warm_up_java(self, system: str) -> None:
         selected = [LOADS[name] for name in self.plan.loads if name != IDLE_LOAD]
+        # Large values run the same code as small ones. All nodes must warm up.
         one_per_kind = {
-            load.kind: replace(load, uses_one_node=False) for load in selected
+            load.kind: replace(
+                load, uses_one_node=False, connections=max(load.connections, NODES)
+            )
+            for load in selected
+            if load.value_bytes is None and load != LOADS["pipeline-write"]
         }
         for number in range(1, self.plan.java_warmup_rounds + 1):
             label = self.label(system, f"warm-up {number}")
@@ -127,6 +136,10 @@ class EnsembleMeasurement:
                 event_loops = EventLoopMeter(self.ensemble.pids())
                 output = self.run_load(system, LOADS[name], self.plan.timing)
                 run = self.summarize(system, name, output)
+                if "disk_bytes" in output:
+                    run["disk_bytes_per_op"] = (
+                        output["disk_bytes"] / NODES / output["ops"]
+                    )
                 if system in (ZOOKEEPER_PORT, NATIVE):
                     run["event_loop_cpu_per_op"] = event_loops.micros_per_op(output)
                 if system in ZOOKEEPERS:

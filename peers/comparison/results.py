@@ -22,6 +22,8 @@ class Results:
     machine: Record
     seconds: float
     value_bytes: int
+    has_zones: bool = False
+    has_default_heap: bool = False
     versions: dict[str, str] = field(default_factory=dict)
     limits: dict[str, Record] = field(default_factory=dict)
     runs: list[Record] = field(default_factory=list)

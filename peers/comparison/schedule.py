@@ -22,7 +22,7 @@ from .generator import OVERHEAD_SECONDS, percentiles, run_json
 from .machine import output_of
 from .measurement import EnsembleMeasurement, Plan
 from .results import Recorder
-from .servers import MultiPortZabkeeper, SizedZooKeeper, SolrZooKeeper
+from .servers import MultiPortZabkeeper, SizedZooKeeper, SolrZooKeeper, ample_heap_bytes
 
 # etcd needs more than a minute to create a million keys.
 MAX_ETCD_KEYS = 100_000
@@ -91,13 +91,18 @@ class Schedule:
         tell(f"{label}: done after {time.monotonic() - started_at:.0f} s")
 
     def ensemble(self, systems: list[str], keys: int, root: str) -> Ensemble:
+        plan, heap_bytes = self.plan, None
+        if not plan.has_default_heap:
+            large_bytes = max(LOADS[name].value_bytes or 0 for name in plan.loads)
+            heap_bytes = ample_heap_bytes(keys, plan.value_bytes, large_bytes)
         if ZOOKEEPER in systems:
-            return SizedZooKeeper(root, keys, self.plan.value_bytes)
+            return SizedZooKeeper(root, heap_bytes, plan.hosts)
         if ZOOKEEPER_3_9 in systems:
-            return SolrZooKeeper(root, keys, self.plan.value_bytes, self.solr_jars)
+            return SolrZooKeeper(root, heap_bytes, plan.hosts, self.solr_jars)
         if ETCD in systems:
             return Etcd(root)
-        return MultiPortZabkeeper(root, self.zabkeeper_program, systems)
+        assert self.zabkeeper_program
+        return MultiPortZabkeeper(root, self.zabkeeper_program, systems, plan.hosts)
 
 
 def raise_file_limit(load_names: list[str]) -> None:

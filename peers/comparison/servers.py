@@ -1,8 +1,10 @@
 """The ensembles of the comparison, and their memory and CPU time."""
 
+import json
 import os
 import re
 import shutil
+import socket
 import statistics
 import subprocess
 import time
@@ -10,49 +12,102 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from ensemble import Ensemble, Trouble, Zabkeeper, ZooKeeper, resident
+from ensemble import (
+    LOOPBACK,
+    NODES,
+    Ensemble,
+    Host,
+    Trouble,
+    ZooCfgEnsemble,
+    ZooKeeper,
+    resident,
+)
 
-from .catalog import HTTP, ZOOKEEPER_3_9, ZOOKEEPER_PORT
+from .catalog import HTTP, NATIVE, ZOOKEEPER_3_9
 from .results import Record
+from .zones import CLIENT_ADDRESS
 
 BASE_HEAP_BYTES = 1 << 30
 # About four times the live heap of a key, so that the garbage collector has little work.
 HEAP_BYTES_PER_KEY = 1_500
 HEAP_BYTES_PER_VALUE_BYTE = 4
+# ZooKeeper keeps its last transactions in memory.
+RETAINED_TRANSACTIONS = 500
 QUIET_WINDOW_SECONDS = 0.1
 QUIET_CPU_SHARE = 0.25
 # Positions among the ports of a node. Other systems serve clients at the first.
-PORT_INDEXES = {ZOOKEEPER_PORT: 3, HTTP: 4}
+PORT_INDEXES = {HTTP: 3, NATIVE: 4}
+# The distance between the native ports of servers on the same host.
+NATIVE_PORT_STEP = 10
+# Each ensemble continues the search, because ports in the zones are invisible from here.
+REQUEST_PORTS = iter(range(15_003, 30_000, 100))
 
 
-class MultiPortZabkeeper(Zabkeeper):
-    """Zabkeeper with default settings, and the ports that are measured."""
+class MultiPortZabkeeper(ZooCfgEnsemble):
+    """Zabkeeper with ZooKeeper's zoo.cfg. Its own settings only concern its other ports."""
 
-    ports_each = 5
+    name = NATIVE
+    ports_each = 4
 
-    def __init__(self, root: str, program: str | None, systems: list[str]) -> None:
-        super().__init__(root, program)
+    def __init__(
+        self, root: str, program: str, systems: list[str], hosts: list[Host]
+    ) -> None:
+        super().__init__(root, hosts)
+        self.program = program
         self.systems = systems
+        self.request_port = free_request_port(hosts)
+        for ports, port in zip(self.ports, native_ports(hosts, self.request_port)):
+            ports.append(port)
 
-    def settings(self, node: int) -> Record:
-        settings: Record = {}
-        if ZOOKEEPER_PORT in self.systems:
-            settings["ZooKeeperAddr"] = client_addresses(self, ZOOKEEPER_PORT)[node]
-        if HTTP in self.systems:
-            settings["AdminAddr"] = client_addresses(self, HTTP)[node]
-            settings["AdminKeyApi"] = True
-        return settings
+    def command(self, node: int) -> list[str]:
+        settings: Record = {
+            "AdminAddr": client_addresses(self, HTTP)[node],
+            "AdminKeyApi": HTTP in self.systems,
+        }
+        if self.hosts != LOOPBACK:
+            settings["RequestHosts"] = [CLIENT_ADDRESS]
+        Path(self.directory(node), "ports.json").write_text(json.dumps(settings))
+        self.write_zoo_cfg(
+            node,
+            f"zabkeeper.requestPort={self.request_port}",
+            "zabkeeper.settings=ports.json",
+        )
+        return [self.program, "server", "--config=zoo.cfg"]
+
+
+def native_ports(hosts: list[Host], request_port: int) -> list[int]:
+    step = NATIVE_PORT_STEP if hosts == LOOPBACK else 0
+    return [request_port + step * node for node in range(NODES)]
+
+
+def free_request_port(hosts: list[Host]) -> int:
+    for request_port in REQUEST_PORTS:
+        with suppress(OSError):
+            for port in native_ports(hosts, request_port):
+                socket.create_server(("127.0.0.1", port)).close()
+            return request_port
+    raise Trouble("there are no free ports for the native protocol")
+
+
+def ample_heap_bytes(keys: int, value_bytes: int, large_value_bytes: int = 0) -> int:
+    data_bytes = keys * value_bytes + RETAINED_TRANSACTIONS * large_value_bytes
+    return (
+        BASE_HEAP_BYTES
+        + keys * HEAP_BYTES_PER_KEY
+        + HEAP_BYTES_PER_VALUE_BYTE * data_bytes
+    )
 
 
 class SizedZooKeeper(ZooKeeper):
-    """ZooKeeper with enough heap for its keys."""
+    """ZooKeeper with this heap, or else with its default."""
 
-    def __init__(self, root: str, keys: int, value_bytes: int) -> None:
-        super().__init__(root)
-        key_bytes = HEAP_BYTES_PER_KEY + HEAP_BYTES_PER_VALUE_BYTE * value_bytes
-        heap_mib = (BASE_HEAP_BYTES + keys * key_bytes) >> 20
-        # The collections that measure the live heap must not shrink it for later loads.
-        self.java_options = [f"-Xmx{heap_mib}m", "-XX:MaxHeapFreeRatio=100"]
+    def __init__(
+        self, root: str, heap_bytes: int | None, hosts: list[Host] = LOOPBACK
+    ) -> None:
+        super().__init__(root, hosts)
+        if heap_bytes:
+            # The collections that measure the live heap must not shrink it for later loads.
+            self.java_options = [f"-Xmx{heap_bytes >> 20}m", "-XX:MaxHeapFreeRatio=100"]
 
 
 class SolrZooKeeper(SizedZooKeeper):
@@ -60,8 +115,10 @@ class SolrZooKeeper(SizedZooKeeper):
 
     name = ZOOKEEPER_3_9
 
-    def __init__(self, root: str, keys: int, value_bytes: int, jars: list[str]) -> None:
-        super().__init__(root, keys, value_bytes)
+    def __init__(
+        self, root: str, heap_bytes: int | None, hosts: list[Host], jars: list[str]
+    ) -> None:
+        super().__init__(root, heap_bytes, hosts)
         self.jars = jars
 
 
@@ -89,7 +146,7 @@ def solr_jars(directory: Path) -> list[str]:
 
 def client_addresses(ensemble: Ensemble, system: str) -> list[str]:
     index = PORT_INDEXES.get(system, 0)
-    return [f"{ensemble.host}:{ports[index]}" for ports in ensemble.ports]
+    return [ensemble.address(node, index) for node in range(NODES)]
 
 
 def memory_per_node(ensemble: Ensemble) -> Record:

@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator
 import report
 from report import millis, table
 
-from . import baseline, figures, targets
+from . import baseline, chart, figures, targets, zones
 from .catalog import (
     FIXED_RATE_LOAD,
     LOADS,
     NATIVE,
     SYSTEMS,
     ZABKEEPER_PORTS,
+    ZOOKEEPER_PORT,
     ZOOKEEPERS,
 )
 from .results import Record, Results, select
@@ -49,6 +50,7 @@ def introduction(results: Results) -> str:
         f"Memory: {machine['memory_bytes'] / 2**30:.0f} GiB. "
         f"Disk: {machine['disk']}, with {machine['filesystem']}. {machine['kernel']}. "
         f"Versions: {', '.join(results.versions.values()) or 'none'}. "
+        f"{zones.DESCRIPTION if results.has_zones else ''}"
         f"Each figure is {runs} of {results.seconds:g} s. "
         f"Values have {results.value_bytes} bytes. Unless a row says otherwise, "
         "64 connections have one unanswered request each, and reads are local."
@@ -58,6 +60,14 @@ def introduction(results: Results) -> str:
 
 def size_tables(results: Results, keys: int) -> Iterator[tuple[str, str | None]]:
     yield "Requests per second:", load_table(results, keys, throughput_cell)
+    yield (
+        "The ZooKeeper port relative to the faster ZooKeeper:",
+        ratio_table(results, keys),
+    )
+    yield (
+        "Bytes that one node writes to its disk per request:",
+        load_table(results, keys, disk_cell),
+    )
     caption = "CPU time per request in µs, of all three nodes (and of the generator)"
     caption += f"{compiler_note(results, keys)}:"
     yield caption, load_table(results, keys, cpu_cell)
@@ -99,6 +109,19 @@ def compiler_note(results: Results, keys: int) -> str:
 def throughput_cell(median: Record) -> str:
     errors = f" ({median['errors']:,} errors)" if median["errors"] else ""
     return figures.format_rate(median["per_second"]) + errors
+
+
+def ratio_table(results: Results, keys: int) -> str | None:
+    rows = [
+        [LOADS[name].description, f"{chart.ratio(row):.2f}"]
+        for name, row in figures.load_rows(results, keys).items()
+        if ZOOKEEPER_PORT in row and row.keys() & ZOOKEEPERS
+    ]
+    return table(["load", "ratio of the rates"], rows, 1) if rows else None
+
+
+def disk_cell(median: Record) -> str:
+    return number(median.get("disk_bytes_per_op"))
 
 
 def cpu_cell(median: Record) -> str:
@@ -160,9 +183,10 @@ def memory_table(results: Results, keys: int) -> str | None:
         runs = select(results.runs, keys=keys)
         ports = ZABKEEPER_PORTS if system == NATIVE else (system,)
         totals = [run["rss"] for run in runs if run["system"] in ports]
+        heap = ", default heap" if results.has_default_heap else ", enlarged heap"
         rows.append(
             [
-                ENSEMBLES[system],
+                ENSEMBLES[system] + (heap if system in ZOOKEEPERS else ""),
                 number(record["empty"]["resident"] / 1e6),
                 number(record["filled"]["resident"] / 1e6),
                 number(max(totals) / 3e6 if totals else None),

@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::Value;
 use std::error::Error;
 use std::time::Duration;
+use std::{fs, thread};
 use zabkeeper_load::{Driver, Engine, MeasurementTiming, NodeProcess};
 
 /// Result whose error is a message for the user.
@@ -18,7 +19,7 @@ pub(crate) struct LoadArgs {
     /// Duration of the load before the measurement
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     warmup: f64,
-    /// Processes of the nodes, whose CPU time and memory are reported
+    /// Processes of the nodes, whose CPU time, memory and disk writes are reported
     #[arg(long, value_name = "PID,...", value_delimiter = ',')]
     pids: Vec<u32>,
 }
@@ -35,9 +36,26 @@ impl LoadArgs {
             duration: Duration::try_from_secs_f64(self.seconds)?,
         };
         let nodes = self.pids.iter().map(|&pid| NodeProcess { name: pid.to_string(), pid });
+        let (pids, warmup) = (self.pids.clone(), timing.warmup);
+        let after_warmup = thread::spawn(move || {
+            thread::sleep(warmup);
+            written_bytes(&pids)
+        });
         let measurement = engine.measure(&timing, &nodes.collect::<Vec<_>>(), &|_| ())?;
         let mut fields = measurement.to_json();
         fields.insert("broken_connections".to_owned(), engine.broken_conn_count().into());
+        if let (Ok(Some(before)), Some(after)) = (after_warmup.join(), written_bytes(&self.pids)) {
+            fields.insert("disk_bytes".to_owned(), after.saturating_sub(before).into());
+        }
         Ok(fields.into())
     }
+}
+
+/// The bytes that these processes have written to disks. `None` if the kernel does not tell.
+fn written_bytes(pids: &[u32]) -> Option<u64> {
+    let of_process = |pid| {
+        let text = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        text.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse::<u64>().ok()
+    };
+    pids.iter().map(of_process).sum()
 }

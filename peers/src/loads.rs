@@ -25,6 +25,10 @@ const FAILOVER_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 /// As in ZooKeeper's clients, an idle session sends three pings per timeout.
 const PING_INTERVAL_SECONDS: u32 = DriverConfig::SESSION_TIMEOUT_MILLIS as u32 / 3_000;
 const FIXED_REQUESTS_PER_SECOND: u32 = 7_000;
+/// The size of all large values together.
+const LARGE_DATA_BYTES: u32 = 50_000_000;
+/// The names of further keys could be those of groups.
+const MAX_LARGE_KEYS: u32 = 10_000;
 const CLEANUP_CONNECTIONS: u32 = 12;
 const CLEANUP_PIPELINE_DEPTH: u32 = 64;
 
@@ -50,7 +54,7 @@ pub(crate) struct TargetArgs {
     keys: u32,
     /// Size of each value
     #[arg(long, value_name = "BYTES", default_value_t = 256,
-          value_parser = clap::value_parser!(u32).range(1..=8_192))]
+          value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     value_size: u32,
 }
 
@@ -86,6 +90,14 @@ pub(crate) enum LoadKind {
     Children,
     /// Set 10 keys in one transaction
     Multi,
+    /// 50 % set, 50 % list 100 children
+    WriteList,
+    /// 50 % set, 50 % get 10 keys with a multiRead
+    WriteMultiRead,
+    /// Set further keys with 50 MB in all, which are emptied after the measurement
+    LargeWrite,
+    /// Get such keys
+    LargeRead,
     /// 10 % create, 40 % set, 40 % get, 10 % delete
     Crud,
     /// Set a key that all connections watch, and wait for all events
@@ -126,13 +138,15 @@ pub(crate) enum Action {
 impl LoadKind {
     fn mix(self) -> OpMix {
         match self {
-            Self::Write | Self::Lock => OpMix::only(Op::Write),
-            Self::Read | Self::LocalRead => OpMix::only(Op::Read),
+            Self::Write | Self::LargeWrite | Self::Lock => OpMix::only(Op::Write),
+            Self::Read | Self::LocalRead | Self::LargeRead => OpMix::only(Op::Read),
             Self::Mixed => OpMix::only(Op::Read).with(Op::Write, 0.1),
             Self::FixedRate => OpMix::only(Op::Read).with(Op::Write, 2.0 / 7.0),
             Self::Create => OpMix::only(Op::Insert),
             Self::Children => OpMix::only(Op::List),
             Self::Multi => OpMix::only(Op::Multi),
+            Self::WriteList => OpMix::only(Op::List).with(Op::Write, 0.5),
+            Self::WriteMultiRead => OpMix::only(Op::Multi).with(Op::Write, 0.5),
             Self::Crud => OpMix::only(Op::Read)
                 .with(Op::Write, 0.4)
                 .with(Op::Insert, 0.1)
@@ -141,6 +155,13 @@ impl LoadKind {
             Self::Sessions => OpMix::only(Op::CloseSession),
             Self::Idle => OpMix::only(Op::Ping),
         }
+    }
+
+    fn needs_zookeeper(self) -> bool {
+        matches!(
+            self,
+            Self::Registry | Self::Lock | Self::WriteMultiRead | Self::LargeWrite | Self::LargeRead
+        )
     }
 
     fn setup(self) -> ConnSetup {
@@ -161,8 +182,14 @@ impl TargetArgs {
         };
         self.check_support(action, kind)?;
         let is_linearizable = matches!(kind, LoadKind::Read | LoadKind::Write);
+        let is_large = matches!(kind, LoadKind::LargeWrite | LoadKind::LargeRead);
+        let keys = if is_large {
+            KeySpace::Flat { key_count: (LARGE_DATA_BYTES / self.value_size).min(MAX_LARGE_KEYS) }
+        } else {
+            KeySpace::Grouped { group_count: self.keys / KEYS_PER_GROUP }
+        };
         let config = DriverConfig {
-            keys: KeySpace::Grouped { group_count: self.keys / KEYS_PER_GROUP },
+            keys,
             value_bytes: self.value_size,
             read_mode: if is_linearizable { ReadMode::Linearizable } else { ReadMode::Local },
             setup,
@@ -172,7 +199,7 @@ impl TargetArgs {
             endpoints: self.nodes.clone(),
             connections: self.connections,
             max_in_flight: self.outstanding,
-            key_count: self.keys,
+            key_count: keys.key_count(),
             mix: kind.mix(),
             request_timeout,
             stop_flag: Arc::default(),
@@ -184,6 +211,16 @@ impl TargetArgs {
                     self.execute(action, plan, RecipeDriver::new(Registry::new()))
                 }
                 LoadKind::Lock => self.execute(action, plan, RecipeDriver::new(Lock::default())),
+                LoadKind::WriteMultiRead => {
+                    self.execute(action, plan, ZooKeeperDriver::new(config).with_multi_read())
+                }
+                _ if is_large => {
+                    write_all_keys(&plan, config)?;
+                    let result = self.execute(action, plan.clone(), ZooKeeperDriver::new(config));
+                    // The snapshots during later loads must not contain these values.
+                    write_all_keys(&plan, DriverConfig { value_bytes: 0, ..config })?;
+                    result
+                }
                 _ => self.execute(action, plan, ZooKeeperDriver::new(config)),
             },
             Protocol::Http => {
@@ -203,8 +240,8 @@ impl TargetArgs {
             return Err("this load sends one request at a time; omit --outstanding");
         }
         match self.protocol {
-            Protocol::Native if matches!(kind, LoadKind::Registry | LoadKind::Lock) => {
-                Err("the loads registry and lock need --protocol zookeeper")
+            Protocol::Native if kind.needs_zookeeper() => {
+                Err("this load needs --protocol zookeeper")
             }
             Protocol::Http if !matches!(action, Action::Load(Write | Read, _)) => {
                 Err("HTTP has only the loads write and read; use another --protocol")
@@ -232,6 +269,15 @@ impl TargetArgs {
             Action::Failover(failover) => failover.measure(&mut Engine::new(plan, driver)?),
         }
     }
+}
+
+fn write_all_keys(plan: &LoadPlan, config: DriverConfig) -> AnyResult<()> {
+    // Each connection has up to a megabyte in flight.
+    let max_in_flight = (1_000_000 / config.value_bytes.max(1)).min(CLEANUP_PIPELINE_DEPTH);
+    let plan = LoadPlan { max_in_flight, ..plan.clone() };
+    let mut engine = Engine::new(plan, ZooKeeperDriver::new(config))?;
+    engine.create_keys()?;
+    Ok(engine.close_sessions()?)
 }
 
 fn measure_load(

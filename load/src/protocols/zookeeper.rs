@@ -27,6 +27,7 @@ const MAX_REPLY_BYTES: usize = 2 * MAX_PACKET_BYTES;
 pub struct ZooKeeperDriver {
     config: DriverConfig,
     value: Rc<[u8]>,
+    uses_multi_read: bool,
     has_session: bool,
     last_xid: i32,
     /// Oldest first.
@@ -58,10 +59,17 @@ impl ZooKeeperDriver {
         Self {
             config,
             value: generate_value(config.value_bytes).into(),
+            uses_multi_read: false,
             has_session: false,
             last_xid: 0,
             pending_requests: VecDeque::new(),
         }
+    }
+
+    /// Makes [`Op::Multi`] read its keys with a multiRead, instead of setting them.
+    #[must_use]
+    pub fn with_multi_read(self) -> Self {
+        Self { uses_multi_read: true, ..self }
     }
 
     fn send(&mut self, request: &Request, purpose: RequestPurpose, out: &mut Vec<u8>) {
@@ -80,6 +88,7 @@ impl ZooKeeperDriver {
             data: Some(self.value.to_vec()),
             version: ANY_VERSION,
         };
+        let get_key = |key| Request::GetData { path: keys.path(key), watch: false };
         match op {
             Op::Create => create_key(key),
             Op::CreateGroup => {
@@ -89,8 +98,11 @@ impl ZooKeeperDriver {
                 Request::Multi(once(parent).chain(children).collect())
             }
             Op::Write | Op::WatchedWrite => set_key(key),
-            Op::Read => Request::GetData { path: keys.path(key), watch: false },
+            Op::Read => get_key(key),
             Op::List => Request::GetChildren { path: keys.parent_path(key), watch: false },
+            Op::Multi if self.uses_multi_read => {
+                Request::MultiRead(keys.multi_keys(key).map(get_key).collect())
+            }
             Op::Multi => Request::Multi(keys.multi_keys(key).map(set_key).collect()),
             Op::Insert => create(keys.inserted_path(key), &self.value),
             Op::Delete => Request::Delete { path: keys.inserted_path(key), version: ANY_VERSION },
