@@ -16,6 +16,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.KeeperException.Code;
@@ -43,6 +44,10 @@ public class Workload {
     static final int ROAMING_CLIENTS = 4;
     static final int SLOW_READERS = 3;
     static final int SLOW_READER_MAX_PAUSE_MILLIS = 2_000;
+    // The search grows exponentially with overlapping reads, so most syncs of a pipeline have no read.
+    static final int PIPELINED_READERS = 3;
+    static final int MAX_EXTRA_SYNCS = 16;
+    static final int MAX_SYNC_GAP_NANOS = 500_000;
     static final int READS_PER_MOVE = 100;
     static final int ANY_VERSION = -1;
 
@@ -133,6 +138,7 @@ public class Workload {
     static class Client {
         final Servers servers;
         final int sessionMillis;
+        final AtomicLong extraSyncsInFlight = new AtomicLong();
         ZooKeeper session;
 
         Client(List<String> endpoints, int sessionMillis) {
@@ -249,6 +255,22 @@ public class Workload {
             }
         }
 
+        /** The read's own sync arrives while earlier ones are being confirmed, and must not share their result. */
+        void readBehindSyncs(String name) throws InterruptedException, IOException {
+            ZooKeeper zooKeeper = connected();
+            for (int left = random(MAX_EXTRA_SYNCS); left >= 0; left--) {
+                counters.merge("most-syncs", extraSyncsInFlight.incrementAndGet(), Math::max);
+                zooKeeper.sync("/", (code, path, context) -> extraSyncsInFlight.decrementAndGet(), null);
+                if (random(4) == 0) {
+                    LockSupport.parkNanos(random(MAX_SYNC_GAP_NANOS));
+                }
+            }
+            boolean isBehindSyncs = extraSyncsInFlight.get() > 0;
+            if (read(name, activeKey()) && isBehindSyncs) {
+                count("behind-syncs");
+            }
+        }
+
         void readOrWrite(String name) throws InterruptedException, IOException {
             if (random(3) == 0) {
                 read(name, keyToRead());
@@ -298,6 +320,10 @@ public class Workload {
                     Thread.sleep(random(SLOW_READER_MAX_PAUSE_MILLIS));
                     reader.read("slow-reader@" + endpoint, activeKey());
                 });
+            }
+            Client pipeline = new Client(List.of(endpoint), PINNED_SESSION_MILLIS);
+            for (int index = 0; usesSync && index < PIPELINED_READERS; index++) {
+                repeatAtLimitedRate(() -> pipeline.readBehindSyncs("pipeline@" + endpoint));
             }
         }
         for (int index = 0; index < ROAMING_CLIENTS; index++) {

@@ -100,6 +100,12 @@ class Run:
             f"({counters['moved']} at another server than their sync), "
             f"{counters['sessions']} sessions"
         )
+        print(
+            f"{counters['behind-syncs']} reads behind unanswered syncs, "
+            f"of which a session had up to {counters['most-syncs']}"
+        )
+        if not self.is_control and not counters["behind-syncs"]:
+            self.problems.append("no read was sent behind unanswered syncs")
         if counters["operations"] < self.operations:
             self.problems.append(f"fewer than {self.operations} operations")
 
