@@ -91,6 +91,12 @@ def parse_arguments() -> argparse.Namespace:
         "--minutes", type=int, default=120, help="the duration (default: 120)"
     )
     soak.add_argument(
+        "--rate",
+        type=int,
+        metavar="N",
+        help="send N requests of mixed sizes per second; 0 finds the maximum",
+    )
+    soak.add_argument(
         "--results",
         type=Path,
         default=FOLDER.parent / "target/soak",
@@ -100,6 +106,8 @@ def parse_arguments() -> argparse.Namespace:
     arguments = parser.parse_args()
     if arguments.minutes < 1:
         parser.error("--minutes must be at least 1")
+    if (arguments.rate or 0) < 0:
+        parser.error("--rate must not be negative")
     for name in arguments.suites:
         if name not in ("lint", "soak") and not suites.select(name):
             parser.error(f"there is no suite {name}; --help lists the suites")
@@ -179,7 +187,9 @@ def execute(arguments: argparse.Namespace) -> int:
     size = (arguments.seed, arguments.faults, arguments.operations)
     selected = [suites.with_size(suite, *size) for suite in dict.fromkeys(matches)]
     if "soak" in arguments.suites:
-        selected.append(suites.soak(arguments.minutes, arguments.results.resolve()))
+        selected.append(
+            suites.soak(arguments.minutes, arguments.results.resolve(), arguments.rate)
+        )
     if arguments.reference:
         selected = [suite for suite in selected if not suite.needs_zabkeeper]
     if not selected:

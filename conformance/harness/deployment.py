@@ -188,6 +188,9 @@ class Deployment:
 
     def take_over(self) -> None:
         self.zabkeeper.serve()
+        self.wait_for_members()
+
+    def wait_for_members(self) -> None:
         roles = sorted("voter" if it in VOTERS else "learner" for it in self.nodes)
         deadline = time.monotonic() + START_TIMEOUT_SECONDS
         while sorted(row[1] for row in self.members()) != roles:

@@ -157,14 +157,21 @@ def with_size(suite: Suite, seed: int, faults: int, operations: int) -> Suite:
     )
 
 
-def soak(minutes: int, results: Path) -> Suite:
+def soak(minutes: int, results: Path, rate: int | None) -> Suite:
     script = (sys.executable, "-m", "soak.run", "{zabkeeper}")
-    return Suite(
+    suite = Suite(
         "soak",
         (*network.UNSHARE, *script, str(minutes), str(results)),
         (packages.KAZOO,),
         (*network.DEBIAN_PACKAGES, "openssl"),
         timeout_seconds=60 * minutes + Suite.timeout_seconds,
+    )
+    if rate is None:
+        return suite
+    return replace(
+        suite,
+        command=(*suite.command, f"--rate={rate}"),
+        debian_packages=(*suite.debian_packages, JDK, "libzookeeper-java"),
     )
 
 

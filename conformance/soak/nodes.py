@@ -5,6 +5,7 @@ import os
 import ssl
 import subprocess
 import urllib.request
+from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -17,7 +18,6 @@ ADMIN_PORT = 5004
 METRICS_TIMEOUT_SECONDS = 3
 BACKUP_TIMEOUT_SECONDS = 120
 SETTINGS = {
-    "AdminAddr": f"0.0.0.0:{ADMIN_PORT}",
     # With the defaults, the history and the journal would take hours to fill.
     "History": {"Hours": 1, "Bytes": 16 << 20},
     "Limits": {"CheckpointBytes": 2 << 20},
@@ -41,17 +41,20 @@ MEASUREMENTS = (
 
 
 class Nodes:
-    def __init__(self, stack: ExitStack, program: Path) -> None:
+    def __init__(
+        self, stack: ExitStack, program: Path, settings: Mapping[str, object] = SETTINGS
+    ) -> None:
         # The deployment's ZooKeeper never starts, so its version does not matter.
         self.deployment = Deployment(stack, program, VERSIONS[0], java_flags=())
         self.service = self.deployment.zabkeeper
         authority = self.service.authority
         authority.create()
+        settings = {"AdminAddr": f"0.0.0.0:{ADMIN_PORT}", **settings}
         for node in self.service.nodes:
             host = self.service.names[node]
             certificate = authority.issue(host, f"/CN={host}", "unrestricted")
             write_key_store(certificate, self.deployment.path(node, "key-store.pem"))
-            self.deployment.path(node, "settings.json").write_text(json.dumps(SETTINGS))
+            self.deployment.path(node, "settings.json").write_text(json.dumps(settings))
         self.deployment.add_settings(
             f"secureClientPort={SECURE_PORT}",
             "sslQuorum=true",

@@ -56,3 +56,8 @@ class Samples:
 
     def total(self, column: str) -> int:
         return round(sum(self.values(column)))
+
+    def late_rate(self, column: str) -> float:
+        """The rise of a counter per second, in the second half of the run."""
+        middle, last = self.rows[len(self.rows) // 2], self.rows[-1]
+        return (last[column] - middle[column]) / (last["seconds"] - middle["seconds"])

@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 from soak.graph import draw
 from soak.samples import INTERVALS, NODES, RESTART_SECONDS, SAMPLE_SECONDS, Samples
-from soak.verdict import MIB, judge
+from soak.verdict import MIB, judge, judge_heavy
 
 HOUR = 3600
 LEVELS = {
@@ -176,3 +176,39 @@ class GraphTest(unittest.TestCase):
             lines = image.findall(".//{*}polyline")
             self.assertEqual(len(lines), 16)
             self.assertTrue(all(line.get("points") for line in lines))
+
+
+class HeavyVerdictTest(unittest.TestCase):
+    def problems(self, seconds: int = 1800, **slopes: float) -> list[str]:
+        steady = {
+            "memory_bytes": 0,
+            "disk_bytes": 0,
+            "history_oldest": 1,
+            "checkpoints": 1,
+        }
+        columns = {f"n{node}_{name}": steady[name] for node in NODES for name in steady}
+        slopes = {"requests": 1000, **columns, **slopes}
+        rows = [
+            {
+                "seconds": at,
+                "planned_seconds": 1800,
+                **{name: 100 * MIB + slope * at for name, slope in slopes.items()},
+            }
+            for at in range(5, seconds + 5, 5)
+        ]
+        return judge_heavy(Samples(rows), 1000).problems
+
+    def test_steady_run_passes(self) -> None:
+        self.assertEqual(self.problems(), [])
+
+    def test_growth_fails(self) -> None:
+        self.assertEqual(
+            self.problems(n3_memory_bytes=30_000), ["n3_memory_bytes keeps growing"]
+        )
+        self.assertEqual(
+            self.problems(n1_disk_bytes=30_000), ["n1_disk_bytes keeps growing"]
+        )
+
+    def test_short_or_slow_run_fails(self) -> None:
+        self.assertIn("lost its connection", self.problems(seconds=1795)[0])
+        self.assertIn("only 900 requests", self.problems(requests=900)[0])

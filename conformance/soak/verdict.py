@@ -17,6 +17,8 @@ from soak.samples import (
 MIB = 1 << 20
 # In a shorter run, the memory has not levelled off when the second half begins.
 MIN_SECONDS_FOR_GROWTH = 90 * 60
+MIN_HEAVY_SECONDS_FOR_GROWTH = 20 * 60
+MIN_SHARE_OF_RATE = 0.95
 PROGRESS_WINDOW_SECONDS = 300
 MIN_SHARE_OF_PLAN = 0.25
 MAX_SHARE_OF_ERRORS = 0.01
@@ -58,6 +60,11 @@ SERIES = [
     Series("read_median_ms", 1, 0.25, first_decile),
     Series("read_p99_ms", 5, 0.25, first_decile),
 ]
+HEAVY_SERIES = [
+    Series(f"n{node}_{name}", 8 * MIB, 0.05)
+    for name in ("memory_bytes", "disk_bytes")
+    for node in NODES
+]
 
 
 @dataclass(frozen=True)
@@ -94,9 +101,27 @@ def judge(samples: Samples) -> Verdict:
     problems = check_workload(samples)
     if planned < MIN_SECONDS_FOR_GROWTH:
         return Verdict(problems, [])
-    problems += check_turnover(samples)
+    return judge_growth(samples, SERIES, problems)
+
+
+def judge_heavy(samples: Samples, rate: int) -> Verdict:
+    """The clients of the heavy load end the run at their first error."""
+    if not samples.rows or samples.seconds < samples.rows[0]["planned_seconds"]:
+        return Verdict(["a request failed, or a session lost its connection"], [])
+    problems = []
+    if (reached := samples.late_rate("requests")) <= MIN_SHARE_OF_RATE * rate:
+        problems.append(f"only {reached:.0f} requests per second were answered")
+    if samples.seconds < MIN_HEAVY_SECONDS_FOR_GROWTH:
+        return Verdict(problems, [])
+    return judge_growth(samples, HEAVY_SERIES, problems)
+
+
+def judge_growth(
+    samples: Samples, all_series: list[Series], earlier_problems: list[str]
+) -> Verdict:
+    problems = earlier_problems + check_turnover(samples)
     growths = []
-    for series in SERIES:
+    for series in all_series:
         growth = measure_growth(samples, series)
         if growth is None:
             problems.append(f"{series.column} has too few samples")
