@@ -288,6 +288,13 @@ impl<A: Application> Replica<A> {
         self.checkpoints_paused = paused;
     }
 
+    /// Lets large entries extend the default interval between checkpoints by up to `max_bytes`, so
+    /// that values which are soon replaced are never saved. The log needs that much more disk
+    /// space, and a restart that much more memory. Each call replaces the previous limit.
+    pub fn extend_checkpoint_interval(&mut self, max_bytes: usize) {
+        self.node.extend_checkpoint_interval(max_bytes);
+    }
+
     /// The time at which the replica needs the next [`Event::Tick`].
     ///
     /// The tick is due immediately if the last step has left work: parts of a checkpoint, reads, or

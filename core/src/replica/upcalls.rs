@@ -99,11 +99,13 @@ impl<A: Application> Replica<A> {
                     prefetched_count = self.app.prefetch(next.map_while(command_of));
                 }
                 prefetched_count = prefetched_count.saturating_sub(1);
-                self.budget.apply_bytes = self.budget.apply_bytes.saturating_sub(body.size());
+                let bytes = body.size();
+                self.budget.apply_bytes = self.budget.apply_bytes.saturating_sub(bytes);
                 let event = self.run_upcall(now, upcall, actions, out);
                 assert!(event.is_none(), "a delivery produces no event");
-                self.budget.apply_cost =
-                    self.budget.apply_cost.saturating_sub(self.app.last_apply_cost());
+                let cost = self.app.last_apply_cost();
+                self.budget.apply_cost = self.budget.apply_cost.saturating_sub(cost);
+                self.node.on_apply_cost(bytes, cost);
             } else {
                 has_read_snapshot = matches!(upcall, Upcall::ReadSnapshot { .. });
                 if let Some(event) = self.run_upcall(now, upcall, actions, out) {

@@ -19,16 +19,23 @@ const STATE_TO_INTERVAL_RATIO: usize = 4;
 /// A restart reads the whole interval into memory, so it must not grow without a limit.
 const MAX_INTERVAL_FACTOR: usize = 4;
 
+/// Smaller entries never extend the interval, because their replay takes longer per byte.
+const MIN_LARGE_ENTRY_BYTES: usize = 8 << 10;
+/// A large entry with fewer bytes per unit of its apply cost is as slow as many small entries.
+const MIN_BYTES_PER_APPLY_COST: usize = 2 << 10;
+
+fn has_default_interval(limits: &Limits) -> bool {
+    let Limits { checkpoint_bytes, checkpoint_entries, .. } = Limits::default();
+    (limits.checkpoint_bytes, limits.checkpoint_entries) == (checkpoint_bytes, checkpoint_entries)
+}
+
 /// The factor by which the interval between checkpoints exceeds the default limits. Small
 /// checkpoints of a large state cause many compactions. Limits that a user has changed stay exact.
 pub(super) fn interval_factor(limits: &Limits, state_bytes: Option<usize>) -> usize {
-    let Limits { checkpoint_bytes, checkpoint_entries, .. } = Limits::default();
-    if (limits.checkpoint_bytes, limits.checkpoint_entries)
-        != (checkpoint_bytes, checkpoint_entries)
-    {
+    if !has_default_interval(limits) {
         return 1;
     }
-    let factor = state_bytes.unwrap_or(0) / STATE_TO_INTERVAL_RATIO / checkpoint_bytes;
+    let factor = state_bytes.unwrap_or(0) / STATE_TO_INTERVAL_RATIO / limits.checkpoint_bytes;
     factor.clamp(1, MAX_INTERVAL_FACTOR)
 }
 
@@ -44,6 +51,11 @@ pub(crate) struct Checkpointer {
     bytes_since_checkpoint: usize,
     /// The number of entries applied since the last checkpoint began.
     entries_since_checkpoint: usize,
+    /// The part of `bytes_since_checkpoint` by which large entries have extended the interval.
+    extra_bytes: usize,
+    max_extra_bytes: usize,
+    /// The part of `extra_bytes` that was slow to apply, and so counts towards the interval after all.
+    slow_extra_bytes: usize,
     last_progress_at: Instant,
     /// For the next checkpoint, the limits `checkpoint_bytes` and `checkpoint_entries` are lowered
     /// by `jitter_numerator`/256 of their value. `jitter_numerator` is random, so that the nodes do
@@ -58,6 +70,8 @@ pub(super) struct RunningCheckpoint {
     base: LogBase,
     /// The size in bytes of the entries applied between the previous checkpoint and this one.
     entry_bytes: usize,
+    /// Up to this many of `entry_bytes` are exempt from flow control.
+    extra_bytes: usize,
     /// The number of bytes that the state store has written since this checkpoint began.
     bytes_written: u64,
 }
@@ -71,6 +85,9 @@ impl Checkpointer {
             running: None,
             bytes_since_checkpoint: 0,
             entries_since_checkpoint: 0,
+            extra_bytes: 0,
+            max_extra_bytes: 0,
+            slow_extra_bytes: 0,
             last_progress_at: Instant::default(),
             jitter_numerator: usize::try_from(jitter).unwrap_or(0),
         }
@@ -86,6 +103,29 @@ impl Checkpointer {
     pub(crate) fn on_applied(&mut self, bytes: usize) {
         self.bytes_since_checkpoint += bytes;
         self.entries_since_checkpoint += 1;
+        if bytes >= MIN_LARGE_ENTRY_BYTES && self.extra_bytes + bytes <= self.max_extra_bytes {
+            self.extra_bytes += bytes;
+        }
+    }
+
+    /// Records the cost of an entry, which is only known some time after [`Self::on_applied`].
+    pub(crate) fn on_apply_cost(&mut self, bytes: usize, cost: usize) {
+        if bytes >= MIN_LARGE_ENTRY_BYTES && bytes / MIN_BYTES_PER_APPLY_COST < cost {
+            self.slow_extra_bytes = (self.slow_extra_bytes + bytes).min(self.extra_bytes);
+        }
+    }
+
+    /// Never lowers the budget, because writes could then stop while no checkpoint is running.
+    pub(crate) fn set_max_extra_bytes(&mut self, limits: &Limits, bytes: usize) {
+        if !has_default_interval(limits) {
+            return;
+        }
+        self.max_extra_bytes = bytes;
+        // A restart applies the log before this limit is known. Writes must not have to wait for
+        // the end of the resulting checkpoint.
+        if let Some(running) = &mut self.running {
+            running.extra_bytes = running.extra_bytes.max(bytes);
+        }
     }
 
     /// True if the next checkpoint should begin. If `is_disk_low` is true, the disk has too little
@@ -96,7 +136,9 @@ impl Checkpointer {
     pub(crate) fn is_due(&self, limits: &Limits, factor: usize, is_disk_low: bool) -> bool {
         let with_jitter =
             |limit: usize| (limit - limit / JITTER_DENOMINATOR * self.jitter_numerator) * factor;
-        let has_enough_bytes = self.bytes_since_checkpoint >= with_jitter(limits.checkpoint_bytes);
+        let bytes = self.bytes_since_checkpoint - self.extra_bytes + self.slow_extra_bytes;
+        let has_enough_bytes = bytes >= with_jitter(limits.checkpoint_bytes)
+            || self.extra_bytes > self.max_extra_bytes;
         let has_enough_entries =
             self.entries_since_checkpoint >= with_jitter(limits.checkpoint_entries);
         (is_disk_low || has_enough_bytes || has_enough_entries) && self.can_begin()
@@ -116,10 +158,17 @@ impl Checkpointer {
             started_at: now,
             base,
             entry_bytes: self.bytes_since_checkpoint,
+            extra_bytes: self.extra_bytes,
             bytes_written: 0,
         });
+        self.begin_interval();
+    }
+
+    fn begin_interval(&mut self) {
         self.bytes_since_checkpoint = 0;
         self.entries_since_checkpoint = 0;
+        self.extra_bytes = 0;
+        self.slow_extra_bytes = 0;
     }
 
     /// Records that the state store has written more bytes.
@@ -141,13 +190,12 @@ impl Checkpointer {
     pub(crate) fn on_snapshot_installed(&mut self, at: Txid) {
         self.checkpointed_upto = at;
         self.log_start = at;
-        self.bytes_since_checkpoint = 0;
-        self.entries_since_checkpoint = 0;
+        self.begin_interval();
     }
 
     /// Flow control: the size in bytes of the entries that can be applied now. `limit` is the
     /// maximum total size of the entries that are applied in memory, but not saved in the state
-    /// store yet.
+    /// store yet. The extra bytes of one interval are added to it.
     ///
     /// During a checkpoint, the result grows as the state store makes progress. So writes slow down
     /// to the speed of the state store, instead of stopping until the checkpoint ends.
@@ -159,11 +207,16 @@ impl Checkpointer {
                 base_budget as u64 * running.bytes_written.min(total_bytes) / total_bytes;
             usize::try_from(progress_budget).unwrap_or(base_budget)
         });
-        let unsaved = self.bytes_since_checkpoint
-            + self.running.as_ref().map_or(0, |running| running.entry_bytes);
+        let (old_bytes, new_bytes) = match &self.running {
+            Some(running) => (
+                running.entry_bytes.saturating_sub(running.extra_bytes),
+                self.bytes_since_checkpoint,
+            ),
+            None => (0, self.bytes_since_checkpoint - self.extra_bytes),
+        };
         (base_budget + progress_budget)
-            .saturating_sub(self.bytes_since_checkpoint)
-            .min(limit.saturating_sub(unsaved))
+            .saturating_sub(new_bytes)
+            .min(limit.saturating_sub(old_bytes + new_bytes))
     }
 
     /// Handles a suspension of the process for `span`. This time does not count as a delay of the
@@ -313,6 +366,62 @@ mod tests {
         checkpointer.on_applied(2 * limits.checkpoint_bytes);
         assert!(checkpointer.is_due(&limits, 2, false));
         assert!(!checkpointer.is_due(&limits, 4, false));
+    }
+
+    fn with_extra_bytes(limits: &Limits) -> Checkpointer {
+        let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
+        checkpointer.set_max_extra_bytes(limits, 256 << 20);
+        checkpointer
+    }
+
+    #[test]
+    fn only_large_cheap_entries_extend_only_the_default_interval() {
+        let default = Limits::default();
+        let explicit = Limits { checkpoint_bytes: 8 << 20, ..Limits::default() };
+        for (limits, bytes, cost, interval_mib) in [
+            (&default, 10_000, 3, 267..=272),
+            (&default, 900_000, 2, 267..=272),
+            (&default, 1000, 2, 12..=16),
+            (&default, 100_000, 1000, 12..=16),
+            (&explicit, 100_000, 2, 6..=8),
+        ] {
+            let mut checkpointer = with_extra_bytes(limits);
+            for counter in 1..=3 {
+                let mut total = 0;
+                while !checkpointer.is_due(limits, 1, false) {
+                    assert!(checkpointer.apply_budget_bytes(64 << 20) >= 16 << 20);
+                    checkpointer.on_applied(bytes);
+                    checkpointer.on_apply_cost(bytes, cost);
+                    total += bytes;
+                }
+                assert!(interval_mib.contains(&(total >> 20)), "{bytes}, {cost}: {total}");
+                checkpointer.begin(base(counter), at(0), Incarnation::new(1));
+                checkpointer.finish(at(0));
+            }
+        }
+    }
+
+    #[test]
+    fn withdrawn_extra_bytes_cause_a_checkpoint_and_block_no_writes() {
+        let limits = Limits::default();
+        let mut checkpointer = with_extra_bytes(&limits);
+        checkpointer.on_applied(200 << 20);
+        checkpointer.set_max_extra_bytes(&limits, 0);
+        assert!(checkpointer.is_due(&limits, 1, false));
+        assert_eq!(checkpointer.apply_budget_bytes(64 << 20), 32 << 20);
+        checkpointer.begin(base(1), at(0), Incarnation::new(1));
+        assert_eq!(checkpointer.apply_budget_bytes(64 << 20), 16 << 20);
+    }
+
+    #[test]
+    fn the_checkpoint_of_a_long_recovered_log_admits_a_bounded_amount_of_writes() {
+        let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
+        checkpointer.on_applied(270 << 20);
+        checkpointer.begin(base(1), at(0), Incarnation::new(1));
+        checkpointer.set_max_extra_bytes(&Limits::default(), 256 << 20);
+        assert_eq!(checkpointer.apply_budget_bytes(64 << 20), 16 << 20);
+        checkpointer.on_applied(16 << 20);
+        assert_eq!(checkpointer.apply_budget_bytes(64 << 20), 0);
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub(super) struct Directory {
     used_bytes: u64,
     /// `History.Bytes`, or less if the disk is too full for it.
     allowed_bytes: u64,
+    /// The free space that neither the node nor a history of the full size needs.
+    surplus_bytes: u64,
     _lock: File,
 }
 
@@ -55,6 +57,7 @@ impl Directory {
             pairs: VecDeque::new(),
             used_bytes: 0,
             allowed_bytes: 0,
+            surplus_bytes: 0,
             _lock: lock,
         })
     }
@@ -65,6 +68,10 @@ impl Directory {
 
     pub(super) const fn allowed_bytes(&self) -> u64 {
         self.allowed_bytes
+    }
+
+    pub(super) const fn surplus_bytes(&self) -> u64 {
+        self.surplus_bytes
     }
 
     /// The pairs of the present ensemble, oldest first.
@@ -109,6 +116,7 @@ impl Directory {
             let reserve = 2 * (space.required_bytes(min_free_bytes) + state_bytes);
             let room = space.free_bytes.saturating_add(self.used_bytes).saturating_sub(reserve);
             self.allowed_bytes = self.allowed_bytes.min(room);
+            self.surplus_bytes = room.saturating_sub(max_bytes);
         }
         while self.remove_oldest_if(|pair| pair.age() >= max_age)? {}
         while self.used_bytes > self.allowed_bytes {

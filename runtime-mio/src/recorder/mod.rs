@@ -7,6 +7,7 @@
 //! The recorder is a thread that reads the journal. The node never waits for it.
 
 mod base_writer;
+mod checkpoint_interval;
 mod directory;
 mod error;
 mod files;

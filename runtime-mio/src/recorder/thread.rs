@@ -1,5 +1,6 @@
 //! The recorder's thread: decides when to record, and turns every failure into a warning.
 
+use super::checkpoint_interval::Headroom;
 use super::directory::{Directory, PAIR_DIVISOR, Retention};
 use super::error::{HistoryError, RecordError};
 use super::files::{list_pairs, log_path};
@@ -8,6 +9,7 @@ use super::log_writer::LogWriter;
 use super::owner::Owner;
 use super::recording::{Recording, ensemble_id};
 use crate::config::{DEFAULT_HISTORY_DIR, ServerOptions};
+use crate::engine::resources::default_tree_bytes;
 use crate::metrics::Counter;
 use crate::server::handle::Handle;
 use crate::server::shared::HistoryGauges;
@@ -54,6 +56,7 @@ pub(crate) fn spawn(
         },
         state_bytes: 0,
         max_state_bytes: u64::MAX,
+        tree_memory_bytes: default_tree_bytes().unwrap_or(0) as u64,
         next_attempt_at: None,
         may_resume: true,
         last_warning: String::new(),
@@ -83,6 +86,8 @@ struct Recorder {
     /// The memory of the node's state, and an estimate of that at which a base is too large.
     state_bytes: u64,
     max_state_bytes: u64,
+    /// The share of the memory for the state, or 0 if it is unknown.
+    tree_memory_bytes: u64,
     /// `None` before the first attempt to record.
     next_attempt_at: Option<Instant>,
     /// False if continuing the newest log would fail again.
@@ -105,6 +110,10 @@ impl Recorder {
             let panicked =
                 |_| Err(io::Error::other("the recorder has a bug; please report it").into());
             let Err(error) = result.unwrap_or_else(panicked);
+            // A gap says nothing about the disk, and an overloaded node needs no further checkpoint.
+            if !matches!(error, RecordError::Gap(_)) {
+                self.node.extend_checkpoint_interval(0);
+            }
             self.gauges.is_recording = false;
             self.node.set_history_gauges(self.gauges);
             self.on_error(&error);
@@ -204,16 +213,21 @@ impl Recorder {
         self.state_bytes = self.node.state_bytes().map_err(|_| RecordError::NodeStopped)?;
         dir.prune(self.state_bytes)?;
         self.publish_gauges(dir);
+        let shares_disk = self.path.metadata()?.dev() == self.data_dir.metadata()?.dev();
         // The node can lack inodes or quota although enough bytes are free.
-        if self.status()?.obstacles.contains(&HealthIssue::DiskFull)
-            && self.path.metadata()?.dev() == self.data_dir.metadata()?.dev()
-        {
+        if self.status()?.obstacles.contains(&HealthIssue::DiskFull) && shares_disk {
             dir.remove_oldest()?;
             return Err(RecordError::DiskShort);
         }
         if dir.current_revision.is_some() && dir.current_pair().is_none_or(|it| it.log.is_none()) {
             return Err(io::Error::other("another program has deleted the newest file").into());
         }
+        let headroom = Headroom {
+            history_bytes: if shares_disk { dir.used_bytes() } else { 0 },
+            disk_bytes: dir.surplus_bytes(),
+            memory_bytes: self.tree_memory_bytes.saturating_sub(self.state_bytes),
+        };
+        self.node.extend_checkpoint_interval(headroom.extra_log_bytes());
         Ok(())
     }
 

@@ -62,6 +62,9 @@ impl TreeFrontend {
             LoopRequest::StateBytes(reply_sender) => {
                 let _ = reply_sender.try_send(cx.replica.app().memory_bytes() as u64);
             }
+            LoopRequest::ExtendCheckpointInterval(max_bytes) => {
+                cx.replica.extend_checkpoint_interval(max_bytes);
+            }
             LoopRequest::StatusAndUsage(reply_sender) => {
                 let _ = reply_sender.try_send((cx.status(), Usage::of(cx.replica.app())));
             }

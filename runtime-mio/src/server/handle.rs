@@ -45,6 +45,7 @@ pub(super) enum LoopRequest {
     Connect(InProcessClient, oneshot::Sender<()>),
     Copy(CopyPurpose, CopyRequest),
     StateBytes(SyncSender<u64>),
+    ExtendCheckpointInterval(usize),
     HistoryWarning(String),
     SampleLoad(SampleRequest),
     StatusAndUsage(SyncSender<(Status, Usage)>),
@@ -230,6 +231,13 @@ impl Handle {
         let (reply_sender, bytes) = sync_channel(1);
         self.send_request(LoopRequest::StateBytes(reply_sender))?;
         bytes.recv().map_err(|_| NotRunningError)
+    }
+
+    /// Sets how many bytes of large entries the journal may hold beyond its usual size.
+    pub(crate) fn extend_checkpoint_interval(&self, max_bytes: u64) {
+        let max_bytes = usize::try_from(max_bytes).unwrap_or(0);
+        // A node that has stopped needs no limit.
+        let _ = self.send_request(LoopRequest::ExtendCheckpointInterval(max_bytes));
     }
 
     pub(super) fn status_and_usage(&self) -> Result<(Status, Usage), NotRunningError> {

@@ -251,6 +251,14 @@ impl Node {
         self.state.state_bytes = Some(bytes);
     }
 
+    pub(crate) fn extend_checkpoint_interval(&mut self, max_bytes: usize) {
+        self.state.checkpointer.set_max_extra_bytes(&self.state.cfg.limits, max_bytes);
+    }
+
+    pub(crate) fn on_apply_cost(&mut self, entry_bytes: usize, cost: usize) {
+        self.state.checkpointer.on_apply_cost(entry_bytes, cost);
+    }
+
     pub(crate) fn limits(&self) -> &Limits {
         &self.state.cfg.limits
     }

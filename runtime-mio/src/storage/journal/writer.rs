@@ -28,10 +28,11 @@ use std::{io, mem};
 use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Record, Retention};
 
-/// Maximum number of recycled segments kept for reuse. With default options, the log between two
-/// checkpoints usually occupies at most three segments, so a checkpoint rarely frees more than
-/// three.
-const MAX_SPARE_FILES: usize = 3;
+/// This many recycled segments may always be kept for reuse. They hold the log of the shortest
+/// default interval between two checkpoints.
+const USUAL_SPARE_FILES: usize = 3;
+/// This many segments hold the log of the longest default interval.
+const MAX_SPARE_FILES: usize = 44;
 
 /// Options for the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -189,8 +190,13 @@ impl<F: JournalFs> Journal<F> {
         );
         let expired: Vec<SegmentInfo> = self.archived.drain(..expired_count).collect();
         self.publish_segment_map();
+        // The next interval is probably about as long as the last. Each segment that it lacks is
+        // written twice, because a new file is first filled with zeros.
+        let max_spares =
+            (obsolete_count + obsolete_count / 4).clamp(USUAL_SPARE_FILES, MAX_SPARE_FILES);
+        self.trim_spare_files(max_spares);
         for (index, segment) in expired.iter().enumerate() {
-            self.recycle_segment(segment, index < already_archived)?;
+            self.recycle_segment(segment, index < already_archived, max_spares)?;
         }
         for segment in self.archived.iter().skip(already_archived.saturating_sub(expired.len())) {
             self.fs.rename(&segment_name(segment.number), &archive_name(segment.number))?;
@@ -199,9 +205,17 @@ impl<F: JournalFs> Journal<F> {
         Ok(())
     }
 
-    /// Removes old segments that are kept for followers, oldest first. After an error, segments
-    /// that still exist stay in the list.
+    fn trim_spare_files(&mut self, max_spares: usize) {
+        for name in self.spare_files.drain(max_spares.min(self.spare_files.len())..) {
+            // If this fails, the next start removes the file.
+            let _ = self.fs.remove(&name);
+        }
+    }
+
+    /// Removes surplus spare files, and old segments that are kept for followers, oldest first.
+    /// After an error, segments that still exist stay in the list.
     pub(crate) fn purge_archive(&mut self, purge: ArchivePurge) -> io::Result<()> {
+        self.trim_spare_files(USUAL_SPARE_FILES);
         let count = match (purge, self.segments.first()) {
             (ArchivePurge::Unpinned, Some(next)) => {
                 let pinned_only = Retention { bytes: 0, ..self.retention };
@@ -236,12 +250,15 @@ impl<F: JournalFs> Journal<F> {
     /// Turns a segment into a spare file, or removes it. `is_archived` is true if the segment was
     /// kept only for followers. Recovery ignores such segments, so renaming or removing them need
     /// not be durable.
-    fn recycle_segment(&mut self, segment: &SegmentInfo, is_archived: bool) -> io::Result<()> {
+    fn recycle_segment(
+        &mut self,
+        segment: &SegmentInfo,
+        is_archived: bool,
+        max_spares: usize,
+    ) -> io::Result<()> {
         let name =
             if is_archived { archive_name(segment.number) } else { segment_name(segment.number) };
-        if self.spare_files.len() < MAX_SPARE_FILES
-            && segment.file_bytes == self.options.segment_bytes
-        {
+        if self.spare_files.len() < max_spares && segment.file_bytes == self.options.segment_bytes {
             let spare = spare_segment_name(segment.number);
             self.fs.rename(&name, &spare)?;
             self.spare_files.push(spare);
@@ -364,6 +381,7 @@ impl<F: JournalFs> Journal<F> {
     ) -> io::Result<T> {
         match write(self) {
             Err(error) if is_disk_full(&error) => {
+                self.trim_spare_files(USUAL_SPARE_FILES);
                 if !self.archived.is_empty() {
                     log::warn!("the disk is full: removing the log that is kept for followers");
                     if let Err(error) = self.purge_archive(ArchivePurge::All) {

@@ -5,6 +5,7 @@ use super::crash_fs::CrashFs;
 use super::random;
 use crate::storage::journal::archive::{self, ArchivePurge};
 use crate::storage::journal::file_names::{archive_name, segment_name};
+use crate::storage::journal::fs::JournalFs;
 use crate::storage::journal::log_reader::{LogReadRequest, LogReadResult, LogReader};
 use crate::storage::journal::recovery;
 use crate::storage::journal::writer::{Journal, JournalOptions};
@@ -449,4 +450,17 @@ fn truncations_are_forgotten_with_the_segments_that_need_them() {
     }
     let oldest = fixture.journal.archived[0].log_start.txid;
     assert!(can_read_after(&mut fixture, oldest));
+}
+
+#[test]
+fn a_long_interval_keeps_its_segments_for_reuse_until_space_is_short() {
+    let mut fixture = long_journal();
+    let file_count = |fixture: &ArchiveFixture| fixture.fs.names().unwrap().len();
+    let before = file_count(&fixture);
+    fixture.journal.set_retention(Retention { after: None, most: 0, bytes: 0 });
+    prune_whole_log(&mut fixture);
+    assert!(fixture.journal.spare_files.len() > 5);
+    assert!(file_count(&fixture) >= before.min(44));
+    fixture.journal.purge_archive(ArchivePurge::Unpinned).unwrap();
+    assert_eq!(file_count(&fixture), fixture.journal.segments.len() + 3);
 }

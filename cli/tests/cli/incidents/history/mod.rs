@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod changes;
+mod disk_writes;
 mod faults;
 mod past;
 mod retention;

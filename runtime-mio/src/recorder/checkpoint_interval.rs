@@ -1,0 +1,36 @@
+//! Decides how far large values may extend the interval between checkpoints. The history writes
+//! each value a second time, and rarer checkpoints make up for that.
+
+/// A restart must read and apply this much more of the log.
+const MAX_EXTRA_BYTES: u64 = 256 << 20;
+
+#[derive(Clone, Copy)]
+pub(super) struct Headroom {
+    /// The size of the history on the journal's file system. The free space does not show a quota.
+    /// If the node hits one, deleting the history must free all that the longer journal has taken.
+    pub(super) history_bytes: u64,
+    /// The free disk space that nothing else needs.
+    pub(super) disk_bytes: u64,
+    /// The unused part of the tree's share of the memory. A restart holds the whole log in memory.
+    pub(super) memory_bytes: u64,
+}
+
+impl Headroom {
+    pub(super) fn extra_log_bytes(self) -> u64 {
+        MAX_EXTRA_BYTES.min(self.history_bytes).min(self.disk_bytes / 2).min(self.memory_bytes / 2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scarcest_resource_limits_the_log() {
+        let ample = Headroom { history_bytes: 1 << 30, disk_bytes: 1 << 40, memory_bytes: 1 << 33 };
+        assert_eq!(ample.extra_log_bytes(), 256 << 20);
+        assert_eq!(Headroom { history_bytes: 1000, ..ample }.extra_log_bytes(), 1000);
+        assert_eq!(Headroom { disk_bytes: 0, ..ample }.extra_log_bytes(), 0);
+        assert_eq!(Headroom { memory_bytes: 120 << 20, ..ample }.extra_log_bytes(), 60 << 20);
+    }
+}
