@@ -14,9 +14,16 @@ pub(crate) fn client_share_bytes() -> Option<usize> {
     Some(usize::try_from(memory_limit_bytes()? / CLIENT_MEMORY_DIVISOR).unwrap_or(usize::MAX))
 }
 
-/// The default of a budget for clients. On a small machine, a node's start lowers it to the share.
+/// The default of a budget for clients, which a node's start lowers to the share. The odd byte tells
+/// it from a setting of exactly that share.
 pub(crate) fn default_budget_bytes(min_bytes: usize) -> usize {
-    client_share_bytes().unwrap_or(0).max(min_bytes)
+    client_share_bytes().unwrap_or(0).saturating_add(1).max(min_bytes)
+}
+
+/// The part of a budget that one request may fill. The event loop does nothing else meanwhile, so
+/// this grows only with a setting, and not with the machine.
+pub(crate) fn request_budget_bytes(configured: usize, min_bytes: usize) -> usize {
+    if configured == default_budget_bytes(min_bytes) { min_bytes } else { configured }
 }
 
 /// Bytes of memory that this process may use: the minimum of the machine's memory, the limits of

@@ -21,8 +21,6 @@ pub struct ClientLimits {
     pub connections_per_address: usize,
     /// The number of connections for which a full node makes room for each address.
     pub fair_share: Option<usize>,
-    /// The memory for the buffers of all connections.
-    pub buffer_bytes: usize,
     /// The number of watches of ZooKeeper's clients, if their paths have 100 bytes.
     pub watches: usize,
     /// True if the limit for descriptors lowers the number of connections.
@@ -48,7 +46,6 @@ impl ClientLimits {
             connections,
             connections_per_address: Service::new(limits, RequestId::new(0)).max_clients_per_addr(),
             fair_share: zoo_cfg.and_then(|zoo_cfg| zoo_cfg.fair_share),
-            buffer_bytes: resources::fit_client_memory_to_host(&options.node().net),
             watches: watch_bytes / WATCH_BYTES,
             lacks_descriptors: connections < wanted_clients(options),
             lacks_memory: watch_bytes == resources::fit_watch_bytes_to_host(usize::MAX),

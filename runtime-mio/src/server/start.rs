@@ -15,6 +15,7 @@ use crate::engine::start::{
     load_state,
 };
 use crate::engine::start_error::StartError;
+use crate::memory::request_budget_bytes;
 use crate::recorder::owner::Owner;
 use crate::storage::{self, OfflineDir, StorageEngine};
 use crate::tls::ZooKeeperTls;
@@ -34,18 +35,21 @@ pub(super) fn prepare(
     // Report a wrong setting before the data directory is changed.
     let codec_config = check_zookeeper_port(&sockets)?;
     let zookeeper_tls = open_zookeeper_tls(&sockets)?;
+    let max_list_bytes = config.net.max_list_bytes();
     let mut config = resources::fit_limits_to_host(config);
     let has_tls = sockets.tls.is_some() || zookeeper_tls.is_some();
     let max_waiting_clients = has_tls.then(|| resources::fit_handshakes_to_host(&mut config));
     let tls = TlsSetup { zookeeper_tls, max_waiting_clients };
     let config = JoinConfig { server: config, endpoints };
     start::prepare(config, sockets, tls, storage_engine, |setup| {
-        build_frontend(setup, codec_config)
+        let limits = Limits { max_list_bytes, ..service_limits(setup.config) };
+        build_frontend(setup, limits, codec_config)
     })
 }
 
 fn build_frontend(
     FrontendSetup { config, sockets, replica, handle, now }: FrontendSetup<'_, Store>,
+    limits: Limits,
     codec_config: Option<CodecConfig>,
 ) -> Result<(TreeFrontend, Handle), StartError> {
     replica.audit_refusals();
@@ -54,8 +58,9 @@ fn build_frontend(
         shared.undelete_token.issue(&handle.shared.data_dir);
     }
     let shared = Arc::new(shared);
-    let mut clients = build_client_handler(config, sockets, codec_config, Arc::clone(&shared), now)
-        .map_err(StartError::socket_setup_failed)?;
+    let mut clients =
+        build_client_handler(config, limits, sockets, codec_config, Arc::clone(&shared), now)
+            .map_err(StartError::socket_setup_failed)?;
     let engine = handle.clone();
     clients.start_kerberos(move || engine.wake()).map_err(StartError::spawn_failed)?;
     let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);
@@ -79,15 +84,17 @@ fn open_zookeeper_tls(sockets: &Sockets) -> Result<Option<ZooKeeperTls>, StartEr
 /// `codec_config` is present if `sockets` has a ZooKeeper port.
 fn build_client_handler(
     config: &ServerConfig,
+    mut limits: Limits,
     sockets: &Sockets,
     codec_config: Option<CodecConfig>,
     shared: Arc<ServerShared>,
     now: Instant,
 ) -> io::Result<ClientHandler> {
-    let mut limits = service_limits(config);
     let (Some(zookeeper), Some(codec_config)) = (&sockets.zookeeper, codec_config) else {
         return Ok(ClientHandler::new(Service::new(limits, RequestId::new(0)), None, shared));
     };
+    limits.max_event_bytes_per_entry =
+        request_budget_bytes(zookeeper.watch_bytes, Limits::default().zookeeper_watch_bytes);
     limits.zookeeper_watch_bytes = resources::fit_watch_bytes_to_host(zookeeper.watch_bytes);
     log::info!(
         "{}: ZooKeeper port: session timeouts of {} to {} ms, {} bytes for watches, four-letter \

@@ -3,7 +3,7 @@
 use super::logins::start_node;
 use super::sasl::{log_in, may_read};
 use crate::cli_support::wait_until;
-use crate::support::{Port, TestEnsemble, TestNode};
+use crate::support::{Port, TestEnsemble};
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::json;
 use std::io::Write;
@@ -172,10 +172,7 @@ fn nobody_writes_below_the_quota_node() {
 
 #[test]
 fn multi_read_cannot_exhaust_the_memory() {
-    let limits = json!({"Limits": {"ClientsBytes": 64 << 20}});
-    let node = TestNode::new().with_port(Port::ZooKeeper).with(limits).start();
-    let addr = node.addr(Port::ZooKeeper);
-    wait_until("the node serves", || send_word(&addr, "isro") == "rw");
+    let (node, addr) = start_node(json!({}));
     let mut client = ZkClient::connect(&addr);
     client.create("/a", &vec![0; 1_000_000], CreateFlags::Persistent);
     let read = |count| {

@@ -112,7 +112,7 @@ pub(super) fn build_tree(
     let mut refused = BoundedList::default();
     let mut large_values = BoundedList::default();
     let limits = summary.limits.net.clone();
-    let mut lists = ListSizes::new(limits.clients_memory / 4 * 3);
+    let mut lists = ListSizes::new(limits.max_list_bytes());
     for (index, (path, node)) in tree.into_iter().enumerate() {
         progress.report(format_args!("converting: {index} of {total} znodes"));
         lists.add(&path);
@@ -167,9 +167,8 @@ fn report_oversized_lists(lists: ListSizes, summary: &mut Summary) {
     }
     if paths.count > 0 {
         summary.warnings.push(format!(
-            "a list of children may take three quarters of Limits.ClientsBytes, which is at most an \
-             eighth of a node's memory; with a limit of {} MiB, getChildren fails for {}",
-            summary.limits.net.clients_memory >> 20,
+            "a list of children may take 48 MiB, or three quarters of Limits.ClientsBytes if it is \
+             set; raise that, or getChildren fails for {}",
             paths.join(", ")
         ));
     }

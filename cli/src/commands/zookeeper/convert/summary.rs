@@ -9,32 +9,19 @@ use zabkeeper_runtime_mio::server::{ClientLimits, default_tree_bytes};
 
 const BYTES_PER_MEGABYTE: usize = 1_000_000;
 
-/// The limits with which the warnings compare the data.
-#[derive(Clone)]
+/// The limits with which the warnings compare the data. Without a node, these are the defaults.
+#[derive(Clone, Default)]
 pub(super) struct NodeLimits {
     pub(super) net: NetLimits,
     /// `None` if it depends on the memory of the machine.
     tree_bytes: Option<usize>,
 }
 
-/// The node's machine is unknown, so the memory for clients is that of a small one.
-impl Default for NodeLimits {
-    fn default() -> Self {
-        let clients_memory = zabkeeper_core::service::Limits::default().memory_bytes;
-        Self { net: NetLimits { clients_memory, ..NetLimits::default() }, tree_bytes: None }
-    }
-}
-
 impl NodeLimits {
     pub(super) fn of(options: &ServerOptions) -> Self {
         let node = options.node();
-        let limits = ClientLimits::of(options);
         Self {
-            net: NetLimits {
-                clients: limits.connections,
-                clients_memory: limits.buffer_bytes,
-                ..node.net.clone()
-            },
+            net: NetLimits { clients: ClientLimits::of(options).connections, ..node.net.clone() },
             tree_bytes: Some(node.core.limits.state_bytes).filter(|bytes| *bytes != usize::MAX),
         }
     }

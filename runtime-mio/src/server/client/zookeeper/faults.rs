@@ -61,8 +61,8 @@ pub(crate) fn report_exceeded_limit(cx: &mut Context, client: SocketAddr, respon
         ZkResponse::TooLarge => {
             let text = format!(
                 "the ZooKeeper client {client} got a marshalling error, because its reply would \
-                 exceed three quarters of the memory for clients; raise Limits.ClientsBytes if it \
-                 is set, add memory, or spread the children over several parents"
+                 be too large; set Limits.ClientsBytes above 64 MiB, or raise it, or spread the \
+                 children over several parents"
             );
             cx.telemetry.log_and_count(Counter::ZooKeeperReplyTooLarge, Level::Warn, cx.now, &text);
         }
@@ -130,7 +130,7 @@ fn describe_fault(cx: &Context, fault: ClientFault) -> Option<(Level, String)> {
         ClientFault::WatchMemory => (
             Level::Warn,
             "watches and unsent events exceed their memory, and this client uses the most; raise \
-             ZooKeeper.WatchBytes if it is set, add memory, or set fewer watches",
+             ZooKeeper.WatchBytes, or set fewer watches",
         ),
         ClientFault::Unavailable
         | ClientFault::SessionLost
