@@ -69,15 +69,6 @@ fn reads_do_not_wait_for_entries_proposed_by_the_app() {
     assert!(harness.node.log().last().txid > committed);
     assert!(!harness.has_sent(|msg| matches!(msg, Message::Propose { .. })));
     harness.receive(CONN1, Message::ReadIndex { id: 1 });
-    let nonce = harness.actions.iter().rev().find_map(|action| match action {
-        Action::Send { msg: Message::Ping { nonce, .. }, .. } => Some(*nonce),
-        _ => None,
-    });
-    let nonce = nonce.unwrap();
-    harness.receive(
-        CONN1,
-        Message::Pong { epoch: e(2), nonce, room: Some(0), full: false, activated: Txid::ZERO },
-    );
     assert!(
         harness.has_sent(
             |msg| matches!(msg, Message::ReadIndexAck { index, .. } if *index == committed)

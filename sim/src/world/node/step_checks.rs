@@ -67,7 +67,8 @@ impl World {
                 self.checks.read_rounds.on_ping(node, (*epoch, *nonce), self.now)
             }
             Message::Propose { entries, .. } => self.checks.read_rounds.on_proposed(entries),
-            Message::ReadIndexAck { id, index } => {
+            // The reads of a user's machine are judged by their answers.
+            Message::ReadIndexAck { id, index } if self.checks.log.machine.is_none() => {
                 let latest = self.latest_memberships(node);
                 for &conn in to {
                     self.checks.read_rounds.check_read_index(node, (conn, *id), *index, &latest)?;
