@@ -32,7 +32,7 @@ use zabkeeper_core::zab::{Record, Retention};
 /// default interval between two checkpoints.
 const USUAL_SPARE_FILES: usize = 3;
 /// This many segments hold the log of the longest default interval.
-const MAX_SPARE_FILES: usize = 44;
+const MAX_SPARE_FILES: usize = 26;
 
 /// Options for the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -460,7 +460,7 @@ fn a_long_interval_keeps_its_segments_for_reuse_until_space_is_short() {
     fixture.journal.set_retention(Retention { after: None, most: 0, bytes: 0 });
     prune_whole_log(&mut fixture);
     assert!(fixture.journal.spare_files.len() > 5);
-    assert!(file_count(&fixture) >= before.min(44));
+    assert!(file_count(&fixture) >= before.min(26));
     fixture.journal.purge_archive(ArchivePurge::Unpinned).unwrap();
     assert_eq!(file_count(&fixture), fixture.journal.segments.len() + 3);
 }

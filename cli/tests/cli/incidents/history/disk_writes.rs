@@ -32,12 +32,12 @@ fn large_values_are_written_little_more_than_twice_and_survive_a_crash() {
         }
         written_bytes(node)
     };
-    // The journal first grows to its full size. Then a whole interval between checkpoints follows.
-    let before = write(0..800);
-    let bytes_per_write = (write(800..1400) - before) / 600;
+    // The journal first grows to its full size. Then two intervals between checkpoints follow.
+    let before = write(0..600);
+    let bytes_per_write = (write(600..1200) - before) / 600;
     assert!((2 * VALUE_BYTES..VALUE_BYTES * 5 / 2).contains(&bytes_per_write), "{bytes_per_write}");
     node.kill();
     node.spawn();
     node.wait_until_serving();
-    assert!(node.succeed(&["get", "key39", "--no-newline"]) == value(1399));
+    assert!(node.succeed(&["get", "key39", "--no-newline"]) == value(1199));
 }
