@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use zabkeeper_core::zab::Membership;
+use zabkeeper_core::zab::{Membership, Node};
 
 /// Whether the node answers `ruok` with `imok`, and so lets a rollout go on to the next server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -18,6 +18,17 @@ pub(crate) enum Readiness {
     Loading,
     OnceServing,
     OnceVoter,
+}
+
+impl Readiness {
+    pub(crate) fn holds_for(self, node: &Node) -> bool {
+        match self {
+            Self::Ready => true,
+            Self::NotReady | Self::Undecided | Self::Loading => false,
+            Self::OnceServing => node.is_serving(),
+            Self::OnceVoter => node.is_serving() && node.ensemble().committed().is_voter(node.id()),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,7 @@ use super::access_mode::SharedAccessMode;
 use super::context::Context;
 use super::undelete_token::UndeleteToken;
 use crate::config::{AnonymousAccess, ServerConfig};
-use crate::engine::published::{Published, Readiness};
+use crate::engine::published::Published;
 use crate::engine::sockets::Sockets;
 use std::io;
 use std::net::SocketAddr;
@@ -82,14 +82,6 @@ impl ServerShared {
 
     /// False while a node that runs from `zoo.cfg` must stop a rollout.
     pub(super) fn is_ready(&self, cx: &Context) -> bool {
-        let node = cx.replica.node();
-        match self.published.readiness() {
-            Readiness::Ready => true,
-            Readiness::NotReady | Readiness::Undecided | Readiness::Loading => false,
-            Readiness::OnceServing => node.is_serving(),
-            Readiness::OnceVoter => {
-                node.is_serving() && node.ensemble().committed().is_voter(node.id())
-            }
-        }
+        self.published.readiness().holds_for(cx.replica.node())
     }
 }

@@ -87,10 +87,6 @@ impl JoiningNode {
         Ok(Self { sockets, is_learner: options.is_learner(), ..self })
     }
 
-    pub(crate) const fn incarnation(&self) -> Incarnation {
-        self.ids.current
-    }
-
     pub(crate) fn listener(&self) -> Result<JoinListener, StartError> {
         JoinListener::new(&self.sockets, self.identity_status())
     }

@@ -1,17 +1,18 @@
 //! Lets the members follow the lines `server.N` of `zoo.cfg`.
 //! docs/internals/decisions/0015-takeover.md has the rules and their reasons.
 //!
-//! `standing`, `verdict`, `planner`, `readiness` and `advice` decide without I/O. `reconciler`
-//! carries their decisions out while the node runs, and `takeover` before it does.
+//! `reconciler` decides without I/O while the node runs. `reconciler_thread` performs its actions.
 
 pub(super) mod advice;
+pub(super) mod effect;
 pub(super) mod inventory;
 pub(super) mod native_ports;
 pub(super) mod old_directory;
 pub(super) mod planner;
 pub(super) mod poller;
 pub(super) mod readiness;
-pub(super) mod reconciler;
+mod reconciler;
+pub(super) mod reconciler_thread;
 pub(super) mod record;
 pub(super) mod reloader;
 pub(super) mod report;

@@ -41,12 +41,15 @@ pub(crate) struct PollResult {
     pub(crate) is_unlisted: bool,
     /// From the quorum port of a node that does not accept this machine at its native port.
     pub(crate) probe_replies: Vec<ProbeReply>,
-    has_udp: bool,
-    has_quorum_port: bool,
+    pub(super) has_udp: bool,
+    pub(super) has_quorum_port: bool,
 }
 
+/// The last result at each address that is being asked, if there is one yet.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PollResults(pub(crate) BTreeMap<String, Option<PollResult>>);
+
 struct PollState {
-    result: Option<PollResult>,
     /// `None` while a request is running.
     finished_at: Option<Instant>,
     /// Has the probes for each request. The thread ends when this is dropped.
@@ -56,7 +59,8 @@ struct PollState {
 pub(crate) struct Poller {
     connector: Connector,
     sender: Sender<(String, PollResult)>,
-    results: Receiver<(String, PollResult)>,
+    receiver: Receiver<(String, PollResult)>,
+    pub(crate) results: PollResults,
     states: BTreeMap<String, PollState>,
     /// The lines whose further ports are tested, by their native addresses.
     tested_lines: BTreeMap<String, ServerLine>,
@@ -66,9 +70,9 @@ pub(crate) struct Poller {
 
 impl Poller {
     pub(crate) fn new(connector: Connector) -> Self {
-        let (sender, results) = channel();
-        let (states, tested_lines, probes) = Default::default();
-        Self { connector, sender, results, states, tested_lines, probes }
+        let (sender, receiver) = channel();
+        let (results, states, tested_lines, probes) = Default::default();
+        Self { connector, sender, receiver, results, states, tested_lines, probes }
     }
 
     /// For a node that does not run yet, and asks the servers in its lines.
@@ -88,19 +92,21 @@ impl Poller {
         let addresses = self.tested_lines.keys().cloned().chain(addresses);
         let addresses: BTreeSet<_> = addresses.take(MAX_ADDRESSES).collect();
         self.states.retain(|addr, _| addresses.contains(addr));
+        self.results.0.retain(|addr, _| addresses.contains(addr));
         for addr in addresses {
             let is_due = |state: &PollState| {
-                let last = state.finished_at.zip(state.result.as_ref());
+                let last = state.finished_at.zip(self.results.get(&addr));
                 last.is_some_and(|(at, result)| at.elapsed() >= max_age(result))
             };
             if self.states.get(&addr).is_none_or(is_due) {
                 self.begin_request(addr);
             }
         }
-        let first = self.results.recv_timeout(timeout);
-        for (addr, result) in first.into_iter().chain(self.results.try_iter()) {
+        let first = self.receiver.recv_timeout(timeout);
+        for (addr, result) in first.into_iter().chain(self.receiver.try_iter()) {
             if let Some(state) = self.states.get_mut(&addr) {
-                (state.result, state.finished_at) = (Some(result), Some(Instant::now()));
+                state.finished_at = Some(Instant::now());
+                self.results.0.insert(addr, Some(result));
             }
         }
     }
@@ -110,8 +116,8 @@ impl Poller {
         if !self.states.contains_key(&addr)
             && let Ok(requests) = self.spawn_thread(&addr)
         {
-            self.states
-                .insert(addr.clone(), PollState { result: None, finished_at: None, requests });
+            self.states.insert(addr.clone(), PollState { finished_at: None, requests });
+            self.results.0.insert(addr.clone(), None);
         }
         if let Some(state) = self.states.get_mut(&addr) {
             state.finished_at = None;
@@ -144,29 +150,27 @@ impl Poller {
         thread::Builder::new().name("poller".to_owned()).spawn(serve)?;
         Ok(request_sender)
     }
+}
 
-    pub(crate) fn results(&self) -> impl Iterator<Item = &PollResult> {
-        self.states.values().filter_map(|state| state.result.as_ref())
+impl PollResults {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &PollResult> {
+        self.0.values().flatten()
     }
 
-    pub(crate) fn result(&self, addr: &str) -> Option<&PollResult> {
-        self.states.get(addr)?.result.as_ref()
+    pub(crate) fn get(&self, addr: &str) -> Option<&PollResult> {
+        self.0.get(addr)?.as_ref()
     }
 
     pub(crate) fn survey(&self) -> Survey {
-        let answers = self.states.iter().filter_map(|(addr, state)| {
-            Some((addr.clone(), state.result.as_ref()?.answer.clone()?))
-        });
-        Survey {
-            answers: answers.collect(),
-            is_complete: self.results().count() == self.states.len(),
-        }
+        let answer = |addr: &String| Some((addr.clone(), self.get(addr)?.answer.clone()?));
+        let is_complete = self.0.values().all(Option::is_some);
+        Survey { answers: self.0.keys().filter_map(answer).collect(), is_complete }
     }
 
     /// The other servers that have been asked.
     pub(crate) fn peers(&self, servers: &ServerList) -> Peers {
         let peer = |(id, line): (u32, &ServerLine)| {
-            let result = self.result(&line.request_addr())?;
+            let result = self.get(&line.request_addr())?;
             let mut report = result.answer.as_ref().map(|answer| answer.report.clone());
             if let Some(report) = report.as_mut().filter(|it| it.servers.lines.is_empty()) {
                 report.servers.own_id = id;
@@ -291,9 +295,7 @@ fn request_answer(conn: &mut BlockingConn) -> io::Result<Answer> {
         match request(op)? {
             Some((status, Some(report))) => return Ok(Answer { status, report }),
             Some((status, None)) if is_member => {
-                let servers = ServerList { own_id: 0, lines: [].into() };
-                let report =
-                    Report { follows_lines: false, ..Report::new(&servers, Stage::Member) };
+                let report = Report { stage: Stage::Member, ..Report::default() };
                 return Ok(Answer { status, report });
             }
             Some(_) => return Err(io::Error::other("its node does not run from zoo.cfg")),

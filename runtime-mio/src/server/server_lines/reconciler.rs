@@ -1,4 +1,4 @@
-//! The thread of a running node that lets the members follow the lines `server.N`.
+//! The state machine with which a running node lets the members follow the lines `server.N`.
 //!
 //! It asks the other servers while the node leads, has no leader, or is starting. Each such node
 //! plans and reports, but only the leader makes the changes.
@@ -7,36 +7,28 @@ use super::advice::{
     ServerPaths, describe_differences, describe_lost_quorum, describe_missing_majority,
     describe_other_ensembles,
 };
-use super::inventory::Inventory;
+use super::effect::Effect;
+use super::inventory::{Inventory, Usage};
 use super::native_ports::NativePorts;
-use super::old_directory;
 use super::planner::{Change, Planner, is_planned_change};
-use super::poller::{MIN_POLL_INTERVAL, PollResult, Poller};
+use super::poller::{MIN_POLL_INTERVAL, PollResult, PollResults};
 use super::readiness::{is_becoming_voter, is_superseded, may_rejoin};
 use super::record::Record;
-use super::reloader::Reloader;
 use super::report::{Report, ServerLine, ServerList, Stage};
 use super::standing::lists_all_members;
-use super::stored::{self, HOST_FILE, UNCONFIRMED_FILE, VOTERS_FILE, save_own_addresses};
+use super::stored::{HOST_FILE, UNCONFIRMED_FILE, VOTERS_FILE};
 use super::survey::{Answer, Survey};
 use super::target::differing_lines;
-use super::trusted_hosts::{EnsembleHosts, trust_lines};
 use super::verdict::{has_listed_majority, must_step_back};
-use crate::admin_client::AdminClient;
-use crate::config::request_hosts::HostPattern;
-use crate::engine::exit_reason::ExitReason;
-use crate::engine::handle::EngineRequest;
-use crate::engine::published::Readiness;
-use crate::engine::start_error::StartError;
-use crate::server::handle::{Handle, LoopRequest};
-use crate::tls::{HostSource, node_connector};
+use crate::engine::published::{PublishedState, Readiness};
+use log::Level;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use zabkeeper_core::types::{NodeId, Txid};
-use zabkeeper_core::zab::{HaltReason, Member, RoleStatus, Status};
+use zabkeeper_core::zab::{Member, Membership, RoleStatus, Status};
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval while the node serves, and nothing has changed for [`BUSY_PERIOD`].
@@ -45,7 +37,6 @@ const IDLE_STEP_INTERVAL: Duration = Duration::from_secs(1);
 const BUSY_PERIOD: Duration = Duration::from_secs(3);
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ABSENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Connections to the ZooKeeper port wait at most this long for the first answers of the others.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
@@ -57,197 +48,144 @@ const LOG_DELAY: Duration = Duration::from_secs(2);
 const ABSENT_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 const RECEIVING_SERVER_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The thread ends with its node.
-#[derive(Debug)]
-pub struct ReconcilerThread {
-    thread: JoinHandle<Reconciler>,
-    has_stepped_back: Arc<AtomicBool>,
+pub(super) enum Action {
+    Effect(Effect),
+    SaveNativePorts(NativePorts),
+    SetDataAside,
+    Locate(BTreeMap<NodeId, Member>),
+    Redirect(Arc<Membership>),
+    KeepAllSessionsAlive,
+    KeepImportedSessionsAlive,
+    Submit(Change),
+    Poll(BTreeSet<String>, Duration),
+    Exit { must_restart: bool },
 }
 
-impl ReconcilerThread {
-    /// `servers` is what [`prepare`](crate::server::takeover::prepare) has left.
-    pub fn spawn(
-        handle: Handle,
-        servers: ServerList,
-        paths: ServerPaths,
-        reloader: Option<Reloader>,
-    ) -> Result<Self, StartError> {
-        let has_stepped_back = Arc::<AtomicBool>::default();
-        let first_members = handle.published().lock().first_members.clone();
-        let reconciler = Reconciler {
-            ensemble_hosts: EnsembleHosts::new(first_members.as_deref(), Instant::now()),
-            has_stepped_back: has_stepped_back.clone(),
-            inventory: None,
-            poller: Poller::new(node_connector(handle.tls())),
-            is_taking_over: paths.node_dir.join(VOTERS_FILE).exists(),
-            handle,
-            servers,
-            paths,
-            reloader,
-            readiness: Readiness::Undecided,
-            settling_since: Instant::now(),
-            has_new_lines: None,
-            has_served: false,
-            leading_since: None,
-            last_state: None,
-            busy_since: Instant::now(),
-            located: BTreeMap::new(),
-            refusals: BTreeMap::new(),
-            due_since: BTreeMap::new(),
-            warnings: BTreeMap::new(),
-        };
-        let builder = thread::Builder::new().name("reconciler".to_owned());
-        let thread = builder.spawn(move || reconciler.run()).map_err(StartError::spawn_failed)?;
-        Ok(Self { thread, has_stepped_back })
-    }
-
-    /// Call this after the node has ended. Returns true if it must start again: either another
-    /// ensemble runs at its lines, or its own has refused its directory, but wants its server.
-    pub fn prepare_rejoin(self, reason: &ExitReason) -> Result<bool, StartError> {
-        use HaltReason::{NotMember, OldDisk, WrongDisk};
-        let has_stepped_back = self.has_stepped_back.load(Ordering::Acquire);
-        let is_refused =
-            matches!(reason, ExitReason::Halted(NotMember | OldDisk | WrongDisk { .. }));
-        if !has_stepped_back && !is_refused {
-            return Ok(false);
-        }
-        let Ok(Reconciler { handle, servers, paths, has_served, .. }) = self.thread.join() else {
-            return Ok(false);
-        };
-        if has_stepped_back {
-            stored::write(&paths.node_dir, UNCONFIRMED_FILE, &())?;
-            return Ok(true);
-        }
-        let mut poller = Poller::new(node_connector(handle.tls()));
-        let survey = loop {
-            let addresses = servers.others().map(|(_, line)| line.request_addr());
-            poller.update(addresses, |_| Duration::MAX, STEP_INTERVAL);
-            let survey = poller.survey();
-            if survey.is_complete || survey.leader(None).is_some() {
-                break survey;
-            }
-        };
-        if servers.other_voters().next().is_none() || !may_rejoin(&survey, &servers, has_served) {
-            return Ok(false);
-        }
-        log::info!(
-            "the lines server.N want this server, so it starts again, and joins without its old data"
-        );
-        old_directory::begin(&paths.node_dir)?;
-        Ok(true)
-    }
-}
-
-struct Reconciler {
-    handle: Handle,
-    servers: ServerList,
-    paths: ServerPaths,
-    reloader: Option<Reloader>,
-    poller: Poller,
-    ensemble_hosts: EnsembleHosts,
-    inventory: Option<Inventory>,
-    has_stepped_back: Arc<AtomicBool>,
+/// All times count from the start of the node.
+#[derive(Default)]
+pub(super) struct Reconciler {
+    pub(super) servers: ServerList,
+    pub(super) paths: ServerPaths,
+    pub(super) first_members: Option<Arc<Membership>>,
+    pub(super) stored_host: Option<String>,
+    pub(super) awaits_majority: bool,
     /// True if this node has converted ZooKeeper's data, and some voters may still lack it.
-    is_taking_over: bool,
+    pub(super) is_taking_over: bool,
+    has_writes: bool,
+    has_moved: bool,
+    now: Duration,
+    actions: Vec<Action>,
+    inventory: Option<Inventory>,
+    has_stepped_back: bool,
     readiness: Readiness,
-    settling_since: Instant,
+    settling_since: Duration,
     /// Whether the node has started with other lines than its log records.
     has_new_lines: Option<bool>,
     has_served: bool,
-    leading_since: Option<Instant>,
+    leading_since: Option<Duration>,
     /// The role, the version of the members, and the followers that are up to date.
     last_state: Option<(RoleStatus, Txid, Vec<NodeId>)>,
-    busy_since: Instant,
+    busy_until: Duration,
     located: BTreeMap<NodeId, Member>,
     /// The changes that were refused since the members last changed, with time and reason.
-    refusals: BTreeMap<String, (Instant, String)>,
+    refusals: BTreeMap<String, (Duration, String)>,
     /// Since when the planner proposes each change without a break, by the change's text.
-    due_since: BTreeMap<String, Instant>,
+    due_since: BTreeMap<String, Duration>,
     /// The current warnings, each with the time of its beginning until it has been logged.
-    warnings: BTreeMap<String, Option<Instant>>,
+    warnings: BTreeMap<String, Option<Duration>>,
 }
 
 impl Reconciler {
-    fn run(mut self) -> Self {
-        let mut survey = Survey::default();
-        while let Ok((status, mut usage)) = self.handle.status_and_usage() {
-            let published = self.handle.published().clone();
-            usage.has_writes |= published.lock().has_writes;
-            let first_members = published.lock().first_members.clone();
-            self.inventory = Inventory::of_running_node(&status, first_members.as_deref(), usage);
-            self.maybe_reload();
-            self.observe(&status);
-            self.update_trusted_hosts(&status, &survey);
-            let own_addr =
-                self.servers.own_line().map(ServerLine::request_addr).unwrap_or_default();
-            let report = self.report(Vec::new());
-            survey.answers.insert(own_addr.clone(), Answer { status: status.clone(), report });
-            let is_settled = status.role.is_serving()
-                && self.readiness == Readiness::Ready
-                && !self.is_taking_over
-                && !published.awaits_majority();
-            let mut addresses = BTreeSet::new();
-            if self.leading_since.is_some() || !is_settled {
-                addresses = survey.addresses_to_ask(&status.membership, &self.servers);
-                addresses.retain(|addr| *addr != own_addr && published.may_contact(addr));
-                survey.is_complete &=
-                    addresses.iter().all(|addr| self.poller.result(addr).is_some());
-                self.reconcile(&status, &survey);
-            } else {
-                self.due_since.clear();
-                self.publish(&status, Vec::new());
+    /// `start` is what the start of the node has published.
+    pub(super) fn new(servers: ServerList, paths: ServerPaths, start: &PublishedState) -> Self {
+        let (first_members, readiness) = (start.first_members.clone(), Readiness::Undecided);
+        let (has_writes, has_moved) = (start.has_writes, start.allowed_addresses.is_some());
+        Self { servers, paths, first_members, has_writes, has_moved, readiness, ..Self::default() }
+    }
+
+    pub(super) fn step(
+        &mut self,
+        now: Duration,
+        status: &Status,
+        mut usage: Usage,
+        results: &PollResults,
+    ) -> Vec<Action> {
+        self.now = now;
+        usage.has_writes |= self.has_writes;
+        self.inventory = Inventory::of_running_node(status, self.first_members.as_deref(), usage);
+        self.observe(status);
+        let is_settled = status.role.is_serving()
+            && self.readiness == Readiness::Ready
+            && !self.is_taking_over
+            && !self.awaits_majority;
+        let mut addresses = BTreeSet::new();
+        if self.leading_since.is_some() || !is_settled {
+            let own = self.servers.own_line().map(ServerLine::request_addr).unwrap_or_default();
+            let (mut survey, report) = (results.survey(), self.report(Vec::new()));
+            survey.answers.insert(own.clone(), Answer { status: status.clone(), report });
+            addresses = survey.addresses_to_ask(&status.membership, &self.servers);
+            addresses.remove(&own);
+            if self.has_moved {
+                addresses = &addresses & &self.servers.addresses();
             }
-            if !self.located.is_empty() {
-                self.send(EngineRequest::Located(self.located.clone()));
-            }
-            let is_busy = self.busy_since.elapsed() < BUSY_PERIOD;
-            let max_age = |result: &PollResult| match &result.answer {
-                _ if is_busy => 2 * MIN_POLL_INTERVAL,
-                Some(answer) if answer.is_member() => MEMBER_POLL_INTERVAL,
-                _ => ABSENT_POLL_INTERVAL,
-            };
-            let interval = if is_settled && !is_busy { IDLE_STEP_INTERVAL } else { STEP_INTERVAL };
-            self.poller.update(addresses, max_age, interval);
-            survey = self.poller.survey();
+            survey.is_complete &= addresses.iter().all(|addr| results.get(addr).is_some());
+            self.reconcile(status, &survey);
+        } else {
+            self.due_since.clear();
+            self.publish(status, Vec::new());
         }
-        self.handle.published().set_readiness(Readiness::NotReady);
-        self
+        if !self.located.is_empty() {
+            self.actions.push(Action::Locate(self.located.clone()));
+        }
+        let is_idle = is_settled && now >= self.busy_until;
+        let timeout = if is_idle { IDLE_STEP_INTERVAL } else { STEP_INTERVAL };
+        self.actions.push(Action::Poll(addresses, timeout));
+        mem::take(&mut self.actions)
+    }
+
+    /// For a node that has stepped back or was refused. The `results` must be newer than its exit.
+    pub(super) fn step_after_exit(&self, results: &PollResults) -> Vec<Action> {
+        let (survey, restart) = (results.survey(), Action::Exit { must_restart: true });
+        let has_answers = survey.is_complete && !results.0.is_empty();
+        if self.has_stepped_back {
+            vec![Action::Effect(Effect::WriteFile(UNCONFIRMED_FILE, json!(null))), restart]
+        } else if self.servers.other_voters().next().is_none() {
+            vec![Action::Exit { must_restart: false }]
+        } else if !has_answers && survey.leader(None).is_none() {
+            vec![Action::Poll(self.servers.other_addresses(), STEP_INTERVAL)]
+        } else if may_rejoin(&survey, &self.servers, self.has_served) {
+            let text = "the lines server.N want this server, so it starts again, and joins without \
+                        its old data";
+            let log = Action::Effect(Effect::Log(Level::Info, text.to_owned()));
+            vec![log, Action::SetDataAside, restart]
+        } else {
+            vec![Action::Exit { must_restart: false }]
+        }
+    }
+
+    pub(super) fn max_age(&self, result: &PollResult) -> Duration {
+        match &result.answer {
+            _ if self.now < self.busy_until => 2 * MIN_POLL_INTERVAL,
+            Some(answer) if answer.is_member() => MEMBER_POLL_INTERVAL,
+            _ => ABSENT_POLL_INTERVAL,
+        }
+    }
+
+    pub(super) fn on_reloaded(&mut self) {
+        self.emit(Effect::AllowAddresses(self.has_moved.then(|| self.servers.addresses())));
+        self.last_state = None;
+    }
+
+    pub(super) fn on_refused(&mut self, now: Duration, change: Change, reason: String) {
+        self.refusals.insert(change.text, (now, reason));
+    }
+
+    fn emit(&mut self, effect: Effect) {
+        self.actions.push(Action::Effect(effect));
     }
 
     fn report(&self, warnings: Vec<String>) -> Report {
         Report { warnings, inventory: self.inventory, ..Report::new(&self.servers, Stage::Member) }
-    }
-
-    /// Every guard that is derived from the lines must follow them.
-    fn maybe_reload(&mut self) {
-        let Some(reloader) = &mut self.reloader else { return };
-        let Some(old) = reloader.maybe_reload(&self.paths.zoo_cfg, &mut self.servers) else {
-            return;
-        };
-        let hosts = |servers: &ServerList| -> Vec<_> {
-            let hosts = servers.others().filter_map(|(_, line)| line.host.as_deref());
-            hosts.filter_map(HostPattern::parse).collect()
-        };
-        if let Some(filter) = &self.handle.engine.shared.host_filter {
-            filter.replace(&hosts(&old), &hosts(&self.servers));
-        }
-        if let Some(allowed) = &mut self.handle.published().lock().allowed_addresses {
-            *allowed = self.servers.addresses();
-        }
-        self.last_state = None;
-    }
-
-    /// The event loop hears of this only if the hosts have changed.
-    fn update_trusted_hosts(&mut self, status: &Status, survey: &Survey) {
-        let Some(tls) = self.handle.tls() else { return };
-        self.ensemble_hosts.update(status, survey, Instant::now());
-        tls.set_server_hosts(HostSource::Members, self.ensemble_hosts.hosts());
-        trust_lines(Some(tls), &self.servers);
-    }
-
-    fn send(&self, request: EngineRequest) {
-        // The next step notices that the node has ended.
-        let _ = self.handle.engine.send_request(request);
     }
 
     fn observe(&mut self, status: &Status) {
@@ -255,19 +193,19 @@ impl Reconciler {
         let ready = status.followers.iter().filter(|it| it.ready).map(|it| it.node).collect();
         let state = Some((status.role, version, ready));
         if self.last_state != state {
-            (self.last_state, self.busy_since) = (state, Instant::now());
+            (self.last_state, self.busy_until) = (state, self.now + BUSY_PERIOD);
             self.refusals.clear();
             self.follow_own_host(status);
             self.save_addresses(status);
         }
         self.has_served |= status.role.is_serving();
         let leads = status.role == RoleStatus::Leading { established: true };
-        self.leading_since = leads.then(|| self.leading_since.unwrap_or_else(Instant::now));
+        self.leading_since = leads.then(|| self.leading_since.unwrap_or(self.now));
     }
 
     /// With `0.0.0.0` in its own line, the node learns of a new host name only from the log.
     fn follow_own_host(&mut self, status: &Status) {
-        let (id, dir) = (self.servers.own_id, &self.paths.node_dir);
+        let id = self.servers.own_id;
         let mut lines = Record::read(&status.membership).unwrap_or_default().lines;
         // Until the log has this node's other lines, its host there may be that of another server.
         let is_current = differing_lines(&self.servers, &lines, |_| true).is_empty();
@@ -275,83 +213,75 @@ impl Reconciler {
         let member = status.membership.members().get(&status.node);
         if let Some(line) = recorded.filter(|line| member.is_some_and(|it| line.is_at(it)))
             && let Some(own) = self.servers.lines.get_mut(&id).filter(|own| own.host != line.host)
-            && stored::read::<String>(dir, HOST_FILE).is_ok_and(|host| host == own.host)
+            && self.stored_host == own.host
         {
-            match stored::write(dir, HOST_FILE, &line.host) {
-                Ok(()) => own.host = line.host,
-                Err(error) => log::warn!("{}: {error}", status.node),
-            }
+            (own.host, self.stored_host) = (line.host.clone(), line.host);
+            self.emit(Effect::WriteFile(HOST_FILE, json!(self.stored_host)));
         }
     }
 
     /// A node that has moved keeps to its own lines until they have the addresses of all members.
-    fn save_addresses(&self, status: &Status) {
-        let (published, dir) = (self.handle.published(), &self.paths.node_dir);
-        if status.role.is_serving() && lists_all_members(&self.servers, &status.membership) {
-            published.lock().allowed_addresses = None;
+    fn save_addresses(&mut self, status: &Status) {
+        let members = &status.membership;
+        if status.role.is_serving() && lists_all_members(&self.servers, members) {
+            self.has_moved = false;
+            self.emit(Effect::AllowAddresses(None));
         }
-        if published.lock().allowed_addresses.is_none() {
-            save_own_addresses(dir, &self.servers);
+        if let Some(line) = self.servers.own_line().filter(|_| !self.has_moved) {
+            self.emit(Effect::SaveAddresses(line.addresses()));
         }
-        let ports =
-            NativePorts::of(self.paths.first_request_port, &self.servers, &status.membership);
-        if let Err(error) = ports.write(dir) {
-            log::warn!("{}: {error}", status.node);
-        }
+        let ports = NativePorts::of(self.paths.first_request_port, &self.servers, members);
+        self.actions.push(Action::SaveNativePorts(ports));
     }
 
     /// Opens the node to clients once a majority of its listed voters belongs to its ensemble.
-    fn await_majority(&self, status: &Status, survey: &Survey) {
+    fn await_majority(&mut self, status: &Status, survey: &Survey) {
         if status.role.is_serving() && has_listed_majority(status, &self.servers, survey) {
-            self.handle.published().set_awaits_majority(false);
-            // After an error, the next start waits for the same majority.
-            let _ = stored::remove(&self.paths.node_dir, UNCONFIRMED_FILE);
-            return;
+            self.awaits_majority = false;
+            self.emit(Effect::AwaitMajority(false));
+            return self.emit(Effect::RemoveFile(UNCONFIRMED_FILE));
         }
         // As in ZooKeeper, no session runs out while its client has nowhere to connect.
         let serves = |it: &Answer| it.status.role.is_serving() && !it.report.awaits_majority;
         let mut others =
             survey.answers.values().filter(|it| it.status.incarnation != status.incarnation);
         if self.leading_since.is_some() && !others.any(serves) {
-            let _ = self.handle.send_request(LoopRequest::KeepAllSessionsAlive);
+            self.actions.push(Action::KeepAllSessionsAlive);
         }
     }
 
-    fn step_back(&self, node: NodeId) {
-        if !self.has_stepped_back.swap(true, Ordering::AcqRel) {
-            log::warn!(
-                "{node}: a listed server has the data of another ensemble, so this node stops \
-                 serving, and starts again to compare the two"
-            );
-            self.handle.published().set_awaits_majority(true);
-            self.handle.stop();
-        }
+    fn step_back(&mut self, node: NodeId) {
+        let text = "a listed server has the data of another ensemble, so this node stops serving, \
+                    and starts again to compare the two";
+        self.emit(Effect::Log(Level::Warn, format!("{node}: {text}")));
+        (self.has_stepped_back, self.awaits_majority) = (true, true);
+        self.emit(Effect::AwaitMajority(true));
+        self.actions.push(Action::Exit { must_restart: true });
     }
 
     fn reconcile(&mut self, status: &Status, survey: &Survey) {
         let members = &status.membership;
         let located = survey.locate(status, &self.servers);
         if located.is_empty() && !self.located.is_empty() {
-            self.send(EngineRequest::Located(BTreeMap::new()));
+            self.actions.push(Action::Locate(BTreeMap::new()));
         }
         self.located = located;
         let mut warnings = Vec::new();
         if let Some(own) = &self.inventory {
             if let Some(newer) = survey.newer_members(status, own, &self.servers) {
-                self.send(EngineRequest::Redirect(newer));
+                self.actions.push(Action::Redirect(newer));
             }
             warnings.extend(describe_other_ensembles(own, &self.servers, survey));
-            if must_step_back(own, &self.servers, survey) {
+            if !self.has_stepped_back && must_step_back(own, &self.servers, survey) {
                 self.step_back(status.node);
             }
         }
-        if self.has_stepped_back.load(Ordering::Acquire) {
+        if self.has_stepped_back {
             return;
         }
-        if self.handle.published().awaits_majority() {
+        if self.awaits_majority {
             self.await_majority(status, survey);
         }
-        let awaits_majority = self.handle.published().awaits_majority();
         let Some(leader) = survey.leader(Some(members)) else {
             let newest = survey.memberships().find(|it| it.cluster() == members.cluster());
             let members = newest.unwrap_or(members);
@@ -360,11 +290,11 @@ impl Reconciler {
             self.update_readiness(status, survey, None);
             return self.publish(status, warnings);
         };
-        if awaits_majority {
+        if self.awaits_majority {
             warnings.push(describe_missing_majority(&self.servers));
         }
         let lacks_voters =
-            (self.is_taking_over || awaits_majority) && members.voters().eq([status.node]);
+            (self.is_taking_over || self.awaits_majority) && members.voters().eq([status.node]);
         let planner = Planner::new(&leader.status, survey, lacks_voters);
         let changes = planner.changes();
         let progress = planner.members.changes().status.as_ref();
@@ -381,30 +311,18 @@ impl Reconciler {
         }
         self.due_since.retain(|text, _| changes.iter().any(|change| change.text == *text));
         for change in &changes {
-            self.due_since.entry(change.text.clone()).or_insert_with(Instant::now);
+            self.due_since.entry(change.text.clone()).or_insert(self.now);
         }
         let is_due = |it: &Change| {
-            self.refusals.get(&it.text).is_none_or(|(at, _)| at.elapsed() >= RETRY_DELAY)
-                && self.due_since.get(&it.text).is_some_and(|since| since.elapsed() >= it.delay)
+            self.refusals.get(&it.text).is_none_or(|(at, _)| self.now >= *at + RETRY_DELAY)
+                && self.due_since.get(&it.text).is_some_and(|since| self.now >= *since + it.delay)
         };
-        if let Some(change) = changes
-            .into_iter()
-            .find(is_due)
-            .filter(|_| leader.status.incarnation == status.incarnation)
-        {
-            self.execute(status.node, change);
-        }
-    }
-
-    fn execute(&mut self, node: NodeId, change: Change) {
-        let endpoints = vec![self.handle.local_request_addr().to_string()];
-        let connector = node_connector(self.handle.tls());
-        let mut admin = AdminClient::new(endpoints, REQUEST_TIMEOUT).with_connector(connector);
-        if !self.refusals.contains_key(&change.text) {
-            log::info!("{node}: {}", change.text);
-        }
-        if let Err(error) = admin.execute_at(node, &change.request) {
-            self.refusals.insert(change.text, (Instant::now(), error.to_string()));
+        let leads = leader.status.incarnation == status.incarnation;
+        if leads && let Some(change) = changes.into_iter().find(is_due) {
+            if !self.refusals.contains_key(&change.text) {
+                self.emit(Effect::Log(Level::Info, format!("{}: {}", status.node, change.text)));
+            }
+            self.actions.push(Action::Submit(change));
         }
     }
 
@@ -425,13 +343,13 @@ impl Reconciler {
         let runs =
             |node| members.members().get(&node).and_then(|it| survey.of_member(it)).is_some();
         let may_settle = has_leader || !survey.is_complete || members.is_quorum(runs);
-        let elapsed = self.settling_since.elapsed();
+        let elapsed = self.now - self.settling_since;
         self.readiness = if !is_serving && is_superseded(status, survey) {
             Readiness::NotReady
         } else if self.readiness == Readiness::Ready {
             Readiness::Ready
         } else if is_becoming_voter(status, &self.servers) && !awaits_others {
-            self.settling_since = Instant::now();
+            self.settling_since = self.now;
             if has_new_lines { Readiness::NotReady } else { Readiness::OnceVoter }
         } else if elapsed >= SETTLE_TIMEOUT {
             Readiness::Ready
@@ -445,7 +363,7 @@ impl Reconciler {
         } else {
             return;
         };
-        self.handle.published().set_readiness(self.readiness);
+        self.emit(Effect::SetReadiness(self.readiness));
     }
 
     /// Some clients of imported sessions know only a server that does not serve yet.
@@ -455,10 +373,10 @@ impl Reconciler {
             || !leader.absent_members().is_empty();
         let is_receiving = leader.followers.iter().any(|follower| !follower.ready);
         if self.leading_since.is_some_and(|since| {
-            is_absent && since.elapsed() < ABSENT_SERVER_TIMEOUT
-                || is_receiving && since.elapsed() < RECEIVING_SERVER_TIMEOUT
+            (is_absent && self.now < since + ABSENT_SERVER_TIMEOUT)
+                || (is_receiving && self.now < since + RECEIVING_SERVER_TIMEOUT)
         }) {
-            let _ = self.handle.send_request(LoopRequest::KeepImportedSessionsAlive);
+            self.actions.push(Action::KeepImportedSessionsAlive);
         }
         let is_voter = |id: &u32| record.lines.get(id).is_some_and(|line| !line.is_observer);
         if self.is_taking_over
@@ -466,24 +384,21 @@ impl Reconciler {
             && !record.pending.iter().any(is_voter)
             && members.voters().all(|node| planner.is_ready(node))
         {
-            log::info!("the takeover is complete: all voters have the data");
+            let text = "the takeover is complete: all voters have the data";
+            self.emit(Effect::Log(Level::Info, text.to_owned()));
             self.is_taking_over = false;
-            // After an error, the next start comes to the same result.
-            let _ = stored::remove(&self.paths.node_dir, VOTERS_FILE);
+            self.emit(Effect::RemoveFile(VOTERS_FILE));
         }
     }
 
     fn publish(&mut self, status: &Status, warnings: Vec<String>) {
         self.warnings.retain(|text, _| warnings.contains(text));
         for text in &warnings {
-            let since = self.warnings.entry(text.clone()).or_insert(Some(Instant::now()));
-            if since.take_if(|since| since.elapsed() >= LOG_DELAY).is_some() {
-                log::warn!("{}: {text}", status.node);
+            let since = self.warnings.entry(text.clone()).or_insert(Some(self.now));
+            if since.take_if(|since| self.now >= *since + LOG_DELAY).is_some() {
+                self.emit(Effect::Log(Level::Warn, format!("{}: {text}", status.node)));
             }
         }
-        let published = self.handle.published();
-        let pending = Record::read(&status.membership).unwrap_or_default().pending;
-        published.lock().pending_line_count = pending.len();
-        self.report(warnings).publish(published);
+        self.emit(Effect::Publish(self.report(warnings).into()));
     }
 }

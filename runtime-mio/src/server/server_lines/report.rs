@@ -85,7 +85,7 @@ impl fmt::Display for ServerLine {
 }
 
 /// The servers, as one of them knows them.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ServerList {
     /// The number in `myid`.
     pub own_id: u32,
@@ -96,6 +96,10 @@ pub struct ServerList {
 impl ServerList {
     pub(crate) fn own_line(&self) -> Option<&ServerLine> {
         self.lines.get(&self.own_id)
+    }
+
+    pub(crate) fn has_own_host(&self) -> bool {
+        self.own_line().is_some_and(|line| line.host.is_some())
     }
 
     /// The line with the member's name, or else with its address.
@@ -127,6 +131,10 @@ impl ServerList {
 
     pub(crate) fn others(&self) -> impl Iterator<Item = (u32, &ServerLine)> {
         self.lines.iter().map(|(id, line)| (*id, line)).filter(|(id, _)| *id != self.own_id)
+    }
+
+    pub(crate) fn other_addresses(&self) -> BTreeSet<String> {
+        self.others().map(|(_, line)| line.request_addr()).collect()
     }
 
     pub(crate) fn other_voters(&self) -> impl Iterator<Item = (u32, &ServerLine)> {
@@ -190,47 +198,41 @@ pub(crate) struct Offer {
     pub(crate) room: Option<DataSize>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) enum Stage {
     /// `zookeeper check` answers instead of a node. `data` is `None` if the files are unusable.
     Checking {
         data: Option<StoredData>,
         has_reached_all: bool,
     },
+    #[default]
     Starting,
     Offering(Offer),
     Joining,
     Member,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Report {
     pub(crate) servers: ServerList,
     pub(crate) stage: Stage,
     /// True if the node changes the members when it leads. Release 0.4.0 lacks this field, and the
     /// following ones.
-    #[serde(default)]
     pub(crate) follows_lines: bool,
     /// True if the node has no data, but its server has files of ZooKeeper, and no fence.
-    #[serde(default)]
     pub(crate) has_zookeeper_data: bool,
     /// For `zabkeeper status`.
-    #[serde(default)]
     pub(crate) warnings: Vec<String>,
     /// Lets a command tell whether the node runs from its `zoo.cfg`.
-    #[serde(default)]
     pub(crate) origin: Option<String>,
     /// `None` without data. Release 0.5.0 lacks this field, and the following ones.
-    #[serde(default)]
     pub(crate) inventory: Option<Inventory>,
     /// True if the node serves no client until a majority of its listed voters has joined.
-    #[serde(default)]
     pub(crate) awaits_majority: bool,
     /// True if the node has no data, and its fence shows that its server has been in an ensemble.
-    #[serde(default)]
     pub(crate) has_lost_data: bool,
     /// True while the node contacts only the addresses in its own lines.
-    #[serde(default)]
     pub(crate) has_moved: bool,
 }
 
@@ -241,19 +243,7 @@ pub fn origin_in(report: &str) -> Option<String> {
 
 impl Report {
     pub(crate) fn new(servers: &ServerList, stage: Stage) -> Self {
-        let (servers, warnings) = (servers.clone(), Vec::new());
-        Self {
-            servers,
-            stage,
-            follows_lines: true,
-            has_zookeeper_data: false,
-            warnings,
-            origin: None,
-            inventory: None,
-            awaits_majority: false,
-            has_lost_data: false,
-            has_moved: false,
-        }
+        Self { servers: servers.clone(), stage, follows_lines: true, ..Self::default() }
     }
 
     pub(crate) fn publish(&self, published: &Published) {

@@ -1,12 +1,12 @@
 //! Compares a data directory with the `myid` and the lines with which its node starts. People copy
 //! directories, so the id of a directory alone does not make its node a member.
 
-use super::inventory::Standing;
+use super::inventory::{Inventory, LastWrite, Standing, Usage};
 use super::record::Record;
 use super::report::{ServerLine, ServerList};
 use super::target::differing_lines;
 use std::sync::Arc;
-use zabkeeper_core::types::NodeId;
+use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{Member, Membership};
 
 /// What a data directory records about its node.
@@ -47,8 +47,18 @@ impl StoredMember {
         self.members.voters().eq([self.node])
     }
 
-    pub(crate) fn has_pending_lines(&self) -> bool {
-        Record::read(&self.members).is_some_and(|record| !record.pending.is_empty())
+    pub(crate) fn inventory(
+        &self,
+        servers: &ServerList,
+        directory: Incarnation,
+        log_end: (Epoch, Txid),
+        usage: Usage,
+        last_write: Option<LastWrite>,
+    ) -> Option<Inventory> {
+        let stored = Inventory::new(self.node, directory, &self.members, log_end, usage)?;
+        let has_pending_lines = !Record::read(&self.members).unwrap_or_default().pending.is_empty();
+        let standing = self.standing(servers);
+        Some(Inventory { standing, last_write, has_pending_lines, ..stored })
     }
 
     fn is_at_stored_address(&self, servers: &ServerList) -> bool {

@@ -1,7 +1,5 @@
 //! The small files in which a takeover survives a crash. They lie in the data directory.
 
-use super::report::ServerList;
-use crate::engine::address_change::save_addresses;
 use crate::storage::{self, OpenError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,12 +41,5 @@ pub(crate) fn remove(dir: &Path, name: &str) -> Result<(), OpenError> {
         result => {
             result.and_then(|()| storage::sync_dir(dir)).map_err(OpenError::io("remove", file))
         }
-    }
-}
-
-/// Lets the next start tell whether the node has moved.
-pub(crate) fn save_own_addresses(dir: &Path, servers: &ServerList) {
-    if let Some(line) = servers.own_line() {
-        save_addresses(dir, &line.addresses());
     }
 }

@@ -34,20 +34,20 @@ pub fn check_servers(
                 .all(|(id, _)| peers.get(&id).is_some_and(|it| it.failures.is_empty()));
             let stage = Stage::Checking { data, has_reached_all };
             Report::new(servers, stage).publish(&sockets.published);
-            let latest = poller.peers(servers);
+            let latest = poller.results.peers(servers);
             let mut stages = latest.values().filter_map(|it| Some(it.report.as_ref()?.stage));
             let is_needed = |stage| matches!(stage, Stage::Checking { has_reached_all: false, .. });
             if has_reached_all && !stages.any(is_needed) {
                 return;
             }
             poller.update([], |_| MIN_POLL_INTERVAL, MIN_POLL_INTERVAL);
-            for (id, peer) in &poller.peers(servers) {
+            for (id, peer) in &poller.results.peers(servers) {
                 if peers.get(id).is_none_or(|best| peer.failures.len() <= best.failures.len()) {
                     peers.insert(*id, peer.clone());
                 }
             }
             for (id, line) in servers.others() {
-                let result = poller.result(&line.request_addr());
+                let result = poller.results.get(&line.request_addr());
                 if let Some(result) = result.filter(|result| result.is_refused) {
                     refusals.insert(id, result.failures.join(", "));
                 }

@@ -79,7 +79,7 @@ fn ask_members(options: &ServerOptions, servers: &ServerList, first_port: u16) -
         // The default port of this server may be that of a neighbour by now.
         let lines = servers.lines.values().filter(|line| line.host.is_some());
         poller.update(lines.map(|line| line.request_addr()), |_| Duration::MAX, MIN_POLL_INTERVAL);
-        let survey = poller.survey();
+        let survey = poller.results.survey();
         for answer in survey.answers.values().filter(|answer| answer.is_member()) {
             let (theirs, members) = (&answer.report.servers, &answer.status.membership);
             let own_addr = theirs.own_line().map(|line| line.quorum_addr());

@@ -1,33 +1,59 @@
-//! Carries out the decisions of a takeover, up to the point at which the node can start.
+//! Performs the actions of [`Startup`], up to the point at which the node can start.
 
-use super::decision::{Action, Directories, Takeover};
 use super::own_host::OwnHost;
-use super::waiting::{Watcher, ZooKeeperFiles};
-use super::{own_data, room};
+use super::room;
+use super::startup::{Action, DataDir, Startup};
+use crate::backup::StoppedNode;
 use crate::config::{ServerConfig, ServerOptions};
 use crate::engine::address_change;
-use crate::engine::join::JoiningNode;
 use crate::engine::join::listener::JoinListener;
-use crate::engine::published::{Published, Readiness};
+use crate::engine::join::{Admission, JoiningNode};
+use crate::engine::published::Published;
 use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
 use crate::server::server_lines::advice::ServerPaths;
+use crate::server::server_lines::inventory::{Inventory, LastWrite, Usage};
 use crate::server::server_lines::old_directory;
+use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
 use crate::server::server_lines::record::config_with_members;
-use crate::server::server_lines::report::{Report, ServerList, Stage};
+use crate::server::server_lines::report::{DataSize, ServerList, StoredData};
 use crate::server::server_lines::standing::StoredMember;
-use crate::server::server_lines::stored::{
-    self, PROMISE_FILE, UNCONFIRMED_FILE, VOTERS_FILE, save_own_addresses,
-};
+use crate::server::server_lines::stored::{self, UNCONFIRMED_FILE, VOTERS_FILE};
 use crate::server::server_lines::trusted_hosts::{trust_lines, trust_members};
-use crate::storage::{self, OpenError};
+use crate::storage::{self, OfflineDir, OpenError};
+use crate::tls::{NodeTls, node_connector};
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
-use zabkeeper_core::zab::Addresses;
+use std::time::{Duration, Instant};
+use zabkeeper_core::types::ChangeId;
+use zabkeeper_core::zab::{Addresses, Member, Membership};
 
+/// A node that waits for a long time asks less often, but at least at this interval.
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const WAITING_TIME_PER_POLL_INTERVAL: u32 = 100;
 /// Lets the other nodes find an obstacle too, instead of only missing this node.
 const FAILURE_LINGER: Duration = Duration::from_secs(1);
+
+/// The files of the ZooKeeper server that a node replaces.
+pub trait ZooKeeperFiles {
+    /// True if ZooKeeper cannot start with them.
+    fn has_fence(&self) -> Result<bool, StartError>;
+    /// True if there is no log and no snapshot.
+    fn is_empty(&self) -> Result<bool, StartError>;
+    /// Finds out how far the server has come.
+    fn scan(&mut self) -> Result<StoredData, StartError>;
+    /// Makes what was scanned survive a power cut.
+    fn flush(&self) -> Result<(), StartError>;
+    /// Writes the scanned data into an unfinished data directory, with the configured members.
+    fn convert(&mut self, config: &ServerConfig) -> Result<DataSize, StartError>;
+    /// Fails if the files have changed since they were scanned.
+    fn check_unchanged(&self) -> Result<(), StartError>;
+    /// Fails if they have writes, which may be newer than those of the node in `data_dir`.
+    fn check_no_history(&self, data_dir: &Path) -> Result<(), StartError>;
+    /// Durably prevents the start of ZooKeeper.
+    fn ensure_fence(&self) -> Result<(), StartError>;
+}
 
 /// Returns when the node may run with its data or has been added, and ZooKeeper is fenced. The bound `sockets`
 /// show that ZooKeeper has stopped. `on_wait` is called before the node waits for others.
@@ -40,16 +66,142 @@ pub fn prepare(
     on_wait: impl Fn(),
 ) -> Result<Sockets, StartError> {
     sockets.published.lock().origin = Some(paths.origin.clone());
-    let dir = options.node().data_dir.clone();
-    storage::create_private_dir(&dir).map_err(OpenError::io("create", &dir))?;
-    old_directory::finish_if_begun(&dir)?;
-    discard_conversion(&dir)?;
-    let mut member = own_data::read_member(&dir)?;
-    if member.is_none() {
-        storage::check_no_orphaned_data(&dir)?;
+    let dir = read_data_dir(&options.node().data_dir, servers, files)?;
+    let endpoints = options.join_endpoints().to_vec();
+    let mut driver = Driver {
+        startup: Startup::new(servers.clone(), paths.clone(), dir),
+        config: options.node_mut(),
+        files,
+        poller: Poller::for_lines(node_connector(sockets.tls.as_ref()), servers),
+        published: sockets.published.clone(),
+        tls: sockets.tls.clone(),
+        admission: None,
+        change_id: ChangeId::new(rand::random::<u64>() >> 16),
+        started_at: Instant::now(),
+    };
+    let mut action = driver.run(None)?;
+    if !matches!(action, Action::StopListening) {
         on_wait();
-    } else if !files.has_fence()? {
-        files.check_no_history(&dir)?;
+    }
+    if matches!(action, Action::Listen) {
+        let listener = JoinListener::without_identity(&sockets, driver.config)?;
+        action = listener.serve_during(|| driver.run(None))?;
+    }
+    if matches!(action, Action::ListenWithIdentity) {
+        let mut node = JoiningNode::with_sockets(driver.config.clone(), sockets, endpoints)?;
+        driver.startup.inputs.identity = Some(node.identity_status());
+        let result = node.listener()?.serve_during(|| driver.run(Some(&mut node)));
+        node.unlocked(|config| Ok(discard_conversion(&config.data_dir)?))?;
+        (*driver.config, sockets) = match (result?, driver.admission.take()) {
+            (Action::Join, Some(admission)) => node.wait_with(|_| Ok(admission))?,
+            _ => (node.config, node.sockets),
+        };
+    }
+    while !matches!(driver.run(None)?, Action::Start) {}
+    let Startup { servers: filled, dir, inputs, .. } = driver.startup;
+    *servers = filled;
+    let members = dir.member.map_or(driver.config.membership.clone(), |member| member.members);
+    trust_lines(sockets.tls.as_ref(), servers);
+    trust_members(sockets.tls.as_ref(), [members.as_ref()]);
+    sockets.published.lock().first_members = Some(members);
+    sockets.published.lock().has_writes = inputs.inventory.is_some_and(|own| own.has_writes);
+    Ok(sockets)
+}
+
+struct Driver<'a> {
+    startup: Startup,
+    config: &'a mut ServerConfig,
+    files: &'a mut dyn ZooKeeperFiles,
+    poller: Poller,
+    published: Published,
+    tls: Option<NodeTls>,
+    admission: Option<Admission>,
+    /// With this id, an observer asks a leader of release 0.4.0 to add it.
+    change_id: ChangeId,
+    started_at: Instant,
+}
+
+impl Driver<'_> {
+    /// Performs actions, and returns the first one that changes who answers at the ports.
+    fn run(&mut self, mut node: Option<&mut JoiningNode>) -> Result<Action, StartError> {
+        let dir = &self.config.data_dir.clone();
+        loop {
+            let action = self.startup.next_action(self.started_at.elapsed(), &self.poller.results);
+            let Startup { servers, inputs, .. } = &mut self.startup;
+            match (action, node.as_deref_mut()) {
+                (Action::Effect(effect), _) => effect.perform(dir, &self.published)?,
+                (Action::Poll { asks_endpoints }, _) => self.poll(node.as_deref(), asks_endpoints),
+                (Action::UseOwnLine, _) => use_own_line(self.config, servers),
+                (Action::ReadInventory, _) => {
+                    self.startup.inputs.inventory = read_inventory(dir, &self.startup)?;
+                }
+                (Action::ScanFiles, _) => {
+                    inputs.scanned = Some(self.files.scan()?);
+                    // A promise lasts, so the position on which it rests must last too.
+                    self.files.flush()?;
+                    inputs.room = room::measure(self.config);
+                }
+                (Action::CheckFilesUnchanged, _) => self.files.check_unchanged()?,
+                (Action::CreateFence, _) => self.files.ensure_fence()?,
+                (Action::Convert { voters, members }, Some(node)) => node.unlocked(|config| {
+                    let config = config_with_members(config, servers, &members);
+                    inputs.converted = Some((voters, self.files.convert(&config)?));
+                    Ok(())
+                })?,
+                (Action::FinishConversion, _) => storage::finish_restore(dir)?,
+                (Action::DiscardConversion, Some(node)) => {
+                    node.unlocked(|_| Ok(discard_conversion(dir)?))?
+                }
+                (Action::AddLearner, Some(node)) => {
+                    let refusal = node.add_learner(self.change_id).err();
+                    inputs.learner_refusal = refusal.map(|error| error.to_string());
+                }
+                (Action::SetDataAside, Some(node)) => node.unlocked(|_| {
+                    old_directory::begin(dir)?;
+                    Ok(old_directory::finish_if_begun(dir)?)
+                })?,
+                (Action::Fail(text), _) => {
+                    thread::sleep(FAILURE_LINGER);
+                    return Err(StartError::Takeover(text));
+                }
+                (action, _) => return Ok(action),
+            }
+        }
+    }
+
+    fn poll(&mut self, node: Option<&JoiningNode>, asks_endpoints: bool) {
+        let interval = self.started_at.elapsed() / WAITING_TIME_PER_POLL_INTERVAL;
+        let interval = interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        let endpoints = node.filter(|_| asks_endpoints).map(JoiningNode::other_endpoints);
+        self.poller.probes = self.startup.probes();
+        self.poller.update(endpoints.unwrap_or_default(), |_| interval, MIN_POLL_INTERVAL);
+        let survey = self.poller.results.survey();
+        // The leader, which must ask this node before it adds it, may be missing from its lines.
+        trust_members(self.tls.as_ref(), survey.memberships().map(Arc::as_ref));
+        self.admission = survey.memberships().find_map(|members| node?.find_admission(members));
+        self.startup.inputs.is_admitted = self.admission.is_some();
+        if self.startup.inputs.scanned.is_some() {
+            self.startup.inputs.room = room::measure(self.config);
+        }
+    }
+}
+
+/// Also completes or undoes what a crash has interrupted.
+fn read_data_dir(
+    dir: &Path,
+    servers: &ServerList,
+    files: &dyn ZooKeeperFiles,
+) -> Result<DataDir, StartError> {
+    storage::create_private_dir(dir).map_err(OpenError::io("create", dir))?;
+    old_directory::finish_if_begun(dir)?;
+    discard_conversion(dir)?;
+    let (member, has_fence) = (read_member(dir)?, files.has_fence()?);
+    let (mut promise, mut host) = (None, None);
+    if member.is_none() {
+        storage::check_no_orphaned_data(dir)?;
+        promise = stored::read(dir, stored::PROMISE_FILE)?;
+    } else if !has_fence {
+        files.check_no_history(dir)?;
         if member.as_ref().is_some_and(|member| member.last_addr.is_some()) {
             log::warn!(
                 "the fence in version-2 is missing, and is created again. The node's data is not \
@@ -58,92 +210,52 @@ pub fn prepare(
             );
         }
     }
-    let has_host = |servers: &ServerList| servers.own_line().is_some_and(|it| it.host.is_some());
-    // A node without data asks again, because a wrong line may have been corrected.
-    if let Some(member) = member.as_ref().filter(|_| !has_host(servers))
-        && let Some(host) = OwnHost::read(&dir, member, servers)?
-    {
-        host.fill_in(options.node_mut(), servers);
+    if member.is_some() && !servers.has_own_host() {
+        let ports = stored::read(dir, stored::PORTS_FILE)?;
+        host = stored::read(dir, stored::HOST_FILE)?.map(|host| OwnHost { host, ports });
     }
-    let can_start = |member: &StoredMember| has_host(servers) && !member.must_be_judged(servers);
-    let mut has_ensemble_moved = false;
-    if !member.as_ref().is_some_and(can_start) {
-        if member.is_some() {
-            on_wait();
-        }
-        let promise = stored::read(&dir, PROMISE_FILE)?;
-        let is_outdated = member.is_none() && !Takeover::may_offer(files.has_fence()?, promise);
-        let mut watcher = Watcher::new(servers, files, &sockets, is_outdated)?;
-        let mut new_host = None;
-        if !has_host(servers) {
-            // Until it knows its host, a server with another `myid` may turn out to have a copy.
-            if let Some(member) = &member {
-                watcher.is_empty = member.has_other_myid(servers);
-            }
-            let listener = JoinListener::without_identity(&sockets, options.node())?;
-            let host = new_host.insert(listener.serve_during(|| OwnHost::ask(&mut watcher))?);
-            host.fill_in(options.node_mut(), servers);
-            watcher.servers.clone_from(servers);
-        }
-        match &member {
-            None => {
-                let endpoints = options.join_endpoints().to_vec();
-                let node = JoiningNode::with_sockets(options.node().clone(), sockets, endpoints)?;
-                (*options.node_mut(), sockets) = take_over_or_join(node, &mut watcher, paths)?;
-            }
-            Some(stored) if stored.must_be_judged(servers) => {
-                let keeps_data;
-                (sockets, keeps_data) =
-                    own_data::run_or_join(options, sockets, stored, &mut watcher, paths)?;
-                member = member.filter(|_| keeps_data);
-            }
-            Some(_) => {}
-        }
-        has_ensemble_moved = watcher.poller.survey().has_moved();
-        // A copy must not change the host in its directory, in case its `myid` is a mistake.
-        new_host.map_or(Ok(()), |host| host.write(&dir))?;
-    }
-    let members = member.as_ref().map_or(&options.node().membership, |member| &member.members);
-    sockets.published.lock().first_members = Some(members.clone());
-    trust_lines(sockets.tls.as_ref(), servers);
-    trust_members(sockets.tls.as_ref(), [members.as_ref()]);
-    if let Some(member) = &member {
-        resume(&dir, member, servers, &sockets.published)?;
-    }
-    if member.as_ref().map_or(has_ensemble_moved, |member| member.has_moved(servers)) {
-        // The log may record this node's address before those of the others, so the next start
-        // must find another one here.
-        if member.is_none_or(|member| member.last_addr.is_none()) {
-            address_change::save_addresses(&dir, &Addresses::default());
-        }
-        sockets.published.lock().allowed_addresses = Some(servers.addresses());
-    } else {
-        save_own_addresses(&dir, servers);
-    }
-    // The promise ends first, so that the old files are never offered once the node has run.
-    stored::remove(&dir, PROMISE_FILE)?;
-    files.ensure_fence()?;
-    Report::new(servers, Stage::Member).publish(&sockets.published);
-    Ok(sockets)
+    let has_zookeeper_data = !has_fence && !files.is_empty()?;
+    Ok(DataDir { member, promise, host, has_fence, has_zookeeper_data })
 }
 
-/// Sets the conditions under which a node starts with its data.
-fn resume(
-    dir: &Path,
-    member: &StoredMember,
-    servers: &ServerList,
-    published: &Published,
-) -> Result<(), OpenError> {
-    published.set_awaits_majority(member.awaits_majority(servers));
-    if !published.awaits_majority() {
-        stored::remove(dir, UNCONFIRMED_FILE)?;
-    } else if member.is_sole_voter() {
-        // It records the new lines at once, so its next start would take them for old ones.
-        stored::write(dir, UNCONFIRMED_FILE, &())?;
+/// `None` if the directory has no data. Removes the journal of a node that never was a member.
+fn read_member(dir: &Path) -> Result<Option<StoredMember>, OpenError> {
+    if !storage::has_node_data(dir) {
+        return Ok(None);
     }
-    let is_alone = servers.others().next().is_none();
-    published.set_readiness(if is_alone { Readiness::Ready } else { Readiness::Loading });
-    Ok(())
+    let offline = OfflineDir::open(dir)?;
+    let member = StoredMember {
+        node: offline.identity.node,
+        members: offline.newest_members(),
+        first_members: offline.initial_membership.clone(),
+        last_addr: address_change::read_addresses(dir)
+            .map(|addresses| addresses.get(Addresses::MESSAGE).to_owned()),
+        is_unconfirmed: dir.join(UNCONFIRMED_FILE).exists(),
+    };
+    drop(offline);
+    let has_data =
+        member.members.cluster().is_some() || storage::clear_dir_if_never_joined(dir, None)?;
+    Ok(has_data.then_some(member))
+}
+
+fn read_inventory(dir: &Path, startup: &Startup) -> Result<Option<Inventory>, OpenError> {
+    let Some(member) = &startup.dir.member else { return Ok(None) };
+    let stopped = StoppedNode::new(dir, OfflineDir::open(dir)?);
+    // If the state cannot be loaded, it counts as valuable, and a start with it reports the error.
+    let tree = stopped.load_tree().ok();
+    let usage = tree.as_ref().map_or(Usage::UNKNOWN, Usage::of);
+    let last_write = tree.as_ref().map(LastWrite::of);
+    let log_end = (stopped.highest_epoch(), stopped.last_position().txid);
+    Ok(member.inventory(&startup.servers, stopped.incarnation(), log_end, usage, last_write))
+}
+
+/// Replaces `0.0.0.0`. The sockets are bound already, so they keep their ports.
+fn use_own_line(config: &mut ServerConfig, servers: &ServerList) {
+    let Some(own) = servers.own_line() else { return };
+    let member = Member::initial(own.addr(own.election_port), own.quorum_addr());
+    config.membership = Arc::new(Membership::initial([(config.node, member)].into()));
+    config.request_addr = own.request_addr();
+    config.core.client_addr.clone_from(&config.request_addr);
 }
 
 /// True if a node would start with the data in `dir`, instead of taking over.
@@ -156,124 +268,9 @@ fn has_unfinished_conversion(dir: &Path) -> bool {
     dir.join(VOTERS_FILE).exists() && storage::has_unfinished_restore(dir)
 }
 
-fn take_over_or_join(
-    mut node: JoiningNode,
-    watcher: &mut Watcher<'_>,
-    paths: &ServerPaths,
-) -> Result<(ServerConfig, Sockets), StartError> {
-    let dir = node.config.data_dir.clone();
-    watcher.set_directory(Some(node.incarnation()));
-    if watcher.servers.voter(watcher.servers.own_id).is_none() {
-        log::info!("this server is an observer, so it joins the ensemble as a learner");
-    } else if !watcher.is_outdated {
-        let committed = node.listener()?.serve_during(|| negotiate(&mut node, watcher));
-        node.unlocked(|_| Ok(discard_conversion(&dir)?))?;
-        if committed? {
-            return Ok((node.config, node.sockets));
-        }
-    } else {
-        let text = format!(
-            "{} has no data, and the fence shows that ZooKeeper's files are outdated",
-            dir.display()
-        );
-        if watcher.servers.other_voters().next().is_none() {
-            return Err(StartError::Takeover(format!(
-                "{text}. Bring the directory back, finish `zabkeeper zookeeper revert`, or restore \
-                 a backup"
-            )));
-        }
-        log::info!("{text}, so the node joins the ensemble of the other servers");
-    }
-    node.wait_with(|node| watcher.wait_for_admission(node, paths))
-}
-
-/// Returns true if this node has created the ensemble, and false if another one has.
-fn negotiate(node: &mut JoiningNode, watcher: &mut Watcher<'_>) -> Result<bool, StartError> {
-    let (dir, servers) = (&node.config.data_dir.clone(), &watcher.servers.clone());
-    let (has_fence, promise) = (watcher.files.has_fence()?, stored::read(dir, PROMISE_FILE)?);
-    let data = watcher.files.scan()?;
-    // A promise lasts, so the position on which it rests must last too.
-    watcher.files.flush()?;
-    let mut takeover =
-        Takeover::new(servers.clone(), node.incarnation().get(), data, has_fence, promise);
-    // The server may belong to a running ensemble, of which only an observer answers.
-    while (watcher.is_empty || promise.is_some()) && !watcher.is_outdated {
-        watcher.update(&[])?;
-        if watcher.poller.survey().is_complete {
-            break;
-        }
-    }
-    while !watcher.is_outdated {
-        if takeover.offer().promise.is_some() && watcher.find_admission(node).is_some() {
-            break;
-        }
-        takeover.set_room(room::measure(&node.config));
-        let action = takeover.step(&watcher.poller.peers(servers));
-        watcher.publish(Stage::Offering(takeover.offer()));
-        match action {
-            Action::Wait(whom) => watcher.log_wait(describe_missing_voters(watcher, &whom)),
-            Action::Fail(text) => {
-                thread::sleep(FAILURE_LINGER);
-                return Err(StartError::Takeover(text));
-            }
-            Action::Convert(voters) => {
-                let directories = voters.clone().into_iter().chain(waiting_observers(watcher));
-                let config = config_with_members(&node.config, servers, &directories.collect());
-                node.unlocked(|_| {
-                    discard_conversion(dir)?;
-                    stored::write(dir, VOTERS_FILE, &Directories::new())?;
-                    takeover.on_converted(voters, watcher.files.convert(&config)?);
-                    Ok(())
-                })?;
-            }
-            Action::Promise(ballot) => {
-                watcher.files.check_unchanged()?;
-                stored::write(dir, PROMISE_FILE, &ballot)?;
-                watcher.files.ensure_fence()?;
-                log::info!("created the fence: ZooKeeper no longer starts on this machine");
-                takeover.on_promised(ballot);
-                continue;
-            }
-            Action::Commit(voters) => {
-                watcher.files.check_unchanged()?;
-                stored::write(dir, VOTERS_FILE, &voters)?;
-                storage::finish_restore(dir)?;
-                return Ok(true);
-            }
-            Action::Join => break,
-        }
-        watcher.update(&[])?;
-    }
-    Ok(false)
-}
-
-/// Observers that are members from the start get their numbers as ids. Later ones get the next id.
-fn waiting_observers(watcher: &Watcher<'_>) -> Directories {
-    let survey = watcher.poller.survey();
-    let observers = watcher.servers.others().filter(|(_, line)| line.is_observer);
-    let waiting = observers.filter_map(|(id, line)| {
-        Some((id, survey.empty_server(Some(id), &line.addresses())?.status.incarnation.get()))
-    });
-    waiting.collect()
-}
-
 fn discard_conversion(dir: &Path) -> Result<(), OpenError> {
     if has_unfinished_conversion(dir) {
         storage::discard_restore(dir)?;
     }
     if storage::has_node_data(dir) { Ok(()) } else { stored::remove(dir, VOTERS_FILE) }
-}
-
-fn describe_missing_voters(watcher: &Watcher<'_>, whom: &str) -> String {
-    let survey = watcher.poller.survey();
-    let mut others = watcher.servers.other_voters().map(|(_, line)| survey.at_line(line));
-    let has_files = survey.answers.values().any(|answer| answer.report.has_zookeeper_data);
-    if !watcher.is_empty || has_files || others.all(|answer| answer.is_some()) {
-        return format!("the takeover needs all voters: waiting for {whom}");
-    }
-    format!(
-        "the servers that answer are empty, but a silent one may have data. So a new ensemble, like \
-         the takeover, needs all voters once: waiting for {whom}. If a server is new and will not \
-         start soon, leave out its line server.N on all others, and add it later"
-    )
 }

@@ -1,13 +1,19 @@
 //! The disk and the process of a simulated server. The process is a real replica.
 
-use crate::server::server_lines::inventory::{Inventory, LastWrite, Standing, Usage};
-use crate::server::server_lines::report::{Ballot, Lines, Report, ServerList, Stage};
+use crate::engine::published::{PublishedState, Readiness};
+use crate::server::server_lines::inventory::{Inventory, LastWrite, Usage};
+use crate::server::server_lines::poller::PollResults;
+use crate::server::server_lines::reconciler::Reconciler;
+use crate::server::server_lines::report::{Lines, Report, ServerList};
 use crate::server::server_lines::standing::StoredMember;
-use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::takeover::decision::Takeover;
+use crate::server::server_lines::stored::{HOST_FILE, PORTS_FILE, PROMISE_FILE, UNCONFIRMED_FILE};
+use crate::server::server_lines::survey::Answer;
+use crate::server::takeover::own_host::OwnHost;
+use crate::server::takeover::startup::{DataDir, Startup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 use zabkeeper_core::replica::LoadError;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{
@@ -48,20 +54,21 @@ impl StateMachine for Numbers {
 
 pub(super) type App = StateMachineApp<Numbers>;
 
-fn usage_of(app: &App) -> Usage {
+pub(super) fn usage_of(app: &App) -> Usage {
     let keys = app.machine().0.len() as u64;
     Usage { has_writes: keys > 0, keys: Some(keys) }
 }
 
 /// A server's `dataDir`.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Disk {
     pub(super) directory: Incarnation,
     pub(super) has_fence: bool,
-    pub(super) promise: Option<Ballot>,
+    /// The epoch and the zxids in ZooKeeper's files.
+    pub(super) zookeeper: Option<(i64, Vec<i64>)>,
+    pub(super) files: BTreeMap<&'static str, serde_json::Value>,
     pub(super) data: Option<NodeData>,
     pub(super) last_addr: Option<String>,
-    pub(super) is_unconfirmed: bool,
     /// The id with which a server that has data waits to be added.
     pub(super) new_directory: Option<Incarnation>,
     /// Only the checks know this.
@@ -69,17 +76,24 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) const fn empty(directory: u64) -> Self {
-        Self {
-            directory: Incarnation::new(directory),
-            has_fence: false,
-            promise: None,
-            data: None,
-            last_addr: None,
-            is_unconfirmed: false,
-            new_directory: None,
-            is_copy: false,
-        }
+    pub(super) fn empty(directory: u64) -> Self {
+        Self { directory: Incarnation::new(directory), ..Self::default() }
+    }
+
+    pub(super) fn read<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
+        self.files.get(name).map(|value| T::deserialize(value).unwrap())
+    }
+
+    pub(super) fn read_dir(&self) -> DataDir {
+        let host = self.read(HOST_FILE).map(|host| OwnHost { host, ports: self.read(PORTS_FILE) });
+        let (member, promise) = (self.stored_member(), self.read(PROMISE_FILE));
+        let has_zookeeper_data = !self.has_fence && self.zookeeper.is_some();
+        DataDir { member, promise, host, has_fence: self.has_fence, has_zookeeper_data }
+    }
+
+    pub(super) fn identity(&mut self, unused: Incarnation) -> Status {
+        let directory = if self.data.is_some() { unused } else { self.directory };
+        waiting_status(*self.new_directory.get_or_insert(directory))
     }
 
     pub(super) fn stored_member(&self) -> Option<StoredMember> {
@@ -91,11 +105,11 @@ impl Disk {
             members: if is_catching_up { first_members.clone() } else { logged },
             first_members: first_members.clone(),
             last_addr: self.last_addr.clone(),
-            is_unconfirmed: self.is_unconfirmed,
+            is_unconfirmed: self.files.contains_key(UNCONFIRMED_FILE),
         })
     }
 
-    pub(super) fn inventory(&self, standing: Standing) -> Inventory {
+    pub(super) fn inventory(&self, servers: &ServerList) -> Option<Inventory> {
         let (data, member) = (self.data.as_ref().unwrap(), self.stored_member().unwrap());
         let mut app = data.load_app();
         for entry in data.journal.log.entries_after(data.applied.txid) {
@@ -104,12 +118,9 @@ impl Disk {
             }
         }
         let log_end = (data.journal.current, self.last().txid);
-        let inventory =
-            Inventory::new(member.node, self.directory, &member.members, log_end, usage_of(&app));
         let count = app.machine().0.len() as i64;
         let last_write = Some(LastWrite { change: count, value: count, ..LastWrite::default() });
-        let has_pending_lines = member.has_pending_lines();
-        Inventory { standing, last_write, has_pending_lines, ..inventory.unwrap() }
+        member.inventory(servers, self.directory, log_end, usage_of(&app), last_write)
     }
 
     /// The end of the log.
@@ -240,69 +251,59 @@ impl NodeData {
     }
 }
 
-pub(super) enum Role {
-    Offering(Box<Takeover>),
-    Joining,
-    /// The server has data, and waits for the verdict on it.
-    Judged {
-        inventory: Box<Inventory>,
-        stage: Stage,
-        new_directory: Incarnation,
-    },
-    /// The server has been added, and answers nothing while it creates its directory.
-    Creating {
-        until_tick: u32,
-    },
-    Member(Box<Replica<App>>),
+pub(super) fn waiting_status(directory: Incarnation) -> Status {
+    Status::initial(NodeId::new(1), directory, Arc::new(Membership::initial(BTreeMap::new())))
 }
 
+#[derive(Default)]
 pub(super) struct Process {
     /// Tells this process from earlier ones on its machine.
     pub(super) id: u64,
-    pub(super) role: Role,
-    /// The file as it was at the start.
-    pub(super) servers: ServerList,
-    /// The last result at each address that the process asks.
-    pub(super) results: BTreeMap<String, Option<Answer>>,
-    pub(super) survey: Survey,
-    pub(super) has_served: bool,
-    /// True if it answers `imok`.
-    pub(super) is_ready: bool,
-    pub(super) has_writes: bool,
+    pub(super) age: Duration,
+    pub(super) startup: Startup,
+    pub(super) is_listening: bool,
+    pub(super) converted: Option<NodeData>,
+    pub(super) admission: Option<(NodeId, Arc<Membership>)>,
+    /// Until this tick, a server that has been added creates its directory, and answers nothing.
+    pub(super) starts_at: Option<u32>,
+    pub(super) replica: Option<Replica<App>>,
+    pub(super) reconciler: Reconciler,
+    pub(super) has_exited: bool,
+    pub(super) polled: BTreeSet<String>,
+    pub(super) results: PollResults,
+    pub(super) published: PublishedState,
+    pub(super) report: Option<Box<Report>>,
     pub(super) awaits_majority: bool,
-    pub(super) has_moved: bool,
-    /// The tick since which the planner proposes each change, by the change's text.
-    pub(super) due_since: BTreeMap<String, u32>,
+    /// True if the last action has changed the disk.
+    pub(super) has_written: bool,
 }
 
 impl Process {
-    pub(super) fn new(id: u64, role: Role, servers: ServerList) -> Self {
-        Self {
-            id,
-            role,
-            servers,
-            results: BTreeMap::new(),
-            survey: Survey::default(),
-            has_served: false,
-            is_ready: false,
-            has_writes: false,
-            awaits_majority: false,
-            has_moved: false,
-            due_since: BTreeMap::new(),
-        }
+    pub(super) fn find_admission(&mut self) {
+        let Some(identity) = &self.startup.inputs.identity else { return };
+        self.admission = self.results.survey().memberships().find_map(|members| {
+            let mut all = members.members().iter();
+            let own = all.find(|(_, member)| member.incarnation == Some(identity.incarnation))?;
+            Some((*own.0, members.clone()))
+        });
+        self.startup.inputs.is_admitted = self.admission.is_some();
     }
 
-    pub(super) fn may_contact(&self, addr: &str) -> bool {
-        // A host has only one server here, so this need not compare the ports.
-        let host = addr.split_once(':').map(|(host, _)| host);
-        !self.has_moved || self.servers.lines.values().any(|line| line.host.as_deref() == host)
+    pub(super) fn answers_imok(&self) -> bool {
+        match &self.replica {
+            Some(replica) => self.published.readiness.holds_for(replica.node()),
+            None => self.is_listening && self.published.readiness == Readiness::Ready,
+        }
     }
 }
 
+#[derive(Default)]
 pub(super) struct Machine {
     pub(super) myid: u32,
     pub(super) host: String,
     pub(super) is_slow: bool,
+    /// True if its own line has `0.0.0.0`.
+    pub(super) has_wildcard: bool,
     pub(super) file: Lines,
     pub(super) disk: Disk,
     pub(super) old_disks: Vec<Disk>,
@@ -311,43 +312,19 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn replica(&self) -> Option<&Replica<App>> {
-        match &self.process.as_ref()?.role {
-            Role::Member(replica) => Some(replica),
-            _ => None,
-        }
+        self.process.as_ref()?.replica.as_ref()
     }
 
     pub(super) fn answer(&self) -> Option<Answer> {
         let process = self.process.as_ref()?;
-        let members = || Arc::new(Membership::initial(BTreeMap::new()));
-        let waiting = |directory| Status::initial(NodeId::new(1), directory, members());
-        let (status, stage, inventory) = match &process.role {
-            Role::Offering(takeover) => {
-                (waiting(self.disk.directory), Stage::Offering(takeover.offer()), None)
-            }
-            Role::Joining => (waiting(self.disk.directory), Stage::Joining, None),
-            Role::Judged { inventory, stage, new_directory } => {
-                (waiting(*new_directory), *stage, Some(**inventory))
-            }
-            Role::Creating { .. } => return None,
-            Role::Member(replica) => {
-                let status = replica.status();
-                let mut usage = usage_of(replica.app());
-                usage.has_writes |= process.has_writes;
-                let first_members = self.disk.data.as_ref().map(|data| &*data.first_members);
-                let inventory = Inventory::of_running_node(&status, first_members, usage);
-                let membership = status.membership.clone().without_boot_tokens();
-                (Status { membership, ..status }, Stage::Member, inventory)
-            }
+        let mut status = match (&process.replica, &process.startup.inputs.identity) {
+            (Some(replica), _) => replica.status(),
+            _ if !process.is_listening => return None,
+            (None, Some(identity)) => identity.clone(),
+            (None, None) => waiting_status(Incarnation::new(0)),
         };
-        let Process { servers, has_moved, .. } = process;
-        let has_lost_data = self.disk.has_fence && stage == Stage::Joining && inventory.is_none();
-        let report = Report {
-            inventory,
-            has_lost_data,
-            has_moved: *has_moved,
-            ..Report::new(servers, stage)
-        };
-        Some(Answer { status, report })
+        status.membership = status.membership.without_boot_tokens();
+        let has_moved = process.published.allowed_addresses.is_some();
+        Some(Answer { status, report: Report { has_moved, ..*process.report.clone()? } })
     }
 }

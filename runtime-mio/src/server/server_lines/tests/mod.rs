@@ -2,6 +2,7 @@ mod machine;
 mod planner;
 mod process;
 mod simulation;
+mod takeover;
 mod trusted_hosts;
 mod verdict;
 mod world;

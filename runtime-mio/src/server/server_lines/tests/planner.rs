@@ -1,5 +1,6 @@
 //! Single decisions of the planner, and what it tells the operator.
 
+use super::machine::waiting_status;
 use super::{initial_config, line, lines};
 use crate::server::server_lines::advice::{
     ServerPaths, describe_differences, describe_lost_quorum,
@@ -69,13 +70,7 @@ impl Ensemble {
 
     fn status(&self, directory: u64) -> Status {
         let incarnation = Incarnation::new(directory);
-        let Some(node) = self.node_of(directory) else {
-            return Status::initial(
-                NodeId::new(1),
-                incarnation,
-                Membership::initial([].into()).into(),
-            );
-        };
+        let Some(node) = self.node_of(directory) else { return waiting_status(incarnation) };
         let last = self.members.version();
         Status { last, ..Status::initial(node, incarnation, Arc::new(self.members.clone())) }
     }

@@ -1,7 +1,7 @@
 //! Lets an operator and faults act on simulated servers in any order, while clients write. Each run
 //! begins with a takeover, and ends with a rollout that replaces every machine.
 
-use super::machine::{Disk, Machine};
+use super::machine::{Disk, Machine, Process};
 use super::world::{Checked, PlantedBug, STRANGER, TEST_OFFSET, TICKS_PER_SECOND, World};
 use super::{line, lines};
 use crate::server::server_lines::record::Record;
@@ -160,9 +160,8 @@ impl Scenario {
         if self.world.machines[&id].disk.directory != directory {
             return Ok(());
         }
-        self.world.stop(id);
         self.world.machine(id).file = [(id, line("localhost"))].into();
-        self.world.start(id)?;
+        self.world.restart(id)?;
         self.pass_time(TICKS_PER_SECOND)
     }
 
@@ -189,9 +188,8 @@ impl Scenario {
             if self.world.is_in_production(id) {
                 self.world.machine(id).old_disks.push(volume);
             } else {
-                self.world.stop(id);
                 self.world.machine(id).disk = volume;
-                self.world.start(id)?;
+                self.world.restart(id)?;
             }
         }
         self.world.has_clients = true;
@@ -229,8 +227,10 @@ impl Scenario {
             for machine in (1..STRANGER).filter(|other| *other != id) {
                 let Machine { file, process, .. } = self.world.machine(machine);
                 let has_own_line = file.len() > 1 && file.get(&machine) == lines.get(&machine);
-                if let Some(process) = process.as_mut().filter(|_| has_own_line) {
-                    process.servers.lines.clone_from(&lines);
+                if has_own_line && let Some(Process { replica: Some(_), reconciler, .. }) = process
+                {
+                    reconciler.servers.lines.clone_from(&lines);
+                    reconciler.on_reloaded();
                     file.clone_from(&lines);
                 }
             }
@@ -282,9 +282,8 @@ impl Scenario {
         if !file.contains_key(&id) || !self.lists_a_fence(&file) {
             return Ok(());
         }
-        self.world.stop(id);
         self.world.machine(id).file = file;
-        self.world.start(id)
+        self.world.restart(id)
     }
 
     /// Servers that list only empty or unused voters form a new ensemble, as they should.
@@ -315,8 +314,7 @@ impl Scenario {
             return Ok(());
         }
         machine.old_disks.push(old);
-        self.world.stop(id);
-        self.world.start(id)
+        self.world.restart(id)
     }
 
     fn servers(&self) -> impl Iterator<Item = (&u32, &Machine)> {
@@ -373,6 +371,7 @@ impl Scenario {
     }
 
     fn end_faults(&mut self) -> Checked {
+        self.world.crash_odds = 0.0;
         self.world.isolate(BTreeSet::new());
         if self.wanted.len() == 1 {
             self.run_until("no write", |scenario| !scenario.world.acknowledged.is_empty())?;
@@ -435,8 +434,12 @@ impl Scenario {
             if !self.has_majority_of_disks(&self.memberships(), |_| true) {
                 return Err("the rollout has destroyed a majority".into());
             }
-            let is_ready =
-                |it: &Self| it.world.machines[&id].process.as_ref().is_some_and(|it| it.is_ready);
+            let is_hasty = self.world.bug == Some(PlantedBug::ReadyAsLearner);
+            let is_ready = |scenario: &Self| {
+                let machine = &scenario.world.machines[&id];
+                machine.process.as_ref().is_some_and(Process::answers_imok)
+                    || (is_hasty && machine.replica().is_some())
+            };
             self.run_until("the rollout is stuck", is_ready)?;
         }
         self.run_until("the members differ after the rollout", Self::is_settled)
@@ -462,6 +465,7 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
     let careless = world.rng.random_range(if count == 1 { 2 } else { 1 }..STRANGER);
     let slow = world.rng.random_range(1..=2 * STRANGER);
     world.machines.entry(slow).and_modify(|machine| machine.is_slow = true);
+    world.machines.values_mut().for_each(|machine| machine.has_wildcard = seed % 4 == 3);
     let mut scenario = Scenario { world, wanted: lines(1..=count), careless };
     (1..=3).try_for_each(|id| scenario.world.start(id))?;
     for _ in 0..scenario.world.rng.random_range(0..MAX_EVENTS) {

@@ -1,12 +1,13 @@
 //! Machines with names, a network that can be cut, and the checks of each step.
 
 use super::lines;
-use super::machine::{App, Disk, Machine, NodeData, Process, Role};
+use super::machine::{App, Disk, Machine, NodeData, Process};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Request};
 use zabkeeper_core::types::{
     ConnId, Digest, Instant, Micros, NodeId, Now, ReplicaResult, RequestId, Revision, WallTime,
@@ -44,6 +45,11 @@ pub(super) enum PlantedBug {
     CancelsOnSilence,
     /// The planner compares new lines with the present roles, although a change is running.
     RecordsDuringChange,
+    /// A node takes its own promise for that of all.
+    CommitAlone,
+    ForgetPromise,
+    PromiseWithoutFence,
+    IgnoreZxid,
 }
 
 struct Delivery {
@@ -65,6 +71,8 @@ pub(super) struct World {
     pub(super) are_ports_closed: bool,
     /// If false, nobody writes, so servers without their volumes may form an unused ensemble.
     pub(super) has_clients: bool,
+    pub(super) crash_odds: f64,
+    pub(super) converted_log: Vec<i64>,
     has_reached_production: bool,
     conns: BTreeMap<ConnId, [u32; 2]>,
     deliveries: Vec<Delivery>,
@@ -84,11 +92,9 @@ impl World {
         let machine = |id: u32| Machine {
             myid: id % TEST_OFFSET,
             host: format!("zk{id}"),
-            is_slow: false,
             file: lines((1..=3).chain([id])),
             disk: Disk::empty(id.into()),
-            old_disks: Vec::new(),
-            process: None,
+            ..Machine::default()
         };
         let ids = (1..=STRANGER).chain(TEST_OFFSET + 1..TEST_OFFSET + STRANGER);
         Self {
@@ -98,6 +104,8 @@ impl World {
             hosts: ids.map(|id| (format!("zk{id}"), id)).collect(),
             are_ports_closed: false,
             has_clients: true,
+            crash_odds: 0.01,
+            converted_log: Vec::new(),
             has_reached_production: false,
             ticks: 0,
             isolated: BTreeSet::new(),
@@ -152,6 +160,11 @@ impl World {
         }
     }
 
+    pub(super) fn restart(&mut self, id: u32) -> Checked {
+        self.stop(id);
+        self.start(id)
+    }
+
     /// Connections across the cut fall silent.
     pub(super) fn isolate(&mut self, ids: BTreeSet<u32>) {
         self.conns.retain(|_, [one, other]| ids.contains(one) == ids.contains(other));
@@ -161,7 +174,8 @@ impl World {
     pub(super) fn resolve(&self, from: u32, addr: &str) -> Option<u32> {
         let process = self.machines[&from].process.as_ref();
         let to = *self.hosts.get(addr.split_once(':')?.0)?;
-        if process.is_some_and(|process| !process.may_contact(addr)) {
+        let allowed = process.and_then(|process| process.published.allowed_addresses.as_ref());
+        if allowed.is_some_and(|allowed| !allowed.contains(addr)) {
             return None;
         }
         (self.isolated.contains(&from) == self.isolated.contains(&to)).then_some(to)
@@ -205,7 +219,9 @@ impl World {
             if deadline.is_some_and(|at| at <= self.time) {
                 self.handle(id, id, Input::Event(Event::Tick))?;
             }
-            if self.machines[&id].process.is_some() && self.rng.random_bool(0.15) {
+            let Some(process) = &mut self.machine(id).process else { continue };
+            process.age += Duration::from_micros(TICK.get());
+            if self.rng.random_bool(0.15) {
                 self.step(id)?;
             }
         }
@@ -213,29 +229,24 @@ impl World {
             let (id, number) = (self.rng.random_range(1..STRANGER), self.next_id());
             let Some(process) = &self.machines[&id].process else { return Ok(()) };
             // No client knows a machine that runs alone with the default file of a package.
-            let is_unknown = process.servers.lines.len() == 1 && !self.is_in_production(id);
+            let is_unknown = self.machines[&id].file.len() == 1 && !self.is_in_production(id);
             if process.awaits_majority || is_unknown || !self.has_clients {
                 return Ok(());
             }
             let (ticket, deadline) =
                 (RequestId::new(number), self.time.after(Micros::millis(2_000)));
             let request = Request::Write(number.to_be_bytes().as_slice().into());
-            self.enqueue(
-                id,
-                id,
-                Input::Requests(vec![ClientRequest { ticket, deadline, request }]),
-            );
+            let requests = vec![ClientRequest { ticket, deadline, request }];
+            self.enqueue(id, id, Input::Requests(requests));
         }
         Ok(())
     }
 
     pub(super) fn handle(&mut self, from: u32, id: u32, input: Input<()>) -> Checked {
         let now = self.now();
-        let process = self.process(id);
-        let Role::Member(replica) = &mut process.role else { return Ok(()) };
+        let Some(replica) = &mut self.process(id).replica else { return Ok(()) };
         let mut outputs = Outputs::new();
         replica.handle(now, input, &mut outputs);
-        process.has_served |= replica.node().is_serving();
         let (applied, members) =
             (replica.node().applied(), replica.node().ensemble().committed().clone());
         let cluster = self.members.as_ref().and_then(|known| known.cluster());
@@ -264,7 +275,7 @@ impl World {
             if !self.is_in_production(id) {
                 return Err("two ensembles".into());
             }
-            let lists_others = self.machines[&id].process.as_ref().unwrap().servers.lines.len() > 1;
+            let lists_others = self.machines[&id].file.len() > 1;
             if lists_others && disks.filter(|disk| disk.last().revision >= revision).count() < 2 {
                 return Err("only one disk has an acknowledged write".into());
             }
@@ -309,9 +320,8 @@ impl World {
                 Action::Close { conn, .. } => self.close(id, conn),
                 Action::Halt(reason) => return self.halt(id, &reason),
                 action => {
-                    if let Some(event) =
-                        self.machine(id).disk.data.as_mut().unwrap().perform(action)
-                    {
+                    let data = self.machine(id).disk.data.as_mut().unwrap();
+                    if let Some(event) = data.perform(action) {
                         self.send(id, id, event);
                     }
                 }
