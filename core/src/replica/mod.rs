@@ -279,6 +279,13 @@ impl<A: Application> Replica<A> {
         self.node.report_located(members);
     }
 
+    /// Until the next call, the node elects no candidate whose log ends before `txid`. If that
+    /// entry is committed, this stops only a quorum with old copies of disks.
+    #[doc(hidden)]
+    pub const fn require_txid(&mut self, txid: Txid) {
+        self.node.require_txid(txid);
+    }
+
     /// Pauses or continues the reading of checkpoints.
     ///
     /// The replica can read a checkpoint much faster than a disk can write it. To save memory, a

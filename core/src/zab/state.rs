@@ -60,6 +60,8 @@ pub(crate) struct NodeState {
     pub(crate) rejections: Rejections,
     /// The version of the newest membership that a probed node has reported as committed.
     pub(crate) probed_membership_version: Txid,
+    /// This node elects no candidate whose log ends before this entry.
+    pub(crate) required_txid: Txid,
     /// The highest epoch that another voter is known to have promised. If this node is elected, it
     /// must claim a higher epoch.
     pub(crate) epoch_floor: Epoch,
@@ -225,6 +227,7 @@ impl NodeState {
             backoff: ElectionBackoff::default(),
             rejections: Rejections::default(),
             probed_membership_version: Txid::ZERO,
+            required_txid: Txid::ZERO,
             epoch_floor: Epoch::ZERO,
             last_readmission_at: None,
             snapshot: SnapshotState {

@@ -1,6 +1,7 @@
 //! Creates the data directory for a new ensemble with a given state.
 
 use super::error::RestoreFailure;
+use super::restore_point::{RESTORE_POINT_FILE, RestorePoint};
 use crate::config::ServerConfig;
 use crate::storage::{self, BootstrapConfig, OpenError};
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 
 /// The state from which the new ensemble continues.
 pub(super) struct InitialState {
+    pub cluster: Option<ClusterId>,
     /// The highest known epoch of the old ensemble.
     pub epoch: Epoch,
     pub revision: Revision,
@@ -79,9 +81,19 @@ pub(super) fn create_data_dir(
     initial: &InitialState,
     next_part: impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure>,
 ) -> Result<(ClusterId, Revision), RestoreFailure> {
-    let created = write_unfinished_dir(config, initial, BTreeMap::new(), next_part)?;
+    let (cluster, revision) = write_unfinished_dir(config, initial, BTreeMap::new(), next_part)?;
+    let point = RestorePoint {
+        cluster: cluster.get(),
+        first_revision: revision.get(),
+        source_cluster: initial.cluster.map(ClusterId::get),
+        source_epoch: initial.epoch.get(),
+        source_revision: initial.revision.get(),
+    };
+    let json = serde_json::json!(point).to_string();
+    storage::replace_file(&config.data_dir, RESTORE_POINT_FILE, &json)
+        .map_err(|error| RestoreFailure::Write(error.to_string()))?;
     storage::finish_restore(&config.data_dir).map_err(RestoreFailure::Open)?;
-    Ok(created)
+    Ok((cluster, revision))
 }
 
 /// Writes ZooKeeper's tree into a data directory, which only the takeover finishes. The other
@@ -91,6 +103,7 @@ pub fn stage_imported_tree(
     config: &ServerConfig,
 ) -> Result<(), RestoreFailure> {
     let initial = InitialState {
+        cluster: None,
         epoch: Epoch::ZERO,
         revision: tree.revision,
         time: tree.time,
@@ -109,6 +122,7 @@ pub(crate) fn restore_state(
     config: &ServerConfig,
 ) -> Result<(), RestoreFailure> {
     let initial = InitialState {
+        cluster: None,
         epoch: Epoch::ZERO,
         revision: Revision::ZERO,
         time: WallTime::default(),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::ImportedTree;
-use zabkeeper_core::types::{Digest, NodeId, Version};
+use zabkeeper_core::types::{ClusterId, Digest, NodeId, Version};
 use zabkeeper_core::zab::{Membership, Position};
 
 /// The first block of a backup, which describes the saved state.
@@ -31,6 +31,10 @@ pub struct BackupHeader {
 }
 
 impl BackupHeader {
+    pub(super) fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster.as_ref()?.strip_prefix('k')?.parse().ok().map(ClusterId::new)
+    }
+
     /// Creates the header for a backup of a running node.
     pub fn for_running_node(copy: &StateCopy, status: &zabkeeper_core::zab::Status) -> Self {
         let header = Self::new(status.node, copy.position(), copy.digest(), &status.membership);

@@ -156,14 +156,34 @@ impl EnsembleRecovery {
         missing
     }
 
+    /// The remaining nodes whose directories are old copies, so that their votes do not count.
+    pub fn outdated_nodes(&self) -> Vec<NodeId> {
+        let members = self.newest_node.membership();
+        let mut outdated: Vec<_> =
+            self.nodes().filter(|node| node.is_outdated_in(&members)).collect();
+        // Without old copies, every quorum has all committed entries.
+        let committed = self.committed_revision();
+        let mut voters = self.nodes().filter(|node| members.is_voter(node.node()));
+        if self.missing_nodes().iter().all(|node| !members.is_voter(*node))
+            && voters.all(|node| node.last_position().revision < committed)
+        {
+            outdated = self.nodes().filter(|node| members.is_voter(node.node())).collect();
+        }
+        outdated.into_iter().map(StoppedNode::node).collect()
+    }
+
     /// True if the missing nodes may have acknowledged writes that none of the remaining nodes has.
     pub fn may_lack_writes(&self) -> bool {
-        self.memberships.iter().any(|members| members.is_quorum(|node| !self.has_node(node)))
+        self.memberships.iter().any(|members| members.is_quorum(|node| !self.can_vote(node)))
     }
 
     /// True if the remaining nodes form a majority, so that they can continue without any recovery.
     pub fn is_majority(&self) -> bool {
-        self.memberships.iter().all(|members| members.is_quorum(|node| self.has_node(node)))
+        self.memberships.iter().all(|members| members.is_quorum(|node| self.can_vote(node)))
+    }
+
+    fn can_vote(&self, node: NodeId) -> bool {
+        self.has_node(node) && !self.outdated_nodes().contains(&node)
     }
 
     fn has_node(&self, node: NodeId) -> bool {
@@ -201,6 +221,7 @@ impl EnsembleRecovery {
             newest.load(config.membership.application()).map_err(RecoveryError::Node)?;
         let at = newest.last_position();
         let initial = InitialState {
+            cluster: newest.membership().cluster(),
             epoch: newest.highest_epoch(),
             revision: at.revision,
             time: at.time,

@@ -65,6 +65,7 @@ pub fn restore<R: Read>(
         BackupError::Newer(format!("it has the feature level {}", header.feature_level))
     })?;
     let initial = InitialState {
+        cluster: header.cluster_id(),
         epoch: Epoch::new(header.last.0),
         revision: Revision::new(header.revision),
         time: WallTime::from_millis(header.time_ms),

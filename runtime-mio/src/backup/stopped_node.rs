@@ -133,6 +133,14 @@ impl StoppedNode {
         self.offline.journal_state.log.membership_at(self.offline.journal_state.committed)
     }
 
+    /// True if `members` records another directory for this node, or a later start of this one.
+    pub(super) fn is_outdated_in(&self, members: &Membership) -> bool {
+        let Some(member) = members.members().get(&self.node()) else { return false };
+        let boot_tokens = &self.offline.journal_state.lives;
+        member.incarnation.is_some_and(|directory| directory != self.incarnation())
+            || member.life.is_some_and(|recorded| !boot_tokens.is_consistent_with(recorded))
+    }
+
     pub(super) fn feature_level(&self) -> Version {
         self.membership().level()
     }

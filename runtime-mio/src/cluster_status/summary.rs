@@ -85,9 +85,16 @@ impl ClusterStatus {
         if issues.any(|it| matches!(it, HealthIssue::Forming { .. })) {
             "the ensemble has not formed yet; the first time, all its nodes must be present: \
              start those that are missing, or correct their addresses"
+        } else if self.statuses().any(|status| self.has_all_voters_of(status)) {
+            "no node leads with a majority behind it, although all voters run; see their warnings \
+             in `zabkeeper status`, and their logs"
         } else {
             "no node leads with a majority behind it; start the nodes that are down"
         }
+    }
+
+    fn has_all_voters_of(&self, status: &Status) -> bool {
+        status.membership.voters().all(|node| self.statuses().any(|other| other.node == node))
     }
 
     /// Like [`Self::no_leader_reason`], but names a leader that is only out of reach.

@@ -522,6 +522,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
                     self.process_outputs();
                     self.drain_events();
                 }
+                EngineRequest::RequireTxid(txid) => self.cx.replica.require_txid(txid),
                 EngineRequest::Located(members) => self.cx.replica.report_located(members),
                 EngineRequest::Redirect(members) => self.handle_event(Event::Redirected(members)),
                 EngineRequest::Stop => self.begin_shutdown(),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, PoisonError};
-use zabkeeper_core::types::NodeId;
+use zabkeeper_core::types::{NodeId, Txid};
 use zabkeeper_core::zab::{Member, Membership, ProbeResult, Status};
 
 /// Maximum number of queued requests from this process. If a queue is full, callers block.
@@ -31,6 +31,7 @@ pub(crate) enum EngineRequest {
     ProbeResults(Vec<ProbeResult>),
     Located(BTreeMap<NodeId, Member>),
     Redirect(Arc<Membership>),
+    RequireTxid(Txid),
     Stop,
 }
 

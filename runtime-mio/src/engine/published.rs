@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Membership, Node};
 
 /// Whether the node answers `ruok` with `imok`, and so lets a rollout go on to the next server.
@@ -31,6 +32,22 @@ impl Readiness {
     }
 }
 
+/// How far the logs of the listed servers reach, and so must the log of a new leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct RequiredLog {
+    /// Counts even after its server has fallen silent, as it does during `recover`.
+    pub(crate) committed: Txid,
+    pub(crate) server_id: u32,
+    /// The end of the newest log, whose server may not know that it is committed.
+    pub(crate) last: Txid,
+}
+
+impl RequiredLog {
+    pub(crate) fn txid(&self) -> Txid {
+        self.committed.max(self.last)
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
     state: Arc<Mutex<PublishedState>>,
@@ -52,6 +69,7 @@ pub(crate) struct PublishedState {
     pub(crate) first_members: Option<Arc<Membership>>,
     /// True if the start has found a client's write in the log, which may not be applied yet.
     pub(crate) has_writes: bool,
+    pub(crate) required_log: RequiredLog,
     /// The only addresses that a node may contact after it has moved. Its directory may be a copy
     /// for tests, whose log still has the addresses of the real servers.
     pub(crate) allowed_addresses: Option<BTreeSet<String>>,

@@ -5,7 +5,7 @@ use super::client::handler::ClientHandler;
 use super::context::Context;
 use super::gauges;
 use super::handle::LoopRequest;
-use super::server_lines::inventory::Usage;
+use super::server_lines::inventory::{NodeState, Usage};
 use super::shared::ServerShared;
 use crate::engine::frontend::Frontend;
 use crate::engine::port_handler::PortHandler;
@@ -65,8 +65,12 @@ impl TreeFrontend {
             LoopRequest::ExtendCheckpointInterval(max_bytes) => {
                 cx.replica.extend_checkpoint_interval(max_bytes);
             }
-            LoopRequest::StatusAndUsage(reply_sender) => {
-                let _ = reply_sender.try_send((cx.status(), Usage::of(cx.replica.app())));
+            LoopRequest::NodeState(reply_sender) => {
+                let _ = reply_sender.try_send(NodeState {
+                    status: cx.status(),
+                    usage: Usage::of(cx.replica.app()),
+                    outdated_members: cx.replica.node().outdated_members(),
+                });
             }
             LoopRequest::KeepAllSessionsAlive => {
                 let sessions = cx.replica.app().export_sessions();

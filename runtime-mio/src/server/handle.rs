@@ -3,7 +3,7 @@
 use super::backup::{CopyPurpose, CopyRequest};
 use super::client::load_sampler::{SampleRequest, SampleResult};
 use super::client::sockets::InProcessClient;
-use super::server_lines::inventory::Usage;
+use super::server_lines::inventory::NodeState;
 use super::shared::{HistoryGauges, ServerShared};
 use super::undelete_token::UndeleteToken;
 use crate::engine::exit_reason::ExitReason;
@@ -48,7 +48,7 @@ pub(super) enum LoopRequest {
     ExtendCheckpointInterval(usize),
     HistoryWarning(String),
     SampleLoad(SampleRequest),
-    StatusAndUsage(SyncSender<(Status, Usage)>),
+    NodeState(SyncSender<NodeState>),
     KeepAllSessionsAlive,
     KeepImportedSessionsAlive,
 }
@@ -240,9 +240,9 @@ impl Handle {
         let _ = self.send_request(LoopRequest::ExtendCheckpointInterval(max_bytes));
     }
 
-    pub(super) fn status_and_usage(&self) -> Result<(Status, Usage), NotRunningError> {
+    pub(super) fn node_state(&self) -> Result<NodeState, NotRunningError> {
         let (reply_sender, reply) = sync_channel(1);
-        self.send_request(LoopRequest::StatusAndUsage(reply_sender))?;
+        self.send_request(LoopRequest::NodeState(reply_sender))?;
         reply.recv().map_err(|_| NotRunningError)
     }
 

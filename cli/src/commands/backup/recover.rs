@@ -120,6 +120,7 @@ fn print_comparison_json(recovery: &EnsembleRecovery) -> Result<(), Failure> {
     let report = json!({
         "nodes": recovery.nodes().map(node_json).collect::<Vec<_>>(),
         "missing": missing_node_names(recovery),
+        "outdated": outdated_node_names(recovery),
         "committed": recovery.committed_revision().get(),
         "majority": recovery.is_majority(),
         "may_lack_writes": recovery.may_lack_writes(),
@@ -129,6 +130,10 @@ fn print_comparison_json(recovery: &EnsembleRecovery) -> Result<(), Failure> {
 
 fn missing_node_names(recovery: &EnsembleRecovery) -> Vec<String> {
     recovery.missing_nodes().iter().map(ToString::to_string).collect()
+}
+
+fn outdated_node_names(recovery: &EnsembleRecovery) -> Vec<String> {
+    recovery.outdated_nodes().iter().map(ToString::to_string).collect()
 }
 
 /// Prints the state of the remaining nodes, and which writes may be lost.
@@ -153,6 +158,10 @@ fn print_comparison(recovery: &EnsembleRecovery, args: &RecoverArgs) -> Result<(
     }
     if !missing.is_empty() {
         writeln!(out, "missing nodes: {}", missing.join(", "))?;
+    }
+    let outdated = outdated_node_names(recovery);
+    if !outdated.is_empty() {
+        writeln!(out, "old copies, which cannot vote: {}", outdated.join(", "))?;
     }
     if is_majority && args.new_addresses {
         writeln!(out, "\nThese nodes are a majority, and nothing is lost.")?;

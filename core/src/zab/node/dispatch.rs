@@ -236,7 +236,10 @@ impl Role {
             return Transition::Stay;
         };
         let next = match self {
-            Self::Looking(_) if is_outdated => return Transition::Stay,
+            Self::Looking(looking) if is_outdated => {
+                looking.outdated_members.insert(vote.from);
+                return Transition::Stay;
+            }
             Self::Looking(looking) if has_unknown_candidate => {
                 // If the sender also looks for a leader, it sends the new membership to this node,
                 // but only after this node has answered the sender's challenge.

@@ -180,6 +180,22 @@ impl Node {
         self.state.ensemble.set_located(members);
     }
 
+    pub(crate) const fn require_txid(&mut self, txid: Txid) {
+        self.state.required_txid = txid;
+    }
+
+    /// The members whose votes this node ignores in the running election, because its log records
+    /// a later start of their disks.
+    #[doc(hidden)]
+    pub fn outdated_members(&self) -> Vec<NodeId> {
+        match &self.role {
+            Role::Looking(looking) => looking.outdated_members.iter().copied().collect(),
+            Role::Following(_) | Role::Discovering(_) | Role::Leading(_) | Role::Halted => {
+                Vec::new()
+            }
+        }
+    }
+
     /// The connection to this node's leader. `None` unless this node is an up-to-date follower.
     pub(crate) fn leader_conn(&self) -> Option<ConnId> {
         match &self.role {

@@ -294,7 +294,7 @@ impl JoiningNode {
 pub(crate) struct Admission {
     node: NodeId,
     incarnation: Incarnation,
-    members: Arc<Membership>,
+    pub(crate) members: Arc<Membership>,
 }
 
 /// An absent learner with these addresses: usually this node, before it lost its data directory. No

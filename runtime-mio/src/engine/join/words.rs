@@ -34,6 +34,9 @@ impl WordListener {
     }
 
     pub(super) fn serve(&mut self, readiness: Readiness) {
+        if readiness == Readiness::Loading {
+            return;
+        }
         let is_pending = |stream: &TcpStream| {
             answer(stream, &self.whitelist, readiness)
                 .is_err_and(|it| it.kind() == ErrorKind::WouldBlock)

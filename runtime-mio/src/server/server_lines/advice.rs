@@ -10,7 +10,7 @@ use super::survey::{Answer, Survey};
 use super::target::differing_lines;
 use super::verdict::{Holders, Obstacle};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::types::{ClusterId, NodeId};
+use zabkeeper_core::types::{ClusterId, Incarnation, NodeId};
 use zabkeeper_core::zab::{Member, MemberKind, Membership, Status};
 
 /// The files of a server, for commands that work as they are printed.
@@ -29,6 +29,17 @@ pub struct ServerPaths {
 impl ServerPaths {
     fn command(&self, arguments: &str) -> String {
         format!("`zabkeeper {arguments} --config {}`", quote(&self.zoo_cfg))
+    }
+
+    /// The command after which the server joins like an empty one.
+    pub fn move_command(&self) -> String {
+        let dir = quote(&self.node_dir);
+        format!("`mv {dir} {dir}.old`")
+    }
+
+    /// The command that creates a new ensemble from the data of this server.
+    pub fn recover_command(&self) -> String {
+        self.command(&format!("recover --data-dir {} --yes", quote(&self.node_dir)))
     }
 
     fn remove_fences(&self) -> String {
@@ -225,8 +236,11 @@ pub(super) fn describe_lost_quorum(
             paths.remove_fences()
         ));
     }
+    let outdated = find_outdated_voters(members, survey, servers);
     let [mut misplaced, mut empty, mut unlisted, mut silent] = [const { Vec::new() }; 4];
-    for node in members.voters().filter(|node| answer_of(*node).is_none()) {
+    for node in
+        members.voters().filter(|node| answer_of(*node).is_none() && !outdated.contains(node))
+    {
         let member = members.members().get(&node)?;
         let line = servers.line_of(member);
         let place = line.map_or(member.addresses.clone(), ServerLine::addresses);
@@ -243,7 +257,8 @@ pub(super) fn describe_lost_quorum(
             silent.push(node);
         }
     }
-    if members.is_quorum(|node| answer_of(node).is_some() || silent.contains(&node)) {
+    let votes = |node| answer_of(node).is_some() && !outdated.contains(&node);
+    if members.is_quorum(|node| votes(node) || silent.contains(&node)) {
         return None;
     }
     // A voter that does not answer may have the newest data.
@@ -254,6 +269,7 @@ pub(super) fn describe_lost_quorum(
             misplaced,
             "whose directories have another myid at another address; restore the myid or the address",
         ),
+        (outdated, "whose directories are old copies; bring their newest ones back"),
         (empty, "whose servers have no data of their own; bring their directories back"),
         (unlisted, "which the lines server.N no longer list; correct the lines, and start them"),
         (silent, "which do not answer; start them"),
@@ -265,13 +281,44 @@ pub(super) fn describe_lost_quorum(
     let remedy = if has_all_answers {
         describe_recovery(own, members, survey, paths)?
     } else {
-        "list and start an empty server in the place of each. This message then has the remedy"
+        "list and start an empty server in the place of each. This message then has the remedy. To \
+         go on without them, follow \"Recovering with zoo.cfg\" in docs/backup.md"
             .into()
     };
     Some(format!(
         "a majority of the voters needs {}. If they are lost for good, {remedy}",
         causes.join("; or ")
     ))
+}
+
+/// The voters whose servers answer with an old copy of a directory.
+fn find_outdated_voters(
+    members: &Membership,
+    survey: &Survey,
+    servers: &ServerList,
+) -> Vec<NodeId> {
+    let log_of = |answer: &Answer| {
+        answer.log().filter(|log| members.cluster() == Some(ClusterId::new(log.cluster)))
+    };
+    let holders = || survey.answers.values().filter(|answer| log_of(answer).is_some());
+    let committed = survey.answers.values().filter_map(log_of).map(|log| log.committed).max();
+    let (mut outdated, mut behind) = (Vec::new(), Vec::new());
+    for (node, member) in members.members().iter().filter(|(node, _)| members.is_voter(**node)) {
+        let answer = survey.of_member(member).or_else(|| survey.at_line(servers.line_of(member)?));
+        let Some(log) = answer.and_then(log_of) else { continue };
+        let is_refused =
+            holders().any(|holder| holder.report.outdated_members.contains(&node.get()));
+        let is_replaced = member.incarnation != Some(Incarnation::new(log.directory));
+        let is_behind = Some(log.last) < committed;
+        if is_refused || (is_replaced && is_behind) {
+            outdated.push(*node);
+        }
+        if is_behind {
+            behind.push(*node);
+        }
+    }
+    // Then only an observer has all committed entries.
+    if behind.len() == members.voters().count() { behind } else { outdated }
 }
 
 /// Only the server with the newest data, which may be a copy, prints the command.
@@ -282,21 +329,45 @@ fn describe_recovery(
     paths: &ServerPaths,
 ) -> Option<String> {
     let cluster = members.cluster()?.get();
+    let is_starting = |answer: &Answer| answer.report.log.is_some() && answer.inventory().is_none();
+    if survey.answers.values().any(is_starting) {
+        return None;
+    }
     let holders = survey.answers.values().filter_map(|answer| {
         Some((answer, answer.inventory().filter(|inventory| inventory.cluster == cluster)?))
     });
     let (newest, _) = holders.max_by_key(|(answer, inventory)| {
         (inventory.log_end, inventory.standing, answer.report.servers.own_id)
     })?;
+    let name = server_name(newest.report.servers.own_id);
     if newest.status.incarnation != own.incarnation {
-        let name = server_name(newest.report.servers.own_id);
         return Some(format!("see the log of {name}, which has the newest data"));
     }
-    let recover = paths.command(&format!("recover --data-dir {} --yes", quote(&paths.node_dir)));
     Some(format!(
-        "stop this node, run {recover}, and start it again. That can lose the latest writes. The \
-         other servers then join if they have no data, so move away any copies that they have"
+        "stop this node, run {}, and start it again: {name} has the newest data. That can lose the \
+         latest writes. The other servers then join it",
+        paths.recover_command()
     ))
+}
+
+/// Why a node does not elect one of the servers that run.
+pub(crate) fn describe_missing_writes(id: u32) -> String {
+    format!(
+        "{} has the newest data, with acknowledged writes that this server lacks. Start it if it \
+         is down, and see its log. If it is lost for good, restart this node",
+        server_name(id)
+    )
+}
+
+/// Why a node does not run with the data of an ensemble that the server `id` has replaced.
+pub(crate) fn describe_replacement(id: u32, paths: &ServerPaths) -> String {
+    let name = server_name(id);
+    format!(
+        "{name} has the newest data: `recover` or `restore` has replaced this server's ensemble. \
+         This server may have writes that the new one lacks. To join without them, stop this node, \
+         run {}, and start it again. To undo the replacement, do that on {name} instead",
+        paths.move_command()
+    )
 }
 
 /// Why a server that has no data, or acts as if it had none, has not been added yet.
@@ -307,7 +378,9 @@ pub(crate) fn describe_waiting(own: &Answer, survey: &Survey, paths: &ServerPath
     let Some(leader) = survey.leader(None).or_else(follower) else {
         let others =
             survey.answers.values().filter(|it| it.report.servers.own_id != servers.own_id);
-        let has_data = others.clone().any(|it| it.is_member() || it.report.inventory.is_some());
+        let has_data = others
+            .clone()
+            .any(|it| it.is_member() || it.report.inventory.is_some() || it.report.log.is_some());
         return match survey.memberships().next() {
             Some(members) => describe_lost_quorum(&own.status, members, survey, servers, paths)
                 .unwrap_or_else(|| describe_missing_leader(own, paths)),

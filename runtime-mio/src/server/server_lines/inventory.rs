@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use zabkeeper_core::store::{ImportedLifetime, Store};
 use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Txid};
-use zabkeeper_core::zab::{Membership, Status};
+use zabkeeper_core::zab::{JournalState, Membership, Status};
 
 /// How a directory relates to the `myid` and the lines with which its node starts. Of equally new
 /// copies of a directory, the one with the highest standing runs.
@@ -37,6 +37,66 @@ impl Usage {
         let has_writes = !tree.is_empty() || is_root_changed || tree.access().user_count() > 0;
         Self { has_writes, keys: Some(tree.len().saturating_sub(1) as u64) }
     }
+}
+
+/// What the event loop tells the reconciler.
+pub(crate) struct NodeState {
+    pub(crate) status: Status,
+    pub(crate) usage: Usage,
+    pub(crate) outdated_members: Vec<NodeId>,
+}
+
+/// How far a server's log reaches. Unlike an [`Inventory`], this is known without loading the tree.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct LogSummary {
+    pub(crate) cluster: u64,
+    pub(crate) directory: u64,
+    pub(crate) is_voter: bool,
+    pub(crate) epoch: u64,
+    pub(crate) revision: u64,
+    /// An epoch and a counter.
+    pub(crate) last: [u64; 2],
+    pub(crate) committed: [u64; 2],
+}
+
+impl LogSummary {
+    pub(crate) fn of_journal(
+        node: NodeId,
+        directory: Incarnation,
+        members: &Membership,
+        journal: &JournalState,
+    ) -> Option<Self> {
+        let last = journal.log.last();
+        Some(Self {
+            cluster: members.cluster()?.get(),
+            directory: directory.get(),
+            is_voter: members.is_voter(node),
+            epoch: journal.current.max(last.txid.epoch()).get(),
+            revision: last.revision.get(),
+            last: to_pair(last.txid),
+            committed: to_pair(journal.committed.max(journal.log.base().at.txid)),
+        })
+    }
+
+    pub(crate) fn of_running_node(status: &Status, cluster: u64) -> Self {
+        Self {
+            cluster,
+            directory: status.incarnation.get(),
+            is_voter: status.membership.is_voter(status.node),
+            epoch: status.current.get(),
+            revision: status.revision.get(),
+            last: to_pair(status.last),
+            committed: to_pair(status.committed),
+        }
+    }
+}
+
+const fn to_pair(txid: Txid) -> [u64; 2] {
+    [txid.epoch().get(), txid.counter()]
+}
+
+pub(crate) fn to_txid([epoch, counter]: [u64; 2]) -> Txid {
+    Txid::new(Epoch::new(epoch), counter).unwrap_or(Txid::ZERO)
 }
 
 /// How far the writes to a tree reach. Unlike the end of the log, this does not advance when a

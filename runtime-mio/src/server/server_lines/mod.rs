@@ -7,6 +7,7 @@ pub(super) mod advice;
 pub(super) mod effect;
 pub(super) mod inventory;
 pub(super) mod native_ports;
+pub(super) mod newer_data;
 pub(super) mod old_directory;
 pub(super) mod planner;
 pub(super) mod poller;

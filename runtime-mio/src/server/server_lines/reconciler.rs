@@ -5,11 +5,12 @@
 
 use super::advice::{
     ServerPaths, describe_differences, describe_lost_quorum, describe_missing_majority,
-    describe_other_ensembles,
+    describe_missing_writes, describe_other_ensembles,
 };
 use super::effect::Effect;
-use super::inventory::{Inventory, Usage};
+use super::inventory::{Inventory, LogSummary, NodeState};
 use super::native_ports::NativePorts;
+use super::newer_data::ListedLogs;
 use super::planner::{Change, Planner, is_planned_change};
 use super::poller::{MIN_POLL_INTERVAL, PollResult, PollResults};
 use super::readiness::{is_becoming_voter, is_superseded, may_rejoin};
@@ -20,7 +21,8 @@ use super::stored::{HOST_FILE, UNCONFIRMED_FILE, VOTERS_FILE};
 use super::survey::{Answer, Survey};
 use super::target::differing_lines;
 use super::verdict::{has_listed_majority, must_step_back};
-use crate::engine::published::{PublishedState, Readiness};
+use crate::backup::RestorePoint;
+use crate::engine::published::{PublishedState, Readiness, RequiredLog};
 use log::Level;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +56,7 @@ pub(super) enum Action {
     SetDataAside,
     Locate(BTreeMap<NodeId, Member>),
     Redirect(Arc<Membership>),
+    RequireTxid(Txid),
     KeepAllSessionsAlive,
     KeepImportedSessionsAlive,
     Submit(Change),
@@ -68,6 +71,7 @@ pub(super) struct Reconciler {
     pub(super) paths: ServerPaths,
     pub(super) first_members: Option<Arc<Membership>>,
     pub(super) stored_host: Option<String>,
+    pub(super) restore: Option<RestorePoint>,
     pub(super) awaits_majority: bool,
     /// True if this node has converted ZooKeeper's data, and some voters may still lack it.
     pub(super) is_taking_over: bool,
@@ -76,6 +80,9 @@ pub(super) struct Reconciler {
     now: Duration,
     actions: Vec<Action>,
     inventory: Option<Inventory>,
+    log: Option<LogSummary>,
+    required_log: RequiredLog,
+    outdated_members: Vec<u32>,
     has_stepped_back: bool,
     readiness: Readiness,
     settling_since: Duration,
@@ -100,19 +107,30 @@ impl Reconciler {
     pub(super) fn new(servers: ServerList, paths: ServerPaths, start: &PublishedState) -> Self {
         let (first_members, readiness) = (start.first_members.clone(), Readiness::Undecided);
         let (has_writes, has_moved) = (start.has_writes, start.allowed_addresses.is_some());
-        Self { servers, paths, first_members, has_writes, has_moved, readiness, ..Self::default() }
+        Self {
+            servers,
+            paths,
+            first_members,
+            has_writes,
+            has_moved,
+            readiness,
+            required_log: start.required_log,
+            ..Self::default()
+        }
     }
 
     pub(super) fn step(
         &mut self,
         now: Duration,
-        status: &Status,
-        mut usage: Usage,
+        node: &NodeState,
         results: &PollResults,
     ) -> Vec<Action> {
         self.now = now;
+        let (status, mut usage) = (&node.status, node.usage);
+        self.outdated_members = node.outdated_members.iter().map(|node| node.get()).collect();
         usage.has_writes |= self.has_writes;
         self.inventory = Inventory::of_running_node(status, self.first_members.as_deref(), usage);
+        self.log = self.inventory.map(|own| LogSummary::of_running_node(status, own.cluster));
         self.observe(status);
         let is_settled = status.role.is_serving()
             && self.readiness == Readiness::Ready
@@ -185,7 +203,15 @@ impl Reconciler {
     }
 
     fn report(&self, warnings: Vec<String>) -> Report {
-        Report { warnings, inventory: self.inventory, ..Report::new(&self.servers, Stage::Member) }
+        Report {
+            warnings,
+            inventory: self.inventory,
+            log: self.log,
+            outdated_members: self.outdated_members.clone(),
+            restore: self.restore,
+            is_restore_active: !self.awaits_majority,
+            ..Report::new(&self.servers, Stage::Member)
+        }
     }
 
     fn observe(&mut self, status: &Status) {
@@ -199,6 +225,10 @@ impl Reconciler {
             self.save_addresses(status);
         }
         self.has_served |= status.role.is_serving();
+        if self.has_served {
+            // The node now has its leader's log, and the election's own rules protect that.
+            self.require(RequiredLog::default());
+        }
         let leads = status.role == RoleStatus::Leading { established: true };
         self.leading_since = leads.then(|| self.leading_since.unwrap_or(self.now));
     }
@@ -250,6 +280,35 @@ impl Reconciler {
         }
     }
 
+    fn require(&mut self, required: RequiredLog) {
+        if mem::replace(&mut self.required_log, required).txid() != required.txid() {
+            self.actions.push(Action::RequireTxid(required.txid()));
+        }
+    }
+
+    /// Returns a warning if only a silent server has the entries that a leader needs.
+    fn compare_data(&mut self, node: NodeId, survey: &Survey) -> Option<String> {
+        let logs = ListedLogs::find(self.log?, self.restore, &self.servers, survey);
+        let is_replaced =
+            logs.successor().is_some_and(|server| server.answer.report.is_restore_active);
+        let has_rival = !logs.prevails() && must_step_back(&self.inventory?, &self.servers, survey);
+        if !self.has_stepped_back && (is_replaced || has_rival) {
+            self.step_back(node);
+        }
+        if self.has_served {
+            return None;
+        }
+        let mut required = self.required_log;
+        logs.update(node, &mut required);
+        // A server that cannot be elected must not block the others with uncommitted entries.
+        if self.now >= SETTLE_TIMEOUT {
+            required.last = Txid::ZERO;
+        }
+        self.require(required);
+        (survey.is_complete && logs.lack(required.committed))
+            .then(|| describe_missing_writes(required.server_id))
+    }
+
     fn step_back(&mut self, node: NodeId) {
         let text = "a listed server has the data of another ensemble, so this node stops serving, \
                     and starts again to compare the two";
@@ -272,10 +331,8 @@ impl Reconciler {
                 self.actions.push(Action::Redirect(newer));
             }
             warnings.extend(describe_other_ensembles(own, &self.servers, survey));
-            if !self.has_stepped_back && must_step_back(own, &self.servers, survey) {
-                self.step_back(status.node);
-            }
         }
+        warnings.extend(self.compare_data(status.node, survey));
         if self.has_stepped_back {
             return;
         }

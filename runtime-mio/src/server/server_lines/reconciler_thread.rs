@@ -10,6 +10,7 @@ use super::report::ServerList;
 use super::stored::{self, HOST_FILE, VOTERS_FILE};
 use super::trusted_hosts::{EnsembleHosts, trust_lines};
 use crate::admin_client::AdminClient;
+use crate::backup::RESTORE_POINT_FILE;
 use crate::config::request_hosts::HostPattern;
 use crate::engine::exit_reason::ExitReason;
 use crate::engine::handle::EngineRequest;
@@ -47,6 +48,7 @@ impl ReconcilerThread {
         reconciler.awaits_majority = published.awaits_majority();
         reconciler.is_taking_over = dir.join(VOTERS_FILE).exists();
         reconciler.stored_host = stored::read(dir, HOST_FILE).ok().flatten();
+        reconciler.restore = stored::read(dir, RESTORE_POINT_FILE)?;
         let driver = Driver {
             reconciler,
             poller: Poller::new(node_connector(handle.tls())),
@@ -94,19 +96,20 @@ impl Driver {
     fn run(mut self, mut reloader: Option<Reloader>) -> Self {
         let first_members = self.reconciler.first_members.as_deref();
         let mut hosts = EnsembleHosts::new(first_members, Instant::now());
-        while let Ok((status, usage)) = self.handle.status_and_usage() {
+        while let Ok(node) = self.handle.node_state() {
+            let status = &node.status;
             if let Some(reloader) = &mut reloader {
                 self.maybe_reload(reloader);
             }
             if let Some(tls) = self.handle.tls() {
-                hosts.update(&status, &self.poller.results.survey(), Instant::now());
+                hosts.update(status, &self.poller.results.survey(), Instant::now());
                 tls.set_server_hosts(HostSource::Members, hosts.hosts());
                 trust_lines(Some(tls), &self.reconciler.servers);
             }
             let pending = Record::read(&status.membership).unwrap_or_default().pending;
             self.handle.published().lock().pending_line_count = pending.len();
             let now = self.started_at.elapsed();
-            for action in self.reconciler.step(now, &status, usage, &self.poller.results) {
+            for action in self.reconciler.step(now, &node, &self.poller.results) {
                 // Without the change of a file, the next start comes to the same result.
                 if let Err(error) = self.perform(action) {
                     log::warn!("{}: {error}", status.node);
@@ -142,6 +145,7 @@ impl Driver {
             Action::SetDataAside => old_directory::begin(dir)?,
             Action::Locate(members) => send_to_engine(EngineRequest::Located(members)),
             Action::Redirect(members) => send_to_engine(EngineRequest::Redirect(members)),
+            Action::RequireTxid(txid) => send_to_engine(EngineRequest::RequireTxid(txid)),
             Action::KeepAllSessionsAlive => send(LoopRequest::KeepAllSessionsAlive),
             Action::KeepImportedSessionsAlive => send(LoopRequest::KeepImportedSessionsAlive),
             Action::Submit(change) => {

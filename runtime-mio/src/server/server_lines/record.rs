@@ -168,7 +168,11 @@ pub(crate) fn config_with_members(
     directories: &BTreeMap<u32, u64>,
 ) -> ServerConfig {
     let is_missing = |id: &u32| *id != servers.own_id && !directories.contains_key(id);
-    let pending = servers.lines.keys().copied().filter(is_missing).collect();
+    let mut pending: BTreeSet<_> = servers.lines.keys().copied().filter(is_missing).collect();
+    // An observer that has the newest data votes until the others have joined.
+    if servers.own_line().is_some_and(|line| line.is_observer) {
+        pending.insert(servers.own_id);
+    }
     let record = Record { lines: servers.lines.clone(), pending };
     let mut members = BTreeMap::new();
     for (id, line) in servers.others() {

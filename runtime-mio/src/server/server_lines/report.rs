@@ -1,6 +1,7 @@
 //! What the nodes that run from one `zoo.cfg` tell each other. It travels as JSON in their status.
 
-use super::inventory::Inventory;
+use super::inventory::{Inventory, LogSummary};
+use crate::backup::RestorePoint;
 use crate::engine::published::Published;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -234,6 +235,13 @@ pub(crate) struct Report {
     pub(crate) has_lost_data: bool,
     /// True while the node contacts only the addresses in its own lines.
     pub(crate) has_moved: bool,
+    /// `None` without data, and for a clone. Release 0.6.0 lacks this field, and the following ones.
+    pub(crate) log: Option<LogSummary>,
+    /// The members whose votes the node ignores, because their directories are old copies.
+    pub(crate) outdated_members: Vec<u32>,
+    pub(crate) restore: Option<RestorePoint>,
+    /// True if the restored ensemble has run with the node's lines.
+    pub(crate) is_restore_active: bool,
 }
 
 /// The origin in the JSON of a node's report.

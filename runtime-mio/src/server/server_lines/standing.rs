@@ -1,7 +1,7 @@
 //! Compares a data directory with the `myid` and the lines with which its node starts. People copy
 //! directories, so the id of a directory alone does not make its node a member.
 
-use super::inventory::{Inventory, LastWrite, Standing, Usage};
+use super::inventory::{Inventory, LastWrite, LogSummary, Standing, Usage};
 use super::record::Record;
 use super::report::{ServerLine, ServerList};
 use super::target::differing_lines;
@@ -13,6 +13,8 @@ use zabkeeper_core::zab::{Member, Membership};
 #[derive(Clone, Debug)]
 pub(crate) struct StoredMember {
     pub(crate) node: NodeId,
+    /// `None` if the ensemble has not formed.
+    pub(crate) log: Option<LogSummary>,
     /// The newest members, which may be uncommitted.
     pub(crate) members: Arc<Membership>,
     /// The members with which the directory was created. They still have the node's name and
@@ -91,7 +93,7 @@ impl StoredMember {
         if has_new_lines { Standing::NewLines } else { Standing::Recorded }
     }
 
-    /// False if the node can start at once, because the other voters of its ensemble must consent.
+    /// False if the node needs no inventory, because the other voters of its ensemble must consent.
     pub(crate) fn must_be_judged(&self, servers: &ServerList) -> bool {
         let lists_others = servers.other_voters().next().is_some();
         match self.standing(servers) {

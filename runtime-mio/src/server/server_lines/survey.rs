@@ -1,6 +1,6 @@
 //! The latest answers of the servers. Each may be outdated.
 
-use super::inventory::{Inventory, Usage};
+use super::inventory::{Inventory, LogSummary, Usage};
 use super::record::Record;
 use super::report::{Report, ServerLine, ServerList, Stage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,13 @@ impl Answer {
         self.report
             .inventory
             .or_else(|| Inventory::of_running_node(&self.status, None, Usage::UNKNOWN))
+    }
+
+    pub(crate) fn log(&self) -> Option<LogSummary> {
+        if !self.is_member() {
+            return self.report.log;
+        }
+        Some(LogSummary::of_running_node(&self.status, self.inventory()?.cluster))
     }
 
     pub(crate) fn leads(&self) -> bool {

@@ -146,7 +146,7 @@ fn conflict(one: &Inventory, other: &Inventory) -> bool {
 }
 
 /// A line with a wrong host may lead to an ensemble that has nothing to do with this server.
-fn lists_server(answer: &Answer, servers: &ServerList) -> bool {
+pub(super) fn lists_server(answer: &Answer, servers: &ServerList) -> bool {
     let lines = answer.report.servers.lines.get(&servers.own_id).zip(servers.own_line());
     lines.is_some_and(|(there, here)| there.matches(here))
 }

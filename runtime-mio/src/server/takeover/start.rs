@@ -3,7 +3,7 @@
 use super::own_host::OwnHost;
 use super::room;
 use super::startup::{Action, DataDir, Startup};
-use crate::backup::StoppedNode;
+use crate::backup::{RESTORE_POINT_FILE, StoppedNode};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::engine::address_change;
 use crate::engine::join::listener::JoinListener;
@@ -12,7 +12,7 @@ use crate::engine::published::Published;
 use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
 use crate::server::server_lines::advice::ServerPaths;
-use crate::server::server_lines::inventory::{Inventory, LastWrite, Usage};
+use crate::server::server_lines::inventory::{Inventory, LastWrite, LogSummary, Usage};
 use crate::server::server_lines::old_directory;
 use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
 use crate::server::server_lines::record::config_with_members;
@@ -72,7 +72,8 @@ pub fn prepare(
         startup: Startup::new(servers.clone(), paths.clone(), dir),
         config: options.node_mut(),
         files,
-        poller: Poller::for_lines(node_connector(sockets.tls.as_ref()), servers),
+        on_wait: &on_wait,
+        poller: Poller::new(node_connector(sockets.tls.as_ref())),
         published: sockets.published.clone(),
         tls: sockets.tls.clone(),
         admission: None,
@@ -80,9 +81,6 @@ pub fn prepare(
         started_at: Instant::now(),
     };
     let mut action = driver.run(None)?;
-    if !matches!(action, Action::StopListening) {
-        on_wait();
-    }
     if matches!(action, Action::Listen) {
         let listener = JoinListener::without_identity(&sockets, driver.config)?;
         action = listener.serve_during(|| driver.run(None))?;
@@ -98,13 +96,14 @@ pub fn prepare(
         };
     }
     while !matches!(driver.run(None)?, Action::Start) {}
-    let Startup { servers: filled, dir, inputs, .. } = driver.startup;
+    let Startup { servers: filled, dir, inputs, required_log, .. } = driver.startup;
     *servers = filled;
     let members = dir.member.map_or(driver.config.membership.clone(), |member| member.members);
     trust_lines(sockets.tls.as_ref(), servers);
     trust_members(sockets.tls.as_ref(), [members.as_ref()]);
     sockets.published.lock().first_members = Some(members);
     sockets.published.lock().has_writes = inputs.inventory.is_some_and(|own| own.has_writes);
+    sockets.published.lock().required_log = required_log;
     Ok(sockets)
 }
 
@@ -112,6 +111,7 @@ struct Driver<'a> {
     startup: Startup,
     config: &'a mut ServerConfig,
     files: &'a mut dyn ZooKeeperFiles,
+    on_wait: &'a dyn Fn(),
     poller: Poller,
     published: Published,
     tls: Option<NodeTls>,
@@ -131,6 +131,10 @@ impl Driver<'_> {
             match (action, node.as_deref_mut()) {
                 (Action::Effect(effect), _) => effect.perform(dir, &self.published)?,
                 (Action::Poll { asks_endpoints }, _) => self.poll(node.as_deref(), asks_endpoints),
+                (Action::BeginWaiting, _) => {
+                    (self.on_wait)();
+                    self.poller = Poller::for_lines(node_connector(self.tls.as_ref()), servers);
+                }
                 (Action::UseOwnLine, _) => use_own_line(self.config, servers),
                 (Action::ReadInventory, _) => {
                     self.startup.inputs.inventory = read_inventory(dir, &self.startup)?;
@@ -174,12 +178,18 @@ impl Driver<'_> {
         let interval = interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         let endpoints = node.filter(|_| asks_endpoints).map(JoiningNode::other_endpoints);
         self.poller.probes = self.startup.probes();
-        self.poller.update(endpoints.unwrap_or_default(), |_| interval, MIN_POLL_INTERVAL);
+        let lines = self.startup.servers.other_addresses().into_iter();
+        self.poller.update(
+            lines.chain(endpoints.unwrap_or_default()),
+            |_| interval,
+            MIN_POLL_INTERVAL,
+        );
         let survey = self.poller.results.survey();
         // The leader, which must ask this node before it adds it, may be missing from its lines.
         trust_members(self.tls.as_ref(), survey.memberships().map(Arc::as_ref));
         self.admission = survey.memberships().find_map(|members| node?.find_admission(members));
-        self.startup.inputs.is_admitted = self.admission.is_some();
+        self.startup.inputs.admitted_to =
+            self.admission.as_ref().and_then(|admission| admission.members.cluster());
         if self.startup.inputs.scanned.is_some() {
             self.startup.inputs.room = room::measure(self.config);
         }
@@ -215,7 +225,8 @@ fn read_data_dir(
         host = stored::read(dir, stored::HOST_FILE)?.map(|host| OwnHost { host, ports });
     }
     let has_zookeeper_data = !has_fence && !files.is_empty()?;
-    Ok(DataDir { member, promise, host, has_fence, has_zookeeper_data })
+    let restore = stored::read(dir, RESTORE_POINT_FILE)?;
+    Ok(DataDir { member, promise, host, restore, has_fence, has_zookeeper_data })
 }
 
 /// `None` if the directory has no data. Removes the journal of a node that never was a member.
@@ -224,9 +235,16 @@ fn read_member(dir: &Path) -> Result<Option<StoredMember>, OpenError> {
         return Ok(None);
     }
     let offline = OfflineDir::open(dir)?;
+    let (identity, members) = (offline.identity, offline.newest_members());
     let member = StoredMember {
-        node: offline.identity.node,
-        members: offline.newest_members(),
+        node: identity.node,
+        log: LogSummary::of_journal(
+            identity.node,
+            identity.incarnation,
+            &members,
+            &offline.journal_state,
+        ),
+        members,
         first_members: offline.initial_membership.clone(),
         last_addr: address_change::read_addresses(dir)
             .map(|addresses| addresses.get(Addresses::MESSAGE).to_owned()),

@@ -2,10 +2,12 @@
 
 use super::decision::{self, Directories, Takeover};
 use super::own_host::OwnHost;
-use crate::engine::published::Readiness;
+use crate::backup::{RESTORE_POINT_FILE, RestorePoint};
+use crate::engine::published::{Readiness, RequiredLog};
 use crate::server::server_lines::advice::{self, ServerPaths};
 use crate::server::server_lines::effect::Effect;
-use crate::server::server_lines::inventory::{Inventory, Standing};
+use crate::server::server_lines::inventory::{Inventory, LogSummary, Standing, to_txid};
+use crate::server::server_lines::newer_data::ListedLogs;
 use crate::server::server_lines::poller::{PollResult, PollResults};
 use crate::server::server_lines::readiness::replaces_voter;
 use crate::server::server_lines::report::{
@@ -14,17 +16,19 @@ use crate::server::server_lines::report::{
 use crate::server::server_lines::standing::StoredMember;
 use crate::server::server_lines::stored;
 use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::server_lines::verdict::{Verdict, judge};
+use crate::server::server_lines::verdict::{Obstacle, Verdict, judge};
 use log::Level;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
-use zabkeeper_core::types::Incarnation;
+use zabkeeper_core::types::{ClusterId, Incarnation};
 use zabkeeper_core::zab::{Addresses, Probe, SenderRecord, Status};
 
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// Silent servers delay a member by this time. With the last poll, that is less than a second.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
 /// The network of a new machine may come up late. So an empty server that misses another voter
 /// concludes only after this time that it is the first one. Common liveness probes allow for that.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +39,7 @@ pub(crate) struct DataDir {
     pub(crate) member: Option<StoredMember>,
     pub(crate) promise: Option<Ballot>,
     pub(crate) host: Option<OwnHost>,
+    pub(crate) restore: Option<RestorePoint>,
     pub(crate) has_fence: bool,
     /// True if ZooKeeper has files, and no fence.
     pub(crate) has_zookeeper_data: bool,
@@ -45,7 +50,8 @@ pub(crate) struct DataDir {
 pub(crate) struct Inputs {
     /// Has the id of the directory under which an ensemble can add the server.
     pub(crate) identity: Option<Status>,
-    pub(crate) is_admitted: bool,
+    /// The ensemble that has added the server.
+    pub(crate) admitted_to: Option<ClusterId>,
     pub(crate) inventory: Option<Inventory>,
     pub(crate) scanned: Option<StoredData>,
     pub(crate) room: DataSize,
@@ -55,16 +61,23 @@ pub(crate) struct Inputs {
 
 pub(crate) enum Action {
     Effect(Effect),
+    /// Tell the supervisor that the start may take long, and test all ports from now on.
+    BeginWaiting,
     Listen,
     ListenWithIdentity,
     StopListening,
-    Poll { asks_endpoints: bool },
+    Poll {
+        asks_endpoints: bool,
+    },
     UseOwnLine,
     ReadInventory,
     ScanFiles,
     CheckFilesUnchanged,
     CreateFence,
-    Convert { voters: Directories, members: Directories },
+    Convert {
+        voters: Directories,
+        members: Directories,
+    },
     FinishConversion,
     DiscardConversion,
     AddLearner,
@@ -79,6 +92,8 @@ enum Phase {
     #[default]
     New,
     FindingHost,
+    /// A member collects the positions of the other servers until this time.
+    AskingServers(Duration),
     ReadingData,
     ComparingData,
     /// The server may belong to a running ensemble, of which only an observer answers.
@@ -104,6 +119,12 @@ pub(crate) struct Startup {
     pub(crate) servers: ServerList,
     pub(crate) dir: DataDir,
     pub(crate) inputs: Inputs,
+    pub(crate) required_log: RequiredLog,
+    /// The server that has replaced this one's ensemble. Its silence does not undo that.
+    successor: Option<u32>,
+    /// True if another ensemble has served before this restored one has run. The restore may then
+    /// be a mistake, so it must not take effect merely because the others elect a new leader.
+    is_restore_suspended: bool,
     paths: ServerPaths,
     phase: Phase,
     content: Content,
@@ -116,7 +137,9 @@ pub(crate) struct Startup {
 }
 
 impl Startup {
-    pub(crate) fn new(servers: ServerList, paths: ServerPaths, dir: DataDir) -> Self {
+    pub(crate) fn new(servers: ServerList, paths: ServerPaths, mut dir: DataDir) -> Self {
+        let cluster = dir.member.as_ref().and_then(|member| Some(member.log?.cluster));
+        dir.restore = dir.restore.filter(|point| cluster == Some(point.cluster));
         Self { servers, paths, dir, ..Self::default() }
     }
 
@@ -132,12 +155,13 @@ impl Startup {
     }
 
     fn step(&mut self, results: &PollResults, survey: &Survey) {
-        if !matches!(self.phase, Phase::New | Phase::ReadingData) {
+        if !matches!(self.phase, Phase::New | Phase::AskingServers(_) | Phase::ReadingData) {
             self.update_readiness(results, survey);
         }
         match mem::take(&mut self.phase) {
             Phase::New => self.begin(survey),
             Phase::FindingHost => self.find_host(results, survey),
+            Phase::AskingServers(deadline) => self.ask_servers(deadline, survey),
             Phase::ReadingData => self.on_data_read(),
             Phase::LookingForEnsemble(takeover) if !survey.is_complete && !self.is_outdated() => {
                 self.poll(Phase::LookingForEnsemble(takeover));
@@ -145,14 +169,16 @@ impl Startup {
             Phase::LookingForEnsemble(takeover) | Phase::TakingOver(takeover) => {
                 self.take_over(takeover, results, survey);
             }
-            Phase::ComparingData | Phase::Joining if self.inputs.is_admitted => self.join(survey),
+            Phase::ComparingData | Phase::Joining if self.inputs.admitted_to.is_some() => {
+                self.join(survey)
+            }
             Phase::ComparingData => self.compare_data(survey),
             Phase::Joining => self.ask_for_admission(survey),
         }
     }
 
     fn begin(&mut self, survey: &Survey) {
-        let DataDir { ref member, ref host, promise, has_fence, has_zookeeper_data } = self.dir;
+        let DataDir { ref member, ref host, promise, has_fence, has_zookeeper_data, .. } = self.dir;
         // A node without data asks again, because a wrong line may have been corrected.
         if let (Some(member), Some(host)) = (member, host)
             && !self.servers.has_own_host()
@@ -164,7 +190,13 @@ impl Startup {
         let has_host = self.servers.has_own_host();
         self.content = match member {
             Some(member) if has_host && !member.must_be_judged(&self.servers) => {
-                return self.start(survey);
+                if self.servers.others().next().is_none() {
+                    return self.start(survey);
+                }
+                self.emit(Effect::SetReadiness(Readiness::Loading));
+                self.emit(Effect::Publish(self.report(Stage::Starting).into()));
+                self.actions.push_back(Action::Listen);
+                return self.poll(Phase::AskingServers(self.now + ANSWER_TIMEOUT));
             }
             // Until it knows its host, a server with another `myid` may turn out to have a copy.
             Some(member) if member.has_other_myid(&self.servers) => Content::Empty,
@@ -172,14 +204,74 @@ impl Startup {
             None if !has_fence && !has_zookeeper_data => Content::Empty,
             _ => Content::Data,
         };
-        let must_ask = self.is_voter() && self.servers.others().next().is_some();
-        let readiness = if must_ask { Readiness::Undecided } else { Readiness::Ready };
-        self.emit(Effect::SetReadiness(readiness));
+        self.begin_waiting();
         self.emit(Effect::Publish(self.report(Stage::Starting).into()));
         if self.dir.member.is_some() || !has_host {
             self.actions.push_back(Action::Listen);
         }
         if has_host { self.read_data(survey) } else { self.poll(Phase::FindingHost) }
+    }
+
+    fn begin_waiting(&mut self) {
+        let must_ask = self.is_voter() && self.servers.others().next().is_some();
+        let readiness = if must_ask { Readiness::Undecided } else { Readiness::Ready };
+        self.emit(Effect::SetReadiness(readiness));
+        self.actions.push_back(Action::BeginWaiting);
+    }
+
+    fn ask_servers(&mut self, deadline: Duration, survey: &Survey) {
+        let Some(logs) = self.compare_logs(survey) else { return self.start(survey) };
+        let has_leader = logs.same_ensemble.iter().any(|server| server.answer.leads());
+        let has_all = self.servers.others().all(|(_, line)| survey.at_line(line).is_some());
+        if self.successor.is_some()
+            || logs.has_serving_rival(&self.servers)
+            || self.leads_without_writes()
+        {
+            self.begin_waiting();
+            self.actions.extend([Action::ReadInventory, Action::ListenWithIdentity]);
+            self.phase = Phase::ReadingData;
+        } else if has_leader || has_all || self.now >= deadline {
+            self.start(survey);
+        } else {
+            self.poll(Phase::AskingServers(deadline));
+        }
+    }
+
+    fn compare_logs<'a>(&mut self, survey: &'a Survey) -> Option<ListedLogs<'a>> {
+        let member = self.dir.member.as_ref()?;
+        let logs = ListedLogs::find(member.log?, self.dir.restore, &self.servers, survey);
+        logs.update(member.node, &mut self.required_log);
+        let is_silent = |id: &u32| {
+            self.servers.lines.get(id).is_some_and(|line| survey.at_line(line).is_none())
+        };
+        self.successor =
+            logs.successor().map(|server| server.id).or(self.successor.filter(is_silent));
+        let mut others = logs.other_ensembles.iter();
+        self.is_restore_suspended = self.dir.restore.is_some()
+            && member.is_sole_voter()
+            && !self.is_restore_active()
+            && others.any(|server| {
+                server.answer.status.role.is_serving()
+                    || (self.is_restore_suspended && server.answer.report.stage != Stage::Joining)
+            });
+        Some(logs)
+    }
+
+    /// A sole voter needs no election, so it must not start at all if it lacks committed entries.
+    fn leads_without_writes(&self) -> bool {
+        let Some(member) = &self.dir.member else { return false };
+        let is_behind = |log: LogSummary| to_txid(log.last) < self.required_log.committed;
+        member.is_sole_voter() && member.log.is_some_and(is_behind)
+    }
+
+    fn is_restore_active(&self) -> bool {
+        let (Some(member), Some(restore)) = (&self.dir.member, self.dir.restore) else {
+            return false;
+        };
+        // The command itself has used the epoch after that of the source.
+        let has_run =
+            member.log.is_some_and(|log| log.epoch.saturating_sub(1) > restore.source_epoch);
+        has_run && !member.awaits_majority(&self.servers)
     }
 
     fn find_host(&mut self, results: &PollResults, survey: &Survey) {
@@ -201,8 +293,8 @@ impl Startup {
         self.phase = Phase::ReadingData;
         if let Some(member) = &self.dir.member {
             // Only a configuration in JSON leaves a directory whose ensemble has not formed.
-            if !member.must_be_judged(&self.servers) || member.members.cluster().is_none() {
-                return self.start(survey);
+            if !member.must_be_judged(&self.servers) || member.log.is_none() {
+                return self.ask_servers(self.now + ANSWER_TIMEOUT, survey);
             }
             if member.standing(&self.servers) == Standing::Copy {
                 let text = advice::describe_copy(member, &self.servers, &self.paths);
@@ -248,7 +340,7 @@ impl Startup {
         }
         takeover.set_room(self.inputs.room);
         let mut decision = decision::Action::Join;
-        let is_admitted = takeover.offer().promise.is_some() && self.inputs.is_admitted;
+        let is_admitted = takeover.offer().promise.is_some() && self.inputs.admitted_to.is_some();
         if !self.is_outdated() && !is_admitted {
             decision = takeover.step(&results.peers(&self.servers));
             self.emit(Effect::Publish(self.report(Stage::Offering(takeover.offer())).into()));
@@ -303,15 +395,37 @@ impl Startup {
     }
 
     fn compare_data(&mut self, survey: &Survey) {
-        let Some(own) = self.inputs.inventory else { return self.start(survey) };
-        match judge(&own, &self.servers, survey) {
-            Verdict::Run => self.start(survey),
-            Verdict::Join => self.ask_for_admission(survey),
-            Verdict::Wait(obstacle) => {
-                let text = advice::describe_obstacle(&obstacle, &own, &self.servers, survey);
-                self.wait(Stage::Starting, survey.is_complete.then_some(text));
+        let (Some(own), Some(logs)) = (self.inputs.inventory, self.compare_logs(survey)) else {
+            return self.start(survey);
+        };
+        let may_join = logs.successor().is_some_and(|server| logs.may_join(&server.answer.report));
+        let verdict = match judge(&own, &self.servers, survey) {
+            _ if may_join => Verdict::Join,
+            // An ensemble without writes would otherwise give way to the one that it replaces.
+            Verdict::Join
+                if self.is_restore_active() && logs.same_ensemble.is_empty() && logs.prevails() =>
+            {
+                Verdict::Run
             }
-        }
+            Verdict::Run if self.is_restore_suspended || logs.has_serving_rival(&self.servers) => {
+                Verdict::Wait(Obstacle::OtherEnsemble)
+            }
+            verdict => verdict,
+        };
+        let reason = match (verdict, self.successor) {
+            (Verdict::Join, _) => return self.ask_for_admission(survey),
+            (_, Some(id)) => advice::describe_replacement(id, &self.paths),
+            (Verdict::Run, _) if !self.leads_without_writes() => return self.start(survey),
+            (Verdict::Run, _) => advice::describe_missing_writes(self.required_log.server_id),
+            (Verdict::Wait(obstacle), _) => {
+                let mut text = advice::describe_obstacle(&obstacle, &own, &self.servers, survey);
+                if obstacle == Obstacle::OtherEnsemble && !text.is_empty() {
+                    text += &format!(". For this server, that takes {}", self.paths.move_command());
+                }
+                text
+            }
+        };
+        self.wait(Stage::Starting, (survey.is_complete && !reason.is_empty()).then_some(reason));
     }
 
     fn ask_for_admission(&mut self, survey: &Survey) {
@@ -352,6 +466,14 @@ impl Startup {
         if self.inputs.inventory.take().is_some() {
             self.actions.push_back(Action::SetDataAside);
         }
+        self.required_log = RequiredLog::default();
+        // The operator's choice must outlast the server on which it was made.
+        let mut points = survey.answers.values().filter_map(|answer| answer.report.restore);
+        self.dir.restore =
+            points.find(|point| self.inputs.admitted_to == Some(ClusterId::new(point.cluster)));
+        if let Some(point) = self.dir.restore {
+            self.emit(Effect::WriteFile(RESTORE_POINT_FILE, json!(point)));
+        }
         self.actions.push_back(Action::Join);
         self.start(survey);
     }
@@ -391,7 +513,13 @@ impl Startup {
         // The promise ends first, so that the old files are never offered once the node has run.
         self.emit(Effect::RemoveFile(stored::PROMISE_FILE));
         self.actions.push_back(Action::CreateFence);
-        self.emit(Effect::Publish(Report::new(&self.servers, Stage::Member).into()));
+        if self.dir.restore.is_none() {
+            // A copy can leave the file of another ensemble.
+            self.emit(Effect::RemoveFile(RESTORE_POINT_FILE));
+        }
+        let Report { log, restore, .. } = self.report(Stage::Member);
+        let report = Report { log, restore, ..Report::new(&self.servers, Stage::Member) };
+        self.emit(Effect::Publish(report.into()));
         self.actions.push_back(Action::Start);
     }
 
@@ -419,7 +547,11 @@ impl Startup {
         if !self.is_lost_voter() {
             return Some(true);
         }
-        let has_all_answers = voters.iter().all(|result| result.answer.is_some());
+        // A member that is starting has no inventory, and does not show the members yet.
+        let is_final =
+            |answer: &Answer| answer.report.log.is_none() || answer.inventory().is_some();
+        let has_all_answers =
+            voters.iter().all(|result| result.answer.as_ref().is_some_and(is_final));
         let is_first = has_all_answers || self.now >= SILENCE_TIMEOUT;
         let is_refused = results.iter().any(|result| result.is_refused);
         survey.is_complete.then_some(is_first && !self.is_outdated() && !is_refused)
@@ -484,7 +616,19 @@ impl Startup {
         let inventory = self.inputs.inventory;
         let has_zookeeper_data = self.dir.has_zookeeper_data && inventory.is_none();
         let has_lost_data = self.is_outdated() && inventory.is_none();
-        Report { has_zookeeper_data, has_lost_data, inventory, ..Report::new(&self.servers, stage) }
+        let is_original = |member: &&StoredMember| member.standing(&self.servers) != Standing::Copy;
+        let log = self.dir.member.as_ref().filter(is_original).and_then(|member| member.log);
+        let restore =
+            self.dir.restore.filter(|_| stage != Stage::Joining && !self.is_restore_suspended);
+        Report {
+            has_zookeeper_data,
+            has_lost_data,
+            inventory,
+            log,
+            restore,
+            is_restore_active: self.is_restore_active(),
+            ..Report::new(&self.servers, stage)
+        }
     }
 
     fn poll(&mut self, next: Phase) {

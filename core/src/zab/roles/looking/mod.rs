@@ -73,6 +73,8 @@ pub(crate) struct Looking {
     pub(crate) early_peers: BTreeMap<ConnId, (IdentifiedPeer, Instant)>,
     /// Members that were asked over TCP whether this node belongs to the ensemble.
     membership_queries: BTreeMap<NodeId, MembershipQuery>,
+    /// Members whose latest vote came from an old copy of their disk, or from an earlier process.
+    pub(crate) outdated_members: BTreeSet<NodeId>,
 }
 
 /// The latest vote of another node in this round.
@@ -137,6 +139,7 @@ impl Looking {
             sent_membership_to: BTreeSet::new(),
             early_peers: BTreeMap::new(),
             membership_queries: BTreeMap::new(),
+            outdated_members: BTreeSet::new(),
         };
         looking.begin_voting_if_ready(cx);
         looking
@@ -252,6 +255,7 @@ impl Looking {
             self.answer_challenge(cx, &vote, freshness);
             return Transition::Stay;
         }
+        self.outdated_members.remove(&vote.from);
         self.is_ensemble_formed |= !vote.membership.is_zero();
         match vote.stance {
             PeerState::Looking => self.on_looking_vote(cx, &vote, freshness),

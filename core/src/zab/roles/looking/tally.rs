@@ -81,7 +81,7 @@ impl Looking {
                 })
         };
         let candidates = [self.vote, self_candidate].into_iter().filter(is_electable);
-        candidates.into_iter().find(|candidate| {
+        candidates.filter(|candidate| candidate.txid >= state.required_txid).find(|candidate| {
             let is_leading =
                 self.round_votes.get(&candidate.node).is_some_and(|received| received.is_leading);
             // A candidate that is already claiming an epoch has won the election, even if this node

@@ -1,7 +1,8 @@
 //! The disk and the process of a simulated server. The process is a real replica.
 
+use crate::backup::RESTORE_POINT_FILE;
 use crate::engine::published::{PublishedState, Readiness};
-use crate::server::server_lines::inventory::{Inventory, LastWrite, Usage};
+use crate::server::server_lines::inventory::{Inventory, LastWrite, LogSummary, Usage};
 use crate::server::server_lines::poller::PollResults;
 use crate::server::server_lines::reconciler::Reconciler;
 use crate::server::server_lines::report::{Lines, Report, ServerList};
@@ -88,7 +89,8 @@ impl Disk {
         let host = self.read(HOST_FILE).map(|host| OwnHost { host, ports: self.read(PORTS_FILE) });
         let (member, promise) = (self.stored_member(), self.read(PROMISE_FILE));
         let has_zookeeper_data = !self.has_fence && self.zookeeper.is_some();
-        DataDir { member, promise, host, has_fence: self.has_fence, has_zookeeper_data }
+        let restore = self.read(RESTORE_POINT_FILE);
+        DataDir { member, promise, host, restore, has_fence: self.has_fence, has_zookeeper_data }
     }
 
     pub(super) fn identity(&mut self, unused: Incarnation) -> Status {
@@ -100,9 +102,11 @@ impl Disk {
         let NodeData { identity, first_members, journal, .. } = self.data.as_ref()?;
         let logged = journal.log.membership_at(journal.log.last().txid);
         let is_catching_up = first_members.version() > logged.version();
+        let members = if is_catching_up { first_members.clone() } else { logged };
         Some(StoredMember {
             node: identity.node,
-            members: if is_catching_up { first_members.clone() } else { logged },
+            log: LogSummary::of_journal(identity.node, self.directory, &members, journal),
+            members,
             first_members: first_members.clone(),
             last_addr: self.last_addr.clone(),
             is_unconfirmed: self.files.contains_key(UNCONFIRMED_FILE),
@@ -111,12 +115,7 @@ impl Disk {
 
     pub(super) fn inventory(&self, servers: &ServerList) -> Option<Inventory> {
         let (data, member) = (self.data.as_ref().unwrap(), self.stored_member().unwrap());
-        let mut app = data.load_app();
-        for entry in data.journal.log.entries_after(data.applied.txid) {
-            if let EntryBody::Command(command) = &entry.body {
-                app.apply(entry.position().meta(), command);
-            }
-        }
+        let app = data.newest_state();
         let log_end = (data.journal.current, self.last().txid);
         let count = app.machine().0.len() as i64;
         let last_write = Some(LastWrite { change: count, value: count, ..LastWrite::default() });
@@ -162,13 +161,22 @@ impl NodeData {
 
     /// The data that a takeover converts.
     pub(super) fn converted(node: NodeId, incarnation: Incarnation, initial: &Membership) -> Self {
-        let mut data = Self::joined(node, incarnation, initial);
-        let (mut app, epoch) = (App::empty(), Epoch::new(1));
+        let at = Position { txid: Txid::first(Epoch::new(1)), ..Position::ZERO };
+        Self::restored(node, incarnation, initial, App::empty(), at)
+    }
+
+    pub(super) fn restored(
+        node: NodeId,
+        incarnation: Incarnation,
+        initial: &Membership,
+        mut app: App,
+        at: Position,
+    ) -> Self {
+        let (mut data, epoch) = (Self::joined(node, incarnation, initial), at.txid.epoch());
         app.open_snapshot(ConnId::default());
         data.staged_items = app.read_snapshot(ConnId::default(), usize::MAX).0;
         let mut members = initial.members().clone();
         members.get_mut(&node).unwrap().incarnation = Some(incarnation);
-        let at = Position { txid: Txid::first(epoch), ..Position::ZERO };
         let members = Membership::new(at.txid, ClusterId::new(incarnation.get()), members);
         let membership = Arc::new(members.with_level(SUPPORTED_VERSIONS.newest()));
         for record in [
@@ -184,6 +192,16 @@ impl NodeData {
 
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.journal.log.base().membership.cluster().or(self.first_members.cluster())
+    }
+
+    pub(super) fn newest_state(&self) -> App {
+        let mut app = self.load_app();
+        for entry in self.journal.log.entries_after(self.applied.txid) {
+            if let EntryBody::Command(command) = &entry.body {
+                app.apply(entry.position().meta(), command);
+            }
+        }
+        app
     }
 
     fn load_app(&self) -> App {
@@ -286,7 +304,8 @@ impl Process {
             let own = all.find(|(_, member)| member.incarnation == Some(identity.incarnation))?;
             Some((*own.0, members.clone()))
         });
-        self.startup.inputs.is_admitted = self.admission.is_some();
+        self.startup.inputs.admitted_to =
+            self.admission.as_ref().and_then(|(_, members)| members.cluster());
     }
 
     pub(super) fn answers_imok(&self) -> bool {

@@ -1,6 +1,7 @@
 mod machine;
 mod planner;
 mod process;
+mod restores;
 mod simulation;
 mod takeover;
 mod trusted_hosts;

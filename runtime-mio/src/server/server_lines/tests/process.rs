@@ -3,10 +3,11 @@
 use super::initial_config;
 use super::machine::{Disk, Machine, NodeData, Process, usage_of};
 use super::world::{Checked, PlantedBug::*, STRANGER, TICKS_PER_SECOND, World};
+use crate::backup::RESTORE_POINT_FILE;
 use crate::engine::diagnostics::gate::ready_future_voters;
 use crate::server::server_lines::advice::ServerPaths;
 use crate::server::server_lines::effect::Effect;
-use crate::server::server_lines::inventory::Standing;
+use crate::server::server_lines::inventory::{NodeState, Standing};
 use crate::server::server_lines::planner::{Planner, is_planned_change};
 use crate::server::server_lines::poller::{PollResult, PollResults};
 use crate::server::server_lines::reconciler::{self, Reconciler};
@@ -85,6 +86,7 @@ impl World {
             process.has_written = !matches!(action, Action::Effect(_) | Action::Poll { .. });
             match action {
                 Action::Effect(effect) => self.perform_effect(id, effect),
+                Action::BeginWaiting => process.results = PollResults::default(),
                 Action::Listen => process.is_listening = true,
                 Action::ListenWithIdentity => {
                     (inputs.identity, process.is_listening) = (Some(disk.identity(new_id)), true);
@@ -155,18 +157,23 @@ impl World {
     }
 
     fn start_replica(&mut self, id: u32) -> Checked {
-        let (seed, now) = (self.next_id(), self.now());
+        let (seed, now, bug) = (self.next_id(), self.now(), self.bug);
         let Machine { disk, process, .. } = self.machine(id);
         let process = process.as_mut().unwrap();
-        let Startup { servers, inputs, .. } = mem::take(&mut process.startup);
+        let Startup { servers, inputs, required_log, .. } = mem::take(&mut process.startup);
+        process.published.required_log = required_log;
         process.published.first_members = disk.stored_member().map(|member| member.members);
         process.published.has_writes = inputs.inventory.is_some_and(|own| own.has_writes);
         process.reconciler = Reconciler::new(servers, ServerPaths::default(), &process.published);
         process.reconciler.awaits_majority = process.awaits_majority;
         process.reconciler.is_taking_over = disk.files.contains_key(VOTERS_FILE);
         process.reconciler.stored_host = disk.read(HOST_FILE);
+        process.reconciler.restore = disk.read(RESTORE_POINT_FILE);
         (disk.new_directory, process.results, process.age) = Default::default();
-        let (replica, outputs) = disk.data.as_mut().unwrap().start(seed, now);
+        let (mut replica, outputs) = disk.data.as_mut().unwrap().start(seed, now);
+        if bug != Some(ElectsWithoutAnswers) {
+            replica.require_txid(required_log.txid());
+        }
         process.replica = Some(replica);
         self.perform(id, id, outputs)
     }
@@ -208,11 +215,12 @@ impl World {
         let PollResults(mut old) = mem::take(&mut self.process(id).results);
         for addr in addresses {
             let mut last = old.remove(addr).flatten();
-            if self.rng.random_bool(0.6) {
+            if self.has_prompt_answers || self.rng.random_bool(0.6) {
                 let answer = self.resolve(id, addr).and_then(|to| self.machines[&to].answer());
                 let result = last.insert(PollResult { answer, ..PollResult::default() });
                 // A member that does not know the sender's IP address yet answers only its probes.
-                let is_unknown = !probes.is_empty() && self.rng.random_bool(0.05);
+                let is_unknown =
+                    !probes.is_empty() && !self.has_prompt_answers && self.rng.random_bool(0.05);
                 if let Some(peer) = result.answer.take_if(|peer| is_unknown && peer.is_member()) {
                     let replies = probes.iter().map(|probe| probe.reply(&peer.status));
                     result.probe_replies = replies.collect();
@@ -239,7 +247,10 @@ impl World {
                 let status = replica.status();
                 let voters = ready_future_voters(&status).into_iter().filter(|_| !are_ports_closed);
                 replica.report_reachable(status.membership.version(), voters);
-                reconciler.step(*age, &status, usage_of(replica.app()), results)
+                let mut outdated_members = replica.node().outdated_members();
+                outdated_members.retain(|_| bug != Some(OldCopiesCountAsVoters));
+                let node = NodeState { status, usage: usage_of(replica.app()), outdated_members };
+                reconciler.step(*age, &node, results)
             }
             None => reconciler.step_after_exit(results),
         };
@@ -252,6 +263,8 @@ impl World {
                 (Action::SetDataAside, _) => self.set_aside(id, new_id, "rejoining")?,
                 (Action::Locate(_), _) if bug == Some(NeverLocate) => {}
                 (Action::Locate(members), Some(replica)) => replica.report_located(members),
+                (Action::RequireTxid(_), _) if bug == Some(ElectsWithoutAnswers) => {}
+                (Action::RequireTxid(txid), Some(replica)) => replica.require_txid(txid),
                 (Action::Redirect(members), _) => self.send(id, id, Event::Redirected(members)),
                 (Action::Submit(change), _) if !has_submitted => {
                     if self.submit(id, change.request.clone()) {

@@ -19,12 +19,12 @@ const MAX_EVENTS: u32 = 70;
 const SETTLE_SECONDS: u32 = 120;
 const MIN_VOTERS: usize = 3;
 
-struct Scenario {
-    world: World,
+pub(super) struct Scenario {
+    pub(super) world: World,
     /// The lines that the operator is rolling out.
-    wanted: Lines,
+    pub(super) wanted: Lines,
     /// The only server whose file can have a typing error.
-    careless: u32,
+    pub(super) careless: u32,
 }
 
 impl Scenario {
@@ -64,7 +64,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn pass_time(&mut self, max_ticks: u32) -> Checked {
+    pub(super) fn pass_time(&mut self, max_ticks: u32) -> Checked {
         (0..self.world.rng.random_range(0..max_ticks)).try_for_each(|_| self.world.tick())
     }
 
@@ -106,7 +106,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn copy_of(&self, id: u32) -> Disk {
+    pub(super) fn copy_of(&self, id: u32) -> Disk {
         Disk { is_copy: true, new_directory: None, ..self.world.machines[&id].disk.clone() }
     }
 
@@ -394,7 +394,7 @@ impl Scenario {
     }
 
     /// Like a supervisor, starts the servers again whenever they have ended.
-    fn run_until(&mut self, failure: &str, is_done: impl Fn(&Self) -> bool) -> Checked {
+    pub(super) fn run_until(&mut self, failure: &str, is_done: impl Fn(&Self) -> bool) -> Checked {
         for tick in 0..SETTLE_SECONDS * TICKS_PER_SECOND {
             if tick % TICKS_PER_SECOND == 0 {
                 (1..=STRANGER).try_for_each(|id| self.world.start(id))?;
@@ -407,7 +407,7 @@ impl Scenario {
         Err(failure.into())
     }
 
-    fn is_settled(&self) -> bool {
+    pub(super) fn is_settled(&self) -> bool {
         let Some(members) = &self.world.members else { return false };
         let is_member = |(id, line): (&u32, &ServerLine)| {
             let node = self.world.machines[id].replica().map(|replica| replica.node());
@@ -445,7 +445,7 @@ impl Scenario {
         self.run_until("the members differ after the rollout", Self::is_settled)
     }
 
-    fn check_writes(&mut self) -> Checked {
+    pub(super) fn check_writes(&mut self) -> Checked {
         let acknowledged = self.world.acknowledged.clone();
         self.run_until("a lost write", |scenario| {
             scenario.wanted.keys().all(|id| {
@@ -480,7 +480,10 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
 }
 
 /// Returns the kinds of changes that the leaders have made.
-fn simulate_all(seeds: Range<u64>) -> BTreeSet<String> {
+pub(super) fn simulate_all(
+    seeds: Range<u64>,
+    simulate: impl Fn(u64, Option<PlantedBug>) -> Checked<World>,
+) -> BTreeSet<String> {
     let (mut changes, mut failures, mut writes) = (BTreeSet::new(), Vec::new(), 0);
     for seed in seeds {
         match simulate(seed, None) {
@@ -497,16 +500,20 @@ fn simulate_all(seeds: Range<u64>) -> BTreeSet<String> {
 
 #[test]
 fn members_follow_the_lines_in_a_few_runs() {
-    assert!(simulate_all(0..3).contains("replacing"));
+    assert!(simulate_all(0..3, simulate).contains("replacing"));
 }
 
 /// `SERVER_LINES_SEEDS=FROM..TO` runs other seeds.
+pub(super) fn seeds() -> Range<u64> {
+    let range = std::env::var("SERVER_LINES_SEEDS").unwrap_or(format!("0..{SEEDS}"));
+    let (from, to) = range.split_once("..").unwrap();
+    from.parse().unwrap()..to.parse().unwrap()
+}
+
 #[test]
 #[ignore = "needs time"]
 fn no_order_of_edits_and_faults_loses_a_write_or_leaves_other_members() {
-    let range = std::env::var("SERVER_LINES_SEEDS").unwrap_or(format!("0..{SEEDS}"));
-    let (from, to) = range.split_once("..").unwrap();
-    let changes = simulate_all(from.parse().unwrap()..to.parse().unwrap());
+    let changes = simulate_all(seeds(), simulate);
     let expected = "adding cancelling copying demoting promoting recording rejoining removing replacing \
          setting stepping yielding";
     assert_eq!(Vec::from_iter(changes).join(" "), expected);

@@ -20,6 +20,7 @@ fn stored() -> StoredMember {
     let config = initial_config(&servers(2, lines(1..=3)), &[(1, 1), (3, 3)].into());
     StoredMember {
         node: config.node,
+        log: None,
         members: config.membership.clone(),
         first_members: config.membership,
         last_addr: Some("zk2:2888".into()),

@@ -50,6 +50,12 @@ pub(super) enum PlantedBug {
     ForgetPromise,
     PromiseWithoutFence,
     IgnoreZxid,
+    /// A node votes as if the listed servers had not told it how far their logs reach.
+    ElectsWithoutAnswers,
+    /// The advice takes old copies for a quorum.
+    OldCopiesCountAsVoters,
+    /// A recovered ensemble does not record which one it replaces.
+    ForgetsRestore,
 }
 
 struct Delivery {
@@ -72,6 +78,10 @@ pub(super) struct World {
     /// If false, nobody writes, so servers without their volumes may form an unused ensemble.
     pub(super) has_clients: bool,
     pub(super) crash_odds: f64,
+    /// If false, a server that runs can seem silent for seconds.
+    pub(super) has_prompt_answers: bool,
+    /// The writes that every node must have before it acknowledges another one.
+    pub(super) required: BTreeSet<u64>,
     pub(super) converted_log: Vec<i64>,
     has_reached_production: bool,
     conns: BTreeMap<ConnId, [u32; 2]>,
@@ -82,7 +92,7 @@ pub(super) struct World {
     /// The newest committed membership, once the takeover has created one.
     pub(super) members: Option<Arc<Membership>>,
     pub(super) acknowledged: BTreeSet<u64>,
-    history: BTreeMap<Revision, Digest>,
+    pub(super) history: BTreeMap<Revision, Digest>,
     /// The first word of each change that a leader has accepted.
     pub(super) accepted_changes: BTreeSet<String>,
 }
@@ -105,6 +115,8 @@ impl World {
             are_ports_closed: false,
             has_clients: true,
             crash_odds: 0.01,
+            has_prompt_answers: false,
+            required: BTreeSet::new(),
             converted_log: Vec::new(),
             has_reached_production: false,
             ticks: 0,
@@ -221,7 +233,8 @@ impl World {
             }
             let Some(process) = &mut self.machine(id).process else { continue };
             process.age += Duration::from_micros(TICK.get());
-            if self.rng.random_bool(0.15) {
+            let is_due = self.has_prompt_answers && (self.ticks + id).is_multiple_of(5);
+            if is_due || (!self.has_prompt_answers && self.rng.random_bool(0.15)) {
                 self.step(id)?;
             }
         }
@@ -275,7 +288,13 @@ impl World {
             if !self.is_in_production(id) {
                 return Err("two ensembles".into());
             }
-            let lists_others = self.machines[&id].file.len() > 1;
+            let machine = &self.machines[&id];
+            if !machine.replica().unwrap().app().machine().0.is_superset(&self.required) {
+                return Err("an ensemble serves without acknowledged writes".into());
+            }
+            // A recovered server serves alone until the others have joined.
+            let lists_others = !self.accepted_changes.contains("recover")
+                && machine.file.values().filter(|line| !line.is_observer).count() > 1;
             if lists_others && disks.filter(|disk| disk.last().revision >= revision).count() < 2 {
                 return Err("only one disk has an acknowledged write".into());
             }

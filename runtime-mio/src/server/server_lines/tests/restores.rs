@@ -1,0 +1,242 @@
+//! Puts old disks back on any servers, and lets failed sites return after `recover`. The operator
+//! then does only what the nodes print.
+
+use super::machine::{Disk, NodeData};
+use super::simulation::{Scenario, seeds, simulate_all};
+use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
+use super::{initial_config, lines};
+use crate::backup::{RESTORE_POINT_FILE, RestorePoint};
+use crate::server::server_lines::report::ServerList;
+use rand::RngExt;
+use rand::seq::{IndexedRandom, SliceRandom};
+use std::collections::BTreeSet;
+use zabkeeper_core::types::{Epoch, Revision, Txid};
+use zabkeeper_core::zab::Position;
+
+/// The operator reads the warnings at this interval, and follows one that has lasted that long.
+const READING_TICKS: u32 = 2 * TICKS_PER_SECOND;
+const MAX_READINGS: u32 = 60;
+
+impl Scenario {
+    fn shuffled_servers(&mut self) -> Vec<u32> {
+        let mut ids: Vec<_> = self.wanted.keys().copied().collect();
+        ids.shuffle(&mut self.world.rng);
+        ids
+    }
+
+    fn wait(&mut self, ticks: u32) -> Checked {
+        (0..ticks).try_for_each(|_| self.world.tick())
+    }
+
+    /// Copies running and stopped servers, and replaces some, while clients write.
+    fn take_snapshots(&mut self) -> Checked<Vec<(u32, Disk)>> {
+        let mut snapshots = Vec::new();
+        let voters = self.world.members.as_ref().unwrap().voters().count();
+        for _ in 0..self.world.rng.random_range(1..=2) {
+            for id in self.shuffled_servers() {
+                snapshots.push((id, self.copy_of(id)));
+                match self.world.rng.random_range(0..10) {
+                    0..5 => self.world.restart(id)?,
+                    5 if voters > 1 => self.move_data_away(id)?,
+                    _ => {}
+                }
+                self.run_until("a server does not return", Self::is_settled)?;
+                self.pass_time(TICKS_PER_SECOND)?;
+            }
+        }
+        Ok(snapshots)
+    }
+
+    fn move_data_away(&mut self, id: u32) -> Checked {
+        self.world.stop(id);
+        self.world.machine(id).disk = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
+        self.world.start(id)
+    }
+
+    fn newest_of(&self, ids: &[u32]) -> u32 {
+        let log_end = |id: &u32| {
+            let journal = &self.world.machines[id].disk.data.as_ref().unwrap().journal;
+            (journal.current, journal.log.last().txid)
+        };
+        ids.iter().copied().max_by_key(log_end).unwrap()
+    }
+
+    /// From now on, only the acknowledged writes on this server's disk count.
+    fn keep_only_writes_of(&mut self, id: u32) {
+        let data = self.world.machine(id).disk.data.clone().unwrap();
+        let mut kept = data.clone();
+        // An observer cannot be elected, so it protects only what it knows to be committed.
+        if self.wanted[&id].is_observer {
+            let committed = data.journal.log.position_at(data.journal.committed).unwrap();
+            kept.journal.apply(&zabkeeper_core::zab::Record::Truncate(committed)).unwrap();
+        }
+        self.world.acknowledged = &self.world.acknowledged & &kept.newest_state().machine().0;
+        self.world.required = self.world.acknowledged.clone();
+        self.world.members = Some(data.journal.log.membership_at(data.journal.committed));
+        self.world.history.clear();
+    }
+
+    fn reset_disks(&mut self) -> Checked {
+        let (snapshots, ids) = (self.take_snapshots()?, self.shuffled_servers());
+        let count = self.world.rng.random_range(1..=ids.len());
+        for (index, id) in ids.iter().enumerate() {
+            if index < count || self.world.rng.random_bool(0.3) {
+                self.world.stop(*id);
+            }
+            if index < count {
+                let own: Vec<_> = snapshots.iter().filter(|(server, _)| server == id).collect();
+                self.world.machine(*id).disk = own.choose(&mut self.world.rng).unwrap().1.clone();
+            }
+        }
+        self.wait(3)?;
+        let newest = self.newest_of(&ids);
+        self.keep_only_writes_of(newest);
+        // The rule protects only the writes of a server that answers.
+        self.world.start(newest)?;
+        self.start_in_any_order()
+    }
+
+    fn start_in_any_order(&mut self) -> Checked {
+        let max_pause = *[1, 10, 3 * TICKS_PER_SECOND].choose(&mut self.world.rng).unwrap();
+        for id in self.shuffled_servers() {
+            self.pass_time(max_pause)?;
+            self.world.start(id)?;
+        }
+        Ok(())
+    }
+
+    fn lose_site(&mut self) -> Checked {
+        let mut ids = self.shuffled_servers();
+        let survivor = ids.remove(0);
+        self.world.stop(survivor);
+        // The site may have acknowledged writes that the survivor lacks.
+        self.pass_time(TICKS_PER_SECOND)?;
+        ids.iter().for_each(|id| self.world.stop(*id));
+        self.keep_only_writes_of(survivor);
+        self.recover(survivor)?;
+        self.wait(3 * TICKS_PER_SECOND)?;
+        // Behind a partition, the site serves again. Its clients' writes would not be kept.
+        if self.world.rng.random_bool(0.4) {
+            self.world.has_clients = false;
+            self.world.isolate([survivor].into());
+            self.start_in_any_order()?;
+            self.pass_time(4 * TICKS_PER_SECOND)?;
+        }
+        self.world.isolate(BTreeSet::new());
+        if self.world.rng.random_bool(0.3) {
+            self.world.restart(survivor)?;
+        }
+        self.start_in_any_order()?;
+        self.wait(2 * TICKS_PER_SECOND)?;
+        self.world.has_clients = true;
+        Ok(())
+    }
+
+    fn recover(&mut self, id: u32) -> Checked {
+        self.world.stop(id);
+        self.pass_time(2 * TICKS_PER_SECOND)?;
+        let mut disk = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
+        let old = &self.world.machines[&id].disk;
+        let source = old.stored_member().unwrap().log.unwrap();
+        let point = RestorePoint {
+            cluster: disk.directory.get(),
+            first_revision: self.world.now().at.as_micros(),
+            source_cluster: Some(source.cluster),
+            source_epoch: source.epoch,
+            source_revision: source.revision,
+        };
+        let txid = Txid::first(Epoch::new(source.epoch + 1));
+        let at = Position { txid, revision: Revision::new(point.first_revision), ..Position::ZERO };
+        let mut servers = ServerList { own_id: id, lines: self.wanted.clone() };
+        if self.world.machines[&id].has_wildcard {
+            servers.lines.get_mut(&id).unwrap().host = None;
+        }
+        let config = initial_config(&servers, &[].into());
+        let state = old.data.as_ref().unwrap().newest_state();
+        let data = NodeData::restored(config.node, disk.directory, &config.membership, state, at);
+        self.world.members = Some(disk.data.insert(data).journal.log.base().membership.clone());
+        if self.world.bug != Some(PlantedBug::ForgetsRestore) {
+            disk.files.insert(RESTORE_POINT_FILE, serde_json::json!(point));
+        }
+        self.world.machine(id).disk = disk;
+        self.world.accepted_changes.insert("recover".into());
+        self.world.start(id)
+    }
+
+    /// The servers whose warnings contain a command, each with that command.
+    fn printed_remedies(&self) -> BTreeSet<(u32, &'static str)> {
+        let mut remedies = BTreeSet::new();
+        for (id, machine) in &self.world.machines {
+            let Some(answer) = machine.answer() else { continue };
+            let text = answer.report.warnings.concat();
+            for command in ["run `zabkeeper recover ", "run `mv "] {
+                remedies.extend(text.contains(command).then_some((*id, command)));
+            }
+        }
+        remedies
+    }
+
+    fn follow_remedies(&mut self) -> Checked {
+        for _ in 0..MAX_READINGS {
+            self.wanted.keys().try_for_each(|id| self.world.start(*id))?;
+            let earlier = self.printed_remedies();
+            self.wait(READING_TICKS)?;
+            if self.is_settled() {
+                return self.check_writes();
+            }
+            for (id, command) in &earlier & &self.printed_remedies() {
+                self.world.accepted_changes.insert(command.into());
+                if command.contains("recover") {
+                    self.recover(id)?
+                } else {
+                    self.move_data_away(id)?
+                }
+            }
+        }
+        Err("the servers wait, and no remedy works".into())
+    }
+}
+
+fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
+    let mut world = World::new(seed, bug);
+    (world.has_prompt_answers, world.crash_odds) = (true, 0.0);
+    let count = *[2, 3, 3, 3, 4, 5].choose(&mut world.rng).unwrap();
+    let mut wanted = lines(1..=count);
+    wanted.get_mut(&count).unwrap().is_observer = count.is_multiple_of(2);
+    for id in 1..=STRANGER {
+        world.machine(id).file.clone_from(&wanted);
+        world.machine(id).has_wildcard = seed % 4 == 3;
+    }
+    let mut scenario = Scenario { world, wanted, careless: STRANGER };
+    scenario
+        .run_until("no ensemble", |run| run.is_settled() && run.world.acknowledged.len() > 1)?;
+    for _ in 0..scenario.world.rng.random_range(1..=2) {
+        if scenario.world.rng.random_bool(0.7) {
+            scenario.reset_disks()?
+        } else {
+            scenario.lose_site()?
+        }
+        scenario.follow_remedies()?;
+    }
+    Ok(scenario.world)
+}
+
+#[test]
+#[ignore = "needs time"]
+fn restored_disks_lose_no_write_and_the_printed_remedies_work() {
+    let done = simulate_all(seeds(), simulate);
+    assert!(done.contains("run `zabkeeper recover ") && done.contains("run `mv "), "{done:?}");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn simulation_finds_planted_bugs() {
+    for (bug, violation) in [
+        (PlantedBug::ElectsWithoutAnswers, "an ensemble serves without acknowledged writes"),
+        (PlantedBug::OldCopiesCountAsVoters, "the servers wait, and no remedy works"),
+        (PlantedBug::ForgetsRestore, "two ensembles"),
+    ] {
+        let is_found = |seed| simulate(seed, Some(bug)).is_err_and(|error| error == violation);
+        assert!((0..100).any(is_found), "{bug:?}");
+    }
+}
