@@ -57,20 +57,55 @@ pub(crate) fn has_journal(names: &[String]) -> bool {
     names.iter().any(|name| parse_segment_name(name).is_some())
 }
 
-/// Reads the journal in a directory.
+/// Reads the journal in a directory. A copy over an earlier copy leaves old segments, of which the
+/// last is unfinished. They are skipped only if the later segments have the whole log.
 pub(crate) fn scan_journal<F: JournalFs>(fs: &F, dir: &Path) -> Result<JournalScan, OpenError> {
     let names = fs.names().map_err(OpenError::io("list", dir))?;
-    let mut numbers = consecutive_segment_numbers(&names)?;
-    let mut obsolete_segments = Vec::new();
-    while !numbers.is_empty() {
-        match scan_segments(fs, dir, &numbers)? {
-            Some(scan) => {
-                return Ok(JournalScan { obsolete_segments, ..scan });
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_segment_name(name)).collect();
+    numbers.sort_unstable();
+    let mut first_gap = None;
+    for start in 0..numbers.len() {
+        let (obsolete, needed) = numbers.split_at(start);
+        if let Err(gap) = check_consecutive(needed) {
+            first_gap.get_or_insert(gap);
+            continue;
+        }
+        let mut replay = JournalReplay::default();
+        match scan_segments(fs, dir, needed, &mut replay) {
+            Ok(Some(scan)) => {
+                check_same_journal(fs, dir, obsolete, &scan.tail_header)?;
+                return Ok(JournalScan { obsolete_segments: obsolete.to_vec(), ..scan });
             }
-            None => obsolete_segments.push(numbers.remove(0)),
+            Ok(None) => {}
+            Err(OpenError::Damaged(gap)) if replay.has_unfinished_segment => {
+                first_gap.get_or_insert(gap);
+            }
+            Err(OpenError::Damaged(damage)) => return Err(first_gap.unwrap_or(damage).into()),
+            Err(error) => return Err(error),
         }
     }
-    Err(Corruption::new("there is no journal", ".").into())
+    Err(first_gap.unwrap_or_else(|| Corruption::new("there is no journal", ".")).into())
+}
+
+/// Each new directory numbers its segments from 1, so those of another journal may be the newer ones.
+fn check_same_journal<F: JournalFs>(
+    fs: &F,
+    dir: &Path,
+    numbers: &[u64],
+    tail: &SegmentHeader,
+) -> Result<(), OpenError> {
+    for name in numbers.iter().copied().map(segment_name) {
+        let bytes =
+            fs.read_first(&name, HEADER_BYTES).map_err(OpenError::io("read", dir.join(&name)))?;
+        if !SegmentHeader::decode(&bytes)
+            .is_ok_and(|header| header.journal_id() == tail.journal_id())
+        {
+            let description =
+                format!("it is not of the same journal as {}", segment_name(tail.number));
+            return Err(Corruption::new(description, name).into());
+        }
+    }
+    Ok(())
 }
 
 /// Reads the journal, beginning with the first segment in `numbers`. `None` if recovery cannot
@@ -79,8 +114,8 @@ fn scan_segments<F: JournalFs>(
     fs: &F,
     dir: &Path,
     numbers: &[u64],
+    replay: &mut JournalReplay,
 ) -> Result<Option<JournalScan>, OpenError> {
-    let mut replay = JournalReplay::default();
     let mut tail = None;
     let mut next_segment = None;
     for (index, number) in numbers.iter().enumerate() {
@@ -101,7 +136,9 @@ fn scan_segments<F: JournalFs>(
         tail = Some((header, bytes, end_offset));
     }
     let Some((header, bytes, end_offset)) = tail else { return Ok(None) };
-    let Some(ReplayedState { state, head_tracker }) = replay.replayed else { return Ok(None) };
+    let Some(ReplayedState { state, head_tracker }) = replay.replayed.take() else {
+        return Ok(None);
+    };
     if head_tracker.head().log_base < replay.first_log_start {
         // The log starts before the oldest segment, so an earlier segment is missing.
         let missing_number = numbers.first().map_or(0, |first| first.saturating_sub(1));
@@ -110,7 +147,7 @@ fn scan_segments<F: JournalFs>(
     Ok(Some(JournalScan {
         state,
         head_tracker,
-        segments: replay.segments,
+        segments: std::mem::take(&mut replay.segments),
         obsolete_segments: Vec::new(),
         tail_header: header,
         tail_bytes: bytes,
@@ -213,10 +250,7 @@ impl JournalScan {
     }
 }
 
-/// The segments' numbers, which must be consecutive.
-fn consecutive_segment_numbers(names: &[String]) -> Result<Vec<u64>, Corruption> {
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_segment_name(name)).collect();
-    numbers.sort_unstable();
+fn check_consecutive(numbers: &[u64]) -> Result<(), Corruption> {
     for pair in numbers.windows(2) {
         if let [a, b] = pair
             && a + 1 != *b
@@ -224,7 +258,7 @@ fn consecutive_segment_numbers(names: &[String]) -> Result<Vec<u64>, Corruption>
             return Err(Corruption::new("this file is missing", segment_name(a + 1)));
         }
     }
-    Ok(numbers)
+    Ok(())
 }
 
 fn read_segment<F: JournalFs>(
@@ -270,6 +304,8 @@ struct JournalReplay {
     /// True after a truncation to a position before `first_log_start`. Entries before
     /// `first_log_start` are missing, so recovery cannot begin with the oldest segment.
     needs_older_segment: bool,
+    /// True if a segment ends like the last one, although another one follows.
+    has_unfinished_segment: bool,
 }
 
 struct ReplayedState {
@@ -325,7 +361,9 @@ impl JournalReplay {
         }
         let corruption = Corruption::new("a record that was flushed cannot be read", name)
             .with_offset(offset as u64);
-        if next_lsn.is_some() || is_flush_confirmed(bytes, offset, header) {
+        let is_confirmed = is_flush_confirmed(bytes, offset, header);
+        if next_lsn.is_some() || is_confirmed {
+            self.has_unfinished_segment = !is_confirmed;
             return Err(corruption.into());
         }
         Ok(offset)
