@@ -53,6 +53,14 @@ impl fmt::Display for StoppedNodeError {
             ) => {
                 write!(f, "{error}")
             }
+            Self::Open(dir, OpenError::Damaged(corruption)) => write!(
+                f,
+                "{}: the store is damaged: {corruption}. Nothing was changed. A copy of a running \
+                 node is often incomplete. If the node has a history, `zabkeeper backup \
+                 rescued.zkb --at 1s --from {}` can make a backup from that",
+                dir.display(),
+                dir.join(crate::config::DEFAULT_HISTORY_DIR).display()
+            ),
             Self::Open(dir, error) => write!(f, "{}: {error}", dir.display()),
             Self::State(dir, error) => write!(f, "{}: {error}", dir.display()),
             Self::Newer(dir) => write!(

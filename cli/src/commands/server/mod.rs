@@ -7,6 +7,7 @@ pub(crate) mod config;
 mod fence_watch;
 mod listeners;
 mod logging;
+mod remedy;
 mod retry;
 mod start;
 mod systemd;
@@ -129,6 +130,7 @@ fn run_node(
         info!("admin port: {scheme}://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
+    let paths = replaced.as_ref().map(|replaced| replaced.paths(&options));
     let StartedNode { server, config, zookeeper_http, reconciler, fence_breach } = match replaced {
         Some(replaced) => start_in_place_of(replaced, options)?,
         None => {
@@ -166,8 +168,10 @@ fn run_node(
     if let Some(error) = fence_breach.and_then(|breach| breach.try_recv().ok()) {
         return Err(Failure::new(HALTED, error));
     }
-    let text =
-        if reconciler.is_some() { reason.describe_for_zoo_cfg() } else { reason.to_string() };
+    let text = match &paths {
+        Some(paths) => remedy::describe_exit(&reason, paths),
+        None => reason.to_string(),
+    };
     if let Some(reconciler) = reconciler
         && reconciler.prepare_rejoin(&reason)?
     {

@@ -1,6 +1,7 @@
 //! Binds the ports of a node, and starts it once it belongs to an ensemble.
 
 use super::fence_watch;
+use super::remedy::start_failure;
 use super::retry::{BIND_TIMEOUT, StartupRetry};
 use super::systemd::notify;
 use crate::commands::zookeeper::convert::local::LocalFiles;
@@ -81,9 +82,11 @@ pub(super) fn start_in_place_of(
     let paths = replaced.paths(&options);
     let on_wait = || notify("READY=1\nSTATUS=taking over from ZooKeeper");
     let servers = &mut replaced.servers;
-    let sockets = takeover::prepare(&mut options, sockets, servers, &mut files, &paths, on_wait)?;
+    let to_failure = |error| start_failure(&error, &paths);
+    let sockets = takeover::prepare(&mut options, sockets, servers, &mut files, &paths, on_wait)
+        .map_err(to_failure)?;
     let config = options.node().clone();
-    let server = Server::start_bound(options, sockets)?;
+    let server = Server::start_bound(options, sockets).map_err(to_failure)?;
     let reconciler =
         Some(ReconcilerThread::spawn(server.handle(), replaced.servers, paths, reloader)?);
     let fence_breach = Some(fence_watch::spawn(fence, server.handle())?);

@@ -27,7 +27,8 @@ pub struct ServerPaths {
 }
 
 impl ServerPaths {
-    fn command(&self, arguments: &str) -> String {
+    /// A command of `zabkeeper` for this server.
+    pub fn command(&self, arguments: &str) -> String {
         format!("`zabkeeper {arguments} --config {}`", quote(&self.zoo_cfg))
     }
 

@@ -27,8 +27,8 @@ const DAMAGE_ADVICE: &str = "nothing was changed. If the other servers are a maj
                              move this server's version-2 away, and it gets their data";
 
 pub(in crate::commands::zookeeper) const OUTDATED_COPIES: &str = "after the switch, version-2 stays \
-    as it is, so a copy of it is no backup; replace such jobs with `zabkeeper backup`, and remove \
-    those with zkCleanup.sh";
+    as it is, so a copy of it is no backup. Nor is a copy of a running node's whole dataDir, which \
+    often lacks a file; replace such jobs with `zabkeeper backup`, and remove those with zkCleanup.sh";
 
 pub(crate) struct LocalFiles {
     data_dir: PathBuf,

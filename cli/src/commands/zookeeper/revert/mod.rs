@@ -100,7 +100,8 @@ impl Revert<'_> {
             self.note("next", "do the same on the other machines, and start ZooKeeper");
             self.note(
                 "then",
-                "if a server exits with \"No log files found to truncate\", start it again",
+                "if a server exits with \"No log files found to truncate\", start it again. To avoid \
+                 that, start the server with the highest zxid first",
             );
         } else {
             self.note("next", "start ZooKeeper");

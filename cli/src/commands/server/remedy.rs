@@ -1,0 +1,60 @@
+//! What to do if a node that runs from `zoo.cfg` cannot use its data.
+
+use crate::config::drop_in::load_history_dir;
+use crate::exit::Failure;
+use zabkeeper_core::zab::HaltReason;
+use zabkeeper_runtime_mio::server::takeover::ServerPaths;
+use zabkeeper_runtime_mio::server::{ExitReason, StartError};
+use zabkeeper_runtime_mio::storage::{Corruption, OpenError, StorageFailure};
+
+pub(super) fn start_failure(error: &StartError, paths: &ServerPaths) -> Failure {
+    let code = error.exit_code();
+    match error {
+        StartError::Storage(OpenError::Damaged(corruption)) => {
+            Failure::new(code, describe_corruption(corruption, paths))
+        }
+        StartError::State { .. } | StartError::StateDigest { .. } | StartError::Restore(_)
+            if code == zabkeeper_runtime_mio::exit_code::DATA_DAMAGED =>
+        {
+            Failure::new(code, format!("{error}. {}", describe_repair(paths)))
+        }
+        _ => Failure::new(code, error),
+    }
+}
+
+pub(super) fn describe_exit(reason: &ExitReason, paths: &ServerPaths) -> String {
+    let text = reason.describe_for_zoo_cfg();
+    match reason {
+        ExitReason::StorageFailed(StorageFailure::Damaged(corruption)) => {
+            describe_corruption(corruption, paths)
+        }
+        ExitReason::Halted(HaltReason::CommittedLost { .. } | HaltReason::Diverged { .. }) => {
+            format!(
+                "{text}. This happens if the others have started from old copies. To keep this \
+             server's writes instead of theirs, stop all nodes, run {}, and start this node first. \
+             To give its writes up, run {}, and start it again",
+                paths.recover_command(),
+                paths.move_command()
+            )
+        }
+        _ => text,
+    }
+}
+
+fn describe_corruption(corruption: &Corruption, paths: &ServerPaths) -> String {
+    format!("the store is damaged: {corruption}. {}", describe_repair(paths))
+}
+
+fn describe_repair(paths: &ServerPaths) -> String {
+    let mut text = format!(
+        "Check the disk, unless this is a copy of a running node, which is often incomplete. If \
+         other servers have the data, run {}, keep myid, and start the node again. Otherwise, \
+         restore a backup",
+        paths.move_command()
+    );
+    if load_history_dir(&paths.zoo_cfg).is_ok_and(|dir| dir.is_dir()) {
+        let command = paths.command("backup rescued.zkb --at 1s");
+        text += &format!(", which {command} can make from this node's history");
+    }
+    text
+}
