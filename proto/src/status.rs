@@ -46,6 +46,7 @@ impl From<&Status> for wire::Status {
             zookeeper_clients_without_user: 0,
             takeover_report: String::new(),
             checkpoint_error: String::new(),
+            port_warnings: Vec::new(),
             has_state_digest: false,
             response_digests: Vec::new(),
         }

@@ -118,6 +118,8 @@ pub struct StatusDetails {
     pub checkpoint_error: String,
     /// True for an embedded node whose digest covers its state. False before 0.6.0.
     pub has_state_digest: bool,
+    /// The voters that the node reaches over TCP, but not over UDP. Empty before 0.7.0.
+    pub port_warnings: Vec<String>,
     /// Digests of the recent responses of an embedded node. Empty before 0.7.0.
     pub response_digests: BTreeMap<Revision, Digest>,
 }
@@ -133,6 +135,7 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.zookeeper_clients_without_user = details.zookeeper_clients_without_user;
     status.takeover_report.clone_from(&details.takeover_report);
     status.checkpoint_error.clone_from(&details.checkpoint_error);
+    status.port_warnings.clone_from(&details.port_warnings);
     status.has_state_digest = details.has_state_digest;
     for (revision, digest) in &details.response_digests {
         let sample = wire::ResponseDigest { revision: revision.get(), digest: digest.get() };
@@ -166,6 +169,7 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         zookeeper_clients_without_user: status.zookeeper_clients_without_user,
         takeover_report: status.takeover_report,
         checkpoint_error: status.checkpoint_error,
+        port_warnings: status.port_warnings,
         has_state_digest: status.has_state_digest,
         response_digests: status
             .response_digests
@@ -283,6 +287,7 @@ mod tests {
                 zookeeper_clients_without_user: 10,
                 takeover_report: "{}".into(),
                 checkpoint_error: "checkpoint".into(),
+                port_warnings: vec!["port".to_owned()],
                 has_state_digest: true,
                 response_digests: [(Revision::new(3), Digest::new(4))].into(),
             };

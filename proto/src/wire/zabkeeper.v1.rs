@@ -2249,6 +2249,9 @@ pub struct Status {
     /// Digests of the recent responses of an embedded node. At one revision, all nodes should have the same.
     #[prost(message, repeated, tag = "43")]
     pub response_digests: ::prost::alloc::vec::Vec<ResponseDigest>,
+    /// The voters that this node reaches over TCP, but not over UDP.
+    #[prost(string, repeated, tag = "44")]
+    pub port_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

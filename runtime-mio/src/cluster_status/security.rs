@@ -41,6 +41,7 @@ impl ClusterStatus {
         });
         let mut warnings: Vec<_> = reloads.chain(details.expiry_warnings.clone()).collect();
         warnings.extend(server_lines::warnings(details));
+        warnings.extend(details.port_warnings.clone());
         if !details.checkpoint_error.is_empty() {
             warnings.push(details.checkpoint_error.clone());
         }

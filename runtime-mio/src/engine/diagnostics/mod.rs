@@ -5,6 +5,7 @@
 
 pub(crate) mod gate;
 mod ports;
+mod udp_monitor;
 
 use super::shared::EngineShared;
 use super::vote_auth::VoteAuthenticator;
@@ -19,6 +20,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::thread;
+use udp_monitor::UdpMonitor;
 use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget};
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Addresses, ChangeRequest, ChangeStep, TargetRole, Vote};
@@ -38,6 +40,7 @@ pub(crate) struct Diagnostics {
     probes: Vec<ProbeTask>,
     /// Present while this node leads, and a change is running.
     change_gate: Option<MembershipChangeGate>,
+    pub(super) udp_monitor: UdpMonitor,
 }
 
 struct ProbeTask {
@@ -59,7 +62,18 @@ impl Diagnostics {
     ) -> Self {
         replica.report_reachable(Txid::ZERO, Vec::new());
         let election = Arc::new(ElectionPort::new(election, authenticator));
-        Self { shared, election, resolver, probes: Vec::new(), change_gate: None }
+        Self {
+            shared,
+            election,
+            resolver,
+            probes: Vec::new(),
+            change_gate: None,
+            udp_monitor: UdpMonitor::default(),
+        }
+    }
+
+    pub(super) fn is_probe_traffic(&self, vote: &Vote) -> bool {
+        self.election.is_probe_traffic(vote)
     }
 
     /// Shows a received vote to the probes. Returns true if the core must not see the vote.
@@ -79,6 +93,22 @@ impl Diagnostics {
         } else if self.change_gate.take().is_some() {
             // The report would be out of date by the time this node leads again.
             replica.report_reachable(Txid::ZERO, Vec::new());
+        }
+    }
+
+    pub(super) fn drive_udp_monitor(&mut self, replica: &dyn AnyReplica, now: Instant) {
+        if self.udp_monitor.poll(replica.node().is_serving(), now) {
+            self.udp_monitor.start(self.port_probe(replica), &self.shared.published);
+        }
+    }
+
+    fn port_probe(&self, replica: &dyn AnyReplica) -> PortProbe {
+        PortProbe {
+            node: self.shared.node,
+            incarnation: replica.node().status().incarnation,
+            members: replica.node().ensemble().latest().clone().without_boot_tokens(),
+            election: Arc::downgrade(&self.election),
+            resolver: Arc::clone(&self.resolver),
         }
     }
 
@@ -186,13 +216,7 @@ impl Diagnostics {
         target: &DiagnosticTarget,
         now: Instant,
     ) {
-        let probe = PortProbe {
-            node: self.shared.node,
-            incarnation: replica.node().status().incarnation,
-            members: replica.node().ensemble().latest().clone().without_boot_tokens(),
-            election: Arc::downgrade(&self.election),
-            resolver: Arc::clone(&self.resolver),
-        };
+        let probe = self.port_probe(replica);
         let dir = self.shared.data_dir.clone();
         let result = Arc::new(OnceLock::new());
         let result_slot = Arc::clone(&result);

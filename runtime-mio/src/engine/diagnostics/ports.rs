@@ -51,6 +51,13 @@ impl ElectionPort {
         }
     }
 
+    /// True for the probe of another node, and for the answer to an open probe of this one.
+    pub(super) fn is_probe_traffic(&self, vote: &Vote) -> bool {
+        let is_probe =
+            vote.round == Round::default() && (vote.stamp.seq, vote.stamp.answers) == (0, 0);
+        is_probe || self.challenges().contains_key(&vote.stamp.answers)
+    }
+
     /// Closes the challenge that a received vote answers. Returns true if the vote is a probe from
     /// this node itself, which the core must not see.
     pub(super) fn on_vote(&self, vote: &Vote) -> bool {
@@ -119,6 +126,15 @@ impl PortProbe {
         let message =
             format!("{} cannot reach {target} at {}", self.node, failures.join(" or at "));
         Err(ProbeFailure { message, both_ports_failed: udp_result.is_err() && tcp_result.is_err() })
+    }
+
+    /// True if only the message port answers. While UDP works, this costs a single datagram.
+    pub(super) fn is_udp_blocked(&self, target: NodeId, addresses: &Addresses) -> bool {
+        let is_silent = || self.test_election_port(target, addresses, &OnceLock::new()).is_err();
+        // The node may have started only after the first test.
+        is_silent()
+            && self.test_message_port(target, addresses.get(Addresses::MESSAGE)).is_ok()
+            && is_silent()
     }
 
     /// Sends a vote from a process that the receiver does not know. The receiver does not count the

@@ -56,6 +56,7 @@ impl<R: AnyReplica> PortHandler<R> for ElectionHandler {
 
     fn begin_iteration(&mut self, cx: &mut Context<R>) {
         cx.diagnostics.drive_change_probes(&mut cx.replica, cx.now.at);
+        cx.diagnostics.drive_udp_monitor(&cx.replica, cx.now.at);
         self.datagram_budget = MAX_DATAGRAMS_PER_ITERATION;
     }
 
@@ -77,9 +78,14 @@ impl<R: AnyReplica> PortHandler<R> for ElectionHandler {
             return true;
         };
         match datagram {
-            Datagram::Vote(vote) if cx.diagnostics.intercept_vote(&vote) => {}
             Datagram::Vote(vote) => {
-                check_vote_source(cx, vote.from, from);
+                // With address translation, the periodic probes would keep the alert firing.
+                if !cx.diagnostics.is_probe_traffic(&vote) {
+                    check_vote_source(cx, vote.from, from);
+                }
+                if cx.diagnostics.intercept_vote(&vote) {
+                    return true;
+                }
                 self.current_sender = Some(source);
                 cx.pending_events.push_back(Event::Notified(vote));
             }
