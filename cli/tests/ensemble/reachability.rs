@@ -161,3 +161,26 @@ fn reused_change_id_is_refused() {
     let response = http.request("POST", "/v1/changes", body.to_string().as_bytes()).expect(409);
     assert!(response.text().contains("choose a new id"), "{}", response.text());
 }
+
+#[test]
+#[ignore = "needs time"]
+fn status_and_log_name_udp_if_only_the_election_port_of_a_voter_is_silent() {
+    let mut ensemble = TestEnsemble::start();
+    ensemble.wait_until_converged();
+    let endpoints = ensemble.endpoint(0);
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let wrong_addr = silent.local_addr().unwrap().to_string();
+    ensemble[2].stop();
+    let set_address = ["member", "set-address", "n3", "--election", &wrong_addr];
+    wait_until("n3 has the address", || run_admin(&endpoints, &set_address).exit_code == 0);
+    ensemble[0].succeed(&["set", "applied", "1"]);
+    ensemble[1].stop();
+    ensemble[2].spawn();
+    let warning = format!("n3 answers over TCP, but not over UDP at {wrong_addr}");
+    ensemble[0].wait_for_log(&[&warning]);
+    let output = run_admin(&endpoints, &["status"]);
+    assert!(
+        output.stdout.contains(&warning) && !output.stdout.contains("n2 answers"),
+        "{output:#?}"
+    );
+}

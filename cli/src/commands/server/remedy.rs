@@ -3,6 +3,8 @@
 use crate::config::drop_in::load_history_dir;
 use crate::exit::Failure;
 use zabkeeper_core::zab::HaltReason;
+use zabkeeper_runtime_mio::exit_code::DATA_DAMAGED;
+use zabkeeper_runtime_mio::recorder::History;
 use zabkeeper_runtime_mio::server::takeover::ServerPaths;
 use zabkeeper_runtime_mio::server::{ExitReason, StartError};
 use zabkeeper_runtime_mio::storage::{Corruption, OpenError, StorageFailure};
@@ -14,7 +16,7 @@ pub(super) fn start_failure(error: &StartError, paths: &ServerPaths) -> Failure 
             Failure::new(code, describe_corruption(corruption, paths))
         }
         StartError::State { .. } | StartError::StateDigest { .. } | StartError::Restore(_)
-            if code == zabkeeper_runtime_mio::exit_code::DATA_DAMAGED =>
+            if code == DATA_DAMAGED =>
         {
             Failure::new(code, format!("{error}. {}", describe_repair(paths)))
         }
@@ -52,8 +54,10 @@ fn describe_repair(paths: &ServerPaths) -> String {
          restore a backup",
         paths.move_command()
     );
-    if load_history_dir(&paths.zoo_cfg).is_ok_and(|dir| dir.is_dir()) {
-        let command = paths.command("backup rescued.zkb --at 1s");
+    let history = load_history_dir(&paths.zoo_cfg).ok().and_then(|dir| History::open(&dir).ok());
+    if let Some(range) = history.as_ref().and_then(|history| history.ranges().last()) {
+        let command =
+            paths.command(&format!("backup rescued.zkb --at {}", range.end.revision.get()));
         text += &format!(", which {command} can make from this node's history");
     }
     text

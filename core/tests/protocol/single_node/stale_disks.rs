@@ -58,16 +58,22 @@ fn votes_of_an_old_disk_are_ignored() {
     let own_candidate = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
     let other = BootTokens::first(BootToken::new(77));
     let before = harness.node.clone();
+    let stamp = ReplayStamp { boot: 2, seq: 1, asks: 1, answers: harness.challenges[&n(2)] };
     let vote = |boot_tokens| Vote {
         lives: boot_tokens,
+        stamp,
         ..make_vote(2, own_candidate, 1, PeerState::Looking)
     };
     harness.handle_event(Event::Notified(vote(other)));
-    assert_eq!(harness.node, before);
+    assert_eq!(harness.node.status(), before.status());
+    assert_eq!(harness.node.outdated_members(), [n(2)]);
     // A vote without boot tokens (the random numbers that identify a node's starts) is accepted,
     // because a datagram may be too small for them.
     harness.handle_event(Event::Notified(vote(BootTokens::default())));
     assert_ne!(harness.node, before);
+    let mut undisturbed = NodeHarness::new(3, 1);
+    undisturbed.handle_event(Event::Notified(vote(BootTokens::default())));
+    assert_eq!(harness.node, undisturbed.node);
 }
 
 #[test]

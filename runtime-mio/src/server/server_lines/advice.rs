@@ -303,10 +303,14 @@ fn find_outdated_voters(
     };
     let holders = || survey.answers.values().filter(|answer| log_of(answer).is_some());
     let committed = survey.answers.values().filter_map(log_of).map(|log| log.committed).max();
-    let (mut outdated, mut behind) = (Vec::new(), Vec::new());
+    let (mut outdated, mut behind, mut empty_count) = (Vec::new(), Vec::new(), 0);
     for (node, member) in members.members().iter().filter(|(node, _)| members.is_voter(**node)) {
         let answer = survey.of_member(member).or_else(|| survey.at_line(servers.line_of(member)?));
-        let Some(log) = answer.and_then(log_of) else { continue };
+        let Some(log) = answer.and_then(log_of) else {
+            empty_count +=
+                usize::from(answer.is_some_and(|answer| answer.report.stage == Stage::Joining));
+            continue;
+        };
         let is_refused =
             holders().any(|holder| holder.report.outdated_members.contains(&node.get()));
         let is_replaced = member.incarnation != Some(Incarnation::new(log.directory));
@@ -319,7 +323,7 @@ fn find_outdated_voters(
         }
     }
     // Then only an observer has all committed entries.
-    if behind.len() == members.voters().count() { behind } else { outdated }
+    if behind.len() + empty_count == members.voters().count() { behind } else { outdated }
 }
 
 /// Only the server with the newest data, which may be a copy, prints the command.

@@ -310,7 +310,7 @@ impl Startup {
             self.log("this server is an observer, so it joins the ensemble as a learner");
         } else if !self.is_outdated() {
             self.actions.push_back(Action::ScanFiles);
-        } else if self.servers.other_voters().next().is_some() {
+        } else if self.servers.others().next().is_some() {
             self.log(&format!("{text}, so the node joins the ensemble of the other servers"));
         } else {
             let remedy = "finish `zabkeeper zookeeper revert`, or restore a backup";
@@ -399,14 +399,15 @@ impl Startup {
             return self.start(survey);
         };
         let may_join = logs.successor().is_some_and(|server| logs.may_join(&server.answer.report));
-        let verdict = match judge(&own, &self.servers, survey) {
+        // The data that this ensemble replaces is no obstacle, as long as nobody serves it.
+        let mut rivals = survey.clone();
+        if own.standing == Standing::Recorded && logs.prevails() {
+            rivals
+                .answers
+                .retain(|_, answer| answer.log().is_none_or(|log| log.cluster == own.cluster));
+        }
+        let verdict = match judge(&own, &self.servers, &rivals) {
             _ if may_join => Verdict::Join,
-            // An ensemble without writes would otherwise give way to the one that it replaces.
-            Verdict::Join
-                if self.is_restore_active() && logs.same_ensemble.is_empty() && logs.prevails() =>
-            {
-                Verdict::Run
-            }
             Verdict::Run if self.is_restore_suspended || logs.has_serving_rival(&self.servers) => {
                 Verdict::Wait(Obstacle::OtherEnsemble)
             }

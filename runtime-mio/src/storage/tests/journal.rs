@@ -384,6 +384,33 @@ fn missing_needed_first_segment_is_corruption() {
 }
 
 #[test]
+fn copy_over_any_earlier_copy_opens_unless_a_needed_segment_is_missing() {
+    let mut rng = Rng::new(6);
+    let mut writer = TestJournal::new(new_journal_fs(ONE_BLOCK_SEGMENTS), ONE_BLOCK_SEGMENTS);
+    let mut copies = Vec::new();
+    while writer.journal.segments[0].number < 4 || writer.journal.segments.len() < 2 {
+        let state = writer.valid_states.last().unwrap();
+        let record = random::random_record(state, ONE_BLOCK_SEGMENTS.large_command_bytes, &mut rng);
+        writer.append(&record);
+        writer.flush();
+        writer.journal.archive_old_segments().unwrap();
+        assert!(copies.len() < 2000, "the journal drops no segments");
+        copies.push(writer.fs.current_image());
+    }
+    let newest = copies.pop().unwrap();
+    let expected = recover_state(newest.clone()).unwrap();
+    for mut earlier in copies {
+        let mut mirror = newest.clone();
+        for name in earlier.names().iter().filter(|name| !newest.names().contains(name)) {
+            mirror.put_file(name, earlier.file_bytes_mut(name).clone());
+        }
+        assert_eq!(recover_state(mirror.clone()).unwrap(), expected);
+        mirror.lose_file(&segment_name(writer.journal.segments[0].number));
+        assert!(recover_state(mirror).is_err());
+    }
+}
+
+#[test]
 fn a_record_larger_than_a_segment_gets_a_segment_of_its_own() {
     use zabkeeper_core::types::{Epoch, Txid};
     use zabkeeper_core::zab::{Entry, EntryBody};

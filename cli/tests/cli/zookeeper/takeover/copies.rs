@@ -23,7 +23,7 @@ fn copy_disk(source: &Machine, target: &Machine) {
     }
 }
 
-fn has_set_aside(machine: &Machine) -> bool {
+pub(super) fn has_set_aside(machine: &Machine) -> bool {
     let mut entries = fs::read_dir(machine.node.path("zabkeeper")).unwrap();
     entries.any(|entry| entry.unwrap().file_name().to_string_lossy().starts_with("replaced-"))
 }
@@ -43,14 +43,14 @@ fn roll(machines: &mut [Machine], lines: &[String]) {
     }
 }
 
-fn assert_all_have(machines: &[Machine], key: &str) {
+pub(super) fn assert_all_have(machines: &[Machine], key: &str) {
     for machine in machines {
         assert_eq!(machine.node.succeed(&["get", key]), "1\n");
     }
 }
 
 /// Starts the first `count` machines with only their own lines, and writes the key `a`.
-fn start_first(machines: &mut [Machine], count: usize) {
+pub(super) fn start_first(machines: &mut [Machine], count: usize) {
     let lines = lines(&machines[..count], 1);
     for machine in &mut machines[..count] {
         machine.set_lines(&lines);

@@ -12,6 +12,7 @@ pub(crate) mod machine;
 mod quorum_stores;
 mod quorum_tls;
 mod reloads;
+mod restores;
 mod scripts;
 mod secured_quorum;
 mod settings;

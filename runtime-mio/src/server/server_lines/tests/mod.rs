@@ -34,6 +34,8 @@ pub(crate) fn lines(ids: impl IntoIterator<Item = u32>) -> Lines {
 /// The configuration from which a takeover creates the first members.
 fn initial_config(servers: &ServerList, others: &Directories) -> ServerConfig {
     let (node, line) = (NodeId::new(1), servers.own_line().unwrap());
+    // `recover` does not know the host for `0.0.0.0`.
+    let line = ServerLine { host: line.host.clone().or(Some("127.0.0.1".into())), ..*line };
     let own = Member { addresses: line.addresses(), ..Member::initial("", "") };
     let members = Arc::new(Membership::initial([(node, own)].into()));
     let config = ServerConfig::new(node, members, line.request_addr(), "data".into());

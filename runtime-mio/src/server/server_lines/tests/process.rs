@@ -46,6 +46,10 @@ impl World {
         if *has_wildcard && file.len() > 1 && !is_trusted {
             servers.lines.get_mut(myid).unwrap().host = None;
         }
+        log::debug!(
+            "machine {id} starts with {:?}",
+            dir.member.as_ref().map(|own| (own.node, own.log))
+        );
         let startup = Startup::new(servers, ServerPaths::default(), dir);
         *process = Some(Process { id: process_id, startup, ..Process::default() });
         if is_trusted { self.start_replica(id) } else { self.step(id) }
@@ -152,7 +156,9 @@ impl World {
             Effect::AllowAddresses(_) if bug == Some(ContactsOldHosts) => {}
             Effect::AllowAddresses(addresses) => process.published.allowed_addresses = addresses,
             Effect::Publish(report) => process.report = Some(report),
-            Effect::Log(..) => {}
+            Effect::Log(level, text) => {
+                log::log!(level, "tick {}, machine {id}: {text}", self.ticks)
+            }
         }
     }
 
@@ -179,6 +185,7 @@ impl World {
     }
 
     pub(super) fn halt(&mut self, id: u32, reason: &HaltReason) -> Checked {
+        log::debug!("machine {id} halts: {reason:?}");
         if self.has_original(id) {
             return Err("an original has halted".into());
         }

@@ -49,7 +49,9 @@ impl Scenario {
 
     fn move_data_away(&mut self, id: u32) -> Checked {
         self.world.stop(id);
-        self.world.machine(id).disk = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
+        let empty = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
+        let machine = self.world.machine(id);
+        machine.old_disks.push(std::mem::replace(&mut machine.disk, empty));
         self.world.start(id)
     }
 
@@ -85,7 +87,9 @@ impl Scenario {
             }
             if index < count {
                 let own: Vec<_> = snapshots.iter().filter(|(server, _)| server == id).collect();
-                self.world.machine(*id).disk = own.choose(&mut self.world.rng).unwrap().1.clone();
+                let snapshot = own.choose(&mut self.world.rng).unwrap().1.clone();
+                let machine = self.world.machine(*id);
+                machine.old_disks.push(std::mem::replace(&mut machine.disk, snapshot));
             }
         }
         self.wait(3)?;
@@ -116,7 +120,8 @@ impl Scenario {
         self.recover(survivor)?;
         self.wait(3 * TICKS_PER_SECOND)?;
         // Behind a partition, the site serves again. Its clients' writes would not be kept.
-        if self.world.rng.random_bool(0.4) {
+        // With `0.0.0.0`, the survivor has not run yet, since it needs its host from another server.
+        if !self.world.machines[&survivor].has_wildcard && self.world.rng.random_bool(0.4) {
             self.world.has_clients = false;
             self.world.isolate([survivor].into());
             self.start_in_any_order()?;
@@ -193,6 +198,7 @@ impl Scenario {
                 }
             }
         }
+        self.world.log_machines();
         Err("the servers wait, and no remedy works".into())
     }
 }

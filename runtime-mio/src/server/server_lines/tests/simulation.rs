@@ -404,6 +404,7 @@ impl Scenario {
                 return Ok(());
             }
         }
+        self.world.log_machines();
         Err(failure.into())
     }
 
@@ -484,6 +485,8 @@ pub(super) fn simulate_all(
     seeds: Range<u64>,
     simulate: impl Fn(u64, Option<PlantedBug>) -> Checked<World>,
 ) -> BTreeSet<String> {
+    // `RUST_LOG=debug` shows what the machines do.
+    let _ = env_logger::builder().is_test(true).try_init();
     let (mut changes, mut failures, mut writes) = (BTreeSet::new(), Vec::new(), 0);
     for seed in seeds {
         match simulate(seed, None) {

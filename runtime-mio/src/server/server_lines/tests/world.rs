@@ -164,6 +164,17 @@ impl World {
         id < TEST_OFFSET && self.members.as_ref().is_some_and(|it| it.cluster() == cluster)
     }
 
+    pub(super) fn log_machines(&self) {
+        for (id, machine) in &self.machines {
+            let Some(answer) = machine.answer() else { continue };
+            let (status, report) = (&answer.status, &answer.report);
+            log::debug!(
+                "machine {id}: {:?}",
+                (status.node, status.role, report.stage, answer.log(), &report.warnings)
+            );
+        }
+    }
+
     pub(super) fn stop(&mut self, id: u32) {
         self.machine(id).process = None;
         let conns = self.conns.iter().filter(|(_, ends)| ends.contains(&id));

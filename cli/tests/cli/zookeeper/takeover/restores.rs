@@ -1,0 +1,112 @@
+//! Old disks that return, and the commands that the nodes then print.
+
+use super::copies::{assert_all_have, has_set_aside, start_first};
+use super::machine::{Machine, machines, run_all};
+use crate::cli_support::{BUILT, run, wait_until};
+use std::fs;
+use std::process::Command;
+
+fn shell(machine: &Machine, script: &str) {
+    let output =
+        Command::new("sh").args(["-c", script]).current_dir(machine.node.path("")).output();
+    assert!(output.as_ref().unwrap().status.success(), "{script}: {output:?}");
+}
+
+/// Runs the command in `text` that has this beginning.
+fn run_printed(machine: &Machine, text: &str, start: &str) {
+    let command = text.split('`').find(|part| part.starts_with(start)).expect(text);
+    match command.strip_prefix("zabkeeper ") {
+        Some(arguments) => shell(machine, &format!("'{BUILT}' {arguments}")),
+        None => shell(machine, command),
+    }
+}
+
+fn three_servers() -> [Machine; 3] {
+    let mut machines = machines();
+    start_first(&mut machines, 3);
+    run_all(&mut machines, 3);
+    machines
+}
+
+#[test]
+#[ignore = "needs time"]
+fn two_reset_machines_wait_for_the_intact_one_whose_command_keeps_all_writes() {
+    let mut machines = three_servers();
+    for index in [1, 2] {
+        machines[index].node.stop();
+        shell(&machines[index], "cp -a zabkeeper snapshot");
+        run_all(&mut machines[index..=index], 3);
+    }
+    machines[0].node.succeed(&["set", "later", "1"]);
+    for machine in &mut machines[1..] {
+        machine.node.kill();
+        shell(machine, "rm -r zabkeeper && cp -a snapshot zabkeeper");
+    }
+    wait_until("the quorum is lost", || !machines[0].node.status().role.is_serving());
+    machines[1..].iter_mut().for_each(Machine::spawn);
+    machines[0].node.wait_for_log(&["are old copies", "server.1 has the newest data"]);
+    let status = machines[1].run(&["status", "--config"]);
+    assert!(status.stdout.contains("zabkeeper recover") && status.exit_code == 3, "{status:#?}");
+    assert!(!status.stderr.contains("start the nodes"), "{status:#?}");
+
+    let log = machines[0].node.log();
+    machines[0].node.stop();
+    let dirs = [(0, "zabkeeper"), (1, "snapshot"), (2, "snapshot")];
+    let [intact, one, other] =
+        dirs.map(|(index, name)| machines[index].node.path(name).display().to_string());
+    let comparison = run(&["recover", "--data-dir", &intact, &one, &other]);
+    assert!(comparison.stdout.contains("cannot vote") && !comparison.stdout.contains("start them"));
+    run_printed(&machines[0], &log, "zabkeeper recover");
+    machines[0].spawn();
+    wait_until("the old copies join", || machines.iter().all(has_set_aside));
+    assert_all_have(&machines, "later");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn failed_site_gives_way_to_the_recovered_server_even_after_it_has_served_again() {
+    let mut machines = three_servers();
+    assert_all_have(&machines, "a");
+    machines.iter_mut().for_each(|machine| machine.node.kill());
+    let (survivor, site) = machines.split_first_mut().unwrap();
+    let dir = survivor.node.path("zabkeeper").display().to_string();
+    survivor.succeed(&["recover", "--data-dir", &dir, "--yes", "--config"]);
+    survivor.spawn();
+    survivor.node.succeed(&["set", "meanwhile", "1"]);
+    survivor.node.stop();
+    run_all(site, 3);
+    survivor.spawn();
+    for machine in site.iter() {
+        machine.node.wait_for_log(&["server.1 has the newest data", "has replaced"]);
+    }
+    assert_eq!(survivor.node.succeed(&["get", "meanwhile"]), "1\n");
+    for machine in site {
+        assert!(!has_set_aside(machine));
+        let log = machine.node.log();
+        machine.node.stop();
+        run_printed(machine, &log, "mv ");
+    }
+    run_all(&mut machines, 3);
+    assert_all_have(&machines, "meanwhile");
+}
+
+#[test]
+fn incomplete_directory_is_rescued_from_its_history() {
+    let mut machines = machines::<1>();
+    start_first(&mut machines, 1);
+    let [machine] = &mut machines;
+    let history = machine.node.path("zabkeeper/history").display().to_string();
+    machine.node.succeed(&["set", "b", "1"]);
+    wait_until("the history has the key", || {
+        run(&["get", "a", "--at", "1ms", "--from", &history]).stdout == "1\n"
+    });
+    machine.node.stop();
+    fs::remove_file(machine.node.path("zabkeeper/journal-0000000001.zkj")).unwrap();
+    let output = machine.run(&["server", "--config"]);
+    assert!(output.exit_code == 3 && !output.stderr.contains("new id"), "{output:#?}");
+    run_printed(machine, &output.stderr, "zabkeeper backup");
+    run_printed(machine, &output.stderr, "mv ");
+    machine.succeed(&["restore", machine.node.path("rescued.zkb").to_str().unwrap(), "--config"]);
+    machine.spawn();
+    assert_all_have(&machines, "a");
+}
