@@ -379,7 +379,7 @@ def decode(packet: bytes, op: int | None) -> Packet:
     xid, zxid, error = reader.unpack(">iqi")
     if xid == EVENT_XID:
         change, state = reader.unpack(">ii")
-        if (zxid, error, state) != (-1, 0, 3) or change not in list(Change):
+        if zxid < -1 or (error, state) != (0, 3) or change not in list(Change):
             raise ProtocolError(f"invalid event {packet!r}")
         event = Event(Change(change), reader.path())
         reader.finish()

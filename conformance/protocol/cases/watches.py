@@ -207,12 +207,14 @@ def watch_does_not_wait_for_stalled_clients(fixture: Fixture) -> None:
 
 
 @pitfall(30)
-def event_has_no_zxid(fixture: Fixture) -> None:
+def event_has_the_zxid_of_its_change(fixture: Fixture) -> None:
     watcher = fixture.client()
     watcher.ok(Op.GET_DATA, fixture.base, watch=True)
-    fixture.client(1).ok(Op.SET_DATA, fixture.base)
+    written = fixture.client(1).ok(Op.SET_DATA, fixture.base)
     header = struct.unpack_from(">iqiii", watcher.connection.read_packet())
-    expect(header, (-1, -1, Error.OK, Change.DATA_CHANGED, 3))
+    # The reference is older than ZooKeeper 3.9.
+    zxid = -1 if fixture.is_reference else written.zxid
+    expect(header, (-1, zxid, Error.OK, Change.DATA_CHANGED, 3))
 
 
 @pitfall(31)

@@ -25,7 +25,7 @@ impl Service {
     /// Passes the effects of an applied command to the watches.
     pub fn on_applied(&mut self, revision: Revision, effects: &[Effect]) {
         self.applied_revision = self.applied_revision.max(revision);
-        self.fire_zookeeper_watches(effects);
+        self.fire_zookeeper_watches(revision, effects);
         self.fanout.on_applied(revision, effects);
         self.fanout.shrink_to(self.limits.memory_bytes / 4, revision);
     }

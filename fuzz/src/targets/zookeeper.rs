@@ -60,10 +60,12 @@ fn check_replies(transcript: &Transcript) {
     let mut rest = transcript.output.as_slice();
     let mut packets = std::iter::from_fn(|| {
         let (packet, consumed_bytes) = split_frame(rest).expect("a valid length")?;
+        let offset = transcript.output.len() - rest.len();
         rest = &rest[consumed_bytes..];
-        Some(packet)
+        Some((offset, packet))
     });
-    let handshake = packets.next().map(|it| ConnectResponse::decode(it).expect("a handshake"));
+    let handshake =
+        packets.next().map(|(_, packet)| ConnectResponse::decode(packet).expect("a handshake"));
     let expected_fault = match &handshake {
         Some(handshake) if handshake.session_id != 0 => None,
         Some(_) => Some(ClientFault::SessionLost),
@@ -72,10 +74,11 @@ fn check_replies(transcript: &Transcript) {
     assert!(transcript.fault.is_none() || transcript.fault == expected_fault, "{transcript:?}");
     let mut requests = transcript.requests.iter();
     let mut last_zxid = 0;
-    for packet in packets {
+    for (offset, packet) in packets {
         let (header, record) = ReplyHeader::decode(packet).expect("a header");
-        // A request can have the xid of an event, but its reply cannot have this zxid.
-        if (header.xid, header.zxid) == (EVENT_XID, -1) {
+        // A request can have the xid of an event, so only the node can tell the two apart.
+        if transcript.event_offsets.contains(&offset) {
+            assert_eq!(header.xid, EVENT_XID);
             Event::decode(record).expect("a valid event");
             continue;
         }

@@ -228,15 +228,15 @@ impl Codec {
             _ => None,
         };
         let mut writer = Writer::new(output);
+        let zxid = reply.result.seen_revision().get().cast_signed();
         if let Some(ZkResponse::Event(event)) = response {
             self.stats.sent += 1;
-            return reply::write_event(&mut writer, event);
+            return reply::write_event(&mut writer, event, zxid);
         }
         let Some(pending) = self.pending.pop_front() else { return };
         if self.pending.is_empty() && self.pending.capacity() > MAX_IDLE_QUEUE_CAPACITY {
             self.pending = VecDeque::new();
         }
-        let zxid = reply.result.seen_revision().get().cast_signed();
         self.stats.sent += 1;
         self.stats.queued = self.pending.len();
         self.stats.last_zxid = zxid;

@@ -123,10 +123,11 @@ impl PendingReply {
     }
 }
 
-pub(super) fn write_event(writer: &mut Writer<'_>, event: &ZkEvent) {
+pub(super) fn write_event(writer: &mut Writer<'_>, event: &ZkEvent, zxid: i64) {
     writer.packet(|writer| {
-        // Some clients would mistake a real zxid for the last one that they have seen.
-        ReplyHeader { xid: EVENT_XID, zxid: -1, error: 0 }.write(writer);
+        // The events that setWatches causes belong to no single change.
+        let zxid = if zxid == 0 { -1 } else { zxid };
+        ReplyHeader { xid: EVENT_XID, zxid, error: 0 }.write(writer);
         writer.int(event.kind as i32).int(CONNECTED_STATE);
         write_path(writer, &event.path);
     });

@@ -151,13 +151,13 @@ fn reconfig_and_sasl_are_disabled() {
 }
 
 #[test]
-fn event_has_no_zxid_and_answers_no_request() {
+fn event_has_its_zxid_and_answers_no_request() {
     let mut connection = Connection::established();
     connection.send(&Request::Ping);
     let kind = ZkEventKind::ChildrenChanged;
     let output = connection.encode(ZkResponse::Event(ZkEvent { kind, path: path("") }));
     let (header, record) = ReplyHeader::decode(only_frame(&output)).unwrap();
-    assert_eq!(header, ReplyHeader { xid: -1, zxid: -1, error: 0 });
+    assert_eq!(header, ReplyHeader { xid: -1, zxid: ZXID, error: 0 });
     assert_eq!(record, b"\0\0\0\x04\0\0\0\x03\0\0\0\x01/");
     assert_eq!(Event::decode(record), Ok(Event { kind, path: "/".into() }));
     assert_eq!(connection.codec.stats().queued, 1);

@@ -6,7 +6,7 @@ use crate::api::{
 };
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::transport::ClientFault;
-use crate::types::{Instant, Micros, RequestId};
+use crate::types::{Instant, Micros, RequestId, Revision};
 use alloc::collections::{BTreeSet, VecDeque};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,6 +43,8 @@ pub(crate) struct LeaseRenewal {
 #[derive(Clone, Debug)]
 struct QueuedEvent {
     event: ZkEvent,
+    /// The change that has caused the event. Zero if setWatches has, as in ZooKeeper.
+    revision: Revision,
     /// The last request that was answered before the event occurred.
     after_request: RequestId,
 }
@@ -148,8 +150,8 @@ impl ZkConn {
     }
 
     /// Queues an event behind the replies that are known so far. Returns its memory.
-    pub(crate) fn push_event(&mut self, event: ZkEvent) -> usize {
-        let queued = QueuedEvent { event, after_request: self.last_answered };
+    pub(crate) fn push_event(&mut self, event: ZkEvent, revision: Revision) -> usize {
+        let queued = QueuedEvent { event, revision, after_request: self.last_answered };
         let bytes = queued.memory_bytes();
         self.event_bytes += bytes;
         self.events.push_back(queued);
@@ -167,8 +169,8 @@ impl ZkConn {
         }
     }
 
-    /// Removes the oldest event, and returns it with its memory.
-    pub(crate) fn pop_event(&mut self) -> Option<(ZkEvent, usize)> {
+    /// Removes the oldest event, and returns it with its revision and its memory.
+    pub(crate) fn pop_event(&mut self) -> Option<(ZkEvent, Revision, usize)> {
         let queued = self.events.pop_front()?;
         let bytes = queued.memory_bytes();
         self.event_bytes -= bytes;
@@ -176,7 +178,7 @@ impl ZkConn {
             // The capacity that a burst has left behind is not charged to any budget.
             self.events.shrink_to(8);
         }
-        Some((queued.event, bytes))
+        Some((queued.event, queued.revision, bytes))
     }
 
     /// Drops all events, and returns their memory.

@@ -9,13 +9,14 @@ use crate::service::Service;
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::conn::Protocol;
 use crate::service::transport::{ClientFault, Reply, Transport};
-use crate::types::ConnId;
+use crate::types::{ConnId, Revision};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 /// The progress in firing the watches for one entry.
 #[derive(Default)]
 struct EntryFanout {
+    revision: Revision,
     /// The watches that the current event fires.
     matched: Vec<MatchedWatch>,
     /// Number of matches and of ids that were looked up in ACLs so far.
@@ -23,8 +24,12 @@ struct EntryFanout {
 }
 
 impl Service {
-    pub(in crate::service) fn fire_zookeeper_watches(&mut self, effects: &[Effect]) {
-        let mut fanout = EntryFanout::default();
+    pub(in crate::service) fn fire_zookeeper_watches(
+        &mut self,
+        revision: Revision,
+        effects: &[Effect],
+    ) {
+        let mut fanout = EntryFanout { revision, ..EntryFanout::default() };
         let open = Acl::OPEN;
         for effect in effects {
             if self.zookeeper_watches.is_empty() {
@@ -52,7 +57,7 @@ impl Service {
 
     /// Queues one event for each connection that has matching watches, and empties their list.
     fn fire(&mut self, fanout: &mut EntryFanout, key: &Key, kind: ZkEventKind, acl: &Acl) {
-        let EntryFanout { matched, work_units } = fanout;
+        let EntryFanout { revision, matched, work_units } = fanout;
         if matched.is_empty() {
             return;
         }
@@ -87,7 +92,7 @@ impl Service {
             let may_read = acl.permits(&conn.ids, Permissions::READ);
             mutant!(EventIgnoresAcl: may_read = true);
             if may_read {
-                self.zookeeper_watches.counts.bytes += conn.push_event(event.clone());
+                self.zookeeper_watches.counts.bytes += conn.push_event(event.clone(), *revision);
                 self.queue_for_writing(conn_id);
             }
         }
@@ -129,10 +134,10 @@ impl Service {
             return false;
         }
         let Protocol::ZooKeeper(zookeeper) = &mut conn.protocol else { return false };
-        let Some((event, bytes)) = zookeeper.pop_event() else { return false };
+        let Some((event, revision, bytes)) = zookeeper.pop_event() else { return false };
         self.zookeeper_watches.counts.bytes -= bytes;
         let response = Response::ZooKeeper(ZkResponse::Event(event));
-        let result = RequestResult::Done { revision: self.applied_revision, response };
+        let result = RequestResult::Done { revision, response };
         let reply = Reply { id: 0, result: &result, is_event: true };
         conn.output.on_encoded(transport.reply(conn_id, reply));
         true

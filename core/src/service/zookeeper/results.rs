@@ -9,7 +9,7 @@ use crate::api::{
 use crate::service::Service;
 use crate::service::conn::{BlockedOn, Protocol, ResultAction, ZkStage};
 use crate::service::transport::ClientFault;
-use crate::types::{ConnId, RequestId};
+use crate::types::{ConnId, RequestId, Revision};
 
 impl Service {
     /// Returns the reply for the result of an unanswered request, or `None` if the connection is
@@ -131,7 +131,7 @@ impl Service {
         let index = &mut self.zookeeper_watches;
         if let ZkResponse::WatchesRestored { missed, watches } = response {
             for event in missed {
-                index.counts.bytes += conn.push_event(event);
+                index.counts.bytes += conn.push_event(event, Revision::ZERO);
             }
             for watch in watches {
                 index.add(conn_id, conn, &watch.path, watch.kind);

@@ -53,7 +53,7 @@ pub(crate) struct ConnectionChecker {
     /// The watches that the node must have at the zxid of the last reply.
     watches: WatchSet,
     /// Events that have arrived since the last reply.
-    events: Vec<ZkEvent>,
+    events: Vec<(ZkEvent, i64)>,
     /// The zxid of the last reply on this connection.
     last_reply_zxid: Revision,
 }
@@ -98,9 +98,9 @@ impl ConnectionChecker {
         });
     }
 
-    pub(crate) fn on_event(&mut self, event: ZkEvent, memory: &mut ClientMemory) {
+    pub(crate) fn on_event(&mut self, (event, zxid): (ZkEvent, i64), memory: &mut ClientMemory) {
         memory.watches.fire(&event);
-        self.events.push(event);
+        self.events.push((event, zxid));
     }
 
     /// Checks a reply, and the events before it. The caller has removed its request from `pending`.
@@ -135,7 +135,8 @@ impl ConnectionChecker {
             "{request:?} of {session} gets {response:?} at {zxid}, not {expected:?}"
         );
         if let ZkRequest::Read { read: ZkRead::SetWatches { since, watches }, .. } = request {
-            expected_events.extend(self.watches.restore(watches, *since, &view));
+            let missed = self.watches.restore(watches, *since, &view);
+            expected_events.extend(missed.into_iter().map(|event| (event, -1)));
         }
         let events = std::mem::take(&mut self.events);
         ensure!(
@@ -170,7 +171,12 @@ impl ConnectionChecker {
     }
 
     /// The events that the entries after `after` and up to `upto` cause for this connection.
-    fn fire_watches(&mut self, after: Revision, upto: Revision, log: &GlobalLog) -> Vec<ZkEvent> {
+    fn fire_watches(
+        &mut self,
+        after: Revision,
+        upto: Revision,
+        log: &GlobalLog,
+    ) -> Vec<(ZkEvent, i64)> {
         if self.watches.is_empty() {
             return Vec::new();
         }
@@ -183,7 +189,7 @@ impl ConnectionChecker {
                 && change.acl.permits(&self.ids, Permissions::READ)
                 && roles.any(|roles| !roles.refuse_watch(&change.event.path))
             {
-                events.push(change.event.clone());
+                events.push((change.event.clone(), at.get().cast_signed()));
             }
         }
         events

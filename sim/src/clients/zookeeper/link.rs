@@ -22,8 +22,13 @@ pub(super) enum LinkState {
 #[derive(Debug)]
 pub(super) enum InboundPacket {
     Handshake(ConnectResponse),
-    Event(ZkEvent),
-    Reply { pending: PendingRequest, zxid: Revision, response: ZkResponse },
+    /// With its zxid.
+    Event((ZkEvent, i64)),
+    Reply {
+        pending: PendingRequest,
+        zxid: Revision,
+        response: ZkResponse,
+    },
 }
 
 #[derive(Debug)]
@@ -125,7 +130,7 @@ impl Link {
         }
         let (header, record) = ReplyHeader::decode(packet).ok()?;
         if header.xid == EVENT_XID {
-            return wire::decode_event(record).map(InboundPacket::Event);
+            return Some(InboundPacket::Event((wire::decode_event(record)?, header.zxid)));
         }
         let oldest = self.checker.pending.front().filter(|pending| pending.xid == header.xid)?;
         let response = wire::decode_reply(&oldest.request, header, record)?;
