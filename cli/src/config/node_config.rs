@@ -144,7 +144,11 @@ impl NodeConfig {
         };
         let zoo_keeper_addr = client_address(config, &own.server, file, remarks)?;
         let is_open_to_all = zoo_keeper_addr.as_ref().is_some_and(|addr| addr.starts_with("[::]"));
-        let tls = config.tls_of(own.server.id);
+        let mut tls = config.tls_of(own.server.id);
+        if let Some(tls) = tls.as_mut().filter(|tls| zoo_keeper_addr.is_none() && tls.port > 0) {
+            // Without a plain port, ZooKeeper ignores this key.
+            tls.has_port_unification = false;
+        }
         let needs_certificate = tls.as_ref().is_some_and(|tls| tls.client_auth == "need");
         let needs_login = !config.logins.required_schemes.is_empty()
             || is_run && needs_certificate && !is_open_to_all;

@@ -286,6 +286,12 @@ impl<A: Application> Replica<A> {
         self.node.require_txid(txid);
     }
 
+    /// The application's timing data, which is not replicated.
+    #[doc(hidden)]
+    pub const fn keepalives_mut(&mut self) -> &mut A::Keepalives {
+        &mut self.keepalives
+    }
+
     /// Pauses or continues the reading of checkpoints.
     ///
     /// The replica can read a checkpoint much faster than a disk can write it. To save memory, a

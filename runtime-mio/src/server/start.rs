@@ -53,6 +53,10 @@ fn build_frontend(
     codec_config: Option<CodecConfig>,
 ) -> Result<(TreeFrontend, Handle), StartError> {
     replica.audit_refusals();
+    let zoo_cfg = sockets.zookeeper.as_ref().and_then(|port| port.zoo_cfg.as_ref());
+    if let Some(millis) = zoo_cfg.and_then(|zoo_cfg| zoo_cfg.container_delay_millis) {
+        replica.keepalives_mut().set_container_delay_millis(millis);
+    }
     let shared = ServerShared::new(config, sockets).map_err(StartError::socket_setup_failed)?;
     if shared.anonymous_access != AnonymousAccess::Open {
         shared.undelete_token.issue(&handle.shared.data_dir);

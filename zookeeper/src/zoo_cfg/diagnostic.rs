@@ -20,6 +20,10 @@ impl Location {
         Self { file: Arc::clone(&self.file), line: Some(line) }
     }
 
+    pub(crate) fn is_in(&self, file: &Self) -> bool {
+        self.file == file.file
+    }
+
     /// Creates an error or remark about this place.
     pub fn diagnostic(&self, text: impl Into<String>) -> Diagnostic {
         Diagnostic { location: self.clone(), text: text.into() }

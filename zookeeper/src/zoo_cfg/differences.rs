@@ -30,7 +30,11 @@ const DIFFERENCES: [(&[&str], &str); 14] = [
     (&["localSessions"], "there are no local sessions, so opening a session is always a write"),
     (&["reconfigEnabled"], "reconfig is disabled; use `zabkeeper member` instead"),
     (&["ephemeralNodes."], "there are no quotas, apart from Limits.TreeBytes for all data"),
-    (&["znode.container."], "a container is deleted a minute after its last child, and only then"),
+    (
+        &["znode.container."],
+        "a container is deleted only after its last child: a minute later, or as the flag \
+         -Dznode.container.checkIntervalMs says",
+    ),
     (&["letAnySaslUserDoX"], "an ACL entry with this id admits only the SASL user of that name"),
     (&["allowSaslFailedClients"], "a failed login closes the connection"),
     (

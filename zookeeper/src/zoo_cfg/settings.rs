@@ -37,6 +37,8 @@ const MAX_JAVA_INT: i64 = i32::MAX as i64;
 pub struct ZooConfig {
     /// `dataDir`.
     pub data_dir: Property,
+    /// `-Dznode.container.checkIntervalMs`.
+    pub container_delay_millis: Option<u64>,
     /// `clientPortAddress`.
     pub client_host: Option<Host>,
     /// `clientPort`.
@@ -156,6 +158,9 @@ impl ZooConfig {
             main.take("syncLimit");
         }
         let http = HttpSettings::take(&mut main, &mut remarks)?;
+        let has_read_only_mode = main
+            .get("readonlymode.enabled")
+            .is_some_and(|flag| flag.value.eq_ignore_ascii_case("true"));
         let mut config = Self {
             data_dir,
             client_host: client_host.transpose()?,
@@ -170,7 +175,8 @@ impl ZooConfig {
             listen_backlog: main
                 .get("clientPortListenBacklog")
                 .and_then(|property| property.value.parse().ok()),
-            words: whitelist.map(|it| parse_words(&it, &mut remarks)),
+            container_delay_millis: take_container_delay(&mut main),
+            words: whitelist.map(|it| parse_words(&it, has_read_only_mode, &mut remarks)),
             max_clients_per_address,
             has_max_clients_per_address,
             max_clients,
@@ -333,7 +339,20 @@ fn take_session_millis(
     Ok(low..=high)
 }
 
-fn parse_words(property: &Property, remarks: &mut Vec<Diagnostic>) -> Vec<String> {
+/// ZooKeeper reads this setting only from a flag, and only if it is a number.
+fn take_container_delay(main: &mut Properties) -> Option<u64> {
+    const KEY: &str = "znode.container.checkIntervalMs";
+    let flag = main.get(KEY).filter(|flag| !flag.location.is_in(main.file()))?;
+    let millis = flag.value.parse::<i32>().ok().filter(|millis| *millis > 0)?;
+    main.take(KEY);
+    Some(millis.unsigned_abs().into())
+}
+
+fn parse_words(
+    property: &Property,
+    has_read_only_mode: bool,
+    remarks: &mut Vec<Diagnostic>,
+) -> Vec<String> {
     let names = property.value.split(',').map(str::trim).filter(|name| !name.is_empty());
     let is_listed = |word: &str| names.clone().any(|name| name == word || name == "*");
     let missing = FOUR_LETTER_WORDS.into_iter().filter(|it| is_listed(it) && !is_implemented(it));
@@ -352,7 +371,8 @@ fn parse_words(property: &Property, remarks: &mut Vec<Diagnostic>) -> Vec<String
         remarks.push(property.location.diagnostic(text));
     }
     // ZooKeeper always allows srvr, because its start script needs it.
-    let is_allowed = |word: &&str| *word == "srvr" || is_listed(word);
+    let is_allowed =
+        |word: &&str| *word == "srvr" || (*word == "isro" && has_read_only_mode) || is_listed(word);
     FOUR_LETTER_WORDS.into_iter().filter(is_allowed).map(str::to_owned).collect()
 }
 

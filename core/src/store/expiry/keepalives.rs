@@ -73,6 +73,12 @@ pub(crate) struct DeletionProposal {
 }
 
 impl Keepalives {
+    /// Sets the time for which a container of a ZooKeeper client outlives its last child.
+    #[doc(hidden)]
+    pub const fn set_container_delay_millis(&mut self, millis: u64) {
+        self.key_timers.container_delay_millis = Some(millis);
+    }
+
     /// Records a keepalive that this replica has received from a client.
     pub(crate) fn record(&mut self, session: SessionId, now: Instant) {
         self.last_received.insert(session, now);

@@ -19,7 +19,7 @@ use core::ops::Bound;
 /// timers that one search for outdated timers examines.
 const MAX_TIMERS_PER_UPDATE: usize = 10_000;
 
-/// Time for which a container of a ZooKeeper client outlives its last child, in milliseconds.
+/// Default time for which a container of a ZooKeeper client outlives its last child.
 const ZOOKEEPER_CONTAINER_DELAY_MILLIS: u64 = 60_000;
 
 /// Beginning and length of a key's lifetime. An expired key is kept as long as it has children.
@@ -31,13 +31,14 @@ struct Lifetime {
 }
 
 /// Lifetime of a key. `None` if it is unlimited or depends on a session.
-fn lifetime_of(node: &Node) -> Option<Lifetime> {
+fn lifetime_of(node: &Node, container_delay_millis: Option<u64>) -> Option<Lifetime> {
     let stat = node.stat();
     let creation = (stat.created, Some(stat.created_at));
     let ((start_revision, start_time), millis) = match stat.owner {
         Owner::None | Owner::Session(_) => return None,
         Owner::Container { used } if node.private_stat().is_zookeeper_container => {
-            used.then_some(((stat.children_changed, None), ZOOKEEPER_CONTAINER_DELAY_MILLIS))?
+            let millis = container_delay_millis.unwrap_or(ZOOKEEPER_CONTAINER_DELAY_MILLIS);
+            used.then_some(((stat.children_changed, None), millis))?
         }
         Owner::Container { used: true } => (creation, 0),
         Owner::Container { used: false } => (creation, UNUSED_CONTAINER_TTL_MILLIS),
@@ -66,6 +67,7 @@ struct ExpiryTimer {
 /// Timers of the keys that can expire. They use this replica's monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExpiryTimers {
+    pub(super) container_delay_millis: Option<u64>,
     /// The last change that was processed. `None` before the first change.
     last_processed_change: Option<(Revision, Key)>,
     /// True once the timers have caught up with all changes. Before that, the replica computes the
@@ -150,7 +152,8 @@ impl ExpiryTimers {
     fn validate_timer(&mut self, key: &Key, nodes: ElementView<'_>) -> Option<Stat> {
         let Entry::Occupied(timer) = self.by_key.entry(key.clone()) else { return None };
         let node = nodes.get(key).filter(|node| {
-            lifetime_of(node).is_some_and(|it| it.start_revision == timer.get().start_revision)
+            lifetime_of(node, self.container_delay_millis)
+                .is_some_and(|it| it.start_revision == timer.get().start_revision)
         });
         let stat = node.map(Node::stat);
         if stat.is_none()
@@ -162,7 +165,9 @@ impl ExpiryTimers {
     }
 
     fn set_timer(&mut self, key: &Key, node: &Node, now: Now) {
-        let Some(Lifetime { start_revision, start_time, duration }) = lifetime_of(node) else {
+        let Some(Lifetime { start_revision, start_time, duration }) =
+            lifetime_of(node, self.container_delay_millis)
+        else {
             return;
         };
         let entry = self.by_key.entry(key.clone());

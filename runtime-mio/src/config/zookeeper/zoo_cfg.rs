@@ -14,6 +14,7 @@ pub(crate) struct ZooCfgSettings {
     /// The number of connections for which a full node makes room for each address.
     pub(crate) fair_share: Option<usize>,
     pub(crate) log_dir: Option<String>,
+    pub(crate) container_delay_millis: Option<u64>,
     data_dir: String,
     tick_millis: u64,
     init_millis: Option<u64>,
@@ -43,6 +44,7 @@ impl ZooCfgSettings {
                 .then_some(DEFAULT_CLIENTS_PER_ADDRESS),
             log_dir: config.log_dir.as_ref().map(|property| property.value.clone()),
             data_dir: config.data_dir.value.clone(),
+            container_delay_millis: config.container_delay_millis,
             tick_millis: config.tick_millis,
             init_millis: config.init_ticks.map(to_millis),
             sync_millis,
