@@ -325,6 +325,21 @@ fn paths_that_cannot_be_kept_are_listed_up_to_a_limit() {
 }
 
 #[test]
+fn znodes_of_an_application_below_zookeeper_prevent_the_conversion() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, file] = ["data", "out"].map(|name| dir.path().join(name));
+    let mut tree = DataTree::new();
+    tree.set_last_zxid(1);
+    let paths = ["/zookeeper", "/zookeeper/config", "/zookeeper/config/a", "/zookeeper/quotas"];
+    write_data_dir(&data, tree, &paths.map(|path| (path.to_owned(), RawAclEntry::open())));
+    let output = convert(&[text(&data), text(&file)]);
+    for part in ["/zookeeper/config/a: ", "/zookeeper/quotas: ", "2 znodes cannot be converted"] {
+        assert!(output.exit_code == 2 && output.stderr.contains(part), "{output:#?}");
+    }
+    assert!(!file.exists());
+}
+
+#[test]
 fn huge_epochs_and_session_ids_and_unknown_schemes_are_kept() {
     const EPOCH: i64 = (1 << 30) - 256;
     const SESSION_ID: i64 = i64::MIN + 7;
@@ -333,17 +348,15 @@ fn huge_epochs_and_session_ids_and_unknown_schemes_are_kept() {
     let mut tree = DataTree::new();
     tree.set_last_zxid(((EPOCH - 1) << 32) + 5);
     tree.insert_session(Session { id: SESSION_ID, timeout_ms: 60_000 });
-    let reserved = ["", "/mine", "/quota", "/quota/a", "/quota/a/zookeeper_limits"];
+    let reserved = ["", "/quota", "/quota/a", "/quota/a/zookeeper_limits"];
     let mut nodes = reserved.map(|it| (format!("/zookeeper{it}"), RawAclEntry::open())).to_vec();
     let custom = RawAclEntry { scheme: "ldap".into(), id: "a:b".into(), ..RawAclEntry::open() };
     nodes.push(("/a".into(), custom));
     write_data_dir(&data, tree, &nodes);
     fs::write(data.join("currentEpoch"), EPOCH.to_string()).unwrap();
     let summary = convert_to_json(&[text(&data), text(&file)]);
-    assert_eq!(summary["dropped"], json!({"quotas": 1, "reserved_znodes": 1}));
-    for warning in
-        ["contains no transaction", "set on /a", "lost: /zookeeper/mine", "scheme 'ldap'"]
-    {
+    assert_eq!(summary["dropped"], json!({"quotas": 1, "reserved_znodes": 0}));
+    for warning in ["contains no transaction", "set on /a", "scheme 'ldap'"] {
         assert!(summary["warnings"].to_string().contains(warning), "{warning}: {summary}");
     }
 

@@ -21,6 +21,8 @@ const MAX_LISTED_PATHS: usize = 20;
 
 const QUOTA_ROOT: &str = "/zookeeper/quota";
 const QUOTA_LIMITS_SUFFIX: &str = "/zookeeper_limits";
+const QUOTA_STATS_SUFFIX: &str = "/zookeeper_stats";
+const CONFIG_PATH: &str = "/zookeeper/config";
 
 /// The first items of a list that may be very long.
 #[derive(Default)]
@@ -46,11 +48,22 @@ impl BoundedList {
     }
 }
 
-/// The nodes below `/zookeeper` that clients have created.
+/// True unless ZooKeeper itself or its commands for quotas have made this node below `/zookeeper`.
+fn is_application_data(path: &str, data: Option<&[u8]>) -> bool {
+    let has_data = data.is_some_and(|data| !data.is_empty());
+    if path.strip_prefix(QUOTA_ROOT).is_some_and(|rest| rest.starts_with('/')) {
+        has_data && !path.ends_with(QUOTA_LIMITS_SUFFIX) && !path.ends_with(QUOTA_STATS_SUFFIX)
+    } else if SystemNode::defaults().iter().any(|node| node.path == path) {
+        has_data && path != CONFIG_PATH
+    } else {
+        true
+    }
+}
+
+/// The quotas and ACLs below `/zookeeper`.
 #[derive(Default)]
 struct DroppedNodes {
     quotas: BoundedList,
-    others: BoundedList,
     with_own_acl: BoundedList,
 }
 
@@ -62,19 +75,15 @@ impl DroppedNodes {
             }
             return;
         }
-        match path.strip_prefix(QUOTA_ROOT).filter(|rest| rest.starts_with('/')) {
-            Some(rest) => {
-                if let Some(limited_path) = rest.strip_suffix(QUOTA_LIMITS_SUFFIX) {
-                    self.quotas.push(|| excerpt(limited_path));
-                }
-            }
-            None => self.others.push(|| excerpt(path)),
+        if let Some(limited) =
+            path.strip_prefix(QUOTA_ROOT).and_then(|rest| rest.strip_suffix(QUOTA_LIMITS_SUFFIX))
+        {
+            self.quotas.push(|| excerpt(limited));
         }
     }
 
     fn report(&self, summary: &mut Summary) {
         summary.dropped.quotas = self.quotas.count;
-        summary.dropped.reserved_znodes = self.others.count;
         if self.quotas.count > 0 {
             let paths = self.quotas.join(", ");
             summary.warnings.push(format!("Zabkeeper has no quotas; they were set on {paths}"));
@@ -85,10 +94,6 @@ impl DroppedNodes {
                  ZooKeeper's old files; on a machine without these, set them again",
                 self.with_own_acl.join(", ")
             ));
-        }
-        if self.others.count > 0 {
-            let paths = self.others.join(", ");
-            summary.warnings.push(format!("/zookeeper is read-only, so these are lost: {paths}"));
         }
     }
 }
@@ -123,6 +128,10 @@ pub(super) fn build_tree(
         let stat = to_imported_stat(&node.stat);
         match builder.add_node(&path, node.data.as_deref(), acl, &stat) {
             Ok(()) => count_node(&mut summary.kept, &stat, acl.entries().is_some()),
+            Err(ImportError::Reserved) if is_application_data(&path, node.data.as_deref()) => {
+                let reason = "/zookeeper is read-only here, so the application needs another path";
+                refused.push(|| format!("{}: {reason}", excerpt(&path)));
+            }
             Err(ImportError::Reserved) => dropped.add(&path, &node.acl),
             Err(error) => refused.push(|| format!("{}: {error}", excerpt(&path))),
         }

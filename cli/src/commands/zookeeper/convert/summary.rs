@@ -72,7 +72,7 @@ pub(super) struct KeptCounts {
 #[derive(Default, Serialize)]
 pub(super) struct DroppedCounts {
     pub(super) quotas: usize,
-    /// Nodes below `/zookeeper` that are neither built in nor part of a quota.
+    /// Always 0, because other nodes below `/zookeeper` prevent the conversion. Scripts read it.
     pub(super) reserved_znodes: usize,
 }
 
