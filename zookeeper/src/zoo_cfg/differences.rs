@@ -4,7 +4,7 @@ use super::diagnostic::Diagnostic;
 use super::properties::Properties;
 
 /// The beginnings of keys, and what differs without them.
-const DIFFERENCES: [(&[&str], &str); 14] = [
+const DIFFERENCES: [(&[&str], &str); 15] = [
     (
         &["jute.maxbuffer"],
         "ZooKeeper ignores this key in the file, and so does a node; to raise the limit, pass \
@@ -24,11 +24,19 @@ const DIFFERENCES: [(&[&str], &str); 14] = [
         "only the port of PrometheusMetricsProvider carries over; further metrics are at /metrics \
          of AdminAddr",
     ),
+    (
+        &["admin.snapshot.", "admin.restore."],
+        "these commands of the AdminServer fail; use `zabkeeper backup` and `zabkeeper restore`",
+    ),
     (&["observerMasterPort"], "observers get the writes from the leader, at its quorum port"),
     (&["dataLogDir"], "the log is in DataDir, with the other data; put that on the faster disk"),
     (&["readonlymode."], "there is no read-only mode, so a node without a majority serves nobody"),
     (&["localSessions"], "there are no local sessions, so opening a session is always a write"),
-    (&["reconfigEnabled"], "reconfig is disabled; use `zabkeeper member` instead"),
+    (
+        &["reconfigEnabled"],
+        "reconfig is disabled; use `zabkeeper member` instead. /zookeeper/config is empty, so \
+         Curator does not learn of new servers",
+    ),
     (&["ephemeralNodes."], "there are no quotas, apart from Limits.TreeBytes for all data"),
     (
         &["znode.container."],

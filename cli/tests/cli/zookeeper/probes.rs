@@ -193,6 +193,10 @@ fn ports_have_none_of_the_routes_of_the_admin_port() {
     }
     assert_eq!(commands.get("/zk/ruok?a=b").text(), RUOK);
     assert_eq!(commands.get("/zk/dump").json()["error"], "Unknown command: dump");
+    for name in ["snapshot?streaming=true", "snap", "restore/", "rest"] {
+        let response = commands.get(&format!("/zk/{name}"));
+        assert!(response.status == 501 && response.text().contains("zabkeeper backup"), "{name}");
+    }
     commands.get("/commands/ruok").expect(404);
     commands.delete("/zk/ruok").expect(405);
 }

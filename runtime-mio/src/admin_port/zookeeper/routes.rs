@@ -13,6 +13,7 @@ const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 const RESTRICTED: &str = "the node requires TLS or has access control on; use its admin port, or \
                           write admin.enableServer=true into zoo.cfg";
+const NO_SNAPSHOTS: &str = "not supported; use `zabkeeper backup` and `zabkeeper restore`";
 
 #[derive(Clone)]
 pub(super) enum Routes {
@@ -28,10 +29,18 @@ pub(super) enum Routes {
 
 impl Routes {
     pub(super) async fn respond(&self, head: &Parts, cache: &FigureCache) -> HttpResponse {
+        let path = head.uri.path().trim_end_matches('/');
+        // Backup jobs often look only at the status code.
+        if let Self::Commands { prefix, .. } = self
+            && let Some(name @ ("snapshot" | "snap" | "restore" | "rest")) =
+                path.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('/'))
+        {
+            let json = render_command(name, Err(NO_SNAPSHOTS));
+            return response::with_full_body(StatusCode::NOT_IMPLEMENTED, "application/json", json);
+        }
         if !matches!(head.method, Method::GET | Method::HEAD) {
             return response::method_not_allowed("GET, HEAD");
         }
-        let path = head.uri.path().trim_end_matches('/');
         match self {
             Self::Metrics if path == "/metrics" => {
                 let figures = match cache.current().await {
