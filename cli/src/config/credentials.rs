@@ -59,10 +59,9 @@ impl TlsFields {
         fields.set_key_store(tls, &mut files)?;
         if tls.client_auth != "none" {
             fields.set_trust_store(tls, &mut files)?;
-            remarks.push(tls.location.diagnostic(
-                "unlike ZooKeeper, the node refuses client certificates with X.509 version 1, \
-                 SHA-1, DSA, P-521, or RSA below 2,048 bits, and those from an expired CA; \
-                 check yours with openssl x509 -text, and replace such certificates first",
+            remarks.push(tls.location.advice(
+                "the node accepts fewer kinds of client certificates than Java, so connect each \
+                 kind of client during a rehearsal",
             ));
         }
         Ok(fields)

@@ -88,7 +88,8 @@ impl Translation {
     /// Logs the remarks, and fails if there are errors.
     fn into_node(self) -> Result<(ServerOptions, ReplacedServer), Failure> {
         for remark in self.remarks {
-            log::warn!("{}", crate::output::escape_controls(&remark.to_string()));
+            let level = if remark.is_warning() { log::Level::Warn } else { log::Level::Info };
+            log::log!(level, "{}", crate::output::escape_controls(&remark.to_string()));
         }
         let node = self.node.filter(|_| self.errors.is_empty());
         node.ok_or_else(|| Failure::usage_of_several(&self.errors))

@@ -119,7 +119,7 @@ impl NodeConfig {
             host.listen_ip = Some(wildcard_ip(&own.server));
             if matches!(own.server.host, Host::Name(_)) {
                 let text = "if the servers reach each other over IPv6, change ListenIp to ::";
-                remarks.push(own.server.location.diagnostic(text));
+                remarks.push(own.server.location.advice(text));
             }
         }
         let others = match purpose {
@@ -222,7 +222,7 @@ impl ZooKeeperFields {
         remarks: &mut Vec<Diagnostic>,
     ) -> Result<Self, Diagnostic> {
         let config = &server.config;
-        remarks.push(server.file.diagnostic(
+        remarks.push(server.file.advice(
             "mntr, /commands/monitor and the metrics for Prometheus have fewer figures than \
              ZooKeeper's. Alerts on the JVM, pending_syncs, unrecoverable errors, digest mismatches, \
              throttling, proposal sizes or the epoch in the zxid never fire, and an election does \

@@ -18,19 +18,21 @@ pub(crate) fn remarks_on_options(
         admin_server_remark(options),
         (!config.has_extended_types)
             .then(|| "extendedTypesEnabled is off, but clients can create TTL nodes".to_owned()),
-        value_remark(server.flags.requested_buffer_bytes()?, options.node().net.value_bytes),
         Some(capacity_remark(limits)),
         address_remark(config, options, limits),
         sync_limit_remark(config, options, limits),
     ];
-    Ok(texts.into_iter().flatten().map(|text| server.file.diagnostic(text)).collect())
+    let value =
+        value_remark(server.flags.requested_buffer_bytes()?, options.node().net.value_bytes);
+    let advice = texts.into_iter().flatten().map(|text| server.file.advice(text));
+    Ok(value.map(|text| server.file.diagnostic(text)).into_iter().chain(advice).collect())
 }
 
 fn words_remark(config: &ZooConfig, options: &ServerOptions) -> Option<String> {
     let words = &options.zookeeper().filter(|_| config.words.is_none())?.words;
     Some(format!(
         "without a whitelist, the node answers {words}; if your monitoring needs stat, cons, wchs \
-         or dump, which ZooKeeper 3.4 answered, list all words in ZooKeeper.Words"
+         or dump, which ZooKeeper 3.4 answered, list all words in 4lw.commands.whitelist"
     ))
 }
 
@@ -57,7 +59,7 @@ fn capacity_remark(limits: ClientLimits) -> String {
     let connection_limit = if limits.lacks_descriptors {
         "the limit for descriptors (`ulimit -Hn`, LimitNOFILE)"
     } else {
-        "Limits.Clients"
+        "maxCnxns (Limits.Clients)"
     };
     let watch_limit = if limits.lacks_memory { "its memory" } else { "ZooKeeper.WatchBytes" };
     format!(

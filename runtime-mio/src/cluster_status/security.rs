@@ -29,7 +29,11 @@ impl ClusterStatus {
     /// Describes certificates of a node that expire soon, and its connections without TLS.
     pub fn tls_warnings(&self, status: &Status) -> Vec<String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.tls(status).map(|tls| describe_problems(tls, now.as_secs())).unwrap_or_default()
+        let details = self.details.get(&status.incarnation);
+        let has_zoo_cfg = details.is_some_and(|details| !details.takeover_report.is_empty());
+        self.tls(status)
+            .map(|tls| describe_problems(tls, now.as_secs(), has_zoo_cfg))
+            .unwrap_or_default()
     }
 
     /// Describes the problems of a node that [`Self::tls_warnings`] does not, such as files that
@@ -106,10 +110,10 @@ fn describe_zookeeper_lockout(count: u64) -> Option<String> {
     })
 }
 
-fn describe_problems(tls: &TlsStatus, now_secs: u64) -> Vec<String> {
+fn describe_problems(tls: &TlsStatus, now_secs: u64, has_zoo_cfg: bool) -> Vec<String> {
     let mut problems = Vec::new();
     if tls.is_expiry_near {
-        problems.push(describe_expiry(tls, now_secs));
+        problems.push(describe_expiry(tls, now_secs, has_zoo_cfg));
     }
     if !tls.plain_text_members.is_empty() {
         let members = member_names(tls).join(", ");
@@ -122,6 +126,10 @@ fn describe_problems(tls: &TlsStatus, now_secs: u64) -> Vec<String> {
         };
         let addresses = tls.plain_text_client_addrs.join(", ");
         let remedy = match tls.plain_text_zookeeper_clients {
+            0 if has_zoo_cfg => {
+                "give them a certificate with --tls, or run them with --config".to_owned()
+            }
+            _ if has_zoo_cfg => "move ZooKeeper's clients to secureClientPort".to_owned(),
             0 => "set ZABKEEPER_TLS there".to_owned(),
             count if count == tls.plain_text_clients => {
                 format!("move ZooKeeper's clients {TO_ZOOKEEPER_TLS}")
@@ -136,7 +144,7 @@ fn describe_problems(tls: &TlsStatus, now_secs: u64) -> Vec<String> {
     problems
 }
 
-fn describe_expiry(tls: &TlsStatus, now_secs: u64) -> String {
+fn describe_expiry(tls: &TlsStatus, now_secs: u64, has_zoo_cfg: bool) -> String {
     let (subject, expires_at, remedy) = if tls.ca_expires_at <= tls.certificate_expires_at {
         ("CA", tls.ca_expires_at, "replace it, see `zabkeeper certs replace-ca --help`")
     } else {
@@ -148,6 +156,8 @@ fn describe_expiry(tls: &TlsStatus, now_secs: u64) -> String {
         Some(hours @ 2..48) => format!("expires in {hours} hours"),
         Some(hours) => format!("expires in {} days", hours / 24),
     };
+    // The commands `certs` cannot renew what is in Java's stores.
+    let remedy = if has_zoo_cfg { "renew it, and replace the file" } else { remedy };
     format!("its {subject} {when}: {remedy}")
 }
 
@@ -161,9 +171,9 @@ mod tests {
             let mut tls = TlsStatus::default();
             tls.certificate_expires_at = certificate_hour * SECS_PER_HOUR;
             tls.ca_expires_at = ca_hour * SECS_PER_HOUR;
-            assert_eq!(describe_problems(&tls, 100 * SECS_PER_HOUR), [""; 0]);
+            assert_eq!(describe_problems(&tls, 100 * SECS_PER_HOUR, false), [""; 0]);
             tls.is_expiry_near = true;
-            let text = describe_problems(&tls, 100 * SECS_PER_HOUR).concat();
+            let text = describe_problems(&tls, 100 * SECS_PER_HOUR, false).concat();
             text.split(':').next().unwrap().to_owned()
         };
         assert_eq!(describe(99, 900), "its certificate has expired");
@@ -182,10 +192,10 @@ mod tests {
             "plain text with n2, n3: configure Tls there",
             "5 clients use plain text, from 10.0.0.7: set ZABKEEPER_TLS there",
         ];
-        assert_eq!(describe_problems(&tls, 0), expected);
+        assert_eq!(describe_problems(&tls, 0, false), expected);
         for (count, has_other_clients) in [(2, true), (5, false)] {
             tls.plain_text_zookeeper_clients = count;
-            let text = describe_problems(&tls, 0).concat();
+            let text = describe_problems(&tls, 0, false).concat();
             assert!(text.contains(TO_ZOOKEEPER_TLS), "{text}");
             assert_eq!(text.contains("ZABKEEPER_TLS"), has_other_clients, "{text}");
         }

@@ -21,12 +21,6 @@ pub(super) struct OwnTrust {
 }
 
 impl OwnTrust {
-    pub(super) fn new(
-        certificates: Vec<(CertificateDer<'static>, CertificateInfo)>,
-    ) -> Result<Self, Error> {
-        Self::for_setting(CA_FIELD, certificates)
-    }
-
     /// Refusals name `setting` as the place of the CAs.
     pub(super) fn for_setting(
         setting: &'static str,
@@ -144,7 +138,7 @@ mod tests {
             let info = CertificateInfo::parse(&der).unwrap();
             (der, info)
         });
-        let trust = OwnTrust::new(original_and_renewed.into()).unwrap();
+        let trust = OwnTrust::for_setting(CA_FIELD, original_and_renewed.into()).unwrap();
         let holder = CertificateParams::default().signed_by(&key, &Issuer::new(ca, ca_key));
         let chain = [holder.unwrap().into()];
         let accepted =

@@ -16,7 +16,7 @@ use x509_parser::public_key::PublicKey;
 use zabkeeper_client::parts::tls::provider;
 use zabkeeper_core::api::VerifiedIdentity;
 
-const MIN_RSA_KEY_BITS: usize = 2048;
+pub(super) const MIN_RSA_KEY_BITS: usize = 2048;
 
 pub(super) type Verdict = Result<VerifiedIdentity, Error>;
 
@@ -71,7 +71,7 @@ pub(super) fn check_supported(holder: &CertificateDer<'_>) -> Result<(), Error> 
     Err(refuse_certificate(reason.to_owned()))
 }
 
-fn significant_bits(integer: &[u8]) -> usize {
+pub(super) fn significant_bits(integer: &[u8]) -> usize {
     8 * integer.iter().skip_while(|byte| **byte == 0).count()
 }
 

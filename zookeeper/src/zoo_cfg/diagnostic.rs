@@ -26,7 +26,17 @@ impl Location {
 
     /// Creates an error or remark about this place.
     pub fn diagnostic(&self, text: impl Into<String>) -> Diagnostic {
-        Diagnostic { location: self.clone(), text: text.into() }
+        Diagnostic { location: self.clone(), text: text.into(), level: Level::Warning }
+    }
+
+    /// Creates a remark on a difference that users hardly notice.
+    pub fn note(&self, text: impl Into<String>) -> Diagnostic {
+        Diagnostic { level: Level::Note, ..self.diagnostic(text) }
+    }
+
+    /// Creates a remark that nearly every ensemble gets.
+    pub fn advice(&self, text: impl Into<String>) -> Diagnostic {
+        Diagnostic { level: Level::Advice, ..self.diagnostic(text) }
     }
 }
 
@@ -39,14 +49,32 @@ impl fmt::Display for Location {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Level {
+    Warning,
+    Note,
+    Advice,
+}
+
 /// An error or a remark. It is displayed as `file:line: text`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Diagnostic {
     location: Location,
     text: String,
+    level: Level,
 }
 
 impl Diagnostic {
+    /// False for notes and general advice.
+    pub fn is_warning(&self) -> bool {
+        self.level == Level::Warning
+    }
+
+    /// True if it says nothing about this ensemble in particular.
+    pub fn is_advice(&self) -> bool {
+        self.level == Level::Advice
+    }
+
     /// Adds what to do about it.
     pub fn with_remedy(&self, remedy: &str) -> Self {
         self.location.diagnostic(format!("{}; {remedy}", self.text))

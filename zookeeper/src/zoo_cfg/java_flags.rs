@@ -314,7 +314,7 @@ impl JavaFlags {
         let ignored: Vec<_> = self.by_name.values().filter(|flag| !is_read(&flag.key)).collect();
         let names: Vec<_> = ignored.iter().map(|flag| format!("-D{}", flag.key)).collect();
         let text = format!("ignored flags: {}", names.join(", "));
-        remarks.extend(ignored.first().map(|flag| flag.location.diagnostic(text)));
+        remarks.extend(ignored.first().map(|flag| flag.location.note(text)));
         remarks
     }
 

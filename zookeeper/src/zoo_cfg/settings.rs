@@ -383,12 +383,29 @@ fn drop_keys(properties: &mut Properties, keys: &BTreeSet<String>) {
     }
 }
 
+/// The beginnings of common keys that only tune ZooKeeper's internals.
+const TUNING_KEYS: [&str; 10] = [
+    "autopurge.",
+    "cnxTimeout",
+    "commitLogCount",
+    "electionAlg",
+    "globalOutstandingLimit",
+    "initLimit",
+    "preAllocSize",
+    "serverCnxnFactory",
+    "snapCount",
+    "standaloneEnabled",
+];
+
 fn ignored_keys_remark(properties: &Properties) -> Option<Diagnostic> {
     let keys: Vec<_> = properties.iter().map(|property| property.key.as_str()).collect();
     if keys.is_empty() {
         return None;
     }
-    Some(properties.file().diagnostic(format!("ignored keys: {}", keys.join(", "))))
+    // Any other key may be a typing error.
+    let is_tuning = |key: &&str| TUNING_KEYS.iter().any(|prefix| key.starts_with(prefix));
+    let (file, text) = (properties.file(), format!("ignored keys: {}", keys.join(", ")));
+    Some(if keys.iter().all(is_tuning) { file.note(text) } else { file.diagnostic(text) })
 }
 
 #[cfg(test)]

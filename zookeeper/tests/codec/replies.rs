@@ -1,6 +1,6 @@
 //! The records of replies and events.
 
-use crate::connection::{Connection, STAT, create, failure, only_frame, path, raw_packet};
+use crate::connection::{Connection, STAT, ZXID, create, failure, only_frame, path, raw_packet};
 use zabkeeper_core::api::{
     Acl, AclEntry, NameList, Permissions, RequestResult, ZkError, ZkEvent, ZkEventKind, ZkId,
     ZkOpFailure, ZkOpResult, ZkResponse,

@@ -14,6 +14,7 @@ mod systemd;
 
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::nonblocking_writer::NonblockingWriter;
+use crate::output::escape_controls;
 use crate::signals::StopSignals;
 use args::ServerArgs;
 use config::{admin_config, load_config};
@@ -53,12 +54,18 @@ pub(crate) fn run(args: &ServerArgs, signals: StopSignals) -> ExitCode {
     let code = match run_node(args, signals, &streams) {
         Ok(code) => code,
         Err(Failure { code, message }) => {
+            let message = escape_lines(&message);
             streams.err.write_lines(format!("zabkeeper server: {message}\n").as_bytes());
             code
         }
     };
     streams.flush();
     ExitCode::from(code)
+}
+
+/// Messages can quote files, whose control characters must not reach a terminal.
+fn escape_lines(text: &str) -> String {
+    text.split('\n').map(escape_controls).collect::<Vec<_>>().join("\n")
 }
 
 /// The output streams of the node. They never block the node, even if nobody reads them.
@@ -85,7 +92,7 @@ fn run_node(
     init_logging(args, &streams.err).map_err(Failure::usage)?;
     if args.check {
         let report = check::check_config(args).map_err(Failure::usage)?;
-        streams.out.write_lines(report.as_bytes());
+        streams.out.write_lines(escape_lines(&report).as_bytes());
         return Ok(0);
     }
     // Only the node's user may access the files that this process creates, including those that
@@ -117,7 +124,7 @@ fn run_node(
     config::log_security(&options, replaced.as_ref());
     let config = options.node();
     for warning in check::config_warnings(config, replaced.as_ref()) {
-        warn!("{warning}");
+        warn!("{}", escape_controls(&warning));
     }
     // Report bad files before any port is opened.
     options.tls().map(TlsConfig::open).transpose().map_err(Failure::usage)?;

@@ -4,7 +4,7 @@ use super::check_error::CheckError;
 use super::comparison;
 use super::convert::local::{LocalFiles, OUTDATED_COPIES};
 use super::convert::memory::MemoryBudget;
-use super::running::{Process, Srvr, has_listener};
+use super::running::{Process, Srvr, has_listener, request_watch_count};
 use crate::commands::server::check::check_options;
 use crate::commands::server::config::ACLS_ARE_OFF;
 use crate::config::drop_in::{ReplacedServer, Translation, read_client_addr};
@@ -71,6 +71,8 @@ struct CheckReport {
     conversion_skipped: bool,
     expected_stop_ms: Option<u128>,
     shortest_session_ms: Option<u128>,
+    #[serde(skip)]
+    unreadable: Option<String>,
 }
 
 pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
@@ -83,6 +85,7 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
     let Translation { node, errors, takeover_errors, remarks } =
         Translation::of(&args.file, &ConfigOverrides::default(), flags.as_ref());
     let complete_flags = flags.as_ref().filter(|flags| flags.doubt().is_none());
+    let (advice, remarks): (Vec<_>, Vec<_>) = remarks.iter().partition(|remark| remark.is_advice());
     let mut report = CheckReport {
         obstacles: [errors, takeover_errors].concat(),
         remarks: remarks.iter().map(ToString::to_string).collect(),
@@ -124,6 +127,8 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
         }
         report.check_node(options, server, args.wait);
     }
+    report.remarks.extend(advice.iter().map(ToString::to_string));
+    report.remarks.push(OUTDATED_COPIES.to_owned());
     ignore_broken_pipe(report.print(args.output).map_err(Failure::from))?;
     if report.obstacles.is_empty() { Ok(()) } else { Err(Failure::new(OTHER_FAILURE, "")) }
 }
@@ -148,6 +153,11 @@ impl CheckReport {
             }
             Err(error) => self.obstacles.push(error),
         }
+        let listener = options.zookeeper().and_then(|port| port.tls.as_ref());
+        if let Some(Ok(certificate)) = listener.map(|listener| listener.check(options.tls())) {
+            self.obstacles.extend_from_slice(certificate.lockout_obstacles());
+            self.remarks.extend_from_slice(certificate.lockout_remarks());
+        }
         self.obstacles.extend(server.layout.check_data_dir_is_visible().err());
         let srvr = self.request_srvr(options);
         let mut files = LocalFiles::of(server, options);
@@ -158,6 +168,15 @@ impl CheckReport {
             }
         }
         let data = result.map_err(|error| self.obstacles.push(error.to_string())).ok();
+        let is_unchanged = srvr.as_ref().is_some_and(|srvr| srvr.checks_acl_of_exists)
+            || options.zookeeper().is_some_and(|port| port.skips_acls());
+        if let Some(znodes) = self.unreadable.as_ref().filter(|_| !is_unchanged) {
+            self.remarks.push(format!(
+                "not everybody may read {znodes}. As since ZooKeeper 3.8.4 and 3.9.2, exists and \
+                 watch events need READ. Older versions of Curator call exists on all parents of \
+                 a lock, so grant READ on these to the clients that work below them"
+            ));
+        }
         if let Some((srvr, data)) = srvr.zip(data) {
             let later_scans = comparison::retries().filter_map(|()| files.scan().ok());
             let scans = std::iter::once(data).chain(later_scans);
@@ -191,6 +210,14 @@ impl CheckReport {
             self.obstacles.push(format!(
                 "ZooKeeper has {} connections, but the node accepts {limit}; raise Limits.Clients",
                 srvr.connections
+            ));
+        }
+        let limit = ClientLimits::of(options).watches;
+        if let Some(count) = addr.and_then(request_watch_count).filter(|count| *count > limit) {
+            self.remarks.push(format!(
+                "ZooKeeper has {count} watches, but the node holds only {limit} with paths of 100 \
+                 bytes, and disconnects clients beyond that; give it more memory, or raise \
+                 ZooKeeper.WatchBytes in the file that zabkeeper.settings names"
             ));
         }
         Some(srvr)
@@ -227,12 +254,11 @@ impl CheckReport {
                  copy of the files",
                 budget.free_bytes() >> 20
             ));
-            self.remarks.push(OUTDATED_COPIES.to_owned());
             return Ok(data);
         };
         let stop = MIN_STOP + started_at.elapsed() * STOP_PER_CONVERSION_TIME;
         self.remarks.extend(conversion.warnings);
-        self.remarks.push(OUTDATED_COPIES.to_owned());
+        self.unreadable = conversion.unreadable;
         if conversion.shortest_session.is_some_and(|timeout| stop > timeout / 2) {
             let text = "the stop exceeds half of the shortest session timeout, so some clients may \
                         give up their sessions; raise their timeout first";
@@ -276,11 +302,11 @@ impl CheckReport {
         };
         let flags = self.server_jvmflags.as_ref().map(|flags| format!("SERVER_JVMFLAGS='{flags}'"));
         for (label, texts) in [
-            ("remark", self.remarks.as_slice()),
+            ("obstacle", self.obstacles.as_slice()),
             ("flags", flags.as_slice()),
             ("data", self.data.as_slice()),
             ("stop", stop.as_slice()),
-            ("obstacle", &self.obstacles),
+            ("remark", &self.remarks),
             ("result", &[result]),
         ] {
             texts

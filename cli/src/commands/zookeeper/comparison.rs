@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn a_log_that_catches_up_is_no_obstacle() {
         let at = |zxid| StoredData::Complete(Position { epoch: 1, zxid });
-        let srvr = Srvr { zxid: 7, znodes: 9, connections: 1 };
+        let srvr = Srvr { zxid: 7, znodes: 9, connections: 1, checks_acl_of_exists: false };
         let compare =
             |zxids: [_; 3]| compare_position(&srvr, zxids.into_iter().map(at), Path::new("data"));
         assert_eq!(compare([6, 6, 7]), None);

@@ -202,27 +202,43 @@ pub(super) struct Srvr {
     pub(super) zxid: i64,
     pub(super) znodes: u64,
     pub(super) connections: u64,
+    /// True since ZooKeeper 3.8.4 and 3.9.2.
+    pub(super) checks_acl_of_exists: bool,
+}
+
+fn request_word(addr: &str, word: &str) -> io::Result<String> {
+    let mut target: SocketAddr = addr.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
+    if target.ip().is_unspecified() {
+        target.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let mut socket = TcpStream::connect_timeout(&target, SRVR_TIMEOUT)?;
+    socket.set_read_timeout(Some(SRVR_TIMEOUT))?;
+    socket.write_all(word.as_bytes())?;
+    let mut text = String::new();
+    socket.take(MAX_SRVR_BYTES).read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// `None` unless the server's whitelist has `mntr`.
+pub(super) fn request_watch_count(addr: &str) -> Option<usize> {
+    let text = request_word(addr, "mntr").ok()?;
+    text.lines().find_map(|line| line.strip_prefix("zk_watch_count"))?.trim().parse().ok()
 }
 
 impl Srvr {
     /// `addr` is the address on which the server listens.
     pub(super) fn request(addr: &str) -> io::Result<Self> {
-        let mut target: SocketAddr =
-            addr.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
-        if target.ip().is_unspecified() {
-            target.set_ip(Ipv4Addr::LOCALHOST.into());
-        }
-        let mut socket = TcpStream::connect_timeout(&target, SRVR_TIMEOUT)?;
-        socket.set_read_timeout(Some(SRVR_TIMEOUT))?;
-        socket.write_all(b"srvr")?;
-        let mut text = String::new();
-        socket.take(MAX_SRVR_BYTES).read_to_string(&mut text)?;
+        let text = request_word(addr, "srvr")?;
         Self::parse(&text).ok_or_else(|| io::Error::other("the server does not serve"))
     }
 
     fn parse(text: &str) -> Option<Self> {
         let field = |name| text.lines().find_map(|line| line.strip_prefix(name));
+        let numbers = field("Zookeeper version: ").unwrap_or_default().split(['.', '-', ',']);
+        let version: Vec<u32> = numbers.take(3).map_while(|number| number.parse().ok()).collect();
         Some(Self {
+            checks_acl_of_exists: (vec![3, 8, 4]..vec![3, 9]).contains(&version)
+                || version >= vec![3, 9, 2],
             zxid: i64::from_str_radix(field("Zxid: 0x")?, 16).ok()?,
             znodes: field("Node count: ")?.parse().ok()?,
             connections: field("Connections: ")?.parse().ok()?,

@@ -197,7 +197,7 @@ fn pem_stores_and_sasl_carry_over_without_opening_a_plain_port() {
     assert_eq!((&config["ZooKeeper"]["Tls"], config.get("ZooKeeperAddr")), (&tls, None));
     assert_eq!(config["ZooKeeper"]["SaslUsersFile"], "sasl-users");
     assert!(remarks.contains("zoo.cfg:8: create sasl-users"), "{remarks}");
-    assert!(remarks.contains("X.509 version 1"), "{remarks}");
+    assert!(remarks.contains("during a rehearsal"), "{remarks}");
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn describe_certificate_error(error: &CertificateError) -> String {
              any intermediate CAs to the certificate's file"
         }
         CertificateError::ExpiredContext { time, not_after } => &format!(
-            "its certificate expired on {}, and it is now {}; renew it with `zabkeeper certs renew`",
+            "its certificate expired on {}, and it is now {}; renew it",
             format_time(*not_after),
             format_time(*time)
         ),

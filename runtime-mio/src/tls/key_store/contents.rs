@@ -62,6 +62,11 @@ impl StoreContents {
         TlsError::new(settings.location, format_args!("{}: {message}", path.display()))
     }
 
+    /// The setting with which the user has named the store.
+    pub(crate) fn setting(&self) -> &'static str {
+        self.0.settings.location
+    }
+
     #[cfg(test)]
     pub(super) fn is_decoded(&self) -> bool {
         self.0.key.get().is_some()

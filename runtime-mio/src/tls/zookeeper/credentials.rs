@@ -2,6 +2,7 @@
 
 use super::client_trust::{CA_FIELD, OwnTrust};
 use super::config::{CERT_SETTINGS, ListenerStores, ZooKeeperTlsConfig};
+use super::lockout::Lockout;
 use crate::tls::config::TlsConfig;
 use crate::tls::credentials::CredentialFiles;
 use crate::tls::error::TlsError;
@@ -116,7 +117,23 @@ impl ListenerCredentials {
         let (certified_key, holder, deadline) = files.parse_identity()?;
         let own_trust = files.ca.as_ref().map(parse_trust).transpose()?;
         let trust_in_use = own_trust.as_ref().filter(|_| config.client_auth != ClientAuth::None);
+        let mut lockout = Lockout::default();
+        if let (Some(store), Some(own)) = (&files.ca, certified_key.cert.first())
+            && trust_in_use.is_some()
+        {
+            lockout =
+                Lockout::find(own, &store.trusted_certificates()?, store.setting(), unix_time());
+        }
+        if config.client_auth != ClientAuth::Need {
+            lockout.of_some.append(&mut lockout.of_all);
+        }
         let summary = ZooKeeperCertificate {
+            lockout,
+            cert_setting: match &files.identity {
+                IdentityFiles::Store(store) => store.setting(),
+                IdentityFiles::Separate { .. } => CERT_FIELD,
+            },
+            ca_setting: files.ca.as_ref().map_or(CA_FIELD, StoreContents::setting),
             hosts: host_names(&holder),
             // The node checks its own certificate, and warns of it.
             deadline: if config.cert.is_some() { deadline } else { Deadline::NEVER },
@@ -133,12 +150,17 @@ impl ListenerCredentials {
 
     pub(super) fn check_replaces(&self, current: &Self) -> Result<(), TlsError> {
         let (new, current) = (self.summary.deadline, current.summary.deadline);
-        new.check_replaces(&current, CERT_FIELD, "the certificate or its CA", unix_time())
+        new.check_replaces(
+            &current,
+            self.summary.cert_setting,
+            "the certificate or its CA",
+            unix_time(),
+        )
     }
 }
 
 fn parse_trust(store: &StoreContents) -> Result<OwnTrust, TlsError> {
-    OwnTrust::new(store.trusted_certificates()?)
+    OwnTrust::for_setting(store.setting(), store.trusted_certificates()?)
         .map_err(|error| store.error(format_args!("a CA is not usable ({error}); copy it again")))
 }
 
@@ -160,6 +182,9 @@ impl ZooKeeperTlsConfig {
 #[derive(Clone, Debug)]
 pub struct ZooKeeperCertificate {
     hosts: Vec<String>,
+    lockout: Lockout,
+    cert_setting: &'static str,
+    ca_setting: &'static str,
     pub(super) deadline: Deadline,
     pub(super) holder_expires_at: u64,
     pub(super) client_ca: Deadline,
@@ -177,19 +202,35 @@ impl ZooKeeperCertificate {
         let now = unix_time();
         if let Some(when) = self.deadline.describe_problem(now) {
             return Some(format!(
-                "the certificate of the ZooKeeper port {when}; replace {CERT_FIELD}"
+                "the certificate of the ZooKeeper port {when}; replace {}",
+                self.cert_setting
             ));
         }
         let when = self.client_ca.describe_problem(now)?;
-        Some(format!("the last certificate in {CA_FIELD} {when}; add a new one"))
+        Some(format!("the last certificate in {} {when}; add a new one", self.ca_setting))
     }
 
     /// A warning with its remedy, if the certificate names no host.
     pub fn host_name_warning(&self) -> Option<String> {
         let text = "the certificate of the ZooKeeper port has no host name among its subject \
                     alternative names, which Java clients verify; issue it with the names that \
-                    clients connect to, for example with `zabkeeper certs node HOST...`";
-        self.hosts.is_empty().then(|| text.to_owned())
+                    clients connect to";
+        let is_from_json = self.cert_setting == CERT_FIELD;
+        let example =
+            if is_from_json { ", for example with `zabkeeper certs node HOST...`" } else { "" };
+        self.hosts.is_empty().then(|| format!("{text}{example}"))
+    }
+
+    /// Why the node would refuse all clients that ZooKeeper admits with the same files.
+    #[doc(hidden)]
+    pub fn lockout_obstacles(&self) -> &[String] {
+        &self.lockout.of_all
+    }
+
+    /// Why it may refuse some of them.
+    #[doc(hidden)]
+    pub fn lockout_remarks(&self) -> &[String] {
+        &self.lockout.of_some
     }
 }
 

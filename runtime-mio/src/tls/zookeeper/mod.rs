@@ -5,6 +5,7 @@ mod client_trust;
 mod config;
 mod credentials;
 mod listener;
+mod lockout;
 mod refusal;
 mod subject;
 

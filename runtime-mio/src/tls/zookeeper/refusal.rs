@@ -5,19 +5,19 @@ use rustls::{AlertDescription, CertificateError, Error};
 
 pub(crate) const PLAIN_TEXT_REFUSAL: &str = "it sends plain text to the TLS listener; turn TLS on \
     in the client (zookeeper.client.secure=true in Java, use_ssl=True in kazoo), or connect to \
-    ZooKeeperAddr";
+    the plain client port";
 
 pub(crate) fn describe_refusal(error: &Error) -> String {
     let text = match error {
         Error::NoCertificatesPresented => {
-            "it has sent no certificate; give it a key store with one that ZooKeeper.Tls.Ca \
+            "it has sent no certificate; give it a key store with one that the listener \
              trusts (Java sends no other, and no DSA key), or set ClientAuth to want"
         }
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => {
             "its certificate is not from a trusted CA; add the CA, or a self-signed certificate \
-             itself, to ZooKeeper.Tls.Ca"
+             itself, to the listener's trusted certificates"
         }
         Error::InvalidCertificate(
             CertificateError::UnsupportedSignatureAlgorithmContext { .. }

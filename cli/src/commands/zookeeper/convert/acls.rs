@@ -49,9 +49,12 @@ impl Caveat {
                 .into(),
             Self::OtherHash => format!("digest entries without a SHA-1 hash, {NO_EFFECT}"),
             Self::SaslUser => {
-                "sasl entries, whose users must be in ZooKeeper.SaslUsersFile".to_owned()
+                "sasl entries, whose users must be in the JAAS file or ZooKeeper.SaslUsersFile"
+                    .to_owned()
             }
-            Self::Certificate => "x509 entries, whose clients need ZooKeeper.Tls".to_owned(),
+            Self::Certificate => {
+                "x509 entries, whose clients need secureClientPort (ZooKeeper.Tls)".to_owned()
+            }
         }
     }
 }
@@ -85,6 +88,18 @@ impl AclConverter {
         let list = &mut self.lists[index];
         list.node_count += 1;
         &list.acl
+    }
+
+    /// Describes the znodes that not everybody may read.
+    pub(super) fn describe_unreadable(&self) -> Option<String> {
+        let is_public = |entry: &AclEntry| {
+            entry.id.scheme == AclScheme::World && entry.permissions.0 & Permissions::READ.0 != 0
+        };
+        let mut lists = self.lists.iter().filter(|list| {
+            list.acl.entries().is_some_and(|entries| !entries.iter().any(is_public))
+        });
+        let nodes = pluralize(lists.clone().map(|list| list.node_count).sum::<usize>(), "znode");
+        Some(format!("{nodes}, such as {}", lists.next()?.first_path))
     }
 
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {

@@ -161,6 +161,7 @@ pub(super) fn build_tree(
         ));
     }
     summary.warnings.extend(acls.warnings());
+    summary.unreadable = acls.describe_unreadable();
     let tree = builder.finish().map_err(invalid_source)?;
     if tree.raised_counter_count > 0 {
         let nodes = pluralize(tree.raised_counter_count, "znode");

@@ -42,6 +42,8 @@ pub(in crate::commands::zookeeper) struct Conversion {
     pub(in crate::commands::zookeeper) description: String,
     pub(in crate::commands::zookeeper) warnings: Vec<String>,
     pub(in crate::commands::zookeeper) shortest_session: Option<Duration>,
+    /// Describes the znodes that not everybody may read.
+    pub(in crate::commands::zookeeper) unreadable: Option<String>,
 }
 
 impl Conversion {
@@ -55,7 +57,13 @@ impl Conversion {
         let tree = build_tree(state, &mut progress, &mut summary).map_err(refused)?;
         summary.set_memory_bytes(tree.store.memory_bytes());
         let description = format!("{}, up to zxid {:#x}", summary.kept.text(), summary.last_zxid);
-        Ok(Self { tree, description, warnings: summary.warnings, shortest_session })
+        Ok(Self {
+            tree,
+            description,
+            warnings: summary.warnings,
+            shortest_session,
+            unreadable: summary.unreadable,
+        })
     }
 }
 

@@ -48,6 +48,8 @@ pub(super) struct Summary {
     next_command: String,
     #[serde(skip)]
     pub(super) limits: NodeLimits,
+    #[serde(skip)]
+    pub(super) unreadable: Option<String>,
 }
 
 #[derive(Serialize)]
