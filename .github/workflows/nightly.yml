@@ -30,3 +30,4 @@ jobs:
           path: |
             target/fuzz-runs/*/failures
             target/linearizability/failed-*
+            target/upstream

@@ -30,8 +30,8 @@ def parse_arguments() -> argparse.Namespace:
         nargs="*",
         default=["all"],
         metavar="SUITE",
-        help=f"all (the default), quick, lint, soak, apps, {', '.join(groups)}; "
-        "or one row of the summary, such as kafka/failover",
+        help="all (the default), quick, lint, soak, upstream, apps, "
+        f"{', '.join(groups)}; or one row of the summary, such as kafka/failover",
     )
     server = parser.add_mutually_exclusive_group()
     server.add_argument(
@@ -103,13 +103,29 @@ def parse_arguments() -> argparse.Namespace:
         metavar="DIR",
         help="for the samples and the graph (default: target/soak)",
     )
+    upstream = parser.add_argument_group("upstream")
+    upstream.add_argument(
+        "--classes",
+        default="",
+        metavar="REGEX",
+        help="run only the classes whose names contain a match (default: all)",
+    )
+    upstream.add_argument(
+        "--jobs",
+        type=int,
+        default=4,
+        metavar="N",
+        help="run N classes at the same time (default: %(default)s)",
+    )
     arguments = parser.parse_args()
+    if arguments.jobs < 1:
+        parser.error("--jobs must be at least 1")
     if arguments.minutes < 1:
         parser.error("--minutes must be at least 1")
     if (arguments.rate or 0) < 0:
         parser.error("--rate must not be negative")
     for name in arguments.suites:
-        if name not in ("lint", "soak") and not suites.select(name):
+        if name not in ("lint", "soak", "upstream") and not suites.select(name):
             parser.error(f"there is no suite {name}; --help lists the suites")
     return arguments
 
@@ -190,6 +206,8 @@ def execute(arguments: argparse.Namespace) -> int:
         selected.append(
             suites.soak(arguments.minutes, arguments.results.resolve(), arguments.rate)
         )
+    if "upstream" in arguments.suites:
+        selected.append(suites.upstream(arguments.classes, arguments.jobs))
     if arguments.reference:
         selected = [suite for suite in selected if not suite.needs_zabkeeper]
     if not selected:

@@ -1,4 +1,4 @@
-"""Checks the project's Python code, and the checkers of the recipes and the soak."""
+"""Checks the project's Python code, and the checkers of its suites."""
 
 import os
 import subprocess
@@ -8,7 +8,7 @@ from pathlib import Path
 from harness import packages
 from harness.suites import FOLDER
 
-UNIT_TESTS = ("recipes.test_history", "soak.test_verdict")
+UNIT_TESTS = ("recipes.test_history", "soak.test_verdict", "upstream.test_verdict")
 
 
 def lint(cache: Path) -> bool:

@@ -86,6 +86,31 @@ SPARK = script(
     tar -xzf ./*.tar.gz --strip-components=2 --wildcards '*/deps/*'
     rm ./*.tar.gz""",
 )
+# From Debian 13, through the machine's mirror, but with a package list of its own.
+UPSTREAM = script(
+    "upstream",
+    "3.9.3",
+    """set -- "$1" $(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian')
+    mirror=${2:?no mirror of Debian is known; run apt-get update}
+    mkdir -p apt/lists/partial zookeeper curator
+    cd apt
+    keys=/usr/share/keyrings/debian-archive-keyring.gpg
+    printf '%s [signed-by=%s] %s trixie main\\n' \
+        deb "$keys" "$mirror" deb-src "$keys" "$mirror" >sources.list
+    get() {
+        apt-get -qq -o Dir::Etc::sourcelist="$PWD/sources.list" \
+            -o Dir::Etc::sourceparts=- -o Dir::State::lists="$PWD/lists" \
+            -o Dir::Cache="$PWD" -o Acquire::Languages=none "$@"
+    }
+    get update
+    get source --tar-only zookeeper apache-curator
+    get download libzookeeper-java
+    cd ..
+    tar -xf apt/zookeeper_"$1"*.orig.tar.?z -C zookeeper --strip-components=1
+    tar -xf apt/apache-curator_5.7.1*.orig.tar.?z -C curator --strip-components=1
+    dpkg-deb -x apt/libzookeeper-java_"$1"*.deb deb
+    rm -r apt""",
+)
 
 
 def run_installer(command: Iterable[str], directory: Path | None = None) -> None:

@@ -47,7 +47,9 @@ class Suite:
 
     @property
     def needs_zabkeeper(self) -> bool:
-        return self.moves or "{zabkeeper}" in self.command
+        # With reference arguments, such a command starts ZooKeeper instead.
+        starts_servers = "{zabkeeper}" in self.command
+        return self.moves or (starts_servers and not self.reference_arguments)
 
 
 def module(name: str, *arguments: str) -> tuple[str, ...]:
@@ -172,6 +174,21 @@ def soak(minutes: int, results: Path, rate: int | None) -> Suite:
         suite,
         command=(*suite.command, f"--rate={rate}"),
         debian_packages=(*suite.debian_packages, JDK, "libzookeeper-java"),
+    )
+
+
+def upstream(classes: str, jobs: int) -> Suite:
+    script = (sys.executable, "-m", "upstream", "{zabkeeper}")
+    libraries = """libzookeeper-java libmockito-java libassertj-core-java libguava-java
+        libjavassist-java libcommons-math-java libcommons-collections4-java
+        libjackson2-dataformat-yaml libbcpkix-java libjline2-java"""
+    return Suite(
+        "upstream",
+        (*script, f"--classes={classes}", f"--jobs={jobs}"),
+        (packages.UPSTREAM,),
+        (JDK, "ecj", "junit5", "iproute2", "xz-utils", *libraries.split()),
+        timeout_seconds=6 * 3600,
+        reference_arguments=("--reference",),
     )
 
 
