@@ -29,6 +29,8 @@ pub(crate) struct Transcript {
     /// The xid and the opcode of each request after the first.
     pub(crate) requests: Vec<(i32, Option<Opcode>)>,
     pub(crate) output: Vec<u8>,
+    /// Where each event begins in `output`.
+    pub(crate) event_offsets: Vec<usize>,
     pub(crate) protocol_error: Option<ProtocolError>,
     pub(crate) fault: Option<ClientFault>,
 }
@@ -209,6 +211,11 @@ impl Transport for MemoryTransport {
     }
 
     fn reply(&mut self, _: ConnId, reply: Reply<'_>) -> usize {
+        if reply.is_event {
+            self.transcript
+                .event_offsets
+                .push(self.transcript.output.len() + self.send_buffer.len());
+        }
         self.codec.encode(reply, &mut self.send_buffer);
         self.send_buffer.len()
     }

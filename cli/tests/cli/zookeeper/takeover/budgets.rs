@@ -60,7 +60,7 @@ fn budgets_follow_the_machine_unless_they_are_set() {
 fn node_holds_as_many_watches_as_its_remark_says() {
     let [mut machine] = machines();
     machine.set(json!({"ZooKeeper": {"WatchBytes": MIB}}));
-    let remarks = machine.run(&["server", "--check", "--config"]).stderr;
+    let remarks = machine.run(&["server", "--check", "--log=info", "--config"]).stderr;
     assert!(remarks.contains("up to 2702 watches on paths of 100 bytes"), "{remarks}");
     start_within(&mut machine, 512, 1024);
     let mut client = ZkClient::connect(machine.node.addr(Port::ZooKeeper));

@@ -188,12 +188,15 @@ fn data_must_be_what_the_server_serves_and_must_fit() {
     let [machine] = machines();
     let listener = TcpListener::bind(machine.node.addr(Port::ZooKeeper)).unwrap();
     let server = thread::spawn(move || {
-        for mut socket in listener.incoming().map(Result::unwrap).take(2) {
+        for mut socket in listener.incoming().map(Result::unwrap).take(4) {
             socket.read_exact(&mut [0; 4]).unwrap();
             socket.write_all(b"Connections: 1\nZxid: 0x7f00000001\nNode count: 9\n").unwrap();
+            socket.write_all(b"zk_watch_count\t9000000000000\n").unwrap();
         }
     });
-    assert_lists(&check(&machine)["obstacles"], &["serves 9 znodes"]);
+    let report = check(&machine);
+    assert_lists(&report["obstacles"], &["serves 9 znodes"]);
+    assert_lists(&report["remarks"], &["has 9000000000000 watches"]);
     let mut tree = DataTree::new();
     let stat = PersistedStat { czxid: 1, mzxid: 1, pzxid: 1, ..PersistedStat::default() };
     for path in (0..1001).map(|index| format!("/{index}")).chain(["/".to_owned()]) {
@@ -206,4 +209,15 @@ fn data_must_be_what_the_server_serves_and_must_fit() {
     machine.node.write("settings.json", r#"{"Limits": {"TreeKeys": 1000}}"#);
     assert_lists(&check(&machine)["obstacles"], &["serves 9 znodes", "Limits.TreeKeys"]);
     server.join().unwrap();
+}
+
+#[test]
+fn obstacles_come_first_then_the_findings_and_general_advice_last() {
+    let [machine] = machines();
+    machine.add_data();
+    machine.append("enforceQuota=true");
+    let text = machine.run(&["zookeeper", "check"]).stdout;
+    let parts = ["no quotas", "exists and watch events need READ", "without a whitelist"];
+    assert!(text.starts_with("obstacle"), "{text}");
+    assert!(parts.map(|part| text.find(part).expect(&text)).is_sorted(), "{text}");
 }

@@ -56,7 +56,7 @@ fn remarks_state_the_limits_that_the_node_gets() {
         "ZooKeeper": {"WatchBytes": 3_880_000},
     });
     machine.node.write("settings.json", &settings.to_string());
-    let remarks = machine.run(&["server", "--check", "--config"]).stderr;
+    let remarks = machine.run(&["server", "--check", "--log=info", "--config"]).stderr;
     for expected in [
         "accepts 3200 connections on all its ports, 3000 of them from one address, and up to 10000 ",
         "admits addresses with fewer than 60",
@@ -67,7 +67,13 @@ fn remarks_state_the_limits_that_the_node_gets() {
         assert!(remarks.contains(expected), "{expected}: {remarks}");
     }
 
-    let check = zabkeeper_command(&["server", "--check", "--config", &machine.node.config_file]);
+    let check = zabkeeper_command(&[
+        "server",
+        "--check",
+        "--log=info",
+        "--config",
+        &machine.node.config_file,
+    ]);
     let mut limited = wrap_command(&["sh", "-c", "ulimit -n 1024 && exec \"$0\" \"$@\""], &check);
     let remarks = to_run_output(&run_with_input(&mut limited, b"")).stderr;
     assert!(remarks.contains("accepts 752 connections") && remarks.contains("ulimit"), "{remarks}");

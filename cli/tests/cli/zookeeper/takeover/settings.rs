@@ -1,9 +1,10 @@
 //! Java's flags, `zabkeeper.settings`, and the doors that must stay closed.
 
 use super::machine::{Machine, machines, run_all};
+use crate::cli_support::wait_until;
 use crate::security::certificates::Certificates;
 use crate::support::{Port, TestNode, own_host, unused_addr};
-use crate::zookeeper_client::{ZkClient, send_word};
+use crate::zookeeper_client::{ZkClient, create_request, send_word};
 use serde_json::{Value, json};
 use std::fs;
 use zabkeeper_zookeeper::client::{CreateFlags, Request};
@@ -186,4 +187,34 @@ fn node_that_waits_to_be_added_answers_probes() {
     node.wait_for_log(&["waiting to be added"]);
     assert_eq!(send_word(node.addr(Port::ZooKeeper), "ruok\n"), "imok");
     assert!(send_word(node.addr(Port::ZooKeeper), "srvr").contains("not currently serving"));
+}
+
+#[test]
+fn flags_set_the_delay_of_containers_and_allow_isro() {
+    let mut machines = machines::<1>();
+    machines[0].append("4lw.commands.whitelist=ruok");
+    let flags = "-Dznode.container.checkIntervalMs=100 -Dreadonlymode.enabled=true";
+    machines[0].flags = Some(flags.to_owned());
+    run_all(&mut machines, 1);
+    let [machine] = &machines;
+    assert_eq!(machine.word("isro"), "rw");
+    let mut client = ZkClient::connect(machine.node.addr(Port::ZooKeeper));
+    client.call(&create_request("/box", b"", CreateFlags::Container));
+    client.create("/box/a", b"", CreateFlags::Persistent);
+    let started_at = std::time::Instant::now();
+    machine.node.succeed(&["delete", "box/a"]);
+    wait_until("the container is gone", || machine.node.run(&["get", "box"]).exit_code == 1);
+    assert!(started_at.elapsed().as_secs() < 60);
+}
+
+#[test]
+fn start_warns_of_lost_settings_but_not_of_general_differences() {
+    let mut machines = machines::<1>();
+    machines[0].append("initLimit=10\nsyncLimit=5\nforceSync=no");
+    run_all(&mut machines, 1);
+    machines[0].node.wait_for_log(&["INFO", "without a whitelist"]);
+    let log = machines[0].node.log();
+    let warnings: Vec<_> =
+        log.lines().filter(|line| line.contains("WARN") && line.contains("zoo.cfg")).collect();
+    assert!(matches!(warnings[..], [only] if only.contains("forceSync")), "{log}");
 }
