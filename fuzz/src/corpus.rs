@@ -19,6 +19,16 @@ pub fn load_inputs(target: &str) -> Vec<(String, Vec<u8>)> {
             Some((name, fs::read(file.path()).ok()?))
         })
         .collect();
+    let packed = fs::read_to_string(corpus_dir(target).with_extension("hex")).unwrap_or_default();
+    inputs.extend(packed.lines().map(unpack));
     inputs.sort();
     inputs
+}
+
+/// Reads a line that `.ci/fuzz minimise` has written.
+fn unpack(line: &str) -> (String, Vec<u8>) {
+    let (name, hex) = line.split_once(' ').expect("a name before the input");
+    let byte_at =
+        |index| u8::from_str_radix(&hex[index..index + 2], 16).expect("hexadecimal digits");
+    (name.to_owned(), (0..hex.len()).step_by(2).map(byte_at).collect())
 }
