@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import report
 from report import millis, table
 
-from . import baseline, chart, figures, targets, zones
+from . import baseline, chart, figures, zones
 from .catalog import (
     FIXED_RATE_LOAD,
     LOADS,
@@ -87,8 +87,6 @@ def size_tables(results: Results, keys: int) -> Iterator[tuple[str, str | None]]
         "Time from killing the leader to the next acknowledged write, in ms:",
         failover_table(results, keys),
     )
-    yield "Targets for each load:", targets.load_table(results, keys)
-    yield "Other targets:", targets.other_table(results, keys)
 
 
 def compiler_note(results: Results, keys: int) -> str:

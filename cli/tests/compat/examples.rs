@@ -40,12 +40,6 @@ pub(crate) mod v0_3_0 {
 }
 
 #[rustfmt::skip]
-#[path = "0.4.0/examples"]
-mod v0_4_0 {
-    mod tour;
-}
-
-#[rustfmt::skip]
 #[path = "0.5.0/examples"]
 mod v0_5_0 {
     #[path = "seats/src/main.rs"]
