@@ -1,11 +1,14 @@
-# Alert rules for Prometheus. The job that scrapes the admin ports must be called `zabkeeper`.
+# Alert rules for Prometheus. The job that scrapes the admin ports must be called `zabkeeper`, or come from the
+# Helm chart's ServiceMonitor.
 # The job may contain several ensembles. Nodes of release 0.2.0 do not report the id of theirs, so the rules that
 # group by ensemble have a fallback for these nodes.
 groups:
   - name: zabkeeper
     rules:
       - alert: ZabkeeperNodeDown
-        expr: up{job="zabkeeper"} == 0 or zabkeeper_up == 0
+        expr: >-
+          up{job="zabkeeper"} == 0 or zabkeeper_up == 0
+          or up{job=~".+-metrics", endpoint="http-admin"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:

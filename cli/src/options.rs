@@ -171,8 +171,8 @@ impl ConnectOptions {
             if config.silent > 0 && io::stderr().is_terminal() {
                 let known = config.endpoints.join(",");
                 let file = file.display();
-                let others = output::pluralize(config.silent, "other node");
-                let message = format!("{file} lacks the client address of {others}; using {known}");
+                let message =
+                    format!("{file} lacks RequestAddr for some nodes in Peer; using only {known}");
                 output::print_stderr(format_args!(
                     "zabkeeper: {}",
                     output::escape_controls(&message)

@@ -50,8 +50,3 @@ def bytes_per_session(record: Record, kind: str) -> float | None:
 def pauses_millis(results: Results, system: str, keys: int) -> list[float]:
     records = select(results.failovers, system=system, keys=keys)
     return [record["next_write"] / 1e3 for record in records]
-
-
-def median_pause_millis(results: Results, system: str, keys: int) -> float | None:
-    pauses = pauses_millis(results, system, keys)
-    return statistics.median(pauses) if pauses else None

@@ -30,7 +30,8 @@ Columns: epoch  the epoch whose log the node holds     last       the end of its
          lag    entries that the node still lacks          applied    visible to local reads
          same   yes if its data equals that of the others at the same entry; - if not compared
          tls    its Tls.Mode, if any node uses TLS         expires    its certificate or CA
-         server its name in zoo.cfg, if it has one")]
+         server its name in zoo.cfg, if it has one
+         revision  the number of its last applied change   reached    whether it has answered")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) connect: ConnectOptions,

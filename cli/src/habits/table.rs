@@ -24,6 +24,9 @@ pub(super) const MISSING_PROGRAM: &str = "<program>";
 /// them, and the action. `|` separates alternatives. The first matching row wins.
 #[rustfmt::skip]
 pub(super) const FOREIGN_COMMANDS: &[(&str, &str, HabitAction)] = &[
+    // Running a node
+    (TOP_LEVEL, "start|start-foreground", Hint("run a node with `zabkeeper server --config FILE`")),
+    ("server", EXTRA_ARGUMENT, Hint("name the file with `zabkeeper server --config FILE`")),
     // Connection and output
     (ANY_COMMAND, "--json|-w json|--write-out json", Replace("--output=json")),
     (ANY_COMMAND, "-w simple|-w table|--write-out simple|--write-out table", Ignore),

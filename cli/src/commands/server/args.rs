@@ -14,8 +14,10 @@ The file node1.json:
   {
     \"Host\": {\"ElectionAddr\": \"10.0.0.1:5001\", \"MessageAddr\": \"10.0.0.1:5002\",
              \"RequestAddr\": \"10.0.0.1:5003\"},
-    \"Peer\": [{\"ElectionAddr\": \"10.0.0.2:5001\", \"MessageAddr\": \"10.0.0.2:5002\"},
-             {\"ElectionAddr\": \"10.0.0.3:5001\", \"MessageAddr\": \"10.0.0.3:5002\"}],
+    \"Peer\": [{\"ElectionAddr\": \"10.0.0.2:5001\", \"MessageAddr\": \"10.0.0.2:5002\",
+              \"RequestAddr\": \"10.0.0.2:5003\"},
+             {\"ElectionAddr\": \"10.0.0.3:5001\", \"MessageAddr\": \"10.0.0.3:5002\",
+              \"RequestAddr\": \"10.0.0.3:5003\"}],
     \"DataDir\": \"/var/lib/zabkeeper\"
   }
 
@@ -36,7 +38,8 @@ Exit codes:
   2 wrong command line or configuration   4 the disk failed
   3 damaged data, or another node's   5 stopped itself for safety   7 data of a newer program
   8 removed from the ensemble   9 the wrong disk, or an old copy of it
-After 3, 5, 7, 8 and 9 it must not be restarted.")]
+After 3, 5, 7, 8 and 9 it must not be restarted. With zoo.cfg, do restart it after 8: it then
+waits until the lines server.N list it again.")]
 pub(crate) struct ServerArgs {
     /// The node's configuration file in JSON, or the zoo.cfg of the ZooKeeper server that it replaces
     #[arg(long, value_name = "FILE", required_unless_present = "join")]

@@ -41,7 +41,9 @@ pub(super) fn run(args: &ProbeArgs) -> Result<(), Failure> {
             "check that the server has room for data, and whether it requires credentials \
              (--sasl-file, --digest-file or --tls-cert)"
         };
-        let text = format!("cannot create {}: error {code}; {remedy}", excerpt(&path));
+        let name =
+            ZkError::from_code(code).map(|error| format!(" ({error:?})")).unwrap_or_default();
+        let text = format!("cannot create {}: error {code}{name}; {remedy}", excerpt(&path));
         return Err(Failure::new(OTHER_FAILURE, text));
     }
     let read = session.call(&Request::GetData { path: path.clone(), watch: false })?;

@@ -66,7 +66,7 @@ fn an_operator_uses_the_console() {
 }
 
 fn shows_a_healthy_ensemble(Console { browser, .. }: &Console) {
-    browser.wait_for_text("1 more node may fail");
+    browser.wait_for_text("Tolerates 1 failure");
     browser.wait_for_text("Healthy");
     browser.wait_for_text("All 3 nodes serve clients.");
     let cells = |column| format!("[...document.querySelectorAll('[data-label=\"{column}\"]')]");
@@ -127,7 +127,7 @@ fn tells_degraded_from_down(console: &Console) {
 
     send_signal(dev.pids()[2], "KILL");
     browser.wait_for_text("2 of 3 nodes serve clients.");
-    let page = browser.wait_for_text("No more nodes may fail");
+    let page = browser.wait_for_text("Tolerates no failure");
     assert!(page.contains("Degraded") && page.contains("n3 does not answer"), "{page}");
     let degraded = console.health_appearance();
     browser.assert_fits_phone();

@@ -137,7 +137,7 @@ function readFailureNotice(error, subject) {
     return notice(keyToken ? "warn" : "neutral", keyToken ? "The token was refused" : "Keys and sessions need a token",
       "The key API is off, so only an admin can read them here. Enter the token in the file ", code("undelete-token"),
       " of the node's data directory, which is ", code("DATADIR/zabkeeper"), " if the node runs from zoo.cfg. That ",
-      "token changes at each start, and works only on the node's machine or through an SSH tunnel. If the node has an ",
+      "token changes at each start, and works only at 127.0.0.1, such as through an SSH tunnel. If the node has an ",
       code("AdminTokenFile"), ", requires TLS or has access control on, enter an admin's token instead.");
   }
   if (error.isDenied) return notice("warn", `No permission to read ${subject}`, sentence(error.message));

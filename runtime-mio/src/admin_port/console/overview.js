@@ -31,7 +31,7 @@ function assessHealth({ leader, split_brain, nodes, quorum }) {
     tone: isHealthy ? "good" : "warn",
     title: isHealthy ? "Healthy" : "Degraded",
     text: `${leader} leads. ${servers}`,
-    tolerance: tolerated === 0 ? "No more nodes may fail" : `${formatCount(tolerated, "more node")} may fail`,
+    tolerance: tolerated === 0 ? "Tolerates no failure" : `Tolerates ${formatCount(tolerated, "failure")}`,
   };
 }
 
