@@ -279,7 +279,7 @@ impl Scenario {
                 _ => {}
             }
         }
-        if !file.contains_key(&id) || !self.lists_a_fence(&file) {
+        if !file.contains_key(&id) || !self.lists_a_fence(&file) || self.lacks_original(id, &file) {
             return Ok(());
         }
         self.world.machine(id).file = file;
@@ -299,12 +299,21 @@ impl Scenario {
             && file.iter().any(|(id, line)| !line.is_observer && has_fence(id))
     }
 
+    /// The copy of a single server cannot tell that it is one unless it lists an original.
+    fn lacks_original(&self, id: u32, file: &Lines) -> bool {
+        let disk = &self.world.machines[&id].disk;
+        disk.is_copy
+            && disk.stored_member().is_some_and(|stored| stored.is_sole_voter())
+            && !file.keys().any(|listed| self.world.has_original(*listed))
+    }
+
     /// Does nothing unless a majority of the disks survives.
     fn swap_disk(&mut self, id: u32, disk: Disk) -> Checked {
         // With only its own line, a copy of a single server would be a new ensemble.
         let runs_alone = disk.data.is_some() && self.world.machines[&id].file.len() == 1;
         let old = mem::replace(&mut self.world.machine(id).disk, disk);
         let survives = !runs_alone
+            && !self.lacks_original(id, &self.world.machines[&id].file)
             && self.can_restart(|_| true)
             && self.servers().all(|(_, it)| it.file.len() == 1 || self.lists_a_fence(&it.file));
         let machine = self.world.machine(id);
