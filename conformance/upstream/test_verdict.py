@@ -31,6 +31,5 @@ class VerdictTest(unittest.TestCase):
 
     def test_the_lists_use_only_known_outcomes(self) -> None:
         used = {outcome for it in listed_classes() for outcome in it.expected.values()}
-        self.assertLessEqual(
-            used, {"failed", "both-fail", "racy", "no-server", "disabled"}
-        )
+        known = "failed both-fail racy varies no-server setup-fails disabled"
+        self.assertLessEqual(used, set(known.split()))

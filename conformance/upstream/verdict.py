@@ -59,17 +59,22 @@ class ClassRun:
         if len(found) != self.java_class.tests:
             differences.append(f"{len(found)} tests instead of {self.java_class.tests}")
         meanings = {
-            "racy": "passed",
-            "both-fail": "failed",
-            "failed": "passed" if on_zookeeper else "failed",
+            "racy": ["passed"],
+            "varies": ["passed", "failed"],
+            "both-fail": ["failed"],
+            "failed": ["passed"] if on_zookeeper else ["failed"],
+            # A client that an earlier test has left open can look like a use of the server.
+            "no-server": ["no-server", "passed"],
+            "setup-fails": ["no-server", "passed"] if on_zookeeper else ["failed"],
         }
         for test in found | self.java_class.expected:
             listed = self.java_class.expected.get(test, "passed")
-            expected, outcome = meanings.get(listed, listed), found.get(test, "missing")
+            accepted = meanings.get(listed, [listed])
+            expected, outcome = accepted[0], found.get(test, "missing")
             # Some of these tests need no Java client, such as those of HTTPS.
             if on_zookeeper and (listed, outcome) == ("failed", "no-server"):
                 continue
-            if outcome != expected:
+            if outcome not in accepted:
                 reason = self.reasons.get(test, "")
                 differences.append(f"{test}: {outcome} instead of {expected}. {reason}")
         return differences
@@ -77,9 +82,11 @@ class ClassRun:
     def counts(self) -> Counter[str]:
         """The lists decide what is applicable, so a crash cannot improve the ratio."""
         expected = self.java_class.expected
-        others = {test for test, it in expected.items() if it not in ("failed", "racy")}
+        applicable = ("failed", "racy", "varies")
+        others = {test for test, kind in expected.items() if kind not in applicable}
         passed = {test for test, it in self.outcomes.items() if it == "passed"}
         counts = Counter(expected[test] for test in others)
+        counts["no-server"] += counts["setup-fails"]
         counts["applicable"] = self.java_class.tests - len(others)
         counts["passed"] = len(passed - others)
         counts["left-out"] = list(self.outcomes.values()).count("left-out")
