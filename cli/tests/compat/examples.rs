@@ -61,9 +61,13 @@ mod v0_6_0 {
 fn every_recorded_example_is_a_module_here() {
     let source = include_str!("examples.rs");
     for release in crate::releases::RELEASES {
+        let dir = crate::data::fixtures().join(release).join("examples");
+        // `.ci/release` checks that such a release has the examples of the previous one.
+        if !dir.exists() {
+            continue;
+        }
         let (_, block) = source.split_once(&format!("\"{release}/examples\"")).expect("a module");
         let (block, _) = block.split_once('}').expect("its end");
-        let dir = crate::data::fixtures().join(release).join("examples");
         for entry in std::fs::read_dir(dir).expect("the examples of the release") {
             let path = entry.expect("an entry").path();
             let name = path.file_stem().expect("a name").display();
