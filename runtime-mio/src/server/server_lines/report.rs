@@ -214,33 +214,44 @@ pub(crate) enum Stage {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(crate) struct Report {
     pub(crate) servers: ServerList,
     pub(crate) stage: Stage,
     /// True if the node changes the members when it leads. Release 0.4.0 lacks this field, and the
     /// following ones.
+    #[serde(default)]
     pub(crate) follows_lines: bool,
     /// True if the node has no data, but its server has files of ZooKeeper, and no fence.
+    #[serde(default)]
     pub(crate) has_zookeeper_data: bool,
     /// For `zabkeeper status`.
+    #[serde(default)]
     pub(crate) warnings: Vec<String>,
     /// Lets a command tell whether the node runs from its `zoo.cfg`.
+    #[serde(default)]
     pub(crate) origin: Option<String>,
     /// `None` without data. Release 0.5.0 lacks this field, and the following ones.
+    #[serde(default)]
     pub(crate) inventory: Option<Inventory>,
     /// True if the node serves no client until a majority of its listed voters has joined.
+    #[serde(default)]
     pub(crate) awaits_majority: bool,
     /// True if the node has no data, and its fence shows that its server has been in an ensemble.
+    #[serde(default)]
     pub(crate) has_lost_data: bool,
     /// True while the node contacts only the addresses in its own lines.
+    #[serde(default)]
     pub(crate) has_moved: bool,
     /// `None` without data, and for a clone. Release 0.6.0 lacks this field, and the following ones.
+    #[serde(default)]
     pub(crate) log: Option<LogSummary>,
     /// The members whose votes the node ignores, because their directories are old copies.
+    #[serde(default)]
     pub(crate) outdated_members: Vec<u32>,
+    #[serde(default)]
     pub(crate) restore: Option<RestorePoint>,
     /// True if the restored ensemble has run with the node's lines.
+    #[serde(default)]
     pub(crate) is_restore_active: bool,
 }
 
