@@ -129,6 +129,8 @@ impl World {
             WorldEvent::PartialPacket { pipe, end } => self.on_partial_packet(pipe, end),
             WorldEvent::PlannedFault(index) if self.postpone_for_proposers(Some(index)) => Ok(()),
             WorldEvent::PlannedFault(index) => self.on_planned_fault(index),
+            // The checks of liveness assume that the healthy nodes suffer no further fault.
+            WorldEvent::ScheduledFault { .. } if self.quiet_period.is_some() => Ok(()),
             WorldEvent::ScheduledFault { node, fault } => self.inject_fault(*fault, node),
             WorldEvent::ReplayVotes { to, epochs_back, until } => {
                 self.replay_votes(to, epochs_back, until)
