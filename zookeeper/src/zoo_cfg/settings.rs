@@ -341,10 +341,10 @@ fn take_session_millis(
 
 /// ZooKeeper reads this setting only from a flag, and only if it is a number.
 fn take_container_delay(main: &mut Properties) -> Option<u64> {
-    const KEY: &str = "znode.container.checkIntervalMs";
-    let flag = main.get(KEY).filter(|flag| !flag.location.is_in(main.file()))?;
+    const CHECK_INTERVAL_KEY: &str = "znode.container.checkIntervalMs";
+    let flag = main.get(CHECK_INTERVAL_KEY).filter(|flag| !flag.location.is_in(main.file()))?;
     let millis = flag.value.parse::<i32>().ok().filter(|millis| *millis > 0)?;
-    main.take(KEY);
+    main.take(CHECK_INTERVAL_KEY);
     Some(millis.unsigned_abs().into())
 }
 

@@ -6,9 +6,9 @@ use crate::engine::published::Published;
 use std::thread::{self, JoinHandle};
 use zabkeeper_core::types::{Instant, Micros};
 
-const INTERVAL: Micros = Micros::millis(30_000);
+const PROBE_INTERVAL: Micros = Micros::millis(30_000);
 /// The interval after a failed test, and in an election that does not end.
-const SHORT_INTERVAL: Micros = Micros::millis(5_000);
+const RETRY_INTERVAL: Micros = Micros::millis(5_000);
 
 #[derive(Default)]
 pub(crate) struct UdpMonitor {
@@ -33,7 +33,7 @@ impl UdpMonitor {
             (self.was_serving, self.since) = (is_serving, None);
         }
         let interval =
-            if is_serving && self.warnings.is_empty() { INTERVAL } else { SHORT_INTERVAL };
+            if is_serving && self.warnings.is_empty() { PROBE_INTERVAL } else { RETRY_INTERVAL };
         self.round.is_none() && now.since(*self.since.get_or_insert(now)) >= interval
     }
 

@@ -217,12 +217,8 @@ pub(super) fn describe_lost_quorum(
     paths: &ServerPaths,
 ) -> Option<String> {
     let answer_of = |node| survey.of_member(members.members().get(&node)?);
-    if members
-        .members()
-        .keys()
-        .filter_map(|it| answer_of(*it))
-        .any(|it| it.status.role.is_serving())
-    {
+    let mut answers = members.members().keys().filter_map(|node| answer_of(*node));
+    if answers.any(|answer| answer.status.role.is_serving()) {
         return None;
     }
     let has_no_log = |node| answer_of(node).is_some_and(|it| it.status.last.is_zero());

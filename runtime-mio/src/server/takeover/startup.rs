@@ -45,9 +45,9 @@ pub(crate) struct DataDir {
     pub(crate) has_zookeeper_data: bool,
 }
 
-/// The results of the actions.
+/// The caller stores here what an action has found out.
 #[derive(Default)]
-pub(crate) struct Inputs {
+pub(crate) struct ActionResults {
     /// Has the id of the directory under which an ensemble can add the server.
     pub(crate) identity: Option<Status>,
     /// The ensemble that has added the server.
@@ -118,7 +118,7 @@ enum Content {
 pub(crate) struct Startup {
     pub(crate) servers: ServerList,
     pub(crate) dir: DataDir,
-    pub(crate) inputs: Inputs,
+    pub(crate) inputs: ActionResults,
     pub(crate) required_log: RequiredLog,
     /// The server that has replaced this one's ensemble. Its silence does not undo that.
     successor: Option<u32>,

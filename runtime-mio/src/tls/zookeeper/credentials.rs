@@ -2,7 +2,7 @@
 
 use super::client_trust::{CA_FIELD, OwnTrust};
 use super::config::{CERT_SETTINGS, ListenerStores, ZooKeeperTlsConfig};
-use super::lockout::Lockout;
+use super::lockout::RefusedClients;
 use crate::tls::config::TlsConfig;
 use crate::tls::credentials::CredentialFiles;
 use crate::tls::error::TlsError;
@@ -117,12 +117,16 @@ impl ListenerCredentials {
         let (certified_key, holder, deadline) = files.parse_identity()?;
         let own_trust = files.ca.as_ref().map(parse_trust).transpose()?;
         let trust_in_use = own_trust.as_ref().filter(|_| config.client_auth != ClientAuth::None);
-        let mut lockout = Lockout::default();
+        let mut lockout = RefusedClients::default();
         if let (Some(store), Some(own)) = (&files.ca, certified_key.cert.first())
             && trust_in_use.is_some()
         {
-            lockout =
-                Lockout::find(own, &store.trusted_certificates()?, store.setting(), unix_time());
+            lockout = RefusedClients::find(
+                own,
+                &store.trusted_certificates()?,
+                store.setting(),
+                unix_time(),
+            );
         }
         if config.client_auth != ClientAuth::Need {
             lockout.of_some.append(&mut lockout.of_all);
@@ -182,7 +186,7 @@ impl ZooKeeperTlsConfig {
 #[derive(Clone, Debug)]
 pub struct ZooKeeperCertificate {
     hosts: Vec<String>,
-    lockout: Lockout,
+    lockout: RefusedClients,
     cert_setting: &'static str,
     ca_setting: &'static str,
     pub(super) deadline: Deadline,

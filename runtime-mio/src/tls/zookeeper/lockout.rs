@@ -15,13 +15,13 @@ const MAX_CURVE_BITS: usize = 384;
 const MAX_NAMED_ENTRIES: usize = 10;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Lockout {
+pub(super) struct RefusedClients {
     /// Reasons for which the node would refuse all clients that present a certificate.
     pub(super) of_all: Vec<String>,
     pub(super) of_some: Vec<String>,
 }
 
-impl Lockout {
+impl RefusedClients {
     /// `own` is the server's certificate, and `setting` names the store with these `entries`.
     pub(super) fn find(
         own: &CertificateDer<'_>,
@@ -108,7 +108,7 @@ mod tests {
     fn expired_ca_locks_out_all_clients_only_if_no_other_entry_is_usable() {
         let own = entry(true, 2001);
         let counts = |entries: &[_]| {
-            let lockout = Lockout::find(&own.0, entries, "store", unix_time());
+            let lockout = RefusedClients::find(&own.0, entries, "store", unix_time());
             (lockout.of_all.len(), lockout.of_some.len())
         };
         assert_eq!(counts(&[entry(true, 2001)]), (1, 0));
