@@ -351,6 +351,11 @@ fn describe_recovery(
     ))
 }
 
+pub(crate) fn describe_lost_data(paths: &ServerPaths) -> String {
+    let dir = paths.node_dir.display();
+    format!("{dir} has no data, and the fence shows that ZooKeeper's files are outdated")
+}
+
 /// Why a node does not elect one of the servers that run.
 pub(crate) fn describe_missing_writes(id: u32) -> String {
     format!(

@@ -99,6 +99,9 @@ enum Phase {
     /// The server may belong to a running ensemble, of which only an observer answers.
     LookingForEnsemble(Takeover),
     TakingOver(Takeover),
+    /// The only listed voter has lost its data. Only an observer on which `recover` or `restore`
+    /// has run can add it again.
+    LookingForRecoveredObserver,
     Joining,
 }
 
@@ -169,6 +172,7 @@ impl Startup {
             Phase::LookingForEnsemble(takeover) | Phase::TakingOver(takeover) => {
                 self.take_over(takeover, results, survey);
             }
+            Phase::LookingForRecoveredObserver => self.find_recovered_observer(survey),
             Phase::ComparingData | Phase::Joining if self.inputs.admitted_to.is_some() => {
                 self.join(survey)
             }
@@ -303,20 +307,35 @@ impl Startup {
             return self.actions.extend([Action::ReadInventory, Action::ListenWithIdentity]);
         }
         self.actions.push_back(Action::ListenWithIdentity);
-        let dir = self.paths.node_dir.display();
-        let text =
-            format!("{dir} has no data, and the fence shows that ZooKeeper's files are outdated");
         if !self.is_voter() {
             self.log("this server is an observer, so it joins the ensemble as a learner");
         } else if !self.is_outdated() {
             self.actions.push_back(Action::ScanFiles);
-        } else if self.servers.others().next().is_some() {
-            self.log(&format!("{text}, so the node joins the ensemble of the other servers"));
+        } else if self.servers.other_voters().next().is_some() {
+            self.log_joining();
         } else {
-            let remedy = "finish `zabkeeper zookeeper revert`, or restore a backup";
-            let text = format!("{text}. Bring the directory back, {remedy}");
-            self.actions.push_back(Action::Fail(text));
+            self.poll(Phase::LookingForRecoveredObserver);
         }
+    }
+
+    fn find_recovered_observer(&mut self, survey: &Survey) {
+        if survey.answers.values().any(|answer| answer.log().is_some_and(|log| log.is_voter)) {
+            self.log_joining();
+            self.wait(Stage::Joining, None);
+        } else if survey.is_complete {
+            self.actions.push_back(Action::Fail(format!(
+                "{}. Bring the directory back, finish `zabkeeper zookeeper revert`, or restore a \
+                 backup",
+                advice::describe_lost_data(&self.paths)
+            )));
+        } else {
+            self.poll(Phase::LookingForRecoveredObserver);
+        }
+    }
+
+    fn log_joining(&mut self) {
+        let cause = advice::describe_lost_data(&self.paths);
+        self.log(&format!("{cause}, so the node joins the ensemble of the other servers"));
     }
 
     fn on_data_read(&mut self) {

@@ -1,6 +1,7 @@
 //! Old disks that return, and the commands that the nodes then print.
 
 use super::copies::{assert_all_have, has_set_aside, start_first};
+use super::lines::erase;
 use super::machine::{Machine, machines, run_all};
 use crate::cli_support::{BUILT, run, wait_until};
 use std::fs;
@@ -88,6 +89,27 @@ fn failed_site_gives_way_to_the_recovered_server_even_after_it_has_served_again(
     }
     run_all(&mut machines, 3);
     assert_all_have(&machines, "meanwhile");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn sole_voter_without_data_exits_unless_its_observer_has_been_recovered() {
+    let mut machines = machines::<2>();
+    let observer_line = machines[1].line(2) + ":observer";
+    machines.iter().for_each(|machine| machine.append(&observer_line));
+    run_all(&mut machines, 1);
+    let [voter, observer] = &mut machines;
+    observer.node.succeed(&["set", "a", "1"]);
+    erase(voter);
+    voter.assert_start_fails("Bring the directory back");
+    observer.node.stop();
+    voter.assert_start_fails("Bring the directory back");
+
+    let dir = observer.node.path("zabkeeper").display().to_string();
+    observer.succeed(&["recover", "--data-dir", &dir, "--yes", "--config"]);
+    run_all(&mut machines[1..], 1);
+    run_all(&mut machines, 1);
+    assert_all_have(&machines, "a");
 }
 
 #[test]
