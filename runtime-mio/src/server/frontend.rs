@@ -70,6 +70,7 @@ impl TreeFrontend {
                     status: cx.status(),
                     usage: Usage::of(cx.replica.app()),
                     outdated_members: cx.replica.node().outdated_members(),
+                    pending_members: cx.replica.node().ensemble().pending().cloned(),
                 });
             }
             LoopRequest::KeepAllSessionsAlive => {

@@ -1,6 +1,6 @@
 //! Says what the servers wait for, and what an operator can do about it.
 
-use super::inventory::{Inventory, Standing};
+use super::inventory::{Inventory, NodeState, Standing};
 use super::planner::{Planner, is_planned_change, is_released};
 use super::readiness::find_predecessor;
 use super::record::Record;
@@ -363,6 +363,31 @@ pub(crate) fn describe_missing_writes(id: u32) -> String {
          is down, and see its log. If it is lost for good, restart this node",
         server_name(id)
     )
+}
+
+/// Why a node does not follow the leader of its ensemble, if old copies of directories serve it.
+pub(super) fn describe_reset_ensemble(
+    own: &NodeState,
+    survey: &Survey,
+    paths: &ServerPaths,
+) -> Option<String> {
+    let members = &own.status.membership;
+    let mut outdated = own.outdated_members.clone();
+    outdated.retain(|node| {
+        let answer = members.members().get(node).and_then(|member| survey.of_member(member));
+        answer.is_some_and(|answer| answer.status.role.is_serving())
+    });
+    if outdated.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the ensemble serves from old copies of the directories of {}, so this server may have \
+         writes that it lacks. To join without them, stop this node, run {}, and start it again. \
+         To keep them instead of the ensemble's later writes, use {} as that command",
+        members.format_nodes(&outdated),
+        paths.move_command(),
+        paths.recover_command()
+    ))
 }
 
 /// Why a node does not run with the data of an ensemble that the server `id` has replaced.

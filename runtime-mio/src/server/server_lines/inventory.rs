@@ -1,6 +1,7 @@
 //! What a server tells the others about its data directory.
 
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use zabkeeper_core::store::{ImportedLifetime, Store};
 use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{JournalState, Membership, Status};
@@ -44,6 +45,8 @@ pub(crate) struct NodeState {
     pub(crate) status: Status,
     pub(crate) usage: Usage,
     pub(crate) outdated_members: Vec<NodeId>,
+    /// A membership in the log that is not known to be committed. The status lacks it.
+    pub(crate) pending_members: Option<Arc<Membership>>,
 }
 
 /// How far a server's log reaches. Unlike an [`Inventory`], this is known without loading the tree.

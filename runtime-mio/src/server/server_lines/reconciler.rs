@@ -5,7 +5,7 @@
 
 use super::advice::{
     ServerPaths, describe_differences, describe_lost_quorum, describe_missing_majority,
-    describe_missing_writes, describe_other_ensembles,
+    describe_missing_writes, describe_other_ensembles, describe_reset_ensemble,
 };
 use super::effect::Effect;
 use super::inventory::{Inventory, LogSummary, NodeState};
@@ -147,7 +147,7 @@ impl Reconciler {
                 addresses = &addresses & &self.servers.addresses();
             }
             survey.is_complete &= addresses.iter().all(|addr| results.get(addr).is_some());
-            self.reconcile(status, &survey);
+            self.reconcile(node, &survey);
         } else {
             self.due_since.clear();
             self.publish(status, Vec::new());
@@ -318,7 +318,8 @@ impl Reconciler {
         self.actions.push(Action::Exit { must_restart: true });
     }
 
-    fn reconcile(&mut self, status: &Status, survey: &Survey) {
+    fn reconcile(&mut self, node: &NodeState, survey: &Survey) {
+        let status = &node.status;
         let members = &status.membership;
         let located = survey.locate(status, &self.servers);
         if located.is_empty() && !self.located.is_empty() {
@@ -342,11 +343,17 @@ impl Reconciler {
         let Some(leader) = survey.leader(Some(members)) else {
             let newest = survey.memberships().find(|it| it.cluster() == members.cluster());
             let members = newest.unwrap_or(members);
-            let warning = describe_lost_quorum(status, members, survey, &self.servers, &self.paths);
+            // During a change, a leader needs a quorum of the old voters and of the new ones.
+            let pending =
+                node.pending_members.iter().filter(|new| new.version() > members.version());
+            let warning = [members].into_iter().chain(pending).find_map(|members| {
+                describe_lost_quorum(status, members, survey, &self.servers, &self.paths)
+            });
             warnings.extend(warning.filter(|_| survey.is_complete));
             self.update_readiness(status, survey, None);
             return self.publish(status, warnings);
         };
+        warnings.extend(describe_reset_ensemble(node, survey, &self.paths));
         if self.awaits_majority {
             warnings.push(describe_missing_majority(&self.servers));
         }

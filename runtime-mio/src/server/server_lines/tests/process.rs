@@ -256,7 +256,9 @@ impl World {
                 replica.report_reachable(status.membership.version(), voters);
                 let mut outdated_members = replica.node().outdated_members();
                 outdated_members.retain(|_| bug != Some(OldCopiesCountAsVoters));
-                let node = NodeState { status, usage: usage_of(replica.app()), outdated_members };
+                let pending_members = replica.node().ensemble().pending().cloned();
+                let usage = usage_of(replica.app());
+                let node = NodeState { status, usage, outdated_members, pending_members };
                 reconciler.step(*age, &node, results)
             }
             None => reconciler.step_after_exit(results),

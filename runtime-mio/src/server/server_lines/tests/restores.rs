@@ -236,6 +236,15 @@ fn restored_disks_lose_no_write_and_the_printed_remedies_work() {
 
 #[test]
 #[ignore = "needs time"]
+fn rare_resets_have_a_remedy() {
+    // Only an observer has logged the latest start of a voter.
+    assert!(simulate_all(2_000_971..2_000_972, simulate).contains("run `mv "));
+    // The newest snapshot has an uncommitted change of the voters.
+    assert!(simulate_all(2_002_916..2_002_917, simulate).contains("run `zabkeeper recover "));
+}
+
+#[test]
+#[ignore = "needs time"]
 fn simulation_finds_planted_bugs() {
     for (bug, violation) in [
         (PlantedBug::ElectsWithoutAnswers, "an ensemble serves without acknowledged writes"),
