@@ -86,9 +86,10 @@ impl<'a> ListedLogs<'a> {
         let Some(restore) = report.restore.filter(|_| report.is_restore_active) else {
             return false;
         };
+        // A later epoch alone proves nothing, because old copies may have elected its leader.
         restore.source_cluster == Some(self.own.cluster)
-            && (restore.source_epoch, restore.source_revision)
-                >= (self.own.epoch, self.own.revision)
+            && restore.source_epoch >= self.own.epoch
+            && restore.source_revision >= self.own.revision
     }
 
     /// True if other ensembles answer, and all will give way. Nodes of release 0.6.0 do not.

@@ -47,7 +47,8 @@ impl World {
             servers.lines.get_mut(myid).unwrap().host = None;
         }
         log::debug!(
-            "machine {id} starts with {:?}",
+            "machine {id} starts with the lines {:?} and {:?}",
+            file.iter().map(|(id, line)| (id, &line.host)).collect::<Vec<_>>(),
             dir.member.as_ref().map(|own| (own.node, own.log))
         );
         let startup = Startup::new(servers, ServerPaths::default(), dir);

@@ -164,7 +164,7 @@ impl Scenario {
             disk.files.insert(RESTORE_POINT_FILE, serde_json::json!(point));
         }
         self.world.machine(id).disk = disk;
-        self.world.accepted_changes.insert("recover".into());
+        self.world.is_recovering = true;
         self.world.start(id)
     }
 
@@ -187,6 +187,7 @@ impl Scenario {
             let earlier = self.printed_remedies();
             self.wait(READING_TICKS)?;
             if self.is_settled() {
+                self.world.is_recovering = false;
                 return self.check_writes();
             }
             for (id, command) in &earlier & &self.printed_remedies() {

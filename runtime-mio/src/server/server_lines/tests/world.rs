@@ -82,6 +82,8 @@ pub(super) struct World {
     pub(super) has_prompt_answers: bool,
     /// The writes that every node must have before it acknowledges another one.
     pub(super) required: BTreeSet<u64>,
+    /// A recovered server serves alone until the others have joined.
+    pub(super) is_recovering: bool,
     pub(super) converted_log: Vec<i64>,
     has_reached_production: bool,
     conns: BTreeMap<ConnId, [u32; 2]>,
@@ -117,6 +119,7 @@ impl World {
             crash_odds: 0.01,
             has_prompt_answers: false,
             required: BTreeSet::new(),
+            is_recovering: false,
             converted_log: Vec::new(),
             has_reached_production: false,
             ticks: 0,
@@ -303,8 +306,7 @@ impl World {
             if !machine.replica().unwrap().app().machine().0.is_superset(&self.required) {
                 return Err("an ensemble serves without acknowledged writes".into());
             }
-            // A recovered server serves alone until the others have joined.
-            let lists_others = !self.accepted_changes.contains("recover")
+            let lists_others = !self.is_recovering
                 && machine.file.values().filter(|line| !line.is_observer).count() > 1;
             if lists_others && disks.filter(|disk| disk.last().revision >= revision).count() < 2 {
                 return Err("only one disk has an acknowledged write".into());
