@@ -1,37 +1,34 @@
 //! The state machine that decides whether a node starts with its data, takes over, or joins.
 
+mod readiness;
+mod stored_data;
+
 use super::decision::{self, Directories, Takeover};
 use super::own_host::OwnHost;
 use crate::backup::{RESTORE_POINT_FILE, RestorePoint};
 use crate::engine::published::{Readiness, RequiredLog};
 use crate::server::server_lines::advice::{self, ServerPaths};
 use crate::server::server_lines::effect::Effect;
-use crate::server::server_lines::inventory::{Inventory, LogSummary, Standing, to_txid};
-use crate::server::server_lines::newer_data::ListedLogs;
-use crate::server::server_lines::poller::{PollResult, PollResults};
-use crate::server::server_lines::readiness::replaces_voter;
+use crate::server::server_lines::inventory::{Inventory, Standing};
+use crate::server::server_lines::poller::PollResults;
 use crate::server::server_lines::report::{
-    Ballot, DataSize, Report, ServerList, Stage, StoredData, server_name,
+    Ballot, DataSize, Report, ServerList, Stage, StoredData,
 };
 use crate::server::server_lines::standing::StoredMember;
 use crate::server::server_lines::stored;
 use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::server_lines::verdict::{Obstacle, Verdict, judge};
 use log::Level;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 use zabkeeper_core::types::{ClusterId, Incarnation};
-use zabkeeper_core::zab::{Addresses, Probe, SenderRecord, Status};
+use zabkeeper_core::zab::{Addresses, Status};
 
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Silent servers delay a member by this time. With the last poll, that is less than a second.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
-/// The network of a new machine may come up late. So an empty server that misses another voter
-/// concludes only after this time that it is the first one. Common liveness probes allow for that.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the server's files contained when the process began.
 #[derive(Default)]
@@ -223,61 +220,6 @@ impl Startup {
         self.actions.push_back(Action::BeginWaiting);
     }
 
-    fn ask_servers(&mut self, deadline: Duration, survey: &Survey) {
-        let Some(logs) = self.compare_logs(survey) else { return self.start(survey) };
-        let has_leader = logs.same_ensemble.iter().any(|server| server.answer.leads());
-        let has_all = self.servers.others().all(|(_, line)| survey.at_line(line).is_some());
-        if self.successor.is_some()
-            || logs.has_serving_rival(&self.servers)
-            || self.leads_without_writes()
-        {
-            self.begin_waiting();
-            self.actions.extend([Action::ReadInventory, Action::ListenWithIdentity]);
-            self.phase = Phase::ReadingData;
-        } else if has_leader || has_all || self.now >= deadline {
-            self.start(survey);
-        } else {
-            self.poll(Phase::AskingServers(deadline));
-        }
-    }
-
-    fn compare_logs<'a>(&mut self, survey: &'a Survey) -> Option<ListedLogs<'a>> {
-        let member = self.dir.member.as_ref()?;
-        let logs = ListedLogs::find(member.log?, self.dir.restore, &self.servers, survey);
-        logs.update(member.node, &mut self.required_log);
-        let is_silent = |id: &u32| {
-            self.servers.lines.get(id).is_some_and(|line| survey.at_line(line).is_none())
-        };
-        self.successor =
-            logs.successor().map(|server| server.id).or(self.successor.filter(is_silent));
-        let mut others = logs.other_ensembles.iter();
-        self.is_restore_suspended = self.dir.restore.is_some()
-            && member.is_sole_voter()
-            && !self.is_restore_active()
-            && others.any(|server| {
-                server.answer.status.role.is_serving()
-                    || (self.is_restore_suspended && server.answer.report.stage != Stage::Joining)
-            });
-        Some(logs)
-    }
-
-    /// A sole voter needs no election, so it must not start at all if it lacks committed entries.
-    fn leads_without_writes(&self) -> bool {
-        let Some(member) = &self.dir.member else { return false };
-        let is_behind = |log: LogSummary| to_txid(log.last) < self.required_log.committed;
-        member.is_sole_voter() && member.log.is_some_and(is_behind)
-    }
-
-    fn is_restore_active(&self) -> bool {
-        let (Some(member), Some(restore)) = (&self.dir.member, self.dir.restore) else {
-            return false;
-        };
-        // The command itself has used the epoch after that of the source.
-        let has_run =
-            member.log.is_some_and(|log| log.epoch.saturating_sub(1) > restore.source_epoch);
-        has_run && !member.awaits_majority(&self.servers)
-    }
-
     fn find_host(&mut self, results: &PollResults, survey: &Survey) {
         match OwnHost::find(&self.servers, results.peers(&self.servers)) {
             Ok(host) => {
@@ -413,41 +355,6 @@ impl Startup {
         )
     }
 
-    fn compare_data(&mut self, survey: &Survey) {
-        let (Some(own), Some(logs)) = (self.inputs.inventory, self.compare_logs(survey)) else {
-            return self.start(survey);
-        };
-        let may_join = logs.successor().is_some_and(|server| logs.may_join(&server.answer.report));
-        // The data that this ensemble replaces is no obstacle, as long as nobody serves it.
-        let mut rivals = survey.clone();
-        if own.standing == Standing::Recorded && logs.prevails() {
-            rivals
-                .answers
-                .retain(|_, answer| answer.log().is_none_or(|log| log.cluster == own.cluster));
-        }
-        let verdict = match judge(&own, &self.servers, &rivals) {
-            _ if may_join => Verdict::Join,
-            Verdict::Run if self.is_restore_suspended || logs.has_serving_rival(&self.servers) => {
-                Verdict::Wait(Obstacle::OtherEnsemble)
-            }
-            verdict => verdict,
-        };
-        let reason = match (verdict, self.successor) {
-            (Verdict::Join, _) => return self.ask_for_admission(survey),
-            (_, Some(id)) => advice::describe_replacement(id, &self.paths),
-            (Verdict::Run, _) if !self.leads_without_writes() => return self.start(survey),
-            (Verdict::Run, _) => advice::describe_missing_writes(self.required_log.server_id),
-            (Verdict::Wait(obstacle), _) => {
-                let mut text = advice::describe_obstacle(&obstacle, &own, &self.servers, survey);
-                if obstacle == Obstacle::OtherEnsemble && !text.is_empty() {
-                    text += &format!(". For this server, that takes {}", self.paths.move_command());
-                }
-                text
-            }
-        };
-        self.wait(Stage::Starting, (survey.is_complete && !reason.is_empty()).then_some(reason));
-    }
-
     fn ask_for_admission(&mut self, survey: &Survey) {
         // A leader of release 0.4.0, or one that runs from JSON, adds no observer by itself.
         let must_add = survey.leader(None).is_some_and(|leader| !leader.report.follows_lines);
@@ -543,81 +450,8 @@ impl Startup {
         self.actions.push_back(Action::Start);
     }
 
-    fn update_readiness(&mut self, results: &PollResults, survey: &Survey) {
-        let probed = results.iter().filter_map(|result| self.judge_probes(result));
-        let news = replaces_voter(survey, &self.servers, self.directory()).or(probed.max());
-        self.replaces_voter = news.or(self.replaces_voter);
-        if self.content == Content::Empty && news.is_some() {
-            // Otherwise, an empty ZooKeeper server could elect one that lacks writes after `revert`.
-            self.actions.push_back(Action::CreateFence);
-            self.content = Content::Outdated;
-        }
-        let is_ready = self.replaces_voter.map(|replaces| !replaces);
-        match is_ready.or_else(|| self.is_ready_without_ensemble(results, survey)) {
-            Some(true) => self.emit(Effect::SetReadiness(Readiness::Ready)),
-            Some(false) => self.emit(Effect::SetReadiness(Readiness::NotReady)),
-            None => {}
-        }
-    }
-
-    /// The readiness while no member has answered. `None` if it is too early to say.
-    fn is_ready_without_ensemble(&self, results: &PollResults, survey: &Survey) -> Option<bool> {
-        let voters = self.servers.other_voters().map(|(_, line)| results.get(&line.request_addr()));
-        let voters: Vec<_> = voters.collect::<Option<_>>()?;
-        if !self.is_lost_voter() {
-            return Some(true);
-        }
-        // A member that is starting has no inventory, and does not show the members yet.
-        let is_final =
-            |answer: &Answer| answer.report.log.is_none() || answer.inventory().is_some();
-        let has_all_answers =
-            voters.iter().all(|result| result.answer.as_ref().is_some_and(is_final));
-        let is_first = has_all_answers || self.now >= SILENCE_TIMEOUT;
-        let is_refused = results.iter().any(|result| result.is_refused);
-        survey.is_complete.then_some(is_first && !self.is_outdated() && !is_refused)
-    }
-
-    /// Members accept only listed hosts at their native port, and learn a new IP address with a
-    /// delay. Until then, a probe shows whether they have a member with this name or address.
-    pub(crate) fn probes(&self) -> Vec<Probe> {
-        let second = match self.servers.own_line().filter(|line| line.host.is_some()) {
-            Some(line) => Some(line.addr(line.election_port)),
-            // This shows whether the members have names at all, which they lack in release 0.4.0.
-            None => self.servers.other_voters().next().map(|(id, _)| server_name(id)),
-        };
-        let incarnation = self.directory().unwrap_or(Incarnation::new(0));
-        let senders = [server_name(self.servers.own_id)].into_iter().chain(second);
-
-        senders.map(|election_addr| Probe { election_addr, incarnation }).collect()
-    }
-
-    /// Whether the replies to the probes show that this server takes the place of a voter.
-    fn judge_probes(&self, result: &PollResult) -> Option<bool> {
-        if result.is_unlisted {
-            // No member has this host, and none will accept it before a rollout has reached them.
-            return Some(false);
-        }
-        let [by_name, second] = result.probe_replies.as_slice() else { return None };
-        by_name.cluster?;
-        let record = match (by_name.sender, second.sender) {
-            (SenderRecord::Unknown, record) if self.servers.own_line()?.host.is_some() => record,
-            (SenderRecord::Unknown, SenderRecord::Unknown) => return None,
-            (record, _) => record,
-        };
-        Some(match record {
-            // A probe cannot tell whom an admitted directory replaces, so the last result stays.
-            SenderRecord::SameDisk => self.replaces_voter.unwrap_or(self.is_lost_voter()),
-            record => record == SenderRecord::OtherDisk && self.is_voter(),
-        })
-    }
-
     fn is_voter(&self) -> bool {
         self.servers.voter(self.servers.own_id).is_some()
-    }
-
-    /// True if the server is listed as a voter, and has nothing to take over.
-    fn is_lost_voter(&self) -> bool {
-        self.content != Content::Data && self.is_voter()
     }
 
     fn is_outdated(&self) -> bool {

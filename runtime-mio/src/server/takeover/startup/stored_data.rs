@@ -1,0 +1,102 @@
+//! Compares the data of a member with that of the listed servers, before its node starts.
+
+use super::{Action, Phase, Startup};
+use crate::server::server_lines::advice;
+use crate::server::server_lines::inventory::{LogSummary, Standing, to_txid};
+use crate::server::server_lines::newer_data::ListedLogs;
+use crate::server::server_lines::report::Stage;
+use crate::server::server_lines::survey::Survey;
+use crate::server::server_lines::verdict::{Obstacle, Verdict, judge};
+use std::time::Duration;
+
+impl Startup {
+    pub(super) fn ask_servers(&mut self, deadline: Duration, survey: &Survey) {
+        let Some(logs) = self.compare_logs(survey) else { return self.start(survey) };
+        let has_leader = logs.same_ensemble.iter().any(|server| server.answer.leads());
+        let has_all = self.servers.others().all(|(_, line)| survey.at_line(line).is_some());
+        if self.successor.is_some()
+            || logs.has_serving_rival(&self.servers)
+            || self.leads_without_writes()
+        {
+            self.begin_waiting();
+            self.actions.extend([Action::ReadInventory, Action::ListenWithIdentity]);
+            self.phase = Phase::ReadingData;
+        } else if has_leader || has_all || self.now >= deadline {
+            self.start(survey);
+        } else {
+            self.poll(Phase::AskingServers(deadline));
+        }
+    }
+
+    fn compare_logs<'a>(&mut self, survey: &'a Survey) -> Option<ListedLogs<'a>> {
+        let member = self.dir.member.as_ref()?;
+        let logs = ListedLogs::find(member.log?, self.dir.restore, &self.servers, survey);
+        logs.update(member.node, &mut self.required_log);
+        let is_silent = |id: &u32| {
+            self.servers.lines.get(id).is_some_and(|line| survey.at_line(line).is_none())
+        };
+        self.successor =
+            logs.successor().map(|server| server.id).or(self.successor.filter(is_silent));
+        let mut others = logs.other_ensembles.iter();
+        self.is_restore_suspended = self.dir.restore.is_some()
+            && member.is_sole_voter()
+            && !self.is_restore_active()
+            && others.any(|server| {
+                server.answer.status.role.is_serving()
+                    || (self.is_restore_suspended && server.answer.report.stage != Stage::Joining)
+            });
+        Some(logs)
+    }
+
+    /// A sole voter needs no election, so it must not start at all if it lacks committed entries.
+    fn leads_without_writes(&self) -> bool {
+        let Some(member) = &self.dir.member else { return false };
+        let is_behind = |log: LogSummary| to_txid(log.last) < self.required_log.committed;
+        member.is_sole_voter() && member.log.is_some_and(is_behind)
+    }
+
+    pub(super) fn is_restore_active(&self) -> bool {
+        let (Some(member), Some(restore)) = (&self.dir.member, self.dir.restore) else {
+            return false;
+        };
+        // The command itself has used the epoch after that of the source.
+        let has_run =
+            member.log.is_some_and(|log| log.epoch.saturating_sub(1) > restore.source_epoch);
+        has_run && !member.awaits_majority(&self.servers)
+    }
+
+    pub(super) fn compare_data(&mut self, survey: &Survey) {
+        let (Some(own), Some(logs)) = (self.inputs.inventory, self.compare_logs(survey)) else {
+            return self.start(survey);
+        };
+        let may_join = logs.successor().is_some_and(|server| logs.may_join(&server.answer.report));
+        // The data that this ensemble replaces is no obstacle, as long as nobody serves it.
+        let mut rivals = survey.clone();
+        if own.standing == Standing::Recorded && logs.prevails() {
+            rivals
+                .answers
+                .retain(|_, answer| answer.log().is_none_or(|log| log.cluster == own.cluster));
+        }
+        let verdict = match judge(&own, &self.servers, &rivals) {
+            _ if may_join => Verdict::Join,
+            Verdict::Run if self.is_restore_suspended || logs.has_serving_rival(&self.servers) => {
+                Verdict::Wait(Obstacle::OtherEnsemble)
+            }
+            verdict => verdict,
+        };
+        let reason = match (verdict, self.successor) {
+            (Verdict::Join, _) => return self.ask_for_admission(survey),
+            (_, Some(id)) => advice::describe_replacement(id, &self.paths),
+            (Verdict::Run, _) if !self.leads_without_writes() => return self.start(survey),
+            (Verdict::Run, _) => advice::describe_missing_writes(self.required_log.server_id),
+            (Verdict::Wait(obstacle), _) => {
+                let mut text = advice::describe_obstacle(&obstacle, &own, &self.servers, survey);
+                if obstacle == Obstacle::OtherEnsemble && !text.is_empty() {
+                    text += &format!(". For this server, that takes {}", self.paths.move_command());
+                }
+                text
+            }
+        };
+        self.wait(Stage::Starting, (survey.is_complete && !reason.is_empty()).then_some(reason));
+    }
+}
