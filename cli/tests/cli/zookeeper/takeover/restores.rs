@@ -4,6 +4,8 @@ use super::copies::{assert_all_have, has_set_aside, start_first};
 use super::lines::erase;
 use super::machine::{Machine, machines, run_all};
 use crate::cli_support::{BUILT, run, wait_until};
+use crate::security::certificates::Certificates;
+use serde_json::json;
 use std::fs;
 use std::process::Command;
 
@@ -29,10 +31,8 @@ fn three_servers() -> [Machine; 3] {
     machines
 }
 
-#[test]
-#[ignore = "needs time"]
-fn two_reset_machines_wait_for_the_intact_one_whose_command_keeps_all_writes() {
-    let mut machines = three_servers();
+/// Afterwards, only the first machine has the key `later`.
+fn reset_two_machines(machines: &mut [Machine; 3]) {
     for index in [1, 2] {
         machines[index].node.stop();
         shell(&machines[index], "cp -a zabkeeper snapshot");
@@ -46,6 +46,13 @@ fn two_reset_machines_wait_for_the_intact_one_whose_command_keeps_all_writes() {
     wait_until("the quorum is lost", || !machines[0].node.status().role.is_serving());
     machines[1..].iter_mut().for_each(Machine::spawn);
     machines[0].node.wait_for_log(&["are old copies", "server.1 has the newest data"]);
+}
+
+#[test]
+#[ignore = "needs time"]
+fn two_reset_machines_wait_for_the_intact_one_whose_command_keeps_all_writes() {
+    let mut machines = three_servers();
+    reset_two_machines(&mut machines);
     let status = machines[1].run(&["status", "--config"]);
     assert!(status.stdout.contains("zabkeeper recover") && status.exit_code == 3, "{status:#?}");
     assert!(!status.stderr.contains("start the nodes"), "{status:#?}");
@@ -61,6 +68,34 @@ fn two_reset_machines_wait_for_the_intact_one_whose_command_keeps_all_writes() {
     machines[0].spawn();
     wait_until("the old copies join", || machines.iter().all(has_set_aside));
     assert_all_have(&machines, "later");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn remedy_for_reset_machines_works_with_tls_and_keeps_the_roles() {
+    let certs = Certificates::new();
+    let [ca, cert, key] =
+        ["node/ca.crt", "node/node.crt", "node/node.key"].map(|name| certs.path(name));
+    let mut machines = machines();
+    for machine in &mut machines {
+        machine
+            .set(json!({"Tls": {"Ca": ca, "Cert": cert, "Key": key, "Mode": "require-internode"}}));
+        machine.node.credentials = Some(certs.path("admin").into());
+    }
+    run_all(&mut machines, 3);
+    machines[0].node.succeed(&["role", "add", "reader", "read:/shared"]);
+    machines[0].node.succeed(&["access", "on"]);
+    reset_two_machines(&mut machines);
+
+    let log = machines[0].node.log();
+    machines[0].node.stop();
+    run_printed(&machines[0], &log, "zabkeeper recover");
+    machines[0].spawn();
+    wait_until("the old copies join", || machines.iter().all(has_set_aside));
+    assert_all_have(&machines, "later");
+    assert!(machines[2].node.succeed(&["role", "list"]).contains("reader"));
+    let anonymous = run(&["get", "later", "--endpoints", &machines[2].node.endpoint]);
+    assert!(anonymous.exit_code != 0 && anonymous.stdout.is_empty(), "{anonymous:#?}");
 }
 
 #[test]
