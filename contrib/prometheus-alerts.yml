@@ -8,7 +8,7 @@ groups:
       - alert: ZabkeeperNodeDown
         expr: >-
           up{job="zabkeeper"} == 0 or zabkeeper_up == 0
-          or up{job=~".+-metrics", endpoint="http-admin"} == 0
+          or up{job=~".+-metrics", endpoint="http-admin", container="zookeeper"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:

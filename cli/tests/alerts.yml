@@ -2,18 +2,20 @@
 rule_files: [../../contrib/prometheus-alerts.yml]
 evaluation_interval: 1m
 tests:
-  # A pod of the Helm chart is down. Its two endpoints cause one alert.
+  # A pod of the Helm chart is down. Its two endpoints cause one alert, and another product causes none.
   - interval: 1m
     input_series:
-      - series: 'up{job="zk-zookeeper-metrics", endpoint="http-admin", pod="zk-zookeeper-0"}'
+      - series: 'up{job="proxy-metrics", endpoint="http-admin", container="proxy"}'
         values: '1 0+0x5'
-      - series: 'up{job="zk-zookeeper-metrics", endpoint="http-metrics", pod="zk-zookeeper-0"}'
+      - series: 'up{job="zk-zookeeper-metrics", endpoint="http-admin", container="zookeeper"}'
+        values: '1 0+0x5'
+      - series: 'up{job="zk-zookeeper-metrics", endpoint="http-metrics", container="zookeeper"}'
         values: '1 0+0x5'
     alert_rule_test:
       - eval_time: 4m
         alertname: ZabkeeperNodeDown
         exp_alerts:
-          - exp_labels: {severity: critical, job: zk-zookeeper-metrics, endpoint: http-admin, pod: zk-zookeeper-0}
+          - exp_labels: {severity: critical, job: zk-zookeeper-metrics, endpoint: http-admin, container: zookeeper}
             exp_annotations:
               summary: A node does not answer
               description: The ensemble works while a majority answers. See the log of the node.

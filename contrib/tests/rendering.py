@@ -285,6 +285,12 @@ class Rendering(unittest.TestCase):
         changed = Rendered({"replicaCount": 5, "restore": True}).stateful_set
         self.assertEqual(changed["template"], Rendered({}).stateful_set["template"])
 
+    def test_only_the_clients_of_a_single_server_skip_its_readiness(self) -> None:
+        one, three = Rendered({"replicaCount": 1}), Rendered({})
+        self.assertTrue(one.objects["Service"]["spec"]["publishNotReadyAddresses"])
+        self.assertNotIn("publishNotReadyAddresses", three.objects["Service"]["spec"])
+        self.assertEqual(one.stateful_set["template"], three.stateful_set["template"])
+
     def test_the_service_and_further_volumes(self) -> None:
         service = {
             "type": "LoadBalancer",

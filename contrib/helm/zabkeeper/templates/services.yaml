@@ -25,6 +25,11 @@ kind: Service
 metadata: {{- include "zabkeeper.metadata" (list . "" $annotations) | nindent 2 }}
 spec:
   type: {{ $type }}
+  {{- if eq (int .Values.replicaCount) 1 }}
+  # A pod delays its readiness for the sake of other servers, so the clients of a single one need not wait for it.
+  # The probe stays the same, because changing it would restart the pod when the ensemble grows.
+  publishNotReadyAddresses: true
+  {{- end }}
   {{- $fields := list "clusterIP" "sessionAffinity" "sessionAffinityConfig" }}
   {{- if ne $type "ClusterIP" }}{{ $fields = append $fields "externalTrafficPolicy" }}{{ end }}
   {{- if eq $type "LoadBalancer" }}
