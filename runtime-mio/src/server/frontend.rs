@@ -49,6 +49,11 @@ impl TreeFrontend {
             LoopRequest::Authenticate(identity, reply_sender) => {
                 let _ = reply_sender.send(cx.replica.app().access().authenticate(&identity));
             }
+            LoopRequest::WritePermissions(identity, path, reply_sender) => {
+                let store = cx.replica.app();
+                let caller = store.access().authenticate(&identity).unwrap_or_default().caller;
+                let _ = reply_sender.send(store.write_permissions(caller, &path));
+            }
             LoopRequest::Connect(client, reply_sender) => {
                 if self.clients.accept_in_process(cx, client) {
                     let _ = reply_sender.send(());

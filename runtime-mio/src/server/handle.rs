@@ -18,7 +18,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use zabkeeper_core::api::{
-    AccessError, AccessMode, Authentication, Op, Refusal, RequestResult, Response, VerifiedIdentity,
+    AccessError, AccessMode, Authentication, Op, Path, Permissions, Refusal, RequestResult,
+    Response, VerifiedIdentity,
 };
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::Status;
@@ -42,6 +43,7 @@ pub(super) enum LoopRequest {
     Observe(SyncSender<Observation>),
     ZooKeeperReport(oneshot::Sender<Option<MonitorReport>>),
     Authenticate(VerifiedIdentity, oneshot::Sender<Result<Authentication, AccessError>>),
+    WritePermissions(VerifiedIdentity, Path, oneshot::Sender<Permissions>),
     Connect(InProcessClient, oneshot::Sender<()>),
     Copy(CopyPurpose, CopyRequest),
     StateBytes(SyncSender<u64>),
@@ -192,6 +194,16 @@ impl Handle {
         identity: VerifiedIdentity,
     ) -> oneshot::Receiver<Result<Authentication, AccessError>> {
         self.request_without_blocking(|reply| LoopRequest::Authenticate(identity, reply))
+    }
+
+    /// Whether an identity may set and delete a key. Unlike an attempt, this writes no audit line.
+    /// The channel closes if the node cannot take the request.
+    pub(crate) fn write_permissions(
+        &self,
+        identity: VerifiedIdentity,
+        path: Path,
+    ) -> oneshot::Receiver<Permissions> {
+        self.request_without_blocking(|reply| LoopRequest::WritePermissions(identity, path, reply))
     }
 
     /// `None` if the node does not serve. The channel closes if the node cannot take the request.

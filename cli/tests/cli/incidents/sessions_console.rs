@@ -9,7 +9,7 @@ use crate::zookeeper::acls;
 use crate::zookeeper_client::ZkClient;
 use serde_json::json;
 use zabkeeper_core::api::Permissions;
-use zabkeeper_zookeeper::client::{AclItem, ConnectRequest, Create, CreateFlags, Request};
+use zabkeeper_zookeeper::client::{AclItem, ConnectRequest, CreateFlags, Request};
 
 const LONG_SESSION_MILLIS: i32 = 600_000;
 
@@ -115,8 +115,9 @@ fn the_console_formats_json_and_shows_acls() {
     let mut client = zookeeper_client(&ensemble[0]);
     let ann = || AclItem::new(Permissions::ALL, "digest", "ann:c2VjcmV0");
     let acl = vec![ann(), AclItem::new(Permissions::READ, "world", "anyone")];
-    let create = Create::new("/config", Some(stored.into()), CreateFlags::Persistent);
-    client.call(&Request::Create(Create { acl, ..create }));
+    client.create("/config", stored.as_bytes(), CreateFlags::Persistent);
+    client.create("/config/open", stored.as_bytes(), CreateFlags::Persistent);
+    client.call(&Request::SetAcl { path: "/config".to_owned(), acl, version: -1 });
     acls::create(&mut client, "/private", ann(), CreateFlags::Persistent);
     let nested = "[".repeat(100_000) + &"]".repeat(100_000);
     client.create("/nested", nested.as_bytes(), CreateFlags::Persistent);
@@ -127,6 +128,11 @@ fn the_console_formats_json_and_shows_acls() {
     assert!(page.contains(entries), "{page}");
     browser.assert_fits_phone();
     browser.save_screenshot("json-and-acl");
+    // A key's own ACL decides about writes, and that of its parent about the deletion.
+    assert!(!page.contains("Edit") && page.contains("Delete"), "{page}");
+    browser.navigate(&key_url(&ensemble[0], "config/open"));
+    let page = browser.wait_for_text("Edit");
+    assert!(page.contains(formatted) && !page.contains("Delete"), "{page}");
     browser.activate("Edit");
     assert_eq!(browser.evaluate("document.activeElement.value"), stored);
     browser.press_escape();

@@ -47,8 +47,12 @@ fn the_console_acts_as_the_user_of_its_token() {
     go_to_key(&browser, "shared/motto");
     browser.wait_for_text("Live");
     node.succeed(&["set", "shared/motto", "second"]);
-    browser.wait_for_text("second");
+    let page = browser.wait_for_text("second");
+    assert!(!page.contains("Edit") && !page.contains("Delete"), "{page}");
+    node.succeed(&["role", "grant", "reader", "write:/shared"]);
+    browser.wait_for_text("Delete");
     browser.activate("Edit");
+    node.succeed(&["role", "revoke", "reader", "write:/shared"]);
     browser.fill("Value", "forbidden");
     browser.activate("Save");
     browser.wait_for_text("No permission to change this key");

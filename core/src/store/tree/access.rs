@@ -6,8 +6,8 @@ use super::Store;
 use super::acl_table::AclTable;
 use super::node::Node;
 use crate::api::{
-    AccessMode, Acl, CommandError, Key, KeyValue, Path, Permission, Permissions, Stat, ZkIds,
-    is_below, parent_key,
+    AccessMode, Acl, CallerId, CommandError, Key, KeyValue, Path, Permission, Permissions, Stat,
+    ZkIds, is_below, parent_key,
 };
 use crate::store::access::checker::RoleChecker;
 use crate::store::codec::acl::EncodedIds;
@@ -244,6 +244,26 @@ impl<'a, S: Deref<Target = Store>> AuthorizedTree<'a, S> {
 }
 
 impl Store {
+    /// Which of WRITE and DELETE the roles and ACLs give a native client for an existing key. The
+    /// keys below it may still prevent its deletion.
+    #[doc(hidden)]
+    pub fn write_permissions(&self, caller: CallerId, path: &Path) -> Permissions {
+        let (roles, key) = (RoleChecker::new(caller), path.to_key());
+        let tree = AuthorizedTree::new(self, &roles, self.native_principal(caller));
+        let mut permissions = Permissions::NONE;
+        if tree.require(Permission::Write, key.as_bytes()).is_ok() {
+            let parent = parent_key(&key).and_then(|parent| self.node_by_str(parent));
+            for (node, wanted) in
+                [(self.node(&key), Permissions::WRITE), (parent, Permissions::DELETE)]
+            {
+                if node.is_some_and(|node| tree.check(node, wanted).is_ok()) {
+                    permissions = permissions | wanted;
+                }
+            }
+        }
+        permissions
+    }
+
     /// The key whose ACL keeps `world:anyone` from getting, watching or setting a key.
     pub(crate) fn acl_refusing_anyone(&self, permission: Permission, path: &Path) -> Option<Path> {
         let key = path.to_key();

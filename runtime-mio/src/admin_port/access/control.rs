@@ -254,6 +254,11 @@ impl Permit<'_> {
         self.sender.privilege == Privilege::Admin || self.sender.identity == VerifiedIdentity::Admin
     }
 
+    /// True for the token in the data directory, which can read keys, but not write them.
+    pub(in crate::admin_port) fn has_node_token(&self) -> bool {
+        self.sender.identity == VerifiedIdentity::Admin && self.sender.name == UNDELETE_TOKEN_FILE
+    }
+
     pub(in crate::admin_port) const fn client(&self) -> &HttpClient {
         self.request.client
     }
@@ -263,7 +268,7 @@ impl Permit<'_> {
         &self.sender.name
     }
 
-    /// True if the request says that it comes from the console. Only the metrics depend on this.
+    /// True if the request says that it comes from the console. No permission depends on this.
     pub(in crate::admin_port) fn is_console(&self) -> bool {
         self.request.head.headers.contains_key("zabkeeper-console")
     }

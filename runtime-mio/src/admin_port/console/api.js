@@ -53,7 +53,7 @@ async function send(path, { headers, ...options }) {
   }
   const bearer = (/^v1\/(kv|sessions)/.test(path) && keyToken) || token;
   const authorization = bearer ? { Authorization: `Bearer ${bearer}` } : {};
-  // The second header keeps the console's reads out of the charts.
+  // The second header keeps the console's reads out of the charts, and adds the user's permissions to metadata.
   const reply = await fetch(path, { ...options, headers: { ...authorization, "Zabkeeper-Console": "1", ...headers } });
   if (!reply.ok) throw errorOfReply(reply.status, await reply.text());
   return reply;

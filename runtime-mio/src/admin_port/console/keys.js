@@ -130,7 +130,7 @@ function showKey(key, params, detail, listing, isReadOnly) {
   byId("create-key").hidden = isReadOnly;
   const isRoot = key === "/";
   byId("detail").hidden = !entry || (isRoot && valueBytes(entry).length === 0);
-  byId("delete-key").hidden = isRoot || isReadOnly;
+  byId("delete-key").hidden = !entry?.may_delete;
   if (entry) showDetail(entry);
   byId("children").hidden = !page || (page.keys.length === 0 && !isRoot && !params.after && !params.contains);
   if (page) showChildren(key, { ...params, order: listing.order }, page);
@@ -203,7 +203,7 @@ function showDetail(entry) {
   const isJsonValue = !isTooLarge && isJson(entry.value);
   const kind = isJsonValue ? "JSON" : entry.value_base64 === undefined ? "text" : "binary";
   byId("format-json-field").hidden = !isJsonValue;
-  byId("edit-key").hidden = isTooLarge || shownKey.isReadOnly;
+  byId("edit-key").hidden = isTooLarge || !entry.may_set;
   render(byId("value-summary"), `${kind}, ${formatBytes(size)}${isTooLarge ? ", too large to edit here" : ""}`);
   render(byId("value"), valueView(entry, isJsonValue && byId("format-json").checked));
   const fields = {

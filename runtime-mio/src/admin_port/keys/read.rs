@@ -9,9 +9,9 @@ use crate::admin_port::budget::MemoryReservation;
 use crate::admin_port::response::{self, HttpError, HttpResponse};
 use crate::formats::json::{acl_json, listed_key_json, read_json};
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use zabkeeper_client::{Completion, Read};
-use zabkeeper_core::api::{CommandError, KeyValue, Op, Page, Path, Query, Response};
+use zabkeeper_core::api::{CommandError, KeyValue, Op, Page, Path, Permissions, Query, Response};
 use zabkeeper_core::types::{ReadLevel, Revision};
 
 const DEFAULT_PAGE_KEYS: u32 = 1000;
@@ -36,7 +36,18 @@ pub(super) async fn get_key(
     // The metadata changes with the key's children, so the entity tag does not validate it.
     let mut response = if request.params.flag("meta") {
         let max_bytes = max_json_bytes(&entry);
-        request.json_response(max_bytes, move || read_json(&entry, revision).into()).await?
+        let mut console_fields = Map::new();
+        if request.permit.is_console() {
+            let permissions = request.write_permissions(path).await?;
+            for (name, wanted) in
+                [("may_set", Permissions::WRITE), ("may_delete", Permissions::DELETE)]
+            {
+                console_fields.insert(name.into(), permissions.intersects(wanted).into());
+            }
+        }
+        let render =
+            move || read_json(&entry, revision).into_iter().chain(console_fields).collect();
+        request.json_response(max_bytes, render).await?
     } else if conditions::is_not_modified(headers, &stat) {
         let mut response =
             body::reserved_response(VALUE_TYPE, Vec::new(), MemoryReservation::default());

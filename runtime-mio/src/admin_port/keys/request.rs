@@ -2,7 +2,7 @@
 
 use super::body::{self, BodyLimit};
 use super::errors;
-use super::service::ServiceConnection;
+use super::service::{OPEN_TIMEOUT, ServiceConnection};
 use super::target::KeyParams;
 use crate::admin_port::access::Permit;
 use crate::admin_port::budget::MemoryReservation;
@@ -12,6 +12,8 @@ use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use serde_json::Value;
 use std::sync::Arc;
+use tokio::time::timeout;
+use zabkeeper_core::api::{Path, Permissions, VerifiedIdentity};
 
 /// A request that has passed the admin port's checks.
 pub(super) struct KeyRequest<'a> {
@@ -24,6 +26,21 @@ pub(super) struct KeyRequest<'a> {
 impl KeyRequest<'_> {
     pub(super) async fn connect(&self) -> Result<ServiceConnection, HttpError> {
         ServiceConnection::open(self.state, self.permit).await
+    }
+
+    /// Which of WRITE and DELETE the sender has for a key.
+    pub(super) async fn write_permissions(&self, path: Path) -> Result<Permissions, HttpError> {
+        if !self.state.has_key_api || self.permit.has_node_token() {
+            return Ok(Permissions::NONE);
+        }
+        let identity = self.permit.identity().unwrap_or(VerifiedIdentity::Anonymous);
+        if let Some(node) = self.state.node.attached_node()
+            && let Ok(Ok(permissions)) =
+                timeout(OPEN_TIMEOUT, node.handle.write_permissions(identity, path)).await
+        {
+            return Ok(permissions);
+        }
+        Err(errors::unavailable("the node is stopping or blocked; try another node"))
     }
 
     pub(super) async fn read_body(

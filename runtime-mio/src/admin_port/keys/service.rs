@@ -18,7 +18,7 @@ use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame::{self, Kind, MAX_REPLY_BODY};
 
 /// Time limit for the event loop to accept a connection.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout that the node gets with each attempt. A shorter one for the last attempt would turn
 /// a refusal into an unknown result.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
