@@ -62,6 +62,7 @@ fn single_node(limits: Limits) -> (Replica<Store>, Now) {
     let (mut replica, out) = Replica::restore(config, disk, Store::empty(), 1, now).unwrap();
     complete_writes(&mut replica, now, out);
     while !replica.node().is_serving() {
+        assert!(now.at.as_micros() < 60_000_000, "the node does not elect itself");
         now.at = replica.deadline().unwrap().max(now.at);
         handle_input(&mut replica, now, Input::Event(Event::Tick));
     }

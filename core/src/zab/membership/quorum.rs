@@ -469,6 +469,10 @@ mod tests {
             };
             let expected = (0..6).rev().map(to_txid).find(|candidate| candidate.is_zero() || is_committed(*candidate)).unwrap();
             prop_assert_eq!(ensemble.quorum_txid(durable_txid_of), expected);
+
+            let value_of = |node: NodeId| counters[node.get() as usize - 1];
+            let reached = (0..6).rev().find(|value| ensemble.is_quorum(|node| value_of(node) >= *value));
+            prop_assert_eq!(Some(ensemble.quorum_value(value_of)), reached);
         }
 
         /// Compares `is_quorum` with a simple count of the voters, and checks that any two quorums

@@ -15,6 +15,7 @@ use zabkeeper_core::zab::{
     Submission, Upcall, Vote,
 };
 
+mod broadcast;
 mod catch_up;
 mod disks;
 mod follower_sync;

@@ -12,3 +12,6 @@ mod snapshot_sender;
 
 pub(crate) use discovery::Discovering;
 pub(crate) use leader::Leading;
+
+#[cfg(test)]
+mod tests;

@@ -539,34 +539,4 @@ impl ReceivedVote {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    fn candidate() -> impl Strategy<Value = Candidate> {
-        (0..3u64, 1..4u64, 1..4u64, 1..4u32).prop_map(|(epoch, e, c, node)| Candidate {
-            epoch: Epoch::new(epoch),
-            txid: Txid::new(Epoch::new(e), c).unwrap(),
-            node: NodeId::new(node),
-        })
-    }
-
-    proptest! {
-        #[test]
-        fn votes_order_by_current_epoch_then_txid_then_id(a in candidate(), b in candidate()) {
-            // Computes the expected order of the two candidates by comparing one field after the
-            // other.
-            let expected = if a.epoch != b.epoch {
-                a.epoch > b.epoch
-            } else if a.txid.epoch() != b.txid.epoch() {
-                a.txid.epoch() > b.txid.epoch()
-            } else if a.txid.counter() != b.txid.counter() {
-                a.txid.counter() > b.txid.counter()
-            } else {
-                a.node > b.node
-            };
-            prop_assert_eq!(a > b, expected);
-            prop_assert_eq!(a == b, (a <= b) && (b <= a));
-        }
-    }
-}
+mod tests;

@@ -185,8 +185,6 @@ impl Leading {
                 }
             }
         }
-        if !to.is_empty() {
-            cx.send_all(to, Message::Commit { epoch, upto: commit });
-        }
+        cx.send_all(to, Message::Commit { epoch, upto: commit });
     }
 }

@@ -1,0 +1,4 @@
+//! The rules of discovery and replication, without the rest of the node.
+
+mod discovery;
+mod progress;

@@ -1,0 +1,87 @@
+//! When an election ends.
+
+use super::*;
+
+fn back_off(state: &mut NodeState) {
+    state.backoff.end_attempt(Instant::default(), &state.cfg.timeouts);
+}
+
+#[test]
+fn all_voters_elect_at_once_a_majority_after_a_wait_and_a_minority_never() {
+    for count in 1..=5 {
+        let mut election = Election::new(5);
+        let next = (1..count).fold(Transition::Stay, |_, from| election.receive(from, 5));
+        assert_eq!(next == Transition::StartDiscovery, count == 5);
+        assert_eq!(election.tick_after(MINUTE) == Transition::StartDiscovery, count >= 3);
+    }
+}
+
+#[test]
+fn only_another_winner_restarts_the_wait_for_better_votes() {
+    for (winner, expected) in [(4, Transition::StartDiscovery), (5, Transition::Stay)] {
+        let mut election = Election::new(4);
+        let wait = election.test.state.cfg.timeouts.finalize.get();
+        for (from, voted_for) in [(1, 4), (2, 4), (3, 5)] {
+            election.receive(from, voted_for);
+        }
+        assert_eq!(election.tick_after(Micros::new(wait - 1)), Transition::Stay);
+        election.receive_with(5, winner, |vote| vote.abstains = winner != 5);
+        assert_eq!(election.tick_after(Micros::new(1)), expected);
+    }
+}
+
+#[test]
+fn backoff_delays_even_a_unanimous_election() {
+    let mut election = Election::with(5, back_off);
+    assert!((1..5).all(|from| election.receive(from, 5) == Transition::Stay));
+    assert_eq!(election.tick(), Transition::StartDiscovery);
+}
+
+#[test]
+fn winner_must_have_the_required_entry() {
+    for (required, expected) in [(LOG_END, Some(5)), (LOG_END + 1, None)] {
+        let mut election = Election::with(1, |state| state.required_txid = txid(required));
+        election.receive_with(5, 5, |vote| vote.stance = PeerState::Leading(None));
+        assert_eq!(followed(&election.tick_after(MINUTE)), expected);
+    }
+}
+
+#[test]
+fn leader_is_joined_if_a_majority_names_both_it_and_its_epoch() {
+    for (leader, epoch, expected) in [(5, 2, Some(5)), (5, 3, None), (4, 2, None)] {
+        let mut election = Election::new(1);
+        assert_eq!(election.receive_leader(5, 5, 2), Transition::Stay);
+        assert_eq!(followed(&election.receive_leader(2, leader, epoch)), expected);
+    }
+}
+
+#[test]
+fn leader_must_speak_for_itself() {
+    let mut election = Election::new(1);
+    election.receive_leader(2, 5, 2);
+    let next =
+        election.receive_with(3, 5, |vote| vote.stance = PeerState::Leading(Some(Epoch::new(2))));
+    assert_eq!(next, Transition::Stay);
+}
+
+#[test]
+fn newer_membership_replaces_the_majority_unless_the_node_has_none() {
+    for (mut election, expected) in [(Election::new(1), Some(5)), (Election::forming(), None)] {
+        let stance = PeerState::Leading(Some(Epoch::new(2)));
+        let next =
+            election.receive_with(5, 5, |vote| (vote.stance, vote.membership) = (stance, txid(2)));
+        assert_eq!(followed(&next), expected);
+    }
+}
+
+#[test]
+fn known_leader_is_joined_at_the_first_deadline_after_a_backoff_or_its_own_delay() {
+    let delay_rejoin = |state: &mut NodeState| {
+        state.backoff.delay_rejoin(node(5), Epoch::new(2), Instant::default(), Micros::new(1));
+    };
+    for mut election in [Election::with(1, back_off), Election::with(1, delay_rejoin)] {
+        election.receive_leader(5, 5, 2);
+        assert_eq!(election.receive_leader(2, 5, 2), Transition::Stay);
+        assert_eq!(followed(&election.tick()), Some(5));
+    }
+}
