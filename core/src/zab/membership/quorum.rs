@@ -343,7 +343,7 @@ mod tests {
         }
         assert_eq!(ensemble.advertised().len(), MAX_ADVERTISED_MEMBERSHIPS);
         ensemble.append_membership(membership(txid(18), &[1], &[]), txid(17));
-        assert_eq!(ensemble.advertised().len(), 1, "the log contains the others, or a newer one");
+        assert_eq!(ensemble.advertised(), [membership(txid(19), &[8], &[])], "only this is newer");
     }
 
     #[test]
@@ -432,6 +432,14 @@ mod tests {
         ensemble.record_boot_tokens(txid(6), &[(added, BootToken::new(7))]);
         ensemble.truncate(txid(4), &three);
         assert_eq!(ensemble.boot_token_of(added), None);
+    }
+
+    #[test]
+    fn only_an_uncommitted_learner_may_lose_its_id() {
+        let mut ensemble = Ensemble::new(membership(txid(1), &[1], &[2]));
+        ensemble.append_membership(membership(txid(5), &[1, 3], &[2, 4]), txid(4));
+        let provisional = [1, 2, 3, 4].map(|id| ensemble.is_id_provisional(NodeId::new(id)));
+        assert_eq!(provisional, [false, false, false, true]);
     }
 
     #[test]
