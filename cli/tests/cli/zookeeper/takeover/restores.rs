@@ -143,7 +143,7 @@ fn sole_voter_without_data_exits_unless_its_observer_has_been_recovered() {
     let dir = observer.node.path("zabkeeper").display().to_string();
     observer.succeed(&["recover", "--data-dir", &dir, "--yes", "--config"]);
     run_all(&mut machines[1..], 1);
-    run_all(&mut machines, 1);
+    run_all(&mut machines[..1], 1);
     assert_all_have(&machines, "a");
 }
 
