@@ -1,4 +1,5 @@
 mod machine;
+mod newer_data;
 mod planner;
 mod process;
 mod restores;
