@@ -72,7 +72,7 @@ pub struct Disk {
     /// the replaced state.
     snapshot_install_seq: u64,
     /// Bytes submitted so far for the snapshot that is being staged.
-    submitted_snapshot_bytes: u64,
+    pub(crate) submitted_snapshot_bytes: u64,
     journal_queue: DiskQueue,
     store_queue: DiskQueue,
     last_op_seq: u64,

@@ -147,7 +147,8 @@ impl World {
         } else {
             ("liveness (L1, L3, L4)", 0)
         };
-        if self.now <= started_at + self.recovery_limit_micros() + extra_micros {
+        let limit = self.recovery_limit_micros() + self.snapshot_micros(quiet) + extra_micros;
+        if self.now <= started_at + limit {
             self.send_probe_calls();
             self.schedule_recovery_check();
             return Ok(());
@@ -183,6 +184,16 @@ impl World {
             + self.plan.options.transfer_allowance()
             + 20 * self.plan.options.net.latency_max
             + self.backlog_micros()
+    }
+
+    /// Time in microseconds for one round trip per full window of a node's latest snapshot. Only
+    /// received bytes count, so a transfer that stalls or keeps restarting still misses the limit.
+    fn snapshot_micros(&self, quiet: &QuietPeriod) -> u64 {
+        let SimOptions { limits, net, .. } = &self.plan.options;
+        let disks = quiet.healthy_nodes.iter().map(|node| &self.host(*node).disk);
+        let bytes = disks.map(|disk| disk.submitted_snapshot_bytes).max().unwrap_or(0);
+        let window_bytes = limits.window_chunks.saturating_mul(limits.message_bytes as u64);
+        bytes / window_bytes.max(1) * 2 * net.latency_max
     }
 
     /// Time in microseconds to replicate all client requests. It includes the elections that are
