@@ -7,7 +7,10 @@ mod jobs;
 mod state_machine;
 
 use super::is_age_within;
+use crate::store::Store;
 use crate::types::{Instant, Micros, Now, WallTime};
+use crate::zab::Config;
+use ensemble::{Ensemble, NODES};
 
 #[test]
 fn max_age_is_exceeded_if_either_clock_exceeds_it() {
@@ -20,4 +23,21 @@ fn max_age_is_exceeded_if_either_clock_exceeds_it() {
     assert!(!is_age_within(now(5, 100), now(16, 110), max_age), "the monotonic clock went on");
     assert!(!is_age_within(now(5, 100), now(6, 111), max_age), "the monotonic clock stood still");
     assert!(!is_age_within(now(5, 100), now(6, 99), max_age), "the wall clock was set back");
+}
+
+#[test]
+fn node_is_cut_off_only_after_requests_have_waited_for_a_leader() {
+    let mut ensemble = Ensemble::<Store>::new();
+    let [survivor, others @ ..] = NODES;
+    let leader_wait = Config::new(survivor).timeouts.hold;
+    ensemble.run_until_in_sync();
+    ensemble.run_for(leader_wait);
+    for node in others {
+        ensemble.crash(node);
+    }
+    ensemble.run_for(Micros::new(leader_wait.get() / 2));
+    assert!(!ensemble.replicas[&survivor].node().is_serving());
+    assert!(!ensemble.replicas[&survivor].is_cut_off());
+    ensemble.run_for(leader_wait);
+    assert!(ensemble.replicas[&survivor].is_cut_off());
 }

@@ -139,3 +139,24 @@ fn only_a_newer_probed_membership_is_missing_from_the_log() {
     state.probed_membership_version = Txid::first(Epoch::new(2));
     assert!(state.lacks_committed_membership());
 }
+
+#[test]
+fn restored_node_prevails_only_over_a_lower_revision() {
+    let restored = node_state(membership(1), RESTORED_REVISION);
+    for (revision, halts) in [(RESTORED_REVISION - 1, false), (RESTORED_REVISION, true)] {
+        let mut other = foreign_reply(ProbeOrigin::Invitation, SenderRecord::OtherDisk, false);
+        other.reply.revision = Revision::new(revision);
+        assert_eq!(restored.ensemble_conflict(&[other]).is_some(), halts);
+    }
+}
+
+#[test]
+fn own_ensemble_is_probed_only_if_a_serving_node_lacks_its_membership() {
+    let mut state = node_state(membership(3), 1);
+    for (is_serving, epoch, probed_count) in [(true, 2, 2), (true, 1, 0), (false, 2, 0)] {
+        state.is_serving = is_serving;
+        let version = Txid::first(Epoch::new(epoch));
+        let invitation = Membership::new(version, OWN_CLUSTER, membership(3).members().clone());
+        assert_eq!(state.members_to_probe(&invitation).len(), probed_count);
+    }
+}

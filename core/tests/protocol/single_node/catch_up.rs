@@ -135,3 +135,14 @@ fn leader_sends_commit_index_during_sync() {
     assert!(matches!(sent.first(), Some(Message::LogEntries { .. })), "{sent:?}");
     assert_eq!(sent.get(1), Some(&&commit), "{sent:?}");
 }
+
+#[test]
+fn snapshot_must_not_end_within_an_item() {
+    for is_last in [false, true] {
+        let mut harness = syncing_follower();
+        harness.receive(CONN1, snapshot_message(2, 5));
+        harness.receive(CONN1, snapshot_chunk(0, &[1], is_last));
+        let why = CloseReason::Fault(PeerFault::Chunk(0));
+        assert_eq!(harness.actions.contains(&Action::Close { conn: CONN1, why }), is_last);
+    }
+}

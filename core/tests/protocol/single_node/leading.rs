@@ -323,6 +323,22 @@ fn forwarded_write_that_arrives_during_a_flush_is_proposed_after_it() {
 }
 
 #[test]
+fn queued_writes_of_a_closed_connection_are_not_proposed() {
+    let mut harness = NodeHarness::leader_with_two_followers(Config::new(n(3)));
+    harness.defer_writes = true;
+    harness.handle_event(Event::Submit(vec![submission(1)]));
+    let [dropped, kept] = [1, 2].map(|boot| RequestOrigin { boot, seq: 1 });
+    for (conn, origin) in [(CONN1, dropped), (CONN2, kept)] {
+        let requests = vec![ForwardedWrite { origin, body: submission(2).body }];
+        harness.receive(conn, Message::Forward { requests });
+    }
+    harness.handle_event(Event::Closed(CONN1));
+    harness.complete_writes();
+    let origins = harness.node.log().entries_after(t(2, 1)).map(|entry| entry.origin);
+    assert_eq!(Vec::from_iter(origins), [Some(kept)]);
+}
+
+#[test]
 fn memory_keeps_exactly_the_entries_that_a_slow_follower_needs() {
     let mut config = Config::new(n(3));
     config.limits.window_bytes = 1;
@@ -348,6 +364,14 @@ fn level_is_raised_only_if_the_leader_and_its_followers_support_it() {
     let versions = VersionRange::new(Version::FIRST, Version::new(2)).unwrap();
     harness.handle_event(Event::Accepted(CONN2));
     harness.receive(CONN2, Message::FollowerInfo(FollowerInfo { versions, ..follower_info(1) }));
+    assert_eq!(harness.node.check_admin(&raise), Err(ChangeError::Unsupported(n(1))));
+}
+
+#[test]
+fn level_is_not_raised_without_a_quorum_and_the_refusal_names_an_absent_voter() {
+    let mut harness = NodeHarness::established_leader();
+    harness.handle_event(Event::Closed(CONN1));
+    let raise = AdminRequest::RaiseLevel(SUPPORTED_VERSIONS.newest());
     assert_eq!(harness.node.check_admin(&raise), Err(ChangeError::Unsupported(n(1))));
 }
 

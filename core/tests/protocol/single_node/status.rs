@@ -60,3 +60,9 @@ fn lag_counts_only_the_entries_that_a_follower_lacks() {
     harness.receive(CONN1, Message::Ack { epoch: e(2), upto: t(2, 2) });
     assert_eq!(lag(&harness), 1);
 }
+
+#[test]
+fn node_and_its_status_have_the_configured_id() {
+    let node = NodeHarness::new(2, 0).node;
+    assert_eq!([node.id(), node.status().node], [n(2); 2]);
+}
