@@ -143,6 +143,17 @@ fn the_console_formats_json_and_shows_acls() {
     browser.wait_for_text("This is only the beginning");
     browser.navigate(&key_url(&ensemble[0], "private"));
     assert!(!browser.wait_for_text("This key is protected").contains("digest"));
+
+    // Without the console's header, which a proxy may remove, the node reports no permissions.
+    browser.evaluate(
+        "const send = fetch; window.fetch = (path, options) => {
+            delete options.headers['Zabkeeper-Console'];
+            return send(path, options);
+        }",
+    );
+    browser.navigate(&key_url(&ensemble[0], "config/open"));
+    let page = browser.wait_for_text(formatted);
+    assert!(page.contains("Edit") && page.contains("Delete"), "{page}");
 }
 
 #[test]

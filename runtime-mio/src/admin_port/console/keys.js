@@ -130,7 +130,8 @@ function showKey(key, params, detail, listing, isReadOnly) {
   byId("create-key").hidden = isReadOnly;
   const isRoot = key === "/";
   byId("detail").hidden = !entry || (isRoot && valueBytes(entry).length === 0);
-  byId("delete-key").hidden = !entry?.may_delete;
+  // The permissions are missing if a proxy has removed the console's header, or if an older node has answered.
+  byId("delete-key").hidden = !(entry?.may_delete ?? (!isReadOnly && !isRoot));
   if (entry) showDetail(entry);
   byId("children").hidden = !page || (page.keys.length === 0 && !isRoot && !params.after && !params.contains);
   if (page) showChildren(key, { ...params, order: listing.order }, page);
@@ -203,7 +204,7 @@ function showDetail(entry) {
   const isJsonValue = !isTooLarge && isJson(entry.value);
   const kind = isJsonValue ? "JSON" : entry.value_base64 === undefined ? "text" : "binary";
   byId("format-json-field").hidden = !isJsonValue;
-  byId("edit-key").hidden = isTooLarge || !entry.may_set;
+  byId("edit-key").hidden = isTooLarge || !(entry.may_set ?? !shownKey.isReadOnly);
   render(byId("value-summary"), `${kind}, ${formatBytes(size)}${isTooLarge ? ", too large to edit here" : ""}`);
   render(byId("value"), valueView(entry, isJsonValue && byId("format-json").checked));
   const fields = {
