@@ -2,7 +2,7 @@
 
 use super::client_trust::{CA_FIELD, OwnTrust};
 use super::config::{CERT_SETTINGS, ListenerStores, ZooKeeperTlsConfig};
-use super::lockout::RefusedClients;
+use super::refused_clients::RefusedClients;
 use crate::tls::config::TlsConfig;
 use crate::tls::credentials::CredentialFiles;
 use crate::tls::error::TlsError;
@@ -117,11 +117,11 @@ impl ListenerCredentials {
         let (certified_key, holder, deadline) = files.parse_identity()?;
         let own_trust = files.ca.as_ref().map(parse_trust).transpose()?;
         let trust_in_use = own_trust.as_ref().filter(|_| config.client_auth != ClientAuth::None);
-        let mut lockout = RefusedClients::default();
+        let mut refused = RefusedClients::default();
         if let (Some(store), Some(own)) = (&files.ca, certified_key.cert.first())
             && trust_in_use.is_some()
         {
-            lockout = RefusedClients::find(
+            refused = RefusedClients::find(
                 own,
                 &store.trusted_certificates()?,
                 store.setting(),
@@ -129,10 +129,10 @@ impl ListenerCredentials {
             );
         }
         if config.client_auth != ClientAuth::Need {
-            lockout.of_some.append(&mut lockout.of_all);
+            refused.of_some.append(&mut refused.of_all);
         }
         let summary = ZooKeeperCertificate {
-            lockout,
+            refused,
             cert_setting: match &files.identity {
                 IdentityFiles::Store(store) => store.setting(),
                 IdentityFiles::Separate { .. } => CERT_FIELD,
@@ -186,7 +186,7 @@ impl ZooKeeperTlsConfig {
 #[derive(Clone, Debug)]
 pub struct ZooKeeperCertificate {
     hosts: Vec<String>,
-    lockout: RefusedClients,
+    refused: RefusedClients,
     cert_setting: &'static str,
     ca_setting: &'static str,
     pub(super) deadline: Deadline,
@@ -228,13 +228,13 @@ impl ZooKeeperCertificate {
     /// Why the node would refuse all clients that ZooKeeper admits with the same files.
     #[doc(hidden)]
     pub fn lockout_obstacles(&self) -> &[String] {
-        &self.lockout.of_all
+        &self.refused.of_all
     }
 
     /// Why it may refuse some of them.
     #[doc(hidden)]
     pub fn lockout_remarks(&self) -> &[String] {
-        &self.lockout.of_some
+        &self.refused.of_some
     }
 }
 

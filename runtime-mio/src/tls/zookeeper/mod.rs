@@ -5,8 +5,8 @@ mod client_trust;
 mod config;
 mod credentials;
 mod listener;
-mod lockout;
 mod refusal;
+mod refused_clients;
 mod subject;
 
 pub(crate) use config::ListenerStores;

@@ -29,7 +29,7 @@ impl RefusedClients {
         setting: &str,
         now: u64,
     ) -> Self {
-        let (mut lockout, mut unusable, mut has_usable_entry) =
+        let (mut refused, mut unusable, mut has_usable_entry) =
             (Self::default(), Vec::new(), false);
         for (der, info) in entries {
             let problem = if has_unsupported_key(der) {
@@ -49,7 +49,7 @@ impl RefusedClients {
         if !unusable.is_empty() {
             let count = unusable.len();
             unusable.truncate(MAX_NAMED_ENTRIES);
-            let list = if has_usable_entry { &mut lockout.of_some } else { &mut lockout.of_all };
+            let list = if has_usable_entry { &mut refused.of_some } else { &mut refused.of_all };
             list.push(format!(
                 "unlike ZooKeeper, the node refuses the clients of {count} of the {} entries in \
                  {setting}: {}. Replace these first",
@@ -60,15 +60,15 @@ impl RefusedClients {
         let consequence =
             "The node refuses such certificates from clients, so issue all again first";
         if check_supported(own).is_err() {
-            lockout
+            refused
                 .of_all
                 .push(format!("the server's certificate is not X.509 version 3. {consequence}"));
         } else if has_doubtful_signature(own) {
-            lockout.of_some.push(
+            refused.of_some.push(
                 "the server's certificate is signed with SHA-1, RSA-PSS, or ECDSA with SHA-512. The \
                  node may refuse clients whose certificates are signed in the same way".to_owned());
         }
-        lockout
+        refused
     }
 }
 
@@ -108,8 +108,8 @@ mod tests {
     fn expired_ca_locks_out_all_clients_only_if_no_other_entry_is_usable() {
         let own = entry(true, 2001);
         let counts = |entries: &[_]| {
-            let lockout = RefusedClients::find(&own.0, entries, "store", unix_time());
-            (lockout.of_all.len(), lockout.of_some.len())
+            let refused = RefusedClients::find(&own.0, entries, "store", unix_time());
+            (refused.of_all.len(), refused.of_some.len())
         };
         assert_eq!(counts(&[entry(true, 2001)]), (1, 0));
         assert_eq!(counts(&[entry(true, 2001), entry(true, 3000)]), (0, 1));
