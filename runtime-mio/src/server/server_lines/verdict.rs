@@ -240,7 +240,10 @@ fn find_obstacle(
 /// Otherwise, the original of a copy may be running, or may return. A copy that was made during a
 /// change of the members does not know the voters.
 fn is_renumbered_ensemble(own: &Inventory, holders: &Holders<'_>) -> bool {
-    let mut voters = BTreeSet::from_iter(own.is_voter.then_some(own.directory));
+    let mut voters = BTreeSet::new();
+    if own.is_voter {
+        voters.insert(own.directory);
+    }
     for holder in &holders.same_ensemble {
         let Inventory { directory, is_voter, members_version, .. } = holder.inventory;
         // An older directory may be that of a voter that has been replaced since.
