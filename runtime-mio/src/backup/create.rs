@@ -1,7 +1,7 @@
 //! Creates the data directory for a new ensemble with a given state.
 
 use super::error::RestoreFailure;
-use super::restore_point::{RESTORE_POINT_FILE, RestorePoint};
+use super::restore_point::{EpochSummary, RESTORE_POINT_FILE, RestorePoint};
 use crate::config::ServerConfig;
 use crate::storage::{self, BootstrapConfig, OpenError};
 use std::collections::BTreeMap;
@@ -38,6 +38,7 @@ pub(super) struct InitialState {
     pub time: WallTime,
     pub feature_level: Version,
     pub digest: Digest,
+    pub log: Vec<EpochSummary>,
 }
 
 /// Fails if a node has used the configured directory. Ignores the remains of an interrupted
@@ -88,6 +89,7 @@ pub(super) fn create_data_dir(
         source_cluster: initial.cluster.map(ClusterId::get),
         source_epoch: initial.epoch.get(),
         source_revision: initial.revision.get(),
+        source_log: initial.log.clone(),
     };
     let json = serde_json::json!(point).to_string();
     storage::replace_file(&config.data_dir, RESTORE_POINT_FILE, &json)
@@ -109,6 +111,7 @@ pub fn stage_imported_tree(
         time: tree.time,
         feature_level: config.core.versions.newest(),
         digest: tree.store.digest(),
+        log: Vec::new(),
     };
     let next_part = snapshot_parts(&mut tree.store)?;
     let mut others = config.membership.members().clone();
@@ -128,6 +131,7 @@ pub(crate) fn restore_state(
         time: WallTime::default(),
         feature_level: config.core.versions.newest(),
         digest: state.digest(),
+        log: Vec::new(),
     };
     create_data_dir(config, &initial, snapshot_parts(&mut state)?).map(drop)
 }

@@ -42,7 +42,7 @@ pub use recover::{EnsembleRecovery, RecoveryError};
 pub(crate) use replay::apply_entry;
 pub(crate) use restore::{finish_tree, load_part};
 pub use restore::{load_tree, read_keys, restore};
-pub(crate) use restore_point::{RESTORE_POINT_FILE, RestorePoint};
+pub(crate) use restore_point::{EpochSummary, RESTORE_POINT_FILE, RestorePoint};
 pub use stopped_node::{StoppedNode, StoppedNodeError};
 #[doc(hidden)]
 pub use writer::write_tree;

@@ -227,6 +227,7 @@ impl EnsembleRecovery {
             time: at.time,
             feature_level: newest.feature_level(),
             digest: state.digest(),
+            log: newest.last_epochs(),
         };
         let created = snapshot_parts(&mut state)
             .and_then(|next_part| create_data_dir(config, &initial, next_part));

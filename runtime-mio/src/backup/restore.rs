@@ -71,6 +71,7 @@ pub fn restore<R: Read>(
         time: WallTime::from_millis(header.time_ms),
         feature_level: level,
         digest,
+        log: Vec::new(),
     };
     let next_part = || match reader.next_part() {
         // The file was intact in the first pass, so it has been overwritten since then.

@@ -2,11 +2,15 @@
 //! which return with earlier data give way to it.
 
 use serde::{Deserialize, Serialize};
+use zabkeeper_core::types::Txid;
+use zabkeeper_core::zab::{Entry, Log};
 
 /// JSON in the data directory.
 pub(crate) const RESTORE_POINT_FILE: &str = "restored-from";
+/// Limits the size of a restore point, which is part of each report.
+const MAX_EPOCHS: usize = 32;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct RestorePoint {
     /// The new ensemble.
     pub(crate) cluster: u64,
@@ -16,4 +20,51 @@ pub(crate) struct RestorePoint {
     pub(crate) source_cluster: Option<u64>,
     pub(crate) source_epoch: u64,
     pub(crate) source_revision: u64,
+    /// The last epochs in the log of the source. A backup has no log.
+    #[serde(default)]
+    pub(crate) source_log: Vec<EpochSummary>,
+}
+
+/// The entries that a log has of one epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct EpochSummary {
+    pub(crate) epoch: u64,
+    pub(crate) last_counter: u64,
+    /// The digest of the history up to the first of these entries, unless that has been pruned. It
+    /// tells two leaders apart if old copies of directories have used the epoch again.
+    pub(crate) first_digest: Option<u64>,
+}
+
+impl RestorePoint {
+    /// True if the log of the source shows that it lacks some of these entries.
+    pub(crate) fn source_lacks(&self, entries: EpochSummary) -> bool {
+        let Some(source) = self.source_log.iter().find(|source| source.epoch == entries.epoch)
+        else {
+            return self.source_log.iter().any(|source| source.epoch < entries.epoch);
+        };
+        let digests = source.first_digest.zip(entries.first_digest);
+        source.last_counter < entries.last_counter
+            || digests.is_some_and(|(one, other)| one != other)
+    }
+}
+
+impl EpochSummary {
+    /// `last` is the last entry that the log has of the epoch.
+    pub(crate) fn of(log: &Log, last: Txid) -> Self {
+        // An empty log ends in epoch 0, which has no first entry.
+        let first = Txid::new(last.epoch(), 1).and_then(|txid| log.position_at(txid));
+        Self {
+            epoch: last.epoch().get(),
+            last_counter: last.counter(),
+            first_digest: first.map(|position| position.chain.get()),
+        }
+    }
+
+    /// The last epochs of a log, newest first.
+    pub(crate) fn list(log: &Log) -> Vec<Self> {
+        let positions = log.iter().rev().map(Entry::position).chain([log.base().at]);
+        let mut ends: Vec<_> = positions.map(|position| position.txid).collect();
+        ends.dedup_by_key(|txid| txid.epoch());
+        ends.into_iter().take(MAX_EPOCHS).map(|last| Self::of(log, last)).collect()
+    }
 }

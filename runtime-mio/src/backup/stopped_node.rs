@@ -2,6 +2,7 @@
 
 use super::keys::StoredKeys;
 use super::replay::apply_entry;
+use super::restore_point::EpochSummary;
 use crate::engine::start::load_state;
 use crate::engine::start_error::StartError;
 use crate::storage::{OfflineDir, OpenError, has_node_data};
@@ -129,6 +130,10 @@ impl StoppedNode {
     /// The highest epoch that the node has entered, or from which it has an entry.
     pub fn highest_epoch(&self) -> Epoch {
         self.offline.journal_state.current.max(self.last_position().txid.epoch())
+    }
+
+    pub(super) fn last_epochs(&self) -> Vec<EpochSummary> {
+        EpochSummary::list(&self.offline.journal_state.log)
     }
 
     /// The membership as of the last log entry.

@@ -383,7 +383,8 @@ pub(super) fn describe_reset_ensemble(
     Some(format!(
         "the ensemble serves from old copies of the directories of {}, so this server may have \
          writes that it lacks. To join without them, stop this node, run {}, and start it again. \
-         To keep them instead of the ensemble's later writes, use {} as that command",
+         To keep them instead of the ensemble's later writes, stop all nodes, use {} as that \
+         command, and start this node first",
         members.format_nodes(&outdated),
         paths.move_command(),
         paths.recover_command()
@@ -420,6 +421,9 @@ pub(crate) fn describe_waiting(own: &Answer, survey: &Survey, paths: &ServerPath
                 "no member answers. Start the other servers, with {} in their lines",
                 server_name(servers.own_id)
             ),
+            None if servers.voter(servers.own_id).is_none() => {
+                "no voter runs it yet; see their logs".to_owned()
+            }
             None => format!(
                 "no server has its data, and the fence shows that ZooKeeper's files are outdated. \
                  Restore a backup. To begin with these files instead, or empty if there are none, \

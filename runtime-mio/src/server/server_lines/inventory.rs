@@ -1,5 +1,6 @@
 //! What a server tells the others about its data directory.
 
+use crate::backup::EpochSummary;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use zabkeeper_core::store::{ImportedLifetime, Store};
@@ -60,6 +61,9 @@ pub(crate) struct LogSummary {
     /// An epoch and a counter.
     pub(crate) last: [u64; 2],
     pub(crate) committed: [u64; 2],
+    /// [`EpochSummary::first_digest`] for the last entry. Only a starting node knows its own.
+    #[serde(skip)]
+    pub(crate) epoch_digest: Option<u64>,
 }
 
 impl LogSummary {
@@ -78,6 +82,7 @@ impl LogSummary {
             revision: last.revision.get(),
             last: to_pair(last.txid),
             committed: to_pair(journal.committed.max(journal.log.base().at.txid)),
+            epoch_digest: EpochSummary::of(&journal.log, last.txid).first_digest,
         })
     }
 
@@ -90,6 +95,7 @@ impl LogSummary {
             revision: status.revision.get(),
             last: to_pair(status.last),
             committed: to_pair(status.committed),
+            epoch_digest: None,
         }
     }
 }

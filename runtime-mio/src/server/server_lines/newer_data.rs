@@ -4,7 +4,7 @@ use super::inventory::{LogSummary, to_txid};
 use super::report::{Report, ServerList};
 use super::survey::{Answer, Survey};
 use super::verdict::lists_server;
-use crate::backup::RestorePoint;
+use crate::backup::{EpochSummary, RestorePoint};
 use crate::engine::published::RequiredLog;
 use zabkeeper_core::types::{NodeId, Txid};
 
@@ -74,28 +74,33 @@ impl<'a> ListedLogs<'a> {
 
     /// A server of the ensemble with which an operator has replaced that of this node.
     pub(crate) fn successor(&self) -> Option<&ListedLog<'a>> {
-        let successors = self
-            .other_ensembles
-            .iter()
-            .filter(|server| replaces(server.answer.report.restore, &self.own, self.own_restore));
+        let successors = self.other_ensembles.iter().filter(|server| {
+            replaces(server.answer.report.restore.as_ref(), &self.own, self.own_restore.as_ref())
+        });
         successors.max_by_key(|server| (server.answer.report.is_restore_active, server.log.last))
     }
 
-    /// True if the successor with this `report` runs, and has all writes of this node.
+    /// True if the successor with this `report` runs, and its source was neither behind this node
+    /// nor on the other side of a split.
     pub(crate) fn may_join(&self, report: &Report) -> bool {
-        let Some(restore) = report.restore.filter(|_| report.is_restore_active) else {
+        let Some(restore) = report.restore.as_ref().filter(|_| report.is_restore_active) else {
             return false;
         };
+        let [epoch, last_counter] = self.own.last;
+        let last_entries =
+            EpochSummary { epoch, last_counter, first_digest: self.own.epoch_digest };
         // A later epoch alone proves nothing, because old copies may have elected its leader.
         restore.source_cluster == Some(self.own.cluster)
             && restore.source_epoch >= self.own.epoch
             && restore.source_revision >= self.own.revision
+            && !restore.source_lacks(last_entries)
     }
 
     /// True if other ensembles answer, and all will give way. Nodes of release 0.6.0 do not.
     pub(crate) fn prevails(&self) -> bool {
         let gives_way = |ListedLog { log, answer, .. }: &ListedLog<'_>| {
-            answer.report.log.is_some() && replaces(self.own_restore, log, answer.report.restore)
+            answer.report.log.is_some()
+                && replaces(self.own_restore.as_ref(), log, answer.report.restore.as_ref())
         };
         !self.other_ensembles.is_empty() && self.other_ensembles.iter().all(gives_way)
     }
@@ -114,9 +119,9 @@ impl<'a> ListedLogs<'a> {
 /// A restored ensemble replaces its source, and any older one. Two ensembles from the same source
 /// are a mistake, which only the operator can resolve.
 fn replaces(
-    new: Option<RestorePoint>,
+    new: Option<&RestorePoint>,
     old: &LogSummary,
-    old_restore: Option<RestorePoint>,
+    old_restore: Option<&RestorePoint>,
 ) -> bool {
     match (new, old_restore) {
         (None, _) => false,

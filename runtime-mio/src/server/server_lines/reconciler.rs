@@ -208,7 +208,7 @@ impl Reconciler {
             inventory: self.inventory,
             log: self.log,
             outdated_members: self.outdated_members.clone(),
-            restore: self.restore,
+            restore: self.restore.clone(),
             is_restore_active: !self.awaits_majority,
             ..Report::new(&self.servers, Stage::Member)
         }
@@ -288,7 +288,7 @@ impl Reconciler {
 
     /// Returns a warning if only a silent server has the entries that a leader needs.
     fn compare_data(&mut self, node: NodeId, survey: &Survey) -> Option<String> {
-        let logs = ListedLogs::find(self.log?, self.restore, &self.servers, survey);
+        let logs = ListedLogs::find(self.log?, self.restore.clone(), &self.servers, survey);
         let is_replaced =
             logs.successor().is_some_and(|server| server.answer.report.is_restore_active);
         let has_rival = !logs.prevails() && must_step_back(&self.inventory?, &self.servers, survey);

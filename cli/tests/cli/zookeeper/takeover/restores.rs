@@ -126,6 +126,69 @@ fn failed_site_gives_way_to_the_recovered_server_even_after_it_has_served_again(
     assert_all_have(&machines, "meanwhile");
 }
 
+/// Only the first machine, which is down, has the key `later`. The others serve from old copies,
+/// and have longer logs with the key `other`.
+fn split_servers() -> [Machine; 3] {
+    let mut machines = three_servers();
+    machines.iter_mut().for_each(|machine| machine.node.kill());
+    machines.iter().for_each(|machine| shell(machine, "cp -a zabkeeper snapshot"));
+    run_all(&mut machines, 3);
+    machines[0].node.succeed(&["set", "later", "1"]);
+    machines[0].node.stop();
+    for machine in &mut machines[1..] {
+        machine.node.kill();
+        shell(machine, "rm -r zabkeeper && mv snapshot zabkeeper");
+    }
+    run_all(&mut machines[1..], 3);
+    for _ in 0..20 {
+        machines[1].node.succeed(&["set", "other", "1"]);
+    }
+    machines
+}
+
+fn follow_advice_to_join(machine: &mut Machine) {
+    machine.spawn();
+    machine.node.wait_for_log(&["has the newest data", "has replaced"]);
+    assert!(!has_set_aside(machine));
+    let log = machine.node.log();
+    machine.node.stop();
+    run_printed(machine, &log, "mv ");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn server_with_other_writes_waits_although_the_recovered_log_is_longer() {
+    let mut machines = split_servers();
+    machines[2].node.kill();
+    machines[1].node.stop();
+    let dir = machines[1].node.path("zabkeeper").display().to_string();
+    machines[1].succeed(&["recover", "--data-dir", &dir, "--yes", "--config"]);
+    machines[1].spawn();
+    assert_all_have(&machines[1..2], "other");
+    follow_advice_to_join(&mut machines[0]);
+    run_all(&mut machines, 3);
+    assert_all_have(&machines, "other");
+    assert!(has_set_aside(&machines[2]));
+}
+
+#[test]
+#[ignore = "needs time"]
+fn intact_server_prints_how_to_replace_an_ensemble_of_old_copies() {
+    let mut machines = split_servers();
+    machines[0].spawn();
+    machines[0].node.wait_for_log(&["serves from old copies", "stop all nodes"]);
+    let log = machines[0].node.log();
+    for machine in &mut machines {
+        machine.node.stop();
+    }
+    run_printed(&machines[0], &log, "zabkeeper recover");
+    machines[0].spawn();
+    assert_all_have(&machines[..1], "later");
+    machines[1..].iter_mut().for_each(follow_advice_to_join);
+    run_all(&mut machines, 3);
+    assert_all_have(&machines, "later");
+}
+
 #[test]
 #[ignore = "needs time"]
 fn sole_voter_without_data_exits_unless_its_observer_has_been_recovered() {
@@ -138,7 +201,7 @@ fn sole_voter_without_data_exits_unless_its_observer_has_been_recovered() {
     erase(voter);
     voter.assert_start_fails("Bring the directory back");
     observer.node.stop();
-    voter.assert_start_fails("Bring the directory back");
+    voter.assert_start_fails("on an observer, start that first");
 
     let dir = observer.node.path("zabkeeper").display().to_string();
     observer.succeed(&["recover", "--data-dir", &dir, "--yes", "--config"]);

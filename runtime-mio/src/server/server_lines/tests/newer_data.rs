@@ -1,25 +1,67 @@
 //! Decisions about a listed server on which `recover` has run.
 
 use super::lines;
-use crate::backup::RestorePoint;
+use crate::backup::{EpochSummary, RestorePoint};
 use crate::server::server_lines::inventory::LogSummary;
 use crate::server::server_lines::newer_data::ListedLogs;
 use crate::server::server_lines::report::{Report, ServerList, Stage};
 use crate::server::server_lines::survey::Survey;
+use std::sync::Arc;
+use zabkeeper_core::types::{Epoch, Txid, WallTime};
+use zabkeeper_core::zab::{Entry, EntryBody, Log, LogBase, Membership, Position};
+
+pub(super) const OWN_LOG: LogSummary = LogSummary {
+    cluster: 7,
+    directory: 1,
+    is_voter: true,
+    epoch: 3,
+    revision: 20,
+    last: [3, 5],
+    committed: [3, 5],
+    epoch_digest: None,
+};
+
+/// Comes from a backup at the end of [`OWN_LOG`].
+pub(super) fn restore_point() -> RestorePoint {
+    RestorePoint {
+        cluster: 9,
+        first_revision: 1000,
+        source_cluster: Some(OWN_LOG.cluster),
+        source_epoch: OWN_LOG.epoch,
+        source_revision: OWN_LOG.revision,
+        source_log: Vec::new(),
+    }
+}
+
+fn may_join(own: LogSummary, point: RestorePoint, is_restore_active: bool) -> bool {
+    let (servers, survey) = (ServerList { own_id: 1, lines: lines(1..=3) }, Survey::default());
+    let report =
+        Report { restore: Some(point), is_restore_active, ..Report::new(&servers, Stage::Member) };
+    ListedLogs::find(own, None, &servers, &survey).may_join(&report)
+}
+
+/// Has so many entries in each epoch from 1 on.
+fn log(counts: &[u64]) -> Log {
+    let membership = Arc::new(Membership::initial([].into()));
+    let mut log = Log::new(LogBase { at: Position::ZERO, membership });
+    for (epoch, count) in (1..).zip(counts) {
+        for counter in 1..=*count {
+            let txid = Txid::new(Epoch::new(epoch), counter).unwrap();
+            let body = EntryBody::Command(b"x".as_slice().into());
+            log.append(Entry::new(log.last(), txid, WallTime::default(), None, body)).unwrap();
+        }
+    }
+    log
+}
+
+fn pruned(mut log: Log, count: usize) -> Log {
+    let base = log.iter().nth(count - 1).unwrap().position();
+    log.prune(base);
+    log
+}
 
 #[test]
 fn server_joins_by_itself_only_if_the_recovered_log_was_its_own_and_at_least_as_long() {
-    let (servers, survey) = (ServerList { own_id: 1, lines: lines(1..=3) }, Survey::default());
-    let own = LogSummary {
-        cluster: 7,
-        directory: 1,
-        is_voter: true,
-        epoch: 3,
-        revision: 20,
-        last: [3, 5],
-        committed: [3, 5],
-    };
-    let logs = ListedLogs::find(own, None, &servers, &survey);
     for (source_cluster, source_epoch, source_revision, is_restore_active, expected) in [
         (Some(7), 3, 20, true, true),
         (Some(7), 4, 21, true, true),
@@ -28,18 +70,31 @@ fn server_joins_by_itself_only_if_the_recovered_log_was_its_own_and_at_least_as_
         (Some(8), 3, 20, true, false),
         (Some(7), 3, 20, false, false),
     ] {
-        let point = RestorePoint {
-            cluster: 9,
-            first_revision: 1000,
-            source_cluster,
-            source_epoch,
-            source_revision,
-        };
-        let report = Report {
-            restore: Some(point),
-            is_restore_active,
-            ..Report::new(&servers, Stage::Member)
-        };
-        assert_eq!(logs.may_join(&report), expected, "{report:?}");
+        let point =
+            RestorePoint { source_cluster, source_epoch, source_revision, ..restore_point() };
+        assert_eq!(may_join(OWN_LOG, point.clone(), is_restore_active), expected, "{point:?}");
+    }
+}
+
+#[test]
+fn server_waits_if_the_recovered_log_has_other_entries() {
+    let own_log = log(&[10, 5, 5]);
+    let epoch_digest = EpochSummary::of(&own_log, own_log.last().txid).first_digest;
+    for (case, source, expected) in [
+        ("equal", log(&[10, 5, 5]), true),
+        ("longer", log(&[10, 5, 6, 9]), true),
+        ("epoch ends earlier", log(&[10, 5, 4, 9]), false),
+        ("epoch is missing", log(&[10, 5, 0, 9]), false),
+        ("epoch was used twice", log(&[10, 4, 9]), false),
+        ("begins within the epoch", pruned(log(&[10, 5, 5, 9]), 17), true),
+        ("begins at an earlier end of the epoch", pruned(log(&[10, 5, 4, 9]), 19), false),
+        ("begins after the epoch", pruned(log(&[10, 5, 5, 9]), 22), true),
+    ] {
+        let point = RestorePoint { source_log: EpochSummary::list(&source), ..restore_point() };
+        assert_eq!(
+            may_join(LogSummary { epoch_digest, ..OWN_LOG }, point, true),
+            expected,
+            "{case}"
+        );
     }
 }

@@ -5,7 +5,7 @@ use super::machine::{Disk, NodeData};
 use super::simulation::{Scenario, seeds, simulate_all};
 use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
 use super::{initial_config, lines};
-use crate::backup::{RESTORE_POINT_FILE, RestorePoint};
+use crate::backup::{EpochSummary, RESTORE_POINT_FILE, RestorePoint};
 use crate::server::server_lines::report::ServerList;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -137,19 +137,66 @@ impl Scenario {
         Ok(())
     }
 
+    /// Two of three servers serve from old copies while the third is down. One is then recovered.
+    fn recover_after_split(&mut self) -> Checked {
+        let ids = self.shuffled_servers();
+        let (intact, reset) = (ids[0], &ids[1..]);
+        let snapshots: Vec<_> = reset.iter().map(|id| (*id, self.copy_of(*id))).collect();
+        if self.world.rng.random_bool(0.5) {
+            ids.iter().try_for_each(|id| self.world.restart(*id))?;
+        }
+        // Some writes may have begun before the snapshots.
+        self.await_writes(3)?;
+        self.check_writes()?;
+        ids.iter().for_each(|id| self.world.stop(*id));
+        for (id, snapshot) in snapshots {
+            self.world.machine(id).disk = snapshot;
+        }
+        self.keep_only_writes_of(self.newest_of(reset));
+        reset.iter().try_for_each(|id| self.world.start(*id))?;
+        self.await_writes(6)?;
+        reset.iter().for_each(|id| self.world.stop(*id));
+
+        let source = self.newest_of(reset);
+        self.keep_only_writes_of(source);
+        self.recover(source)?;
+        self.start_in_any_order()?;
+        self.wait(READING_TICKS)?;
+        if !self.printed_remedies().contains(&(intact, "run `mv ")) {
+            return Err("a server with other writes does not ask the operator".into());
+        }
+        self.follow_remedies()
+    }
+
+    /// Unlike `run_until`, this starts no server.
+    fn await_writes(&mut self, count: usize) -> Checked {
+        let total = self.world.acknowledged.len() + count;
+        for _ in 0..60 * TICKS_PER_SECOND {
+            self.world.tick()?;
+            if self.world.acknowledged.len() >= total {
+                return Ok(());
+            }
+        }
+        Err("no writes".into())
+    }
+
     fn recover(&mut self, id: u32) -> Checked {
         self.world.stop(id);
         self.pass_time(2 * TICKS_PER_SECOND)?;
         let mut disk = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
         let old = &self.world.machines[&id].disk;
         let source = old.stored_member().unwrap().log.unwrap();
-        let point = RestorePoint {
+        let mut point = RestorePoint {
             cluster: disk.directory.get(),
             first_revision: self.world.now().at.as_micros(),
             source_cluster: Some(source.cluster),
             source_epoch: source.epoch,
             source_revision: source.revision,
+            source_log: EpochSummary::list(&old.data.as_ref().unwrap().journal.log),
         };
+        if self.world.bug == Some(PlantedBug::IgnoresRecoveredLog) {
+            point.source_log.clear();
+        }
         let txid = Txid::first(Epoch::new(source.epoch + 1));
         let at = Position { txid, revision: Revision::new(point.first_revision), ..Position::ZERO };
         let mut servers = ServerList { own_id: id, lines: self.wanted.clone() };
@@ -204,10 +251,10 @@ impl Scenario {
     }
 }
 
-fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
+fn start_ensemble(seed: u64, bug: Option<PlantedBug>, sizes: &[u32]) -> Checked<Scenario> {
     let mut world = World::new(seed, bug);
     (world.has_prompt_answers, world.crash_odds) = (true, 0.0);
-    let count = *[2, 3, 3, 3, 4, 5].choose(&mut world.rng).unwrap();
+    let count = *sizes.choose(&mut world.rng).unwrap();
     let mut wanted = lines(1..=count);
     wanted.get_mut(&count).unwrap().is_observer = count.is_multiple_of(2);
     for id in 1..=STRANGER {
@@ -217,6 +264,17 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
     let mut scenario = Scenario { world, wanted, careless: STRANGER };
     scenario
         .run_until("no ensemble", |run| run.is_settled() && run.world.acknowledged.len() > 1)?;
+    Ok(scenario)
+}
+
+fn simulate_split(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
+    let mut scenario = start_ensemble(seed, bug, &[3])?;
+    scenario.recover_after_split()?;
+    Ok(scenario.world)
+}
+
+fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
+    let mut scenario = start_ensemble(seed, bug, &[2, 3, 3, 3, 4, 5])?;
     for _ in 0..scenario.world.rng.random_range(1..=2) {
         if scenario.world.rng.random_bool(0.7) {
             scenario.reset_disks()?
@@ -255,4 +313,15 @@ fn simulation_finds_planted_bugs() {
         let is_found = |seed| simulate(seed, Some(bug)).is_err_and(|error| error == violation);
         assert!((0..100).any(is_found), "{bug:?}");
     }
+}
+
+#[test]
+#[ignore = "needs time"]
+fn other_side_of_a_split_keeps_its_writes_until_the_operator_gives_them_up() {
+    assert!(simulate_all(seeds(), simulate_split).contains("run `mv "));
+    let is_found = |seed| {
+        let result = simulate_split(seed, Some(PlantedBug::IgnoresRecoveredLog));
+        result.is_err_and(|error| error == "a server with other writes does not ask the operator")
+    };
+    assert!((0..100).any(is_found));
 }

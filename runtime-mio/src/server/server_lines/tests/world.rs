@@ -56,6 +56,8 @@ pub(super) enum PlantedBug {
     OldCopiesCountAsVoters,
     /// A recovered ensemble does not record which one it replaces.
     ForgetsRestore,
+    /// A server joins any recovered ensemble whose log was at least as long and as new as its own.
+    IgnoresRecoveredLog,
 }
 
 struct Delivery {

@@ -267,7 +267,7 @@ impl Startup {
         } else if survey.is_complete {
             self.actions.push_back(Action::Fail(format!(
                 "{}. Bring the directory back, finish `zabkeeper zookeeper revert`, or restore a \
-                 backup",
+                 backup. If you have run `recover` or `restore` on an observer, start that first",
                 advice::describe_lost_data(&self.paths)
             )));
         } else {
@@ -395,10 +395,10 @@ impl Startup {
         }
         self.required_log = RequiredLog::default();
         // The operator's choice must outlast the server on which it was made.
-        let mut points = survey.answers.values().filter_map(|answer| answer.report.restore);
+        let mut points = survey.answers.values().filter_map(|answer| answer.report.restore.clone());
         self.dir.restore =
             points.find(|point| self.inputs.admitted_to == Some(ClusterId::new(point.cluster)));
-        if let Some(point) = self.dir.restore {
+        if let Some(point) = &self.dir.restore {
             self.emit(Effect::WriteFile(RESTORE_POINT_FILE, json!(point)));
         }
         self.actions.push_back(Action::Join);
@@ -472,8 +472,11 @@ impl Startup {
         let has_lost_data = self.is_outdated() && inventory.is_none();
         let is_original = |member: &&StoredMember| member.standing(&self.servers) != Standing::Copy;
         let log = self.dir.member.as_ref().filter(is_original).and_then(|member| member.log);
-        let restore =
-            self.dir.restore.filter(|_| stage != Stage::Joining && !self.is_restore_suspended);
+        let restore = self
+            .dir
+            .restore
+            .clone()
+            .filter(|_| stage != Stage::Joining && !self.is_restore_suspended);
         Report {
             has_zookeeper_data,
             has_lost_data,

@@ -30,7 +30,7 @@ impl Startup {
 
     fn compare_logs<'a>(&mut self, survey: &'a Survey) -> Option<ListedLogs<'a>> {
         let member = self.dir.member.as_ref()?;
-        let logs = ListedLogs::find(member.log?, self.dir.restore, &self.servers, survey);
+        let logs = ListedLogs::find(member.log?, self.dir.restore.clone(), &self.servers, survey);
         logs.update(member.node, &mut self.required_log);
         let is_silent = |id: &u32| {
             self.servers.lines.get(id).is_some_and(|line| survey.at_line(line).is_none())
@@ -56,7 +56,7 @@ impl Startup {
     }
 
     pub(super) fn is_restore_active(&self) -> bool {
-        let (Some(member), Some(restore)) = (&self.dir.member, self.dir.restore) else {
+        let (Some(member), Some(restore)) = (&self.dir.member, &self.dir.restore) else {
             return false;
         };
         // The command itself has used the epoch after that of the source.
