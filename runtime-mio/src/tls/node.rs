@@ -234,6 +234,11 @@ impl NodeTls {
         self.credentials().trust.as_quorum()?.server_hosts.clone()
     }
 
+    #[cfg(test)]
+    pub(crate) fn trusted_hosts(&self) -> Vec<String> {
+        self.server_hosts().iter().flat_map(|hosts| hosts.all()).collect()
+    }
+
     pub(super) fn credentials(&self) -> Arc<Credentials> {
         Arc::clone(&self.lock().credentials)
     }

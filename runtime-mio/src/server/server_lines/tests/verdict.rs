@@ -16,7 +16,7 @@ fn servers(own_id: u32, lines: Lines) -> ServerList {
 }
 
 /// The directory of `server.2` of three.
-fn stored() -> StoredMember {
+pub(super) fn stored() -> StoredMember {
     let config = initial_config(&servers(2, lines(1..=3)), &[(1, 1), (3, 3)].into());
     StoredMember {
         node: config.node,
@@ -54,7 +54,7 @@ fn directory_of_release_0_4_0_gets_its_myid_from_the_line_with_its_address() {
 }
 
 /// The directory of a single server with five keys, which now lists three.
-const SINGLE: Inventory = Inventory {
+pub(super) const SINGLE: Inventory = Inventory {
     cluster: 1,
     directory: 1,
     standing: Standing::NewLines,
@@ -68,11 +68,12 @@ const SINGLE: Inventory = Inventory {
     keys: Some(5),
 };
 const COPY: Inventory = Inventory { standing: Standing::Copy, ..SINGLE };
-const OTHER: Inventory = Inventory { cluster: 2, directory: 2, keys: Some(12_345), ..SINGLE };
+pub(super) const OTHER: Inventory =
+    Inventory { cluster: 2, directory: 2, keys: Some(12_345), ..SINGLE };
 const UNUSED: Inventory = Inventory { cluster: 3, directory: 3, has_writes: false, ..SINGLE };
 
 #[derive(Clone, Copy)]
-enum Other {
+pub(super) enum Other {
     Silent,
     Empty,
     Waits(Inventory),
@@ -82,7 +83,7 @@ enum Other {
 use Other::{Elects, Empty, Serves, Silent, Waits};
 
 /// The answers of the servers 2 and 3.
-fn survey(others: [Other; 2]) -> Survey {
+pub(super) fn survey(others: [Other; 2]) -> Survey {
     let answer = |(id, other)| {
         let (stage, inventory) = match other {
             Silent => return None,
@@ -164,6 +165,12 @@ fn copy_of_one_of_several_voters_runs_only_if_all_their_directories_are_listed()
     let copy = |directory| Inventory { directory, voter_count: 3, ..COPY };
     assert_eq!(verdict(copy(1), [Waits(copy(2)), Waits(copy(3))]), Verdict::Run);
     assert_eq!(verdict(copy(1), [Elects(copy(2)), Empty]), Verdict::Wait(Obstacle::MissingVoters));
+}
+
+#[test]
+fn copy_joins_if_its_ensemble_serves_at_other_addresses() {
+    let copy = |directory| Inventory { directory, voter_count: 3, ..COPY };
+    assert_eq!(verdict(copy(1), [Serves(copy(2)), Empty]), Verdict::Join);
 }
 
 #[test]

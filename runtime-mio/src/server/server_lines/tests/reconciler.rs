@@ -1,0 +1,59 @@
+//! What a running node stores about its own address.
+
+use super::line;
+use super::trusted_hosts::leader;
+use crate::engine::published::PublishedState;
+use crate::server::server_lines::advice::ServerPaths;
+use crate::server::server_lines::effect::Effect;
+use crate::server::server_lines::inventory::{NodeState, Usage};
+use crate::server::server_lines::poller::PollResults;
+use crate::server::server_lines::reconciler::{Action, Reconciler};
+use crate::server::server_lines::stored::HOST_FILE;
+use std::time::Duration;
+
+/// A node that has moved to `host`, and whose log has the host `zk1`.
+fn moved_node(host: &str) -> Reconciler {
+    let mut servers = leader(1, 5, 2).report.servers;
+    servers.lines.insert(1, line(host));
+    let allowed_addresses = Some(servers.addresses());
+    let start = PublishedState { allowed_addresses, ..PublishedState::default() };
+    Reconciler::new(servers, ServerPaths::default(), &start)
+}
+
+fn first_effects(mut reconciler: Reconciler) -> Vec<Effect> {
+    let node = NodeState {
+        status: leader(1, 5, 2).status,
+        usage: Usage::UNKNOWN,
+        outdated_members: Vec::new(),
+        pending_members: None,
+    };
+    let effect = |action| match action {
+        Action::Effect(effect) => Some(effect),
+        _ => None,
+    };
+    let actions = reconciler.step(Duration::ZERO, &node, &PollResults::default());
+    actions.into_iter().filter_map(effect).collect()
+}
+
+#[test]
+fn log_replaces_a_stored_host_but_not_one_from_the_own_line() {
+    for (stored_host, expected) in [(Some("old"), true), (None, false)] {
+        let mut reconciler = moved_node("old");
+        reconciler.stored_host = stored_host.map(String::from);
+        let stores_host = first_effects(reconciler)
+            .iter()
+            .any(|effect| matches!(effect, Effect::WriteFile(HOST_FILE, host) if host == "zk1"));
+        assert_eq!(stores_host, expected, "{stored_host:?}");
+    }
+}
+
+#[test]
+fn move_ends_once_the_log_has_the_addresses_of_the_lines() {
+    for (host, has_ended) in [("zk1", true), ("new", false)] {
+        let effects = first_effects(moved_node(host));
+        let allows_all =
+            effects.iter().any(|effect| matches!(effect, Effect::AllowAddresses(None)));
+        let saves = effects.iter().any(|effect| matches!(effect, Effect::SaveAddresses(_)));
+        assert_eq!([allows_all, saves], [has_ended; 2], "{host}");
+    }
+}
