@@ -145,8 +145,7 @@ impl Scenario {
         if self.world.rng.random_bool(0.5) {
             ids.iter().try_for_each(|id| self.world.restart(*id))?;
         }
-        // Some writes may have begun before the snapshots.
-        self.await_writes(3)?;
+        self.await_writes(1)?;
         self.check_writes()?;
         ids.iter().for_each(|id| self.world.stop(*id));
         for (id, snapshot) in snapshots {
@@ -168,12 +167,12 @@ impl Scenario {
         self.follow_remedies()
     }
 
-    /// Unlike `run_until`, this starts no server.
+    /// Counts only writes that begin from now on. Unlike `run_until`, this starts no server.
     fn await_writes(&mut self, count: usize) -> Checked {
-        let total = self.world.acknowledged.len() + count;
+        let first = self.world.next_id();
         for _ in 0..60 * TICKS_PER_SECOND {
             self.world.tick()?;
-            if self.world.acknowledged.len() >= total {
+            if self.world.acknowledged.range(first..).count() >= count {
                 return Ok(());
             }
         }
