@@ -146,12 +146,12 @@ fn the_console_formats_json_and_shows_acls() {
 
     // Without the console's header, which a proxy may remove, the node reports no permissions.
     browser.evaluate(
-        "const send = fetch; window.fetch = (path, options) => {
+        "const originalFetch = fetch; window.fetch = (path, options) => {
             delete options.headers['Zabkeeper-Console'];
-            return send(path, options);
-        }",
+            return originalFetch(path, options);
+        };
+        location.hash = '#/keys/config/open';",
     );
-    browser.navigate(&key_url(&ensemble[0], "config/open"));
     let page = browser.wait_for_text(formatted);
     assert!(page.contains("Edit") && page.contains("Delete"), "{page}");
 }
