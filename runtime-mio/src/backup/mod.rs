@@ -21,7 +21,7 @@ mod reader;
 mod recover;
 mod replay;
 mod restore;
-mod restore_point;
+pub(crate) mod restore_point;
 mod stopped_node;
 mod writer;
 

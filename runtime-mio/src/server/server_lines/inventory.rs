@@ -1,6 +1,6 @@
 //! What a server tells the others about its data directory.
 
-use crate::backup::EpochSummary;
+use crate::backup::restore_point::EpochSummary;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use zabkeeper_core::store::{ImportedLifetime, Store};
