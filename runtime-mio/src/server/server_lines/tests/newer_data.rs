@@ -40,7 +40,7 @@ fn may_join(own: LogSummary, point: RestorePoint, is_restore_active: bool) -> bo
     ListedLogs::find(own, None, &servers, &survey).may_join(&report)
 }
 
-/// Has so many entries in each epoch from 1 on.
+/// Builds a log with `counts[0]` entries in epoch 1, `counts[1]` in epoch 2, and so on.
 fn log(counts: &[u64]) -> Log {
     let membership = Arc::new(Membership::initial([].into()));
     let mut log = Log::new(LogBase { at: Position::ZERO, membership });
