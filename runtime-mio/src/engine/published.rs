@@ -1,6 +1,7 @@
 //! What a node that runs from `zoo.cfg` tells probes and the other servers. The threads of
 //! `takeover` and `server_lines` write it, and all ports read it, before and after the node has started.
 
+use crate::backup::restore_point::RestorePoint;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -48,6 +49,22 @@ impl RequiredLog {
     }
 }
 
+/// What the start from `zoo.cfg` hands over to the running node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StartupResult {
+    /// The members with which the node has started.
+    pub(crate) first_members: Option<Arc<Membership>>,
+    pub(crate) stored_host: Option<String>,
+    pub(crate) restore: Option<RestorePoint>,
+    pub(crate) required_log: RequiredLog,
+    pub(crate) awaits_majority: bool,
+    /// True if this node has converted ZooKeeper's data, and some voters may still lack it.
+    pub(crate) is_taking_over: bool,
+    /// True if the start has found a client's write in the log, which may not be applied yet.
+    pub(crate) has_writes: bool,
+    pub(crate) has_moved: bool,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
     state: Arc<Mutex<PublishedState>>,
@@ -65,11 +82,7 @@ pub(crate) struct PublishedState {
     pub(crate) warning_count: usize,
     pub(crate) pending_line_count: usize,
     pub(crate) lists_other_voters: bool,
-    /// The members with which the node has started.
-    pub(crate) first_members: Option<Arc<Membership>>,
-    /// True if the start has found a client's write in the log, which may not be applied yet.
-    pub(crate) has_writes: bool,
-    pub(crate) required_log: RequiredLog,
+    pub(crate) startup: StartupResult,
     /// The only addresses that a node may contact after it has moved. Its directory may be a copy
     /// for tests, whose log still has the addresses of the real servers.
     pub(crate) allowed_addresses: Option<BTreeSet<String>>,

@@ -258,7 +258,7 @@ fn restore_node<A: Application>(
         Replica::restore(config.core.clone(), recovered, app, rand::random(), clock.now())
             .map_err(StartError::Restore)?;
     replica.share_step_limits();
-    replica.require_txid(sockets.published.lock().required_log.txid());
+    replica.require_txid(sockets.published.lock().startup.required_log.txid());
     let probe_results = prober.probe_before_start(&replica.status());
     replica.handle_probes(clock.now(), &probe_results, &mut outputs);
     let members = replica.node().ensemble().latest();

@@ -21,8 +21,7 @@ use super::stored::{HOST_FILE, UNCONFIRMED_FILE, VOTERS_FILE};
 use super::survey::{Answer, Survey};
 use super::target::differing_lines;
 use super::verdict::{has_listed_majority, must_step_back};
-use crate::backup::RestorePoint;
-use crate::engine::published::{PublishedState, Readiness, RequiredLog};
+use crate::engine::published::{Readiness, RequiredLog, StartupResult};
 use log::Level;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,19 +68,12 @@ pub(super) enum Action {
 pub(super) struct Reconciler {
     pub(super) servers: ServerList,
     pub(super) paths: ServerPaths,
-    pub(super) first_members: Option<Arc<Membership>>,
-    pub(super) stored_host: Option<String>,
-    pub(super) restore: Option<RestorePoint>,
-    pub(super) awaits_majority: bool,
-    /// True if this node has converted ZooKeeper's data, and some voters may still lack it.
-    pub(super) is_taking_over: bool,
-    has_writes: bool,
-    has_moved: bool,
+    /// Begins as the start has left it, and is kept up to date.
+    start: StartupResult,
     now: Duration,
     actions: Vec<Action>,
     inventory: Option<Inventory>,
     log: Option<LogSummary>,
-    required_log: RequiredLog,
     outdated_members: Vec<u32>,
     has_stepped_back: bool,
     readiness: Readiness,
@@ -103,20 +95,8 @@ pub(super) struct Reconciler {
 }
 
 impl Reconciler {
-    /// `start` is what the start of the node has published.
-    pub(super) fn new(servers: ServerList, paths: ServerPaths, start: &PublishedState) -> Self {
-        let (first_members, readiness) = (start.first_members.clone(), Readiness::Undecided);
-        let (has_writes, has_moved) = (start.has_writes, start.allowed_addresses.is_some());
-        Self {
-            servers,
-            paths,
-            first_members,
-            has_writes,
-            has_moved,
-            readiness,
-            required_log: start.required_log,
-            ..Self::default()
-        }
+    pub(super) fn new(servers: ServerList, paths: ServerPaths, start: StartupResult) -> Self {
+        Self { servers, paths, start, readiness: Readiness::Undecided, ..Self::default() }
     }
 
     pub(super) fn step(
@@ -128,14 +108,15 @@ impl Reconciler {
         self.now = now;
         let (status, mut usage) = (&node.status, node.usage);
         self.outdated_members = node.outdated_members.iter().map(|node| node.get()).collect();
-        usage.has_writes |= self.has_writes;
-        self.inventory = Inventory::of_running_node(status, self.first_members.as_deref(), usage);
+        usage.has_writes |= self.start.has_writes;
+        self.inventory =
+            Inventory::of_running_node(status, self.start.first_members.as_deref(), usage);
         self.log = self.inventory.map(|own| LogSummary::of_running_node(status, own.cluster));
         self.observe(status);
         let is_settled = status.role.is_serving()
             && self.readiness == Readiness::Ready
-            && !self.is_taking_over
-            && !self.awaits_majority;
+            && !self.start.is_taking_over
+            && !self.start.awaits_majority;
         let mut addresses = BTreeSet::new();
         if self.leading_since.is_some() || !is_settled {
             let own = self.servers.own_line().map(ServerLine::request_addr).unwrap_or_default();
@@ -143,7 +124,7 @@ impl Reconciler {
             survey.answers.insert(own.clone(), Answer { status: status.clone(), report });
             addresses = survey.addresses_to_ask(&status.membership, &self.servers);
             addresses.remove(&own);
-            if self.has_moved {
+            if self.start.has_moved {
                 addresses = &addresses & &self.servers.addresses();
             }
             survey.is_complete &= addresses.iter().all(|addr| results.get(addr).is_some());
@@ -190,7 +171,7 @@ impl Reconciler {
     }
 
     pub(super) fn on_reloaded(&mut self) {
-        self.emit(Effect::AllowAddresses(self.has_moved.then(|| self.servers.addresses())));
+        self.emit(Effect::AllowAddresses(self.start.has_moved.then(|| self.servers.addresses())));
         self.last_state = None;
     }
 
@@ -208,8 +189,8 @@ impl Reconciler {
             inventory: self.inventory,
             log: self.log,
             outdated_members: self.outdated_members.clone(),
-            restore: self.restore.clone(),
-            is_restore_active: !self.awaits_majority,
+            restore: self.start.restore.clone(),
+            is_restore_active: !self.start.awaits_majority,
             ..Report::new(&self.servers, Stage::Member)
         }
     }
@@ -243,10 +224,10 @@ impl Reconciler {
         let member = status.membership.members().get(&status.node);
         if let Some(line) = recorded.filter(|line| member.is_some_and(|it| line.is_at(it)))
             && let Some(own) = self.servers.lines.get_mut(&id).filter(|own| own.host != line.host)
-            && self.stored_host == own.host
+            && self.start.stored_host == own.host
         {
-            (own.host, self.stored_host) = (line.host.clone(), line.host);
-            self.emit(Effect::WriteFile(HOST_FILE, json!(self.stored_host)));
+            (own.host, self.start.stored_host) = (line.host.clone(), line.host);
+            self.emit(Effect::WriteFile(HOST_FILE, json!(self.start.stored_host)));
         }
     }
 
@@ -254,10 +235,10 @@ impl Reconciler {
     fn save_addresses(&mut self, status: &Status) {
         let members = &status.membership;
         if status.role.is_serving() && lists_all_members(&self.servers, members) {
-            self.has_moved = false;
+            self.start.has_moved = false;
             self.emit(Effect::AllowAddresses(None));
         }
-        if let Some(line) = self.servers.own_line().filter(|_| !self.has_moved) {
+        if let Some(line) = self.servers.own_line().filter(|_| !self.start.has_moved) {
             self.emit(Effect::SaveAddresses(line.addresses()));
         }
         let ports = NativePorts::of(self.paths.first_request_port, &self.servers, members);
@@ -267,7 +248,7 @@ impl Reconciler {
     /// Opens the node to clients once a majority of its listed voters belongs to its ensemble.
     fn await_majority(&mut self, status: &Status, survey: &Survey) {
         if status.role.is_serving() && has_listed_majority(status, &self.servers, survey) {
-            self.awaits_majority = false;
+            self.start.awaits_majority = false;
             self.emit(Effect::AwaitMajority(false));
             return self.emit(Effect::RemoveFile(UNCONFIRMED_FILE));
         }
@@ -281,14 +262,14 @@ impl Reconciler {
     }
 
     fn require(&mut self, required: RequiredLog) {
-        if mem::replace(&mut self.required_log, required).txid() != required.txid() {
+        if mem::replace(&mut self.start.required_log, required).txid() != required.txid() {
             self.actions.push(Action::RequireTxid(required.txid()));
         }
     }
 
     /// Returns a warning if only a silent server has the entries that a leader needs.
     fn compare_data(&mut self, node: NodeId, survey: &Survey) -> Option<String> {
-        let logs = ListedLogs::find(self.log?, self.restore.clone(), &self.servers, survey);
+        let logs = ListedLogs::find(self.log?, self.start.restore.clone(), &self.servers, survey);
         let is_replaced =
             logs.successor().is_some_and(|server| server.answer.report.is_restore_active);
         let has_rival = !logs.prevails() && must_step_back(&self.inventory?, &self.servers, survey);
@@ -298,7 +279,7 @@ impl Reconciler {
         if self.has_served {
             return None;
         }
-        let mut required = self.required_log;
+        let mut required = self.start.required_log;
         logs.update(node, &mut required);
         // A server that cannot be elected must not block the others with uncommitted entries.
         if self.now >= SETTLE_TIMEOUT {
@@ -313,7 +294,7 @@ impl Reconciler {
         let text = "a listed server has the data of another ensemble, so this node stops serving, \
                     and starts again to compare the two";
         self.emit(Effect::Log(Level::Warn, format!("{node}: {text}")));
-        (self.has_stepped_back, self.awaits_majority) = (true, true);
+        (self.has_stepped_back, self.start.awaits_majority) = (true, true);
         self.emit(Effect::AwaitMajority(true));
         self.actions.push(Action::Exit { must_restart: true });
     }
@@ -337,7 +318,7 @@ impl Reconciler {
         if self.has_stepped_back {
             return;
         }
-        if self.awaits_majority {
+        if self.start.awaits_majority {
             self.await_majority(status, survey);
         }
         let Some(leader) = survey.leader(Some(members)) else {
@@ -354,11 +335,11 @@ impl Reconciler {
             return self.publish(status, warnings);
         };
         warnings.extend(describe_reset_ensemble(node, survey, &self.paths));
-        if self.awaits_majority {
+        if self.start.awaits_majority {
             warnings.push(describe_missing_majority(&self.servers));
         }
-        let lacks_voters =
-            (self.is_taking_over || self.awaits_majority) && members.voters().eq([status.node]);
+        let lacks_voters = (self.start.is_taking_over || self.start.awaits_majority)
+            && members.voters().eq([status.node]);
         let planner = Planner::new(&leader.status, survey, lacks_voters);
         let changes = planner.changes();
         let progress = planner.members.changes().status.as_ref();
@@ -443,14 +424,14 @@ impl Reconciler {
             self.actions.push(Action::KeepImportedSessionsAlive);
         }
         let is_voter = |id: &u32| record.lines.get(id).is_some_and(|line| !line.is_observer);
-        if self.is_taking_over
+        if self.start.is_taking_over
             && Record::read(members).is_some()
             && !record.pending.iter().any(is_voter)
             && members.voters().all(|node| planner.is_ready(node))
         {
             let text = "the takeover is complete: all voters have the data";
             self.emit(Effect::Log(Level::Info, text.to_owned()));
-            self.is_taking_over = false;
+            self.start.is_taking_over = false;
             self.emit(Effect::RemoveFile(VOTERS_FILE));
         }
     }

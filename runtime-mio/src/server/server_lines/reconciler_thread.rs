@@ -7,10 +7,8 @@ use super::reconciler::{Action, Reconciler};
 use super::record::Record;
 use super::reloader::Reloader;
 use super::report::ServerList;
-use super::stored::{self, HOST_FILE, VOTERS_FILE};
 use super::trusted_hosts::{EnsembleHosts, trust_lines};
 use crate::admin_client::AdminClient;
-use crate::backup::RESTORE_POINT_FILE;
 use crate::config::request_hosts::HostPattern;
 use crate::engine::exit_reason::ExitReason;
 use crate::engine::handle::EngineRequest;
@@ -43,21 +41,18 @@ impl ReconcilerThread {
         reloader: Option<Reloader>,
     ) -> Result<Self, StartError> {
         let has_stepped_back = Arc::<AtomicBool>::default();
-        let (dir, published) = (&paths.node_dir, handle.published());
-        let mut reconciler = Reconciler::new(servers, paths.clone(), &published.lock());
-        reconciler.awaits_majority = published.awaits_majority();
-        reconciler.is_taking_over = dir.join(VOTERS_FILE).exists();
-        reconciler.stored_host = stored::read(dir, HOST_FILE).ok().flatten();
-        reconciler.restore = stored::read(dir, RESTORE_POINT_FILE)?;
+        let start = handle.published().lock().startup.clone();
+        let hosts = EnsembleHosts::new(start.first_members.as_deref(), Instant::now());
         let driver = Driver {
-            reconciler,
+            reconciler: Reconciler::new(servers, paths, start),
             poller: Poller::new(node_connector(handle.tls())),
             handle,
             has_stepped_back: has_stepped_back.clone(),
             started_at: Instant::now(),
         };
         let builder = thread::Builder::new().name("reconciler".to_owned());
-        let thread = builder.spawn(|| driver.run(reloader)).map_err(StartError::spawn_failed)?;
+        let thread =
+            builder.spawn(|| driver.run(hosts, reloader)).map_err(StartError::spawn_failed)?;
         Ok(Self { thread, has_stepped_back })
     }
 
@@ -93,9 +88,7 @@ struct Driver {
 }
 
 impl Driver {
-    fn run(mut self, mut reloader: Option<Reloader>) -> Self {
-        let first_members = self.reconciler.first_members.as_deref();
-        let mut hosts = EnsembleHosts::new(first_members, Instant::now());
+    fn run(mut self, mut hosts: EnsembleHosts, mut reloader: Option<Reloader>) -> Self {
         while let Ok(node) = self.handle.node_state() {
             let status = &node.status;
             if let Some(reloader) = &mut reloader {

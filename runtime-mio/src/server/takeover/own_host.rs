@@ -12,6 +12,7 @@ const fn ports_of(line: &ServerLine) -> Ports {
     [line.quorum_port, line.election_port]
 }
 
+#[derive(Clone)]
 pub(crate) struct OwnHost {
     pub(crate) host: String,
     /// Those in the server's own line, and those in the line that the others have for it.

@@ -96,14 +96,11 @@ pub fn prepare(
         };
     }
     while !matches!(driver.run(None)?, Action::Start) {}
-    let Startup { servers: filled, dir, inputs, required_log, .. } = driver.startup;
-    *servers = filled;
-    let members = dir.member.map_or(driver.config.membership.clone(), |member| member.members);
+    let result;
+    (*servers, result) = driver.startup.finish(driver.config.membership.clone());
     trust_lines(sockets.tls.as_ref(), servers);
-    trust_members(sockets.tls.as_ref(), [members.as_ref()]);
-    sockets.published.lock().first_members = Some(members);
-    sockets.published.lock().has_writes = inputs.inventory.is_some_and(|own| own.has_writes);
-    sockets.published.lock().required_log = required_log;
+    trust_members(sockets.tls.as_ref(), result.first_members.as_deref());
+    sockets.published.lock().startup = result;
     Ok(sockets)
 }
 
@@ -168,7 +165,10 @@ impl Driver<'_> {
                     thread::sleep(FAILURE_LINGER);
                     return Err(StartError::Takeover(text));
                 }
-                (action, _) => return Ok(action),
+                (action @ Action::Join, Some(_))
+                | (action @ (Action::Listen | Action::ListenWithIdentity), None)
+                | (action @ (Action::StopListening | Action::Start), _) => return Ok(action),
+                _ => return Err(StartError::Takeover("bug: steps are out of order".into())),
             }
         }
     }
@@ -226,7 +226,8 @@ fn read_data_dir(
     }
     let has_zookeeper_data = !has_fence && !files.is_empty()?;
     let restore = stored::read(dir, RESTORE_POINT_FILE)?;
-    Ok(DataDir { member, promise, host, restore, has_fence, has_zookeeper_data })
+    let is_taking_over = dir.join(VOTERS_FILE).exists();
+    Ok(DataDir { member, promise, host, restore, has_fence, has_zookeeper_data, is_taking_over })
 }
 
 /// `None` if the directory has no data. Removes the journal of a node that never was a member.

@@ -7,7 +7,9 @@ use crate::server::server_lines::poller::PollResults;
 use crate::server::server_lines::reconciler::Reconciler;
 use crate::server::server_lines::report::{Lines, Report, ServerList};
 use crate::server::server_lines::standing::StoredMember;
-use crate::server::server_lines::stored::{HOST_FILE, PORTS_FILE, PROMISE_FILE, UNCONFIRMED_FILE};
+use crate::server::server_lines::stored::{
+    HOST_FILE, PORTS_FILE, PROMISE_FILE, UNCONFIRMED_FILE, VOTERS_FILE,
+};
 use crate::server::server_lines::survey::Answer;
 use crate::server::takeover::own_host::OwnHost;
 use crate::server::takeover::startup::{DataDir, Startup};
@@ -90,7 +92,8 @@ impl Disk {
         let (member, promise) = (self.stored_member(), self.read(PROMISE_FILE));
         let has_zookeeper_data = !self.has_fence && self.zookeeper.is_some();
         let restore = self.read(RESTORE_POINT_FILE);
-        DataDir { member, promise, host, restore, has_fence: self.has_fence, has_zookeeper_data }
+        let (has_fence, is_taking_over) = (self.has_fence, self.files.contains_key(VOTERS_FILE));
+        DataDir { member, promise, host, restore, has_fence, has_zookeeper_data, is_taking_over }
     }
 
     pub(super) fn identity(&mut self, unused: Incarnation) -> Status {

@@ -3,7 +3,6 @@
 use super::initial_config;
 use super::machine::{Disk, Machine, NodeData, Process, usage_of};
 use super::world::{Checked, PlantedBug::*, STRANGER, TICKS_PER_SECOND, World};
-use crate::backup::RESTORE_POINT_FILE;
 use crate::engine::diagnostics::gate::ready_future_voters;
 use crate::server::server_lines::advice::ServerPaths;
 use crate::server::server_lines::effect::Effect;
@@ -12,7 +11,7 @@ use crate::server::server_lines::planner::{Planner, is_planned_change};
 use crate::server::server_lines::poller::{PollResult, PollResults};
 use crate::server::server_lines::reconciler::{self, Reconciler};
 use crate::server::server_lines::report::{DataSize, Position, ServerList, Stage, StoredData};
-use crate::server::server_lines::stored::{HOST_FILE, VOTERS_FILE};
+use crate::server::server_lines::stored::VOTERS_FILE;
 use crate::server::takeover::startup::{Action, Startup};
 use rand::RngExt;
 use std::collections::BTreeSet;
@@ -167,15 +166,10 @@ impl World {
         let (seed, now, bug) = (self.next_id(), self.now(), self.bug);
         let Machine { disk, process, .. } = self.machine(id);
         let process = process.as_mut().unwrap();
-        let Startup { servers, inputs, required_log, .. } = mem::take(&mut process.startup);
-        process.published.required_log = required_log;
-        process.published.first_members = disk.stored_member().map(|member| member.members);
-        process.published.has_writes = inputs.inventory.is_some_and(|own| own.has_writes);
-        process.reconciler = Reconciler::new(servers, ServerPaths::default(), &process.published);
-        process.reconciler.awaits_majority = process.awaits_majority;
-        process.reconciler.is_taking_over = disk.files.contains_key(VOTERS_FILE);
-        process.reconciler.stored_host = disk.read(HOST_FILE);
-        process.reconciler.restore = disk.read(RESTORE_POINT_FILE);
+        let members = disk.stored_member().unwrap().members;
+        let (servers, start) = mem::take(&mut process.startup).finish(members);
+        let required_log = start.required_log;
+        process.reconciler = Reconciler::new(servers, ServerPaths::default(), start);
         (disk.new_directory, process.results, process.age) = Default::default();
         let (mut replica, outputs) = disk.data.as_mut().unwrap().start(seed, now);
         if bug != Some(ElectsWithoutAnswers) {

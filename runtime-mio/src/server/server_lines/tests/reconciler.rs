@@ -2,7 +2,7 @@
 
 use super::line;
 use super::trusted_hosts::leader;
-use crate::engine::published::PublishedState;
+use crate::engine::published::StartupResult;
 use crate::server::server_lines::advice::ServerPaths;
 use crate::server::server_lines::effect::Effect;
 use crate::server::server_lines::inventory::{NodeState, Usage};
@@ -12,12 +12,12 @@ use crate::server::server_lines::stored::HOST_FILE;
 use std::time::Duration;
 
 /// A node that has moved to `host`, and whose log has the host `zk1`.
-fn moved_node(host: &str) -> Reconciler {
+fn moved_node(host: &str, stored_host: Option<&str>) -> Reconciler {
     let mut servers = leader(1, 5, 2).report.servers;
     servers.lines.insert(1, line(host));
-    let allowed_addresses = Some(servers.addresses());
-    let start = PublishedState { allowed_addresses, ..PublishedState::default() };
-    Reconciler::new(servers, ServerPaths::default(), &start)
+    let stored_host = stored_host.map(String::from);
+    let start = StartupResult { has_moved: true, stored_host, ..StartupResult::default() };
+    Reconciler::new(servers, ServerPaths::default(), start)
 }
 
 fn first_effects(mut reconciler: Reconciler) -> Vec<Effect> {
@@ -38,9 +38,7 @@ fn first_effects(mut reconciler: Reconciler) -> Vec<Effect> {
 #[test]
 fn log_replaces_a_stored_host_but_not_one_from_the_own_line() {
     for (stored_host, expected) in [(Some("old"), true), (None, false)] {
-        let mut reconciler = moved_node("old");
-        reconciler.stored_host = stored_host.map(String::from);
-        let stores_host = first_effects(reconciler)
+        let stores_host = first_effects(moved_node("old", stored_host))
             .iter()
             .any(|effect| matches!(effect, Effect::WriteFile(HOST_FILE, host) if host == "zk1"));
         assert_eq!(stores_host, expected, "{stored_host:?}");
@@ -50,7 +48,7 @@ fn log_replaces_a_stored_host_but_not_one_from_the_own_line() {
 #[test]
 fn move_ends_once_the_log_has_the_addresses_of_the_lines() {
     for (host, has_ended) in [("zk1", true), ("new", false)] {
-        let effects = first_effects(moved_node(host));
+        let effects = first_effects(moved_node(host, None));
         let allows_all =
             effects.iter().any(|effect| matches!(effect, Effect::AllowAddresses(None)));
         let saves = effects.iter().any(|effect| matches!(effect, Effect::SaveAddresses(_)));

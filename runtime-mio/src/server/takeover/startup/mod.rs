@@ -6,7 +6,7 @@ mod stored_data;
 use super::decision::{self, Directories, Takeover};
 use super::own_host::OwnHost;
 use crate::backup::{RESTORE_POINT_FILE, RestorePoint};
-use crate::engine::published::{Readiness, RequiredLog};
+use crate::engine::published::{Readiness, StartupResult};
 use crate::server::server_lines::advice::{self, ServerPaths};
 use crate::server::server_lines::effect::Effect;
 use crate::server::server_lines::inventory::{Inventory, Standing};
@@ -21,9 +21,10 @@ use log::Level;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_core::types::{ClusterId, Incarnation};
-use zabkeeper_core::zab::{Addresses, Status};
+use zabkeeper_core::zab::{Addresses, Membership, Status};
 
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -40,6 +41,7 @@ pub(crate) struct DataDir {
     pub(crate) has_fence: bool,
     /// True if ZooKeeper has files, and no fence.
     pub(crate) has_zookeeper_data: bool,
+    pub(crate) is_taking_over: bool,
 }
 
 /// The caller stores here what an action has found out.
@@ -119,7 +121,7 @@ pub(crate) struct Startup {
     pub(crate) servers: ServerList,
     pub(crate) dir: DataDir,
     pub(crate) inputs: ActionResults,
-    pub(crate) required_log: RequiredLog,
+    result: StartupResult,
     /// The server that has replaced this one's ensemble. Its silence does not undo that.
     successor: Option<u32>,
     /// True if another ensemble has served before this restored one has run. The restore may then
@@ -152,6 +154,16 @@ impl Startup {
                 None => self.step(results, &results.survey()),
             }
         }
+    }
+
+    /// Call this after [`Action::Start`]. `members` counts if the start has created the directory.
+    pub(crate) fn finish(mut self, members: Arc<Membership>) -> (ServerList, StartupResult) {
+        self.result.first_members = Some(self.dir.member.map_or(members, |member| member.members));
+        self.result.stored_host = self.new_host.or(self.dir.host).map(|own| own.host);
+        self.result.restore = self.dir.restore;
+        self.result.is_taking_over = self.dir.is_taking_over;
+        self.result.has_writes = self.inputs.inventory.is_some_and(|own| own.has_writes);
+        (self.servers, self.result)
     }
 
     fn step(&mut self, results: &PollResults, survey: &Survey) {
@@ -332,6 +344,7 @@ impl Startup {
                 self.actions.push_back(Action::CheckFilesUnchanged);
                 self.emit(Effect::WriteFile(stored::VOTERS_FILE, json!(voters)));
                 self.actions.push_back(Action::FinishConversion);
+                self.dir.is_taking_over = true;
                 return self.start(survey);
             }
             decision::Action::Join => {
@@ -389,11 +402,11 @@ impl Startup {
     }
 
     fn join(&mut self, survey: &Survey) {
-        self.dir.member = None;
+        self.dir = DataDir::default();
         if self.inputs.inventory.take().is_some() {
             self.actions.push_back(Action::SetDataAside);
         }
-        self.required_log = RequiredLog::default();
+        self.result = StartupResult::default();
         // The operator's choice must outlast the server on which it was made.
         let mut points = survey.answers.values().filter_map(|answer| answer.report.restore.clone());
         self.dir.restore =
@@ -408,16 +421,16 @@ impl Startup {
     fn start(&mut self, survey: &Survey) {
         self.actions.push_back(Action::StopListening);
         // A copy must not change the host in its directory earlier: its `myid` may be a mistake.
-        if let Some(OwnHost { host, ports }) = self.new_host.take() {
+        if let Some(OwnHost { host, ports }) = self.new_host.clone() {
             self.emit(Effect::WriteFile(stored::PORTS_FILE, json!(ports.unwrap_or_default())));
             self.emit(Effect::WriteFile(stored::HOST_FILE, json!(host)));
         }
-        let mut has_moved = survey.has_moved();
+        self.result.has_moved = survey.has_moved();
         if let Some(member) = self.dir.member.clone() {
-            has_moved = member.has_moved(&self.servers);
-            let awaits_majority = member.awaits_majority(&self.servers);
-            self.emit(Effect::AwaitMajority(awaits_majority));
-            if !awaits_majority {
+            self.result.has_moved = member.has_moved(&self.servers);
+            self.result.awaits_majority = member.awaits_majority(&self.servers);
+            self.emit(Effect::AwaitMajority(self.result.awaits_majority));
+            if !self.result.awaits_majority {
                 self.emit(Effect::RemoveFile(stored::UNCONFIRMED_FILE));
             } else if member.is_sole_voter() {
                 // It records the new lines at once, so its next start would take them for old ones.
@@ -427,7 +440,7 @@ impl Startup {
             let readiness = if is_alone { Readiness::Ready } else { Readiness::Loading };
             self.emit(Effect::SetReadiness(readiness));
         }
-        if has_moved {
+        if self.result.has_moved {
             // The log may record this node's address before those of the others, so the next start
             // must find another one here.
             if self.dir.member.as_ref().is_none_or(|member| member.last_addr.is_none()) {

@@ -31,7 +31,7 @@ impl Startup {
     fn compare_logs<'a>(&mut self, survey: &'a Survey) -> Option<ListedLogs<'a>> {
         let member = self.dir.member.as_ref()?;
         let logs = ListedLogs::find(member.log?, self.dir.restore.clone(), &self.servers, survey);
-        logs.update(member.node, &mut self.required_log);
+        logs.update(member.node, &mut self.result.required_log);
         let is_silent = |id: &u32| {
             self.servers.lines.get(id).is_some_and(|line| survey.at_line(line).is_none())
         };
@@ -51,7 +51,7 @@ impl Startup {
     /// A sole voter needs no election, so it must not start at all if it lacks committed entries.
     fn leads_without_writes(&self) -> bool {
         let Some(member) = &self.dir.member else { return false };
-        let is_behind = |log: LogSummary| to_txid(log.last) < self.required_log.committed;
+        let is_behind = |log: LogSummary| to_txid(log.last) < self.result.required_log.committed;
         member.is_sole_voter() && member.log.is_some_and(is_behind)
     }
 
@@ -88,7 +88,9 @@ impl Startup {
             (Verdict::Join, _) => return self.ask_for_admission(survey),
             (_, Some(id)) => advice::describe_replacement(id, &self.paths),
             (Verdict::Run, _) if !self.leads_without_writes() => return self.start(survey),
-            (Verdict::Run, _) => advice::describe_missing_writes(self.required_log.server_id),
+            (Verdict::Run, _) => {
+                advice::describe_missing_writes(self.result.required_log.server_id)
+            }
             (Verdict::Wait(obstacle), _) => {
                 let mut text = advice::describe_obstacle(&obstacle, &own, &self.servers, survey);
                 if obstacle == Obstacle::OtherEnsemble && !text.is_empty() {
