@@ -57,6 +57,15 @@ mod v0_6_0 {
     mod three_nodes;
 }
 
+#[rustfmt::skip]
+#[path = "0.7.0/examples"]
+mod v0_7_0 {
+    #[path = "queue/src/main.rs"]
+    mod queue;
+    #[path = "seats/src/main.rs"]
+    mod seats;
+}
+
 #[test]
 fn every_recorded_example_is_a_module_here() {
     let source = include_str!("examples.rs");

@@ -6,7 +6,10 @@ use crate::layouts::Layout;
 use crate::releases::DAY_MILLIS;
 use crate::report::report;
 use crate::support::{Port, TestEnsemble};
-use crate::{archive, embedded, level_5, secured, server_lines, ssl_quorum, takeovers};
+use crate::{
+    archive, embedded, level_5, long_journal, restore_points, secured, server_lines, ssl_quorum,
+    takeovers,
+};
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -62,6 +65,20 @@ fn record_server_lines() {
 fn record_ssl_quorum() {
     let (program, to) = arguments();
     ssl_quorum::record(&program, &to);
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_restore_points() {
+    let (program, to) = arguments();
+    restore_points::record(&program, &to);
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_long_journal() {
+    let (program, to) = arguments();
+    long_journal::record(&program, &to);
 }
 
 /// This uses the library that the test is built with, so it must run in the release's checkout.

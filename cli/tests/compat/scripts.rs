@@ -3,7 +3,7 @@
 use crate::archive;
 use crate::cli_support::{BUILT, run_with_input, to_run_output, wait_until};
 use crate::data::fixtures;
-use crate::releases::{RELEASES, built_releases, released};
+use crate::releases::{RELEASES, RELEASES_WITHOUT_SCRIPTS, built_releases, released};
 use crate::support::{TestEnsemble, TestNode, spare_host};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -97,6 +97,9 @@ fn write_metrics_wrapper(path: &Path, program: &Path) {
 }
 
 fn run_all(release: &str, program: &Path) {
+    if RELEASES_WITHOUT_SCRIPTS.contains(&release) {
+        return;
+    }
     for script in scripts_in(release) {
         run(&script, program);
     }

@@ -49,7 +49,7 @@ fn wait_for_pending_lines(ensemble: &TestEnsemble, count: u64) {
 }
 
 /// The lines of a report that describe keys. The digests change with the members.
-fn keys(ensemble: &TestEnsemble) -> Vec<String> {
+pub(crate) fn keys(ensemble: &TestEnsemble) -> Vec<String> {
     report(ensemble).into_iter().filter(|line| line.starts_with("key ")).collect()
 }
 

@@ -4,7 +4,7 @@
 
 use crate::cli_support::{BUILT, wait_until};
 use crate::data::fixtures;
-use crate::releases::{RELEASES, built_releases_since, released};
+use crate::releases::{RELEASES, RELEASES_WITHOUT_SCRIPTS, built_releases_since, released};
 use crate::scripts::run_against;
 use crate::support::{Port, TestEnsemble};
 use serde_json::json;
@@ -132,6 +132,9 @@ fn every_script_for_zoo_cfg_is_listed() {
 #[ignore = "needs the previous release"]
 fn scripts_for_zoo_cfg_work_with_the_program_of_their_release() {
     for release in built_releases_since("0.4.0") {
+        if RELEASES_WITHOUT_SCRIPTS.contains(&release) {
+            continue;
+        }
         let mut scripts =
             SCRIPTS.iter().filter(|(script, _)| script.starts_with(release)).peekable();
         assert!(scripts.peek().is_some(), "{release} has no script for zoo.cfg");
