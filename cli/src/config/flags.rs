@@ -3,7 +3,9 @@
 use super::file::{file_error, read_file};
 use std::path::{Path, PathBuf};
 use std::{env, io};
-use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaFlags, Properties, ScriptVariables};
+use zabkeeper_zookeeper::zoo_cfg::{
+    Diagnostic, JavaFlags, NO_AUTOCREATE_VARIABLE, Properties, ScriptVariables,
+};
 
 /// The variables from which Java and the start scripts of Debian, Kafka and Apache take flags. A
 /// flag in a later one overrides an earlier one.
@@ -154,6 +156,7 @@ fn has_value(variable: &str) -> bool {
 fn initial_variables(zoo_cfg: &Path) -> ScriptVariables {
     let mut variables = ScriptVariables::default();
     variables.set("ZOOCFGDIR", &zoo_cfg.parent().unwrap_or(zoo_cfg).to_string_lossy());
+    variables.set(NO_AUTOCREATE_VARIABLE, if has_value(NO_AUTOCREATE_VARIABLE) { "1" } else { "" });
     for name in VARIABLES {
         // The flags of the environment are added later, so a script needs to know only whether
         // there are any.

@@ -3,6 +3,7 @@
 
 mod credentials;
 pub(crate) mod drop_in;
+pub(crate) mod empty_start;
 pub(crate) mod file;
 pub(crate) mod flags;
 pub(crate) mod members;

@@ -196,6 +196,15 @@ fn add_remarks_on_defaults(
         "new sessions survive the way back, `zabkeeper zookeeper revert`, only if you set \
          ZooKeeper.SessionPasswords to zookeeper",
     ));
+    let autocreate = &server.config.autocreate;
+    if let Some(location) =
+        autocreate.requires_directories.as_ref().or(autocreate.requires_initialize_file.as_ref())
+    {
+        remarks.push(location.diagnostic(
+            "autocreate is off, but JSON has no setting against an empty start; let the service \
+             depend on its volume, for example with systemd's RequiresMountsFor",
+        ));
+    }
     if let Some(path) = &server.settings {
         remarks.push(file.diagnostic(format!("add the fields of {} yourself", path.display())));
     }

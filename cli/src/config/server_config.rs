@@ -1,6 +1,7 @@
 //! Reads the configuration of a ZooKeeper server: `zoo.cfg`, the files that it names, and Java's
 //! flags.
 
+use super::empty_start::EmptyStartGuard;
 use super::file::{file_error, location_of, read_file};
 use super::flags::{FoundFlags, read_flags};
 use crate::exit::Failure;
@@ -48,6 +49,7 @@ pub(crate) struct ZkLayout {
     pub(crate) settings: Option<PathBuf>,
     /// `dataDir` and `dataLogDir` as they are written in the file.
     pub(crate) configured_dirs: [PathBuf; 2],
+    pub(crate) empty_start: EmptyStartGuard,
 }
 
 impl ZkServerConfig {
@@ -130,6 +132,11 @@ impl ZkServerConfig {
         Ok(ZkLayout {
             settings: self.settings.clone(),
             configured_dirs: [&config.data_dir, log_dir].map(|dir| PathBuf::from(&dir.value)),
+            empty_start: EmptyStartGuard::new(
+                config.autocreate.clone(),
+                data_dir.clone(),
+                absolute_path(log_dir)?,
+            ),
             log_dir: absolute_path(log_dir)?,
             node_dir: node_dir.unwrap_or_else(|| data_dir.join(NODE_DIR)),
             data_dir,

@@ -1,5 +1,6 @@
 //! The system properties among Java's flags, which configure ZooKeeper beside `zoo.cfg`.
 
+use super::autocreate::{NO_AUTOCREATE_FLAG, NO_AUTOCREATE_VARIABLE, forbids_autocreate};
 use super::diagnostic::{Diagnostic, Location};
 use super::encoding::decode_text;
 use super::properties::{Properties, Property};
@@ -95,6 +96,12 @@ impl JavaFlags {
             if let Some((text, location)) = variables.scope.values.get(*name) {
                 possible.extend(flags.add_script_variable(name, text, location, is_used(name)));
             }
+        }
+        // A conditional assignment counts too, because this flag stops no server that has data.
+        if let Some((text, location)) = variables.scope.values.get(NO_AUTOCREATE_VARIABLE)
+            && !text.replace(MAYBE, "").replace(UNKNOWN, "").trim().is_empty()
+        {
+            flags.insert(NO_AUTOCREATE_FLAG, location);
         }
         possible.retain(|flag| flags.value(&flag.key) != Some(&flag.value));
         flags.uncertain.extend(possible.into_iter().map(|flag| (flag.key.clone(), flag)));
@@ -258,9 +265,12 @@ impl JavaFlags {
     }
 
     /// Returns an error for each difference from the flags of a running ZooKeeper that changes what
-    /// clients may do.
+    /// clients may do, or that would let the node begin empty.
     pub fn compare_with_running(&self, running: &Self, main: &Properties) -> Vec<Diagnostic> {
-        let matters = |flag: &&Property| matters(flag, main);
+        let matters = |flag: &&Property| {
+            let guards_data = is_read(&flag.key) && forbids_autocreate(flag);
+            matters(flag, main) || (guards_data && main.get(flag.name()).is_none())
+        };
         // The flags that are hidden may add to the visible ones, and override them.
         let is_complete = running.doubt.is_none();
         let is_missing = |flag: &&Property| {
@@ -497,6 +507,23 @@ mod tests {
         )
         .apply_to(&mut main);
         assert_eq!(main.iter().map(|it| it.value.as_str()).collect::<Vec<_>>(), ["file", "3=4"]);
+    }
+
+    #[test]
+    fn node_needs_the_flags_of_a_running_server_against_an_empty_start() {
+        const OFF: &str = "-Dzookeeper.db.autocreate=false";
+        for (own, running, file, error_count) in [
+            ("", OFF, "", 1),
+            ("", NO_AUTOCREATE_FLAG, "", 1),
+            (OFF, OFF, "", 0),
+            (OFF, "", "", 0),
+            ("", OFF, "db.autocreate=false", 0),
+            ("", "-Dzookeeper.db.autocreate=true", "", 0),
+        ] {
+            let main = Properties::parse("f", file.as_bytes()).unwrap();
+            let errors = flags(own).compare_with_running(&flags(running), &main);
+            assert_eq!(errors.len(), error_count, "{own}, {running}, {file}");
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! ZooKeeper's configuration: `zoo.cfg`, its dynamic file, and `myid`. The caller reads the files.
 
+mod autocreate;
 mod diagnostic;
 mod differences;
 pub(crate) mod encoding;
@@ -16,6 +17,7 @@ mod settings;
 mod tls;
 mod unsupported;
 
+pub use autocreate::{AutocreateSettings, NO_AUTOCREATE_VARIABLE};
 pub use diagnostic::{Diagnostic, Location};
 pub use http::{HttpPort, HttpSettings};
 pub use java_flags::{JAAS_FLAG, JavaFlags};

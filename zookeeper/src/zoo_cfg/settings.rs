@@ -1,5 +1,6 @@
 //! The settings of `zoo.cfg` that have an equivalent in Zabkeeper.
 
+use super::autocreate::AutocreateSettings;
 use super::diagnostic::{Diagnostic, Location};
 use super::differences::take_differences;
 use super::encoding::decode_text;
@@ -75,6 +76,8 @@ pub struct ZooConfig {
     pub remarks: Vec<Diagnostic>,
     /// `dataLogDir`.
     pub log_dir: Option<Property>,
+    /// `datadir.autocreate` and `db.autocreate`.
+    pub autocreate: AutocreateSettings,
     /// `extendedTypesEnabled`.
     pub has_extended_types: bool,
     /// Required logins and super users.
@@ -186,6 +189,7 @@ impl ZooConfig {
             servers,
             remarks,
             log_dir: main.get("dataLogDir").filter(|it| !it.value.is_empty()).cloned(),
+            autocreate: AutocreateSettings::take(&mut main),
             has_extended_types: main
                 .take("extendedTypesEnabled")
                 .is_some_and(|it| it.value.eq_ignore_ascii_case("true")),

@@ -85,6 +85,7 @@ pub(super) fn start_in_place_of(
     let to_failure = |error| start_failure(&error, &paths);
     let sockets = takeover::prepare(&mut options, sockets, servers, &mut files, &paths, on_wait)
         .map_err(to_failure)?;
+    replaced.layout.empty_start.remove_initialize_file();
     let config = options.node().clone();
     let server = Server::start_bound(options, sockets).map_err(to_failure)?;
     let reconciler =

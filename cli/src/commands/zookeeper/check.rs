@@ -22,7 +22,7 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
 use zabkeeper_runtime_mio::server::ClientLimits;
 use zabkeeper_runtime_mio::server::takeover::{
-    DataSize, StoredData, ZooKeeperFiles, check_room, check_servers, has_finished_data,
+    DataSize, ServerList, StoredData, ZooKeeperFiles, check_room, check_servers, has_finished_data,
 };
 use zabkeeper_zookeeper::zoo_cfg::JavaFlags;
 
@@ -239,8 +239,7 @@ impl CheckReport {
         let started_at = Instant::now();
         let data = files.scan()?;
         if !matches!(data, StoredData::Complete(_)) {
-            self.data =
-                Some("no transactions; if all voters have none, the tree begins empty".into());
+            self.check_empty_start(files, server);
             return Ok(data);
         }
         let budget = MemoryBudget::beside_server();
@@ -278,6 +277,21 @@ impl CheckReport {
                 .push(format!("{dir} needs {needed} free bytes, but has {free}; make room"));
         }
         Ok(data)
+    }
+
+    fn check_empty_start(&mut self, files: &LocalFiles, server: &ReplacedServer) {
+        let Err(error) = files.check_empty_start().map_err(CheckError::Start) else {
+            self.data =
+                Some("no transactions; if all voters have none, the tree begins empty".into());
+            return;
+        };
+        self.data = Some("no transactions".into());
+        let ServerList { lines, own_id, .. } = &server.servers;
+        if lines.iter().all(|(id, line)| id == own_id || line.is_observer) {
+            self.obstacles.push(error.to_string());
+        } else if lines.get(own_id).is_some_and(|line| !line.is_observer) {
+            self.remarks.push(format!("unless other voters have data, the start fails: {error}"));
+        }
     }
 
     fn print(&self, format: OutputFormat) -> io::Result<()> {

@@ -8,6 +8,7 @@ mod check;
 pub(super) mod decision;
 pub(super) mod own_host;
 mod ports;
+mod promise;
 mod room;
 mod start;
 pub(super) mod startup;
@@ -26,6 +27,7 @@ pub use super::server_lines::report::{
 };
 pub use check::check_servers;
 pub use ports::learn_native_ports;
+pub use promise::has_promised_empty_ensemble;
 pub use room::check_room;
 pub use start::{ZooKeeperFiles, has_finished_data, prepare};
 

@@ -7,6 +7,7 @@ use super::server_files::ServerFiles;
 use super::source::{self, SourceState};
 use super::summary::{NodeLimits, Summary};
 use crate::config::drop_in::ReplacedServer;
+use crate::config::empty_start::EmptyStartGuard;
 use crate::exit::Failure;
 use crate::files::durable;
 use crate::files::fence::{self, Fence};
@@ -19,7 +20,9 @@ use zabkeeper_core::store::ImportedTree;
 use zabkeeper_runtime_mio::backup::stage_imported_tree;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
 use zabkeeper_runtime_mio::server::StartError;
-use zabkeeper_runtime_mio::server::takeover::{DataSize, Position, StoredData, ZooKeeperFiles};
+use zabkeeper_runtime_mio::server::takeover::{
+    DataSize, Position, StoredData, ZooKeeperFiles, has_promised_empty_ensemble,
+};
 use zabkeeper_zookeeper::data_tree::{DataNode, DataTree, PersistedStat, RawAclEntry};
 use zabkeeper_zookeeper::files::{self, FileError, Problem, has_log_prefix, is_log};
 
@@ -33,6 +36,8 @@ pub(in crate::commands::zookeeper) const OUTDATED_COPIES: &str = "after the swit
 pub(crate) struct LocalFiles {
     data_dir: PathBuf,
     log_dir: PathBuf,
+    node_dir: PathBuf,
+    empty_start: EmptyStartGuard,
     limits: NodeLimits,
     scanned: Option<(ServerFiles, StoredData)>,
 }
@@ -73,6 +78,8 @@ impl LocalFiles {
         Self {
             data_dir: layout.data_dir.clone(),
             log_dir: layout.log_dir.clone(),
+            node_dir: options.node().data_dir.clone(),
+            empty_start: layout.empty_start.clone(),
             limits: NodeLimits::of(options),
             scanned: None,
         }
@@ -106,6 +113,14 @@ impl LocalFiles {
             }
             Err(error) if !is_over_budget(&error) => Err(damaged(error)),
             _ => Ok(None),
+        }
+    }
+
+    /// Fails if ZooKeeper's settings forbid this server to form an ensemble without data.
+    pub(crate) fn check_empty_start(&self) -> Result<(), StartError> {
+        match self.empty_start.find_obstacle(!self.is_empty()?) {
+            Some(obstacle) => Err(StartError::Takeover(obstacle.to_string())),
+            None => Ok(()),
         }
     }
 
@@ -167,6 +182,7 @@ impl ZooKeeperFiles for LocalFiles {
             log::info!("this server has the newest data: converting the files in {dir}");
             log::warn!("{OUTDATED_COPIES}");
         } else {
+            self.check_empty_start()?;
             log::warn!(
                 "no voter has ZooKeeper's data, here in {dir}, so the ensemble begins empty"
             );
@@ -208,6 +224,10 @@ impl ZooKeeperFiles for LocalFiles {
     }
 
     fn ensure_fence(&self) -> Result<(), StartError> {
+        // Only one voter converts, so the others refuse here, before the fence creates `version-2`.
+        if has_promised_empty_ensemble(&self.node_dir)? {
+            self.check_empty_start()?;
+        }
         let last_zxid = match self.scanned {
             Some((_, StoredData::Complete(position))) => Some(position.zxid),
             _ => None,

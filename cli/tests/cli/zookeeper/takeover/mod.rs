@@ -5,6 +5,7 @@ mod check;
 mod closed;
 mod copies;
 mod data;
+mod empty_start;
 mod limits;
 mod lines;
 mod local_users;
