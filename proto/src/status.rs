@@ -47,6 +47,7 @@ impl From<&Status> for wire::Status {
             takeover_report: String::new(),
             checkpoint_error: String::new(),
             port_warnings: Vec::new(),
+            old_copy_warning: String::new(),
             has_state_digest: false,
             response_digests: Vec::new(),
         }

@@ -122,6 +122,8 @@ pub struct StatusDetails {
     pub port_warnings: Vec<String>,
     /// Digests of the recent responses of an embedded node. Empty before 0.7.0.
     pub response_digests: BTreeMap<Revision, Digest>,
+    /// The remedy if the node has no quorum because it refuses old copies. Empty before 0.8.0.
+    pub old_copy_warning: String,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -136,6 +138,7 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.takeover_report.clone_from(&details.takeover_report);
     status.checkpoint_error.clone_from(&details.checkpoint_error);
     status.port_warnings.clone_from(&details.port_warnings);
+    status.old_copy_warning.clone_from(&details.old_copy_warning);
     status.has_state_digest = details.has_state_digest;
     for (revision, digest) in &details.response_digests {
         let sample = wire::ResponseDigest { revision: revision.get(), digest: digest.get() };
@@ -170,6 +173,7 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         takeover_report: status.takeover_report,
         checkpoint_error: status.checkpoint_error,
         port_warnings: status.port_warnings,
+        old_copy_warning: status.old_copy_warning,
         has_state_digest: status.has_state_digest,
         response_digests: status
             .response_digests
@@ -288,6 +292,7 @@ mod tests {
                 takeover_report: "{}".into(),
                 checkpoint_error: "checkpoint".into(),
                 port_warnings: vec!["port".to_owned()],
+                old_copy_warning: "old copy".into(),
                 has_state_digest: true,
                 response_digests: [(Revision::new(3), Digest::new(4))].into(),
             };

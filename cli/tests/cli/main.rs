@@ -20,6 +20,7 @@ mod incidents;
 mod input;
 mod lock;
 mod lock_job;
+mod old_copies;
 mod recover;
 mod script;
 mod security;

@@ -2252,6 +2252,9 @@ pub struct Status {
     /// The voters that this node reaches over TCP, but not over UDP.
     #[prost(string, repeated, tag = "44")]
     pub port_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The remedy if this node has no quorum because it refuses old copies. Otherwise empty.
+    #[prost(string, tag = "45")]
+    pub old_copy_warning: ::prost::alloc::string::String,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

@@ -46,6 +46,9 @@ impl ClusterStatus {
         let mut warnings: Vec<_> = reloads.chain(details.expiry_warnings.clone()).collect();
         warnings.extend(server_lines::warnings(details));
         warnings.extend(details.port_warnings.clone());
+        if !details.old_copy_warning.is_empty() {
+            warnings.push(details.old_copy_warning.clone());
+        }
         if !details.checkpoint_error.is_empty() {
             warnings.push(details.checkpoint_error.clone());
         }

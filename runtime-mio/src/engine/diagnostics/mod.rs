@@ -4,6 +4,7 @@
 //! as busy until the result is there, and the client repeats the request.
 
 pub(crate) mod gate;
+mod old_copy_monitor;
 mod ports;
 mod udp_monitor;
 
@@ -13,6 +14,7 @@ use crate::engine::replica::AnyReplica;
 use crate::net::ResolveFn;
 use crate::tls::node_connector;
 use gate::MembershipChangeGate;
+use old_copy_monitor::OldCopyMonitor;
 use ports::{ElectionPort, PortProbe, ProbeFailure};
 use std::io::{self, Write};
 use std::net::UdpSocket;
@@ -23,7 +25,7 @@ use std::thread;
 use udp_monitor::UdpMonitor;
 use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget};
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
-use zabkeeper_core::zab::{Addresses, ChangeRequest, ChangeStep, TargetRole, Vote};
+use zabkeeper_core::zab::{Addresses, ChangeRequest, ChangeStep, Node, TargetRole, Vote};
 
 /// Maximum number of probes that run, or whose results wait for their clients.
 const MAX_PROBES: usize = 64;
@@ -41,6 +43,7 @@ pub(crate) struct Diagnostics {
     /// Present while this node leads, and a change is running.
     change_gate: Option<MembershipChangeGate>,
     pub(super) udp_monitor: UdpMonitor,
+    pub(super) old_copy_monitor: OldCopyMonitor,
 }
 
 struct ProbeTask {
@@ -69,6 +72,7 @@ impl Diagnostics {
             probes: Vec::new(),
             change_gate: None,
             udp_monitor: UdpMonitor::default(),
+            old_copy_monitor: OldCopyMonitor::default(),
         }
     }
 
@@ -99,6 +103,22 @@ impl Diagnostics {
     pub(super) fn drive_udp_monitor(&mut self, replica: &dyn AnyReplica, now: Instant) {
         if self.udp_monitor.poll(replica.node().is_serving(), now) {
             self.udp_monitor.start(self.port_probe(replica), &self.shared.published);
+        }
+    }
+
+    pub(super) fn check_boot_tokens(&mut self, node: &Node, vote: &Vote, now: Instant) {
+        // A node that runs from `zoo.cfg` asks the other servers, and has advice of its own.
+        if let Some(recorded) = node.ensemble().boot_token_of(vote.from)
+            && !self.shared.published.runs_from_zoo_cfg()
+        {
+            let is_outdated = !vote.lives.is_consistent_with(recorded);
+            self.old_copy_monitor.on_vote(vote.from, is_outdated, now);
+        }
+    }
+
+    pub(super) fn drive_old_copy_monitor(&mut self, node: &Node, now: Instant) {
+        if !self.old_copy_monitor.is_idle() {
+            self.old_copy_monitor.poll(node.ensemble(), &node.outdated_members(), now);
         }
     }
 

@@ -57,6 +57,7 @@ impl<R: AnyReplica> PortHandler<R> for ElectionHandler {
     fn begin_iteration(&mut self, cx: &mut Context<R>) {
         cx.diagnostics.drive_change_probes(&mut cx.replica, cx.now.at);
         cx.diagnostics.drive_udp_monitor(&cx.replica, cx.now.at);
+        cx.diagnostics.drive_old_copy_monitor(cx.replica.node(), cx.now.at);
         self.datagram_budget = MAX_DATAGRAMS_PER_ITERATION;
     }
 
@@ -86,6 +87,7 @@ impl<R: AnyReplica> PortHandler<R> for ElectionHandler {
                 if cx.diagnostics.intercept_vote(&vote) {
                     return true;
                 }
+                cx.diagnostics.check_boot_tokens(cx.replica.node(), &vote, cx.now.at);
                 self.current_sender = Some(source);
                 cx.pending_events.push_back(Event::Notified(vote));
             }

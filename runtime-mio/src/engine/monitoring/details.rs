@@ -14,6 +14,7 @@ pub(crate) fn status_details<A: Application>(cx: &AppContext<A>) -> StatusDetail
     details.checkpoint_error = describe_save_error(cx).unwrap_or_default();
     details.response_digests = cx.replica.app().response_digests(cx.replica.applied_revision());
     details.port_warnings.clone_from(&cx.diagnostics.udp_monitor.warnings);
+    details.old_copy_warning = cx.diagnostics.old_copy_monitor.warning.clone().unwrap_or_default();
     let space = cx.free_space.get();
     let storage = details.storage.insert(StorageStatus::default());
     storage.keys = cx.replica.app().element_count() as u64;
