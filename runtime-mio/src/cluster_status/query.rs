@@ -26,6 +26,8 @@ const SHARED_ADDRESS_RETRY_PAUSE: Duration = Duration::from_millis(20);
 const MAX_DISCOVERY_ROUNDS: usize = 3;
 /// The error for an address at which a node of another ensemble replies.
 const FOREIGN_NODE_ERROR: &str = "a node of another ensemble answers there";
+/// The error for a server that says what it waits for. It may have data, and need not be added.
+const WAITING_ERROR: &str = "it waits before it starts";
 
 impl ClusterStatus {
     /// Queries every endpoint, and every node that the replies name.
@@ -124,8 +126,10 @@ impl NodeDiscovery<'_> {
                         && let Some(reason) = ask_waiting_node(connector, &addr, timeout)
                     {
                         self.waiting.insert(addr.clone(), reason);
+                        Err(WAITING_ERROR.to_owned())
+                    } else {
+                        Err(summarize_error(&error))
                     }
-                    Err(summarize_error(&error))
                 }
                 Err(_) => Err("asking it failed; this is a bug".to_owned()),
             };

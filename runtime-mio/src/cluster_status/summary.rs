@@ -15,7 +15,7 @@ pub struct ClusterStatus {
     pub(super) details: BTreeMap<Incarnation, StatusDetails>,
     /// True if a node runs, but disagrees with this client about TLS or credentials.
     pub(super) has_denial: bool,
-    /// What nodes without data wait for, by their addresses.
+    /// What servers wait for before their nodes start, by their addresses.
     pub(super) waiting: BTreeMap<String, String>,
 }
 
@@ -42,7 +42,7 @@ impl ClusterStatus {
         Self { reports, missing_members: missing, details, has_denial: false, waiting }
     }
 
-    /// What the node at this address waits for, if it runs from `zoo.cfg` and has no data.
+    /// What the node at this address waits for, if it runs from `zoo.cfg` and has not started.
     pub fn waiting_reason(&self, addr: &str) -> Option<&str> {
         self.waiting.get(addr).map(String::as_str)
     }
@@ -72,6 +72,10 @@ impl ClusterStatus {
                 return "no node showed its status; check the certificate or token in the \
                         directory that --tls or ZABKEEPER_TLS must name";
             }
+            if !self.waiting.is_empty() {
+                return "some servers wait before they start, and no other node replied; if others \
+                        are running, name one with --endpoints";
+            }
             return "no node replied; if other nodes are running, name one with --endpoints";
         }
         if self.lost_data_warning().is_some() {
@@ -85,6 +89,9 @@ impl ClusterStatus {
         if issues.any(|it| matches!(it, HealthIssue::Forming { .. })) {
             "the ensemble has not formed yet; the first time, all its nodes must be present: \
              start those that are missing, or correct their addresses"
+        } else if !self.waiting.is_empty() {
+            "no node leads, and some servers wait before they start; start any that are down, and \
+             see the warnings in `zabkeeper status`"
         } else if self.statuses().any(|status| self.has_all_voters_of(status)) {
             "no node leads with a majority behind it, although all voters run; see their warnings \
              in `zabkeeper status`, and their logs"

@@ -269,3 +269,30 @@ fn log_explains_a_missing_first_server_and_a_deleted_fence() {
     first.spawn();
     first.node.wait_for_log(&["fence in version-2 is missing", "To begin empty"]);
 }
+
+#[test]
+#[ignore = "needs time"]
+fn status_says_on_every_machine_what_a_restored_server_waits_for() {
+    let mut machines = machines::<3>();
+    start_first(&mut machines, 3);
+    run_all(&mut machines, 3);
+    let backup = machines[0].node.path("nightly.zkb").display().to_string();
+    machines[0].succeed(&["backup", &backup, "--config"]);
+    erase(&mut machines[2]);
+    machines[2].succeed(&["restore", &backup, "--config"]);
+    assert_all_have(&machines[..2], "a");
+    machines[2].spawn();
+    let prefix = format!("{}: ", machines[2].node.endpoint);
+    for machine in &machines {
+        wait_until("the status has the remedy", || {
+            let status = machine.run(&["status", "--config"]).stdout;
+            status.lines().any(|line| line.starts_with(&prefix) && line.contains("`mv "))
+        });
+        let status = machine.succeed(&["status", "--config"]);
+        assert!(!status.contains("waits to be added"), "{status}");
+    }
+
+    let alone = machines[2].node.run(&["status"]);
+    assert_eq!(alone.exit_code, 3);
+    assert!(alone.stderr.contains("some servers wait"), "{alone:#?}");
+}
