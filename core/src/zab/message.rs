@@ -87,7 +87,7 @@ pub struct Vote {
     /// may report an empty history.
     pub own: Candidate,
     /// True if the sender asks not to be elected for a while, because no quorum joined it after an
-    /// earlier election.
+    /// earlier election, or because it lacks an entry that a leader needs.
     pub abstains: bool,
     /// True if the sender and the voters that it has heard from in this round form a majority.
     pub hears: bool,

@@ -60,7 +60,8 @@ pub(crate) struct NodeState {
     pub(crate) rejections: Rejections,
     /// The version of the newest membership that a probed node has reported as committed.
     pub(crate) probed_membership_version: Txid,
-    /// This node elects no candidate whose log ends before this entry.
+    /// This node elects no candidate whose log ends before this entry, and abstains while its own
+    /// log does.
     pub(crate) required_txid: Txid,
     /// The highest epoch that another voter is known to have promised. If this node is elected, it
     /// must claim a higher epoch.

@@ -36,8 +36,7 @@ impl Context<'_> {
             round,
             candidate,
             own: state.own_candidate,
-            abstains: state.backoff.is_abstaining(self.now.at)
-                || !state.ensemble.is_voter(state.node()),
+            abstains: self.abstains() || !state.ensemble.is_voter(state.node()),
             hears: false,
             membership: state.ensemble.committed().version(),
             lives: BootTokens {
@@ -50,6 +49,13 @@ impl Context<'_> {
             },
             stamp,
         }
+    }
+
+    /// True if this node asks not to be elected. Without the required entry, it would ignore its
+    /// victory, so it must not outrank a longer log whose node abstains for another reason.
+    pub(crate) fn abstains(&self) -> bool {
+        self.state.backoff.is_abstaining(self.now.at)
+            || self.state.durable_txid < self.state.required_txid
     }
 
     /// Returns true if the rate limit allows another answer to the member `to` now, and counts this

@@ -362,11 +362,7 @@ impl Looking {
                 candidate,
             }
         };
-        let own_rank = rank(
-            own_candidate(state),
-            state.backoff.is_abstaining(cx.now.at),
-            self.sees_majority(state),
-        );
+        let own_rank = rank(own_candidate(state), cx.abstains(), self.sees_majority(state));
         let others = self.round_votes.values().filter(|received| received.is_electable);
         let others = others.map(|received| {
             rank(received.sender_candidate, received.abstains, received.sees_majority)

@@ -116,3 +116,16 @@ proptest! {
         prop_assert_eq!(a == b, (a <= b) && (b <= a));
     }
 }
+
+#[test]
+fn node_abstains_only_while_it_lacks_the_required_entry() {
+    for (required, expected) in [(LOG_END, (5, false)), (LOG_END + 1, (1, true))] {
+        let mut election = Election::with(5, |state| state.required_txid = txid(required));
+        election.receive_with(1, 1, |vote| {
+            vote.own.txid = txid(LOG_END + 1);
+            vote.abstains = true;
+        });
+        let vote = election.take_votes().pop().unwrap();
+        assert_eq!((vote.candidate.node.get(), vote.abstains), expected);
+    }
+}
