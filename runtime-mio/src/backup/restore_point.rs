@@ -14,7 +14,7 @@ const MAX_EPOCHS: usize = 32;
 pub(crate) struct RestorePoint {
     /// The new ensemble.
     pub(crate) cluster: u64,
-    /// Comes from the clock, so it exceeds the revisions of all earlier ensembles.
+    /// Comes from the clock, so no decision may rest on it. Release 0.7.0 needs the field.
     pub(crate) first_revision: u64,
     /// The ensemble from which the data comes, if any, and how far that had come.
     pub(crate) source_cluster: Option<u64>,
@@ -36,6 +36,11 @@ pub(crate) struct EpochSummary {
 }
 
 impl RestorePoint {
+    /// True after `restore`, and false after `recover`.
+    pub(crate) const fn is_from_backup(&self) -> bool {
+        self.source_log.is_empty()
+    }
+
     /// True if the log of the source shows that it lacks some of these entries.
     pub(crate) fn source_lacks(&self, entries: EpochSummary) -> bool {
         let Some(source) = self.source_log.iter().find(|source| source.epoch == entries.epoch)

@@ -8,7 +8,7 @@ use super::report::{ServerLine, ServerList, Stage, server_name};
 use super::standing::StoredMember;
 use super::survey::{Answer, Survey};
 use super::target::differing_lines;
-use super::verdict::{Holders, Obstacle};
+use super::verdict::{Holder, Holders, Obstacle};
 use std::path::{Path, PathBuf};
 use zabkeeper_core::types::{ClusterId, Incarnation, NodeId};
 use zabkeeper_core::zab::{Member, MemberKind, Membership, Status};
@@ -246,7 +246,9 @@ pub(super) fn describe_lost_quorum(
         };
         if survey.answers.values().any(has_directory) {
             misplaced.push(node);
-        } else if survey.empty_server(member.server_id(), &place).is_some() {
+        } else if survey.empty_server(member.server_id(), &place).is_some()
+            || is_being_replaced(member, survey)
+        {
             empty.push(node);
         } else if line.is_none() && !is_released(member) {
             unlisted.push(node);
@@ -300,11 +302,12 @@ fn find_outdated_voters(
     let holders = || survey.answers.values().filter(|answer| log_of(answer).is_some());
     let committed = survey.answers.values().filter_map(log_of).map(|log| log.committed).max();
     let (mut outdated, mut behind, mut empty_count) = (Vec::new(), Vec::new(), 0);
+    let mut has_candidate = false;
     for (node, member) in members.members().iter().filter(|(node, _)| members.is_voter(**node)) {
         let answer = survey.of_member(member).or_else(|| survey.at_line(servers.line_of(member)?));
         let Some(log) = answer.and_then(log_of) else {
-            empty_count +=
-                usize::from(answer.is_some_and(|answer| answer.report.stage == Stage::Joining));
+            let is_empty = answer.is_some_and(|answer| answer.report.stage == Stage::Joining);
+            empty_count += usize::from(is_empty || is_being_replaced(member, survey));
             continue;
         };
         let is_refused =
@@ -316,10 +319,21 @@ fn find_outdated_voters(
         }
         if is_behind {
             behind.push(*node);
+        } else {
+            has_candidate = true;
         }
     }
-    // Then only an observer has all committed entries.
-    if behind.len() + empty_count == members.voters().count() { behind } else { outdated }
+    // Without old copies, each quorum has all committed entries. Here, only a learner has them.
+    let is_reset = members.is_quorum(|node| behind.contains(&node))
+        || behind.len() + empty_count == members.voters().count();
+    if is_reset && !has_candidate { behind } else { outdated }
+}
+
+/// True if the member has given its name to a new directory, whose server answers.
+fn is_being_replaced(member: &Member, survey: &Survey) -> bool {
+    let has_name =
+        |answer: &Answer| member.addresses.contains(&server_name(answer.report.servers.own_id));
+    is_released(member) && survey.answers.values().any(has_name)
 }
 
 /// Only the server with the newest data, which may be a copy, prints the command.
@@ -398,6 +412,26 @@ pub(crate) fn describe_replacement(id: u32, paths: &ServerPaths) -> String {
         "{name} has the newest data: `recover` or `restore` has replaced this server's ensemble. \
          This server may have writes that the new one lacks. To join without them, stop this node, \
          run {}, and start it again. To undo the replacement, do that on {name} instead",
+        paths.move_command()
+    )
+}
+
+/// Why a restored node does not serve alone.
+pub(crate) fn describe_suspension(
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+    paths: &ServerPaths,
+) -> String {
+    let count = servers.voters().count();
+    let cause = list_ensembles(own, servers, survey)
+        .unwrap_or_else(|| "another ensemble may run on the listed servers".to_owned());
+    format!(
+        "{cause}. So this server's restored data stays unused until {} of the {count} voters run in \
+         its ensemble. To join the other ensemble, stop this node, run {}, and start it again. To \
+         replace that ensemble and give up its writes, stop all its servers, and start them without \
+         their data",
+        count / 2 + 1,
         paths.move_command()
     )
 }
@@ -535,12 +569,53 @@ pub(crate) fn describe_obstacle(
     }
 }
 
+/// A further sentence, if a listed server has another host for this one.
+pub(crate) fn describe_other_host(servers: &ServerList, survey: &Survey) -> Option<String> {
+    let own = servers.own_line()?.host.as_ref()?;
+    servers.others().find_map(|(id, line)| {
+        let host =
+            survey.at_line(line)?.report.servers.lines.get(&servers.own_id)?.host.as_ref()?;
+        (host != own).then(|| {
+            format!(
+                ". This server has started as {own}, but {} lists it as {host}. Make the lines \
+                 equal, and restart this node",
+                server_name(id)
+            )
+        })
+    })
+}
+
+/// What to do with a running node whose listed voters have moved on to another ensemble.
+pub(super) fn describe_minority(
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+    paths: &ServerPaths,
+) -> Option<String> {
+    let others = Holders::find(own, servers, survey).other_ensembles.into_iter();
+    servers.is_majority(others.filter(Holder::is_serving).map(|holder| holder.id)).then(|| {
+        format!(
+            "a majority of the listed voters serves another ensemble. To join it without this \
+             server's data, stop this node, run {}, and start it again",
+            paths.move_command()
+        )
+    })
+}
+
 /// `None` unless a listed voter has the data of another ensemble.
 pub(super) fn describe_other_ensembles(
     own: &Inventory,
     servers: &ServerList,
     survey: &Survey,
 ) -> Option<String> {
+    Some(format!(
+        "{}. Data with writes stays as it is. Correct the lines, give each server its own directory \
+         back, or stop the servers whose data you do not need, and start them without it",
+        list_ensembles(own, servers, survey)?
+    ))
+}
+
+fn list_ensembles(own: &Inventory, servers: &ServerList, survey: &Survey) -> Option<String> {
     let mut texts = Vec::new();
     for holder in Holders::find(own, servers, survey).other_ensembles {
         texts.push(format!("{} has {}", server_name(holder.id), describe_data(&holder.inventory)));
@@ -548,9 +623,7 @@ pub(super) fn describe_other_ensembles(
     (!texts.is_empty()).then(|| {
         format!(
             "the listed servers have the data of different ensembles, or copies with different \
-             writes: this one has {}, and {}. \
-             Data with writes stays as it is. Correct the lines, give each server its own directory \
-             back, or stop the servers whose data you do not need, and start them without it",
+             writes: this one has {}, and {}",
             describe_data(own),
             texts.join(", and ")
         )

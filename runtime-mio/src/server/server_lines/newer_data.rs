@@ -1,6 +1,7 @@
 //! Keeps an ensemble from starting to serve without the writes of a listed server that answers.
 
 use super::inventory::{LogSummary, to_txid};
+use super::poller::PollResults;
 use super::report::{Report, ServerList};
 use super::survey::{Answer, Survey};
 use super::verdict::lists_server;
@@ -15,10 +16,19 @@ pub(crate) struct ListedLog<'a> {
     pub(crate) answer: &'a Answer,
 }
 
+impl ListedLog<'_> {
+    /// True if this server shows that its ensemble has not been shut down. Operators often forget
+    /// to stop an observer, so that counts only while it serves.
+    fn is_up(&self) -> bool {
+        self.answer.status.role.is_serving() || (self.log.is_voter && self.answer.report.has_served)
+    }
+}
+
 /// The answers of the listed servers, compared with the node's own log.
 pub(crate) struct ListedLogs<'a> {
     own: LogSummary,
     own_restore: Option<RestorePoint>,
+    has_served: bool,
     is_complete: bool,
     pub(crate) same_ensemble: Vec<ListedLog<'a>>,
     /// Only servers that list this one, so that a wrong host in a line stops nobody.
@@ -26,12 +36,8 @@ pub(crate) struct ListedLogs<'a> {
 }
 
 impl<'a> ListedLogs<'a> {
-    pub(crate) fn find(
-        own: LogSummary,
-        own_restore: Option<RestorePoint>,
-        servers: &ServerList,
-        survey: &'a Survey,
-    ) -> Self {
+    pub(crate) fn find(own: LogSummary, report: Report, survey: &'a Survey) -> Self {
+        let servers = &report.servers;
         let (mut same_ensemble, mut other_ensembles) = (Vec::new(), Vec::new());
         for (id, line) in servers.others() {
             let Some(answer) = survey.at_line(line) else { continue };
@@ -45,7 +51,14 @@ impl<'a> ListedLogs<'a> {
                 other_ensembles.push(ListedLog { id, log, answer });
             }
         }
-        Self { own, own_restore, is_complete: survey.is_complete, same_ensemble, other_ensembles }
+        Self {
+            own,
+            own_restore: report.restore,
+            has_served: own.is_voter && report.has_served,
+            is_complete: survey.is_complete,
+            same_ensemble,
+            other_ensembles,
+        }
     }
 
     /// Adds these answers to what the member `node` requires of a new leader.
@@ -72,20 +85,40 @@ impl<'a> ListedLogs<'a> {
         others.chain([self.own]).all(|log| to_txid(log.last) < txid)
     }
 
+    /// `recover` always replaces its source. A backup does only if that is down, since somebody
+    /// may have restored it in order to repair one server.
+    pub(crate) fn gives_way_to(&self, point: &RestorePoint) -> bool {
+        point.source_cluster == Some(self.own.cluster) && !(point.is_from_backup() && self.is_up())
+    }
+
+    fn is_up(&self) -> bool {
+        self.has_served || self.same_ensemble.iter().any(ListedLog::is_up)
+    }
+
     /// A server of the ensemble with which an operator has replaced that of this node.
     pub(crate) fn successor(&self) -> Option<&ListedLog<'a>> {
         let successors = self.other_ensembles.iter().filter(|server| {
-            replaces(server.answer.report.restore.as_ref(), &self.own, self.own_restore.as_ref())
+            let report = &server.answer.report;
+            // A learner does not know whether its voter has been suspended.
+            let has_taken_over = report.is_restore_active && server.log.is_voter;
+            report.restore.as_ref().is_some_and(|point| {
+                self.gives_way_to(point) && (has_taken_over || !point.is_from_backup())
+            })
         });
         successors.max_by_key(|server| (server.answer.report.is_restore_active, server.log.last))
+    }
+
+    /// The restore point in the `report` of a successor, if that has run, and no outstanding answer
+    /// can overrule it.
+    pub(crate) fn final_restore<'r>(&self, report: &'r Report) -> Option<&'r RestorePoint> {
+        let point = report.restore.as_ref().filter(|_| report.is_restore_active)?;
+        (self.is_complete || !point.is_from_backup()).then_some(point)
     }
 
     /// True if the successor with this `report` runs, and its source was neither behind this node
     /// nor on the other side of a split.
     pub(crate) fn may_join(&self, report: &Report) -> bool {
-        let Some(restore) = report.restore.as_ref().filter(|_| report.is_restore_active) else {
-            return false;
-        };
+        let Some(restore) = self.final_restore(report) else { return false };
         let [epoch, last_counter] = self.own.last;
         let last_entries =
             EpochSummary { epoch, last_counter, first_digest: self.own.epoch_digest };
@@ -98,38 +131,55 @@ impl<'a> ListedLogs<'a> {
 
     /// True if other ensembles answer, and all will give way. Nodes of release 0.6.0 do not.
     pub(crate) fn prevails(&self) -> bool {
-        let gives_way = |ListedLog { log, answer, .. }: &ListedLog<'_>| {
-            answer.report.log.is_some()
-                && replaces(self.own_restore.as_ref(), log, answer.report.restore.as_ref())
+        let Some(point) = &self.own_restore else { return false };
+        let gives_way = |server: &ListedLog<'_>| {
+            server.answer.report.log.is_some()
+                && point.source_cluster == Some(server.log.cluster)
+                && !(point.is_from_backup() && server.is_up())
         };
         !self.other_ensembles.is_empty() && self.other_ensembles.iter().all(gives_way)
     }
 
-    /// True if a listed voter serves another ensemble with writes, and nobody serves this one.
+    /// True if a listed voter serves another ensemble with writes, and this one is down. A majority
+    /// of the listed voters waits only for an ensemble that an operator has restored.
     pub(crate) fn has_serving_rival(&self, servers: &ServerList) -> bool {
-        let is_serving = |server: &ListedLog<'_>| server.answer.status.role.is_serving();
-        let is_rival = |server: &ListedLog<'_>| {
-            let has_writes = server.answer.inventory().is_some_and(|data| data.has_writes);
-            is_serving(server) && has_writes && servers.voter(server.id).is_some()
+        let ids = self.same_ensemble.iter().map(|server| server.id);
+        let has_majority = servers.is_majority(ids.chain([servers.own_id]));
+        let is_rival = |ListedLog { id, log, answer }: &ListedLog<'_>| {
+            let serves = answer.status.role.is_serving() && !answer.report.awaits_majority;
+            let has_writes = answer.inventory().is_some_and(|data| data.has_writes);
+            let is_restored = log.is_voter && answer.report.restore.is_some();
+            serves && has_writes && servers.voter(*id).is_some() && (is_restored || !has_majority)
         };
-        self.other_ensembles.iter().any(is_rival) && !self.same_ensemble.iter().any(is_serving)
+        !self.is_up() && self.other_ensembles.iter().any(is_rival)
     }
 }
 
-/// A restored ensemble replaces its source, and any older one. Two ensembles from the same source
-/// are a mistake, which only the operator can resolve.
-fn replaces(
-    new: Option<&RestorePoint>,
-    old: &LogSummary,
-    old_restore: Option<&RestorePoint>,
+/// True if the sole voter of a restored ensemble must serve no client until a majority of its listed
+/// voters has joined it. `has_run` is false until it has first served alone.
+pub(crate) fn must_suspend(
+    point: &RestorePoint,
+    has_run: bool,
+    servers: &ServerList,
+    results: &PollResults,
 ) -> bool {
-    match (new, old_restore) {
-        (None, _) => false,
-        (Some(new), _) if new.source_cluster == Some(old.cluster) => true,
-        (Some(new), Some(old)) => {
-            new.source_cluster != old.source_cluster && new.first_revision > old.first_revision
+    // The steps of a restore stop all servers, so a new backup beside a running one is a mistake.
+    let is_new_backup = point.is_from_backup() && !has_run;
+    let yields_to_source = point.is_from_backup() || !has_run;
+    let objects = |cluster: u64, serves: bool| {
+        (is_new_backup && cluster != point.cluster)
+            || (yields_to_source && serves && point.source_cluster == Some(cluster))
+    };
+    let lines = servers.other_voters();
+    lines.filter_map(|(_, line)| results.get(&line.request_addr())).any(|result| {
+        match (&result.answer, result.probe_replies.first()) {
+            (Some(answer), _) if answer.inventory().is_some_and(|data| !data.has_writes) => false,
+            (Some(answer), _) => answer
+                .log()
+                .is_some_and(|log| objects(log.cluster, answer.status.role.is_serving())),
+            // A member refuses a new address, but that shows that it runs.
+            (None, Some(reply)) => reply.cluster.is_some_and(|id| objects(id.get(), reply.serving)),
+            (None, None) => is_new_backup && result.is_unlisted,
         }
-        // A node that has not received the log yet does not know the age of its ensemble.
-        (Some(new), None) => (1..new.first_revision).contains(&old.revision),
-    }
+    })
 }

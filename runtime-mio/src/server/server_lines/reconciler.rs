@@ -4,13 +4,14 @@
 //! plans and reports, but only the leader makes the changes.
 
 use super::advice::{
-    ServerPaths, describe_differences, describe_lost_quorum, describe_missing_majority,
-    describe_missing_writes, describe_other_ensembles, describe_reset_ensemble,
+    ServerPaths, describe_differences, describe_lost_quorum, describe_minority,
+    describe_missing_majority, describe_missing_writes, describe_other_ensembles,
+    describe_reset_ensemble,
 };
 use super::effect::Effect;
 use super::inventory::{Inventory, LogSummary, NodeState};
 use super::native_ports::NativePorts;
-use super::newer_data::ListedLogs;
+use super::newer_data::{ListedLogs, must_suspend};
 use super::planner::{Change, Planner, is_planned_change};
 use super::poller::{MIN_POLL_INTERVAL, PollResult, PollResults};
 use super::readiness::{is_becoming_voter, is_superseded, may_rejoin};
@@ -128,7 +129,7 @@ impl Reconciler {
                 addresses = &addresses & &self.servers.addresses();
             }
             survey.is_complete &= addresses.iter().all(|addr| results.get(addr).is_some());
-            self.reconcile(node, &survey);
+            self.reconcile(node, &survey, results);
         } else {
             self.due_since.clear();
             self.publish(status, Vec::new());
@@ -147,7 +148,7 @@ impl Reconciler {
         let (survey, restart) = (results.survey(), Action::Exit { must_restart: true });
         let has_answers = survey.is_complete && !results.0.is_empty();
         if self.has_stepped_back {
-            vec![Action::Effect(Effect::WriteFile(UNCONFIRMED_FILE, json!(null))), restart]
+            vec![restart]
         } else if self.servers.other_voters().next().is_none() {
             vec![Action::Exit { must_restart: false }]
         } else if !has_answers && survey.leader(None).is_none() {
@@ -189,10 +190,11 @@ impl Reconciler {
             inventory: self.inventory,
             log: self.log,
             outdated_members: self.outdated_members.clone(),
-            restore: self.start.restore.clone(),
+            has_served: self.has_served,
             is_restore_active: !self.start.awaits_majority,
             ..Report::new(&self.servers, Stage::Member)
         }
+        .with_restore(self.start.restore.as_ref(), self.start.awaits_majority)
     }
 
     fn observe(&mut self, status: &Status) {
@@ -268,12 +270,22 @@ impl Reconciler {
     }
 
     /// Returns a warning if only a silent server has the entries that a leader needs.
-    fn compare_data(&mut self, node: NodeId, survey: &Survey) -> Option<String> {
-        let logs = ListedLogs::find(self.log?, self.start.restore.clone(), &self.servers, survey);
-        let is_replaced =
-            logs.successor().is_some_and(|server| server.answer.report.is_restore_active);
-        let has_rival = !logs.prevails() && must_step_back(&self.inventory?, &self.servers, survey);
-        if !self.has_stepped_back && (is_replaced || has_rival) {
+    fn compare_data(
+        &mut self,
+        node: NodeId,
+        survey: &Survey,
+        results: &PollResults,
+    ) -> Option<String> {
+        let (own, report) = (self.inventory?, self.report(Vec::new()));
+        let restore = report.restore.as_ref().filter(|_| own.is_sole_voter());
+        let is_suspended =
+            restore.is_some_and(|point| must_suspend(point, true, &self.servers, results));
+        let logs = ListedLogs::find(self.log?, report, survey);
+        let is_replaced = logs
+            .successor()
+            .is_some_and(|server| logs.final_restore(&server.answer.report).is_some());
+        let has_rival = !logs.prevails() && must_step_back(&own, &self.servers, survey);
+        if !self.has_stepped_back && (is_suspended || is_replaced || has_rival) {
             self.step_back(node);
         }
         if self.has_served {
@@ -294,12 +306,15 @@ impl Reconciler {
         let text = "a listed server has the data of another ensemble, so this node stops serving, \
                     and starts again to compare the two";
         self.emit(Effect::Log(Level::Warn, format!("{node}: {text}")));
-        (self.has_stepped_back, self.start.awaits_majority) = (true, true);
+        self.has_stepped_back = true;
+        self.start.awaits_majority = true;
         self.emit(Effect::AwaitMajority(true));
+        self.emit(Effect::Publish(self.report(Vec::new()).into()));
+        self.emit(Effect::WriteFile(UNCONFIRMED_FILE, json!(null)));
         self.actions.push(Action::Exit { must_restart: true });
     }
 
-    fn reconcile(&mut self, node: &NodeState, survey: &Survey) {
+    fn reconcile(&mut self, node: &NodeState, survey: &Survey, results: &PollResults) {
         let status = &node.status;
         let members = &status.membership;
         let located = survey.locate(status, &self.servers);
@@ -313,8 +328,9 @@ impl Reconciler {
                 self.actions.push(Action::Redirect(newer));
             }
             warnings.extend(describe_other_ensembles(own, &self.servers, survey));
+            warnings.extend(describe_minority(own, &self.servers, survey, &self.paths));
         }
-        warnings.extend(self.compare_data(status.node, survey));
+        warnings.extend(self.compare_data(status.node, survey, results));
         if self.has_stepped_back {
             return;
         }

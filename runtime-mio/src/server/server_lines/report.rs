@@ -122,6 +122,11 @@ impl ServerList {
         self.lines.values().filter(|line| !line.is_observer)
     }
 
+    /// True if the servers with these numbers include a majority of the voters.
+    pub(crate) fn is_majority(&self, ids: impl Iterator<Item = u32>) -> bool {
+        2 * ids.filter(|id| self.voter(*id).is_some()).count() > self.voters().count()
+    }
+
     /// The election, quorum and native addresses of all lines.
     pub(crate) fn addresses(&self) -> BTreeSet<String> {
         let addresses = |line: &ServerLine| {
@@ -248,11 +253,19 @@ pub(crate) struct Report {
     /// The members whose votes the node ignores, because their directories are old copies.
     #[serde(default)]
     pub(crate) outdated_members: Vec<u32>,
+    /// `None` while the node awaits a majority, so that no server of any release gives way to it.
     #[serde(default)]
     pub(crate) restore: Option<RestorePoint>,
     /// True if the restored ensemble has run with the node's lines.
     #[serde(default)]
     pub(crate) is_restore_active: bool,
+    /// The ensemble from which a restored node has its data, while it awaits a majority. Release
+    /// 0.7.0 lacks this field, and the following one.
+    #[serde(default)]
+    pub(crate) suspended_source: Option<u64>,
+    /// True if the node has had a leader since its process began.
+    #[serde(default)]
+    pub(crate) has_served: bool,
 }
 
 /// The origin in the JSON of a node's report.
@@ -263,6 +276,15 @@ pub fn origin_in(report: &str) -> Option<String> {
 impl Report {
     pub(crate) fn new(servers: &ServerList, stage: Stage) -> Self {
         Self { servers: servers.clone(), stage, follows_lines: true, ..Self::default() }
+    }
+
+    pub(crate) fn with_restore(mut self, point: Option<&RestorePoint>, is_suspended: bool) -> Self {
+        if is_suspended {
+            self.suspended_source = point.and_then(|point| point.source_cluster);
+        } else {
+            self.restore = point.cloned();
+        }
+        self
     }
 
     pub(crate) fn publish(&self, published: &Published) {

@@ -36,7 +36,7 @@ pub(super) struct Holder<'a> {
 }
 
 impl Holder<'_> {
-    fn is_serving(&self) -> bool {
+    pub(super) fn is_serving(&self) -> bool {
         self.answer.status.role.is_serving()
     }
 
@@ -80,7 +80,9 @@ impl Holder<'_> {
     /// several voters may only be lagging, so another ensemble without writes does not displace it.
     fn displaces_unused(&self, own: &Inventory) -> bool {
         let is_alone = own.is_sole_voter() || own.standing == Standing::Copy;
-        self.inventory.has_writes || is_alone && self.is_serving()
+        // The writes in a backup of the own ensemble show that this directory is only lagging.
+        let is_own_backup = self.answer.report.suspended_source == Some(own.cluster);
+        (self.inventory.has_writes && !is_own_backup) || (is_alone && self.is_serving())
     }
 
     /// True if this holder of another ensemble's data keeps the directory `own` from running.

@@ -1,5 +1,6 @@
 //! Nodes that run from `zoo.cfg`, with files that ZooKeeper has written.
 
+mod backups;
 mod budgets;
 mod check;
 mod closed;

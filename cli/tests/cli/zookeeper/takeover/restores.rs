@@ -16,7 +16,7 @@ fn shell(machine: &Machine, script: &str) {
 }
 
 /// Runs the command in `text` that has this beginning.
-fn run_printed(machine: &Machine, text: &str, start: &str) {
+pub(super) fn run_printed(machine: &Machine, text: &str, start: &str) {
     let command = text.split('`').find(|part| part.starts_with(start)).expect(text);
     match command.strip_prefix("zabkeeper ") {
         Some(arguments) => shell(machine, &format!("'{BUILT}' {arguments}")),
@@ -24,7 +24,7 @@ fn run_printed(machine: &Machine, text: &str, start: &str) {
     }
 }
 
-fn three_servers() -> [Machine; 3] {
+pub(super) fn three_servers() -> [Machine; 3] {
     let mut machines = machines();
     start_first(&mut machines, 3);
     run_all(&mut machines, 3);
@@ -70,10 +70,7 @@ fn two_reset_machines_wait_for_the_intact_one_whose_command_keeps_all_writes() {
     assert_all_have(&machines, "later");
 }
 
-#[test]
-#[ignore = "needs time"]
-fn remedy_for_reset_machines_works_with_tls_and_keeps_the_roles() {
-    let certs = Certificates::new();
+pub(super) fn three_servers_with_roles(certs: &Certificates) -> [Machine; 3] {
     let [ca, cert, key] =
         ["node/ca.crt", "node/node.crt", "node/node.key"].map(|name| certs.path(name));
     let mut machines = machines();
@@ -85,6 +82,14 @@ fn remedy_for_reset_machines_works_with_tls_and_keeps_the_roles() {
     run_all(&mut machines, 3);
     machines[0].node.succeed(&["role", "add", "reader", "read:/shared"]);
     machines[0].node.succeed(&["access", "on"]);
+    machines
+}
+
+#[test]
+#[ignore = "needs time"]
+fn remedy_for_reset_machines_works_with_tls_and_keeps_the_roles() {
+    let certs = Certificates::new();
+    let mut machines = three_servers_with_roles(&certs);
     reset_two_machines(&mut machines);
 
     let log = machines[0].node.log();
@@ -146,7 +151,7 @@ fn split_servers() -> [Machine; 3] {
     machines
 }
 
-fn follow_advice_to_join(machine: &mut Machine) {
+pub(super) fn follow_advice_to_join(machine: &mut Machine) {
     machine.spawn();
     machine.node.wait_for_log(&["has the newest data", "has replaced"]);
     assert!(!has_set_aside(machine));

@@ -13,15 +13,15 @@ use crate::server::server_lines::stored::{
 use crate::server::server_lines::survey::Answer;
 use crate::server::takeover::own_host::OwnHost;
 use crate::server::takeover::startup::{DataDir, Startup};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_core::replica::LoadError;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{
-    BootToken, ClusterId, ConnId, EntryMeta, Epoch, Incarnation, NodeId, Now, Payload, Txid,
-    WriteId,
+    BootToken, ClusterId, ConnId, EntryMeta, Epoch, Incarnation, Micros, NodeId, Now, Payload,
+    Txid, WriteId,
 };
 use zabkeeper_core::zab::{
     EntryBody, EpochPromise, Identity, ItemChange, JoinInfo, JournalState, LogBase, Membership,
@@ -76,6 +76,9 @@ pub(super) struct Disk {
     pub(super) new_directory: Option<Incarnation>,
     /// Only the checks know this.
     pub(super) is_copy: bool,
+    /// True if the server has had evidence that its restored backup must not take over. Only the
+    /// checks know this.
+    pub(super) has_seen_production: bool,
 }
 
 impl Disk {
@@ -142,6 +145,8 @@ pub(super) struct NodeData {
     checkpoint_parts: Vec<ItemChange>,
     staged_items: Vec<SnapshotItem>,
     staged_parts: u64,
+    /// The process that has last opened the data.
+    pub(super) process: u64,
 }
 
 impl NodeData {
@@ -159,6 +164,7 @@ impl NodeData {
             checkpoint_parts: Vec::new(),
             staged_items: Vec::new(),
             staged_parts: 0,
+            process: 0,
         }
     }
 
@@ -297,6 +303,12 @@ pub(super) struct Process {
     pub(super) awaits_majority: bool,
     /// True if the last action has changed the disk.
     pub(super) has_written: bool,
+    /// The actions that wait for the disk, each with the tick at which it is complete.
+    pub(super) unflushed: VecDeque<(u32, Action)>,
+    /// For this many ticks, the process does nothing, and its input waits.
+    pub(super) paused_ticks: u32,
+    pub(super) required_txid: Txid,
+    pub(super) has_served: bool,
 }
 
 impl Process {
@@ -324,6 +336,12 @@ pub(super) struct Machine {
     pub(super) myid: u32,
     pub(super) host: String,
     pub(super) is_slow: bool,
+    pub(super) flush_ticks: u32,
+    /// Until this tick, the others know only its former IP address, so they refuse its requests for
+    /// their status, and cannot reach it.
+    pub(super) resolves_at: u32,
+    /// By how much its wall clock is ahead.
+    pub(super) clock_offset: Micros,
     /// True if its own line has `0.0.0.0`.
     pub(super) has_wildcard: bool,
     pub(super) file: Lines,
@@ -338,7 +356,7 @@ impl Machine {
     }
 
     pub(super) fn answer(&self) -> Option<Answer> {
-        let process = self.process.as_ref()?;
+        let process = self.process.as_ref().filter(|process| process.paused_ticks == 0)?;
         let mut status = match (&process.replica, &process.startup.inputs.identity) {
             (Some(replica), _) => replica.status(),
             _ if !process.is_listening => return None,
@@ -347,6 +365,8 @@ impl Machine {
         };
         status.membership = status.membership.without_boot_tokens();
         let has_moved = process.published.allowed_addresses.is_some();
-        Some(Answer { status, report: Report { has_moved, ..*process.report.clone()? } })
+        let awaits_majority = process.awaits_majority;
+        let report = Report { has_moved, awaits_majority, ..*process.report.clone()? };
+        Some(Answer { status, report })
     }
 }

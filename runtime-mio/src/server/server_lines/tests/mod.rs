@@ -1,4 +1,5 @@
 mod machine;
+mod majority;
 mod newer_data;
 mod planner;
 mod process;

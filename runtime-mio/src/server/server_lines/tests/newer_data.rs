@@ -1,11 +1,15 @@
-//! Decisions about a listed server on which `recover` has run.
+//! Decisions about a listed server on which `recover` or `restore` has run.
 
 use super::lines;
+use super::verdict::Other::{Elects, Empty, Serves, Silent};
+use super::verdict::{OTHER, survey};
 use crate::backup::{EpochSummary, RestorePoint};
-use crate::server::server_lines::inventory::LogSummary;
-use crate::server::server_lines::newer_data::ListedLogs;
+use crate::server::server_lines::inventory::{Inventory, LogSummary};
+use crate::server::server_lines::newer_data::{ListedLogs, must_suspend};
+use crate::server::server_lines::poller::{PollResult, PollResults};
 use crate::server::server_lines::report::{Report, ServerList, Stage};
 use crate::server::server_lines::survey::Survey;
+use crate::server::server_lines::verdict::must_step_back;
 use std::sync::Arc;
 use zabkeeper_core::types::{Epoch, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Log, LogBase, Membership, Position};
@@ -34,10 +38,13 @@ pub(super) fn restore_point() -> RestorePoint {
 }
 
 fn may_join(own: LogSummary, point: RestorePoint, is_restore_active: bool) -> bool {
-    let (servers, survey) = (ServerList { own_id: 1, lines: lines(1..=3) }, Survey::default());
+    let (servers, survey) = (
+        ServerList { own_id: 1, lines: lines(1..=3) },
+        Survey { is_complete: true, ..Survey::default() },
+    );
     let report =
         Report { restore: Some(point), is_restore_active, ..Report::new(&servers, Stage::Member) };
-    ListedLogs::find(own, None, &servers, &survey).may_join(&report)
+    ListedLogs::find(own, Report::new(&servers, Stage::Starting), &survey).may_join(&report)
 }
 
 /// Builds a log with `counts[0]` entries in epoch 1, `counts[1]` in epoch 2, and so on.
@@ -96,5 +103,60 @@ fn server_waits_if_the_recovered_log_has_other_entries() {
             expected,
             "{case}"
         );
+    }
+}
+
+const SOURCE: Inventory = Inventory { cluster: OWN_LOG.cluster, voter_count: 3, ..OTHER };
+
+fn recovery_point() -> RestorePoint {
+    RestorePoint { source_log: EpochSummary::list(&log(&[10, 5, 5])), ..restore_point() }
+}
+
+#[test]
+fn new_backup_yields_to_any_running_ensemble_and_an_active_recovery_to_none() {
+    let servers = ServerList { own_id: 1, lines: lines(1..=3) };
+    let result_of = |other| {
+        let answer = survey([other, Silent]).answers.into_values().next();
+        PollResult { answer, ..PollResult::default() }
+    };
+    // The columns are a new backup, one that has run, a new recovery, and one that has run.
+    for (result, expected) in [
+        (result_of(Serves(SOURCE)), [true, true, true, false]),
+        (result_of(Elects(SOURCE)), [true, false, false, false]),
+        (result_of(Serves(OTHER)), [true, false, false, false]),
+        (PollResult { is_unlisted: true, ..PollResult::default() }, [true, false, false, false]),
+        (result_of(Serves(Inventory { has_writes: false, ..OTHER })), [false; 4]),
+        (result_of(Empty), [false; 4]),
+        (result_of(Silent), [false; 4]),
+    ] {
+        let results = PollResults([("zk2:5003".to_owned(), Some(result))].into());
+        let actual = [restore_point(), recovery_point()].map(|point| {
+            [false, true].map(|has_run| must_suspend(&point, has_run, &servers, &results))
+        });
+        assert_eq!(actual.concat(), expected, "{results:?}");
+    }
+}
+
+#[test]
+fn only_recover_replaces_a_source_that_has_served_and_nothing_replaces_another_ensemble() {
+    let (servers, survey) = (ServerList { own_id: 1, lines: lines(1..=3) }, Survey::default());
+    let unrelated =
+        RestorePoint { source_cluster: Some(8), first_revision: u64::MAX, ..recovery_point() };
+    let points = [restore_point(), recovery_point(), unrelated];
+    for (has_served, expected) in [(false, [true, true, false]), (true, [false, true, false])] {
+        let report = Report { has_served, ..Report::new(&servers, Stage::Member) };
+        let logs = ListedLogs::find(OWN_LOG, report, &survey);
+        assert_eq!(points.each_ref().map(|point| logs.gives_way_to(point)), expected);
+    }
+}
+
+#[test]
+fn member_without_writes_yet_does_not_yield_to_a_suspended_backup_of_its_ensemble() {
+    let servers = ServerList { own_id: 1, lines: lines(1..=3) };
+    let own = Inventory { directory: 1, has_writes: false, ..SOURCE };
+    for (source, expected) in [(own.cluster, false), (8, true)] {
+        let mut survey = survey([Elects(OTHER), Silent]);
+        survey.answers.get_mut("zk2:5003").unwrap().report.suspended_source = Some(source);
+        assert_eq!(must_step_back(&own, &servers, &survey), expected);
     }
 }

@@ -1,8 +1,8 @@
 //! Performs the actions of the real start and the real reconciler on a simulated machine.
 
-use super::initial_config;
 use super::machine::{Disk, Machine, NodeData, Process, usage_of};
 use super::world::{Checked, PlantedBug::*, STRANGER, TICKS_PER_SECOND, World};
+use super::{initial_config, line};
 use crate::engine::diagnostics::gate::ready_future_voters;
 use crate::server::server_lines::advice::ServerPaths;
 use crate::server::server_lines::effect::Effect;
@@ -11,7 +11,8 @@ use crate::server::server_lines::planner::{Planner, is_planned_change};
 use crate::server::server_lines::poller::{PollResult, PollResults};
 use crate::server::server_lines::reconciler::{self, Reconciler};
 use crate::server::server_lines::report::{DataSize, Position, ServerList, Stage, StoredData};
-use crate::server::server_lines::stored::VOTERS_FILE;
+use crate::server::server_lines::stored::{UNCONFIRMED_FILE, VOTERS_FILE};
+use crate::server::server_lines::survey::Answer;
 use crate::server::takeover::startup::{Action, Startup};
 use rand::RngExt;
 use std::collections::BTreeSet;
@@ -30,6 +31,9 @@ impl World {
         }
         if disk.data.is_none() {
             disk.files.remove(VOTERS_FILE);
+        }
+        if bug == Some(ForgetsSuspension) {
+            disk.files.remove(UNCONFIRMED_FILE);
         }
         let mut servers = ServerList { own_id: *myid, lines: file.clone() };
         let (mut dir, mut is_trusted) = (disk.read_dir(), false);
@@ -163,17 +167,19 @@ impl World {
     }
 
     fn start_replica(&mut self, id: u32) -> Checked {
-        let (seed, now, bug) = (self.next_id(), self.now(), self.bug);
+        let (seed, now, bug) = (self.next_id(), self.now(id), self.bug);
         let Machine { disk, process, .. } = self.machine(id);
         let process = process.as_mut().unwrap();
         let members = disk.stored_member().unwrap().members;
         let (servers, start) = mem::take(&mut process.startup).finish(members);
-        let required_log = start.required_log;
+        process.required_txid = start.required_log.txid();
         process.reconciler = Reconciler::new(servers, ServerPaths::default(), start);
         (disk.new_directory, process.results, process.age) = Default::default();
-        let (mut replica, outputs) = disk.data.as_mut().unwrap().start(seed, now);
+        let data = disk.data.as_mut().unwrap();
+        data.process = process.id;
+        let (mut replica, outputs) = data.start(seed, now);
         if bug != Some(ElectsWithoutAnswers) {
-            replica.require_txid(required_log.txid());
+            replica.require_txid(process.required_txid);
         }
         process.replica = Some(replica);
         self.perform(id, id, outputs)
@@ -194,7 +200,7 @@ impl World {
     }
 
     fn end_replica(&mut self, id: u32) {
-        let Process { reconciler, .. } = self.machine(id).process.take().unwrap();
+        let reconciler = mem::take(&mut self.process(id).reconciler);
         self.stop(id);
         self.machine(id).process =
             Some(Process { reconciler, has_exited: true, ..Process::default() });
@@ -223,7 +229,9 @@ impl World {
                 // A member that does not know the sender's IP address yet answers only its probes.
                 let is_unknown =
                     !probes.is_empty() && !self.has_prompt_answers && self.rng.random_bool(0.05);
-                if let Some(peer) = result.answer.take_if(|peer| is_unknown && peer.is_member()) {
+                let is_refused =
+                    |peer: &mut Answer| (is_unknown && peer.is_member()) || self.refuses(peer, id);
+                if let Some(peer) = result.answer.take_if(is_refused).filter(Answer::is_member) {
                     let replies = probes.iter().map(|probe| probe.reply(&peer.status));
                     result.probe_replies = replies.collect();
                 }
@@ -234,6 +242,22 @@ impl World {
             }
             self.process(id).results.0.insert(addr.clone(), last);
         }
+        if self.allows_other_ensembles && self.sees_production_serve(id) {
+            self.machine(id).disk.has_seen_production = true;
+        }
+    }
+
+    /// True if the server of this `answer` closes the connections of the machine `id`.
+    fn refuses(&self, answer: &Answer, id: u32) -> bool {
+        if !self.filters_hosts || answer.report.servers.own_id == id {
+            return false;
+        }
+        let Machine { host, resolves_at, .. } = &self.machines[&id];
+        let own = line(host);
+        let is_listed = answer.report.servers.lines.values().any(|line| line.host == own.host);
+        let mut members = answer.status.membership.members().values();
+        let is_known = is_listed || members.any(|member| own.has_quorum_addr_of(member));
+        !is_known || self.ticks < *resolves_at
     }
 
     fn reconcile(&mut self, id: u32) -> Checked {
@@ -268,7 +292,10 @@ impl World {
                 (Action::Locate(_), _) if bug == Some(NeverLocate) => {}
                 (Action::Locate(members), Some(replica)) => replica.report_located(members),
                 (Action::RequireTxid(_), _) if bug == Some(ElectsWithoutAnswers) => {}
-                (Action::RequireTxid(txid), Some(replica)) => replica.require_txid(txid),
+                (Action::RequireTxid(txid), Some(replica)) => {
+                    replica.require_txid(txid);
+                    self.process(id).required_txid = txid;
+                }
                 (Action::Redirect(members), _) => self.send(id, id, Event::Redirected(members)),
                 (Action::Submit(change), _) if !has_submitted => {
                     if self.submit(id, change.request.clone()) {

@@ -16,15 +16,18 @@ use zabkeeper_core::zab::Position;
 /// The operator reads the warnings at this interval, and follows one that has lasted that long.
 const READING_TICKS: u32 = 2 * TICKS_PER_SECOND;
 const MAX_READINGS: u32 = 60;
+const OTHER_HOST: &str = "Make the lines equal, and restart this node";
+/// Of an even number of servers, one is an observer.
+pub(super) const SIZES: &[u32] = &[2, 3, 3, 3, 4, 5];
 
 impl Scenario {
-    fn shuffled_servers(&mut self) -> Vec<u32> {
+    pub(super) fn shuffled_servers(&mut self) -> Vec<u32> {
         let mut ids: Vec<_> = self.wanted.keys().copied().collect();
         ids.shuffle(&mut self.world.rng);
         ids
     }
 
-    fn wait(&mut self, ticks: u32) -> Checked {
+    pub(super) fn wait(&mut self, ticks: u32) -> Checked {
         (0..ticks).try_for_each(|_| self.world.tick())
     }
 
@@ -47,7 +50,7 @@ impl Scenario {
         Ok(snapshots)
     }
 
-    fn move_data_away(&mut self, id: u32) -> Checked {
+    pub(super) fn move_data_away(&mut self, id: u32) -> Checked {
         self.world.stop(id);
         let empty = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
         let machine = self.world.machine(id);
@@ -67,8 +70,8 @@ impl Scenario {
     fn keep_only_writes_of(&mut self, id: u32) {
         let data = self.world.machine(id).disk.data.clone().unwrap();
         let mut kept = data.clone();
-        // An observer cannot be elected, so it protects only what it knows to be committed.
-        if self.wanted[&id].is_observer {
+        // A learner cannot be elected, so it protects only what it knows to be committed.
+        if !self.world.machines[&id].disk.stored_member().unwrap().log.unwrap().is_voter {
             let committed = data.journal.log.position_at(data.journal.committed).unwrap();
             kept.journal.apply(&zabkeeper_core::zab::Record::Truncate(committed)).unwrap();
         }
@@ -81,6 +84,30 @@ impl Scenario {
     fn reset_disks(&mut self) -> Checked {
         let (snapshots, ids) = (self.take_snapshots()?, self.shuffled_servers());
         let count = self.world.rng.random_range(1..=ids.len());
+        self.reset_first(count, &ids, &snapshots)
+    }
+
+    /// A replacement loses power before it has stored its promotion, and all others are reset.
+    fn reset_during_replacement(&mut self) -> Checked {
+        let ids = self.shuffled_servers();
+        let snapshots: Vec<_> = ids.iter().map(|id| (*id, self.copy_of(*id))).collect();
+        let new = ids[ids.len() - 1];
+        self.await_writes(1)?;
+        self.move_data_away(new)?;
+        let required = self.world.acknowledged.clone();
+        self.run_until("the replacement gets no data", |run| {
+            let data = run.world.machines[&new].disk.data.as_ref();
+            data.is_some_and(|data| {
+                !data.journal.committed.is_zero()
+                    && data.newest_state().machine().0.is_superset(&required)
+            })
+        })?;
+        self.pass_time(TICKS_PER_SECOND / 2)?;
+        self.world.stop(new);
+        self.reset_first(ids.len() - 1, &ids, &snapshots)
+    }
+
+    fn reset_first(&mut self, count: usize, ids: &[u32], snapshots: &[(u32, Disk)]) -> Checked {
         for (index, id) in ids.iter().enumerate() {
             if index < count || self.world.rng.random_bool(0.3) {
                 self.world.stop(*id);
@@ -93,7 +120,7 @@ impl Scenario {
             }
         }
         self.wait(3)?;
-        let newest = self.newest_of(&ids);
+        let newest = self.newest_of(ids);
         self.keep_only_writes_of(newest);
         // The rule protects only the writes of a server that answers.
         self.world.start(newest)?;
@@ -137,6 +164,30 @@ impl Scenario {
         Ok(())
     }
 
+    /// A backup takes over, and then the old servers start with their disks.
+    fn restore_while_all_are_down(&mut self) -> Checked {
+        let ids = self.shuffled_servers();
+        self.check_writes()?;
+        let (id, backup) = (ids[0], self.copy_of(ids[1]));
+        self.pass_time(TICKS_PER_SECOND)?;
+        ids.iter().for_each(|id| self.world.stop(*id));
+        // With `0.0.0.0`, the server could not run before another one tells it its host.
+        self.world.machine(id).has_wildcard = false;
+        self.world.machine(id).disk = self.restored_disk(id, &backup, false);
+        self.keep_only_writes_of(id);
+        self.world.is_recovering = true;
+        self.world.start(id)?;
+        self.await_writes(1)?;
+        for other in &ids[1..] {
+            if self.world.rng.random_bool(0.3) {
+                self.world.restart(id)?;
+            }
+            self.world.start(*other)?;
+            self.pass_time(2 * TICKS_PER_SECOND)?;
+        }
+        self.await_writes(1)
+    }
+
     /// Two of three servers serve from old copies while the third is down. One is then recovered.
     fn recover_after_split(&mut self) -> Checked {
         let ids = self.shuffled_servers();
@@ -168,7 +219,7 @@ impl Scenario {
     }
 
     /// Counts only writes that begin from now on. Unlike `run_until`, this starts no server.
-    fn await_writes(&mut self, count: usize) -> Checked {
+    pub(super) fn await_writes(&mut self, count: usize) -> Checked {
         let first = self.world.next_id();
         for _ in 0..60 * TICKS_PER_SECOND {
             self.world.tick()?;
@@ -182,36 +233,47 @@ impl Scenario {
     fn recover(&mut self, id: u32) -> Checked {
         self.world.stop(id);
         self.pass_time(2 * TICKS_PER_SECOND)?;
-        let mut disk = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
-        let old = &self.world.machines[&id].disk;
-        let source = old.stored_member().unwrap().log.unwrap();
-        let mut point = RestorePoint {
-            cluster: disk.directory.get(),
-            first_revision: self.world.now().at.as_micros(),
-            source_cluster: Some(source.cluster),
-            source_epoch: source.epoch,
-            source_revision: source.revision,
-            source_log: EpochSummary::list(&old.data.as_ref().unwrap().journal.log),
-        };
-        if self.world.bug == Some(PlantedBug::IgnoresRecoveredLog) {
-            point.source_log.clear();
-        }
-        let txid = Txid::first(Epoch::new(source.epoch + 1));
-        let at = Position { txid, revision: Revision::new(point.first_revision), ..Position::ZERO };
-        let mut servers = ServerList { own_id: id, lines: self.wanted.clone() };
-        if self.world.machines[&id].has_wildcard {
-            servers.lines.get_mut(&id).unwrap().host = None;
-        }
-        let config = initial_config(&servers, &[].into());
-        let state = old.data.as_ref().unwrap().newest_state();
-        let data = NodeData::restored(config.node, disk.directory, &config.membership, state, at);
-        self.world.members = Some(disk.data.insert(data).journal.log.base().membership.clone());
-        if self.world.bug != Some(PlantedBug::ForgetsRestore) {
-            disk.files.insert(RESTORE_POINT_FILE, serde_json::json!(point));
+        let source = self.copy_of(id);
+        let mut disk = self.restored_disk(id, &source, true);
+        self.world.members = Some(disk.stored_member().unwrap().members);
+        if self.world.bug == Some(PlantedBug::ForgetsRestore) {
+            disk.files.remove(RESTORE_POINT_FILE);
         }
         self.world.machine(id).disk = disk;
         self.world.is_recovering = true;
         self.world.start(id)
+    }
+
+    /// What `recover` creates on the machine `id`, or `restore` if the source has no log.
+    pub(super) fn restored_disk(&mut self, id: u32, source: &Disk, has_log: bool) -> Disk {
+        let mut disk = Disk { has_fence: true, ..Disk::empty(self.world.next_id()) };
+        let (data, log) =
+            (source.data.as_ref().unwrap(), source.stored_member().unwrap().log.unwrap());
+        let machine = &self.world.machines[&id];
+        let micros = self.world.now(id).at.after(machine.clock_offset).as_micros();
+        let mut point = RestorePoint {
+            cluster: disk.directory.get(),
+            first_revision: micros.max(log.revision + 1),
+            source_cluster: Some(log.cluster),
+            source_epoch: log.epoch,
+            source_revision: log.revision,
+            source_log: if has_log { EpochSummary::list(&data.journal.log) } else { Vec::new() },
+        };
+        if self.world.bug == Some(PlantedBug::IgnoresRecoveredLog) {
+            // This log seems to begin after all others.
+            point.source_log.iter_mut().for_each(|entries| entries.epoch = u64::MAX);
+        }
+        let txid = Txid::first(Epoch::new(log.epoch + 1));
+        let at = Position { txid, revision: Revision::new(point.first_revision), ..Position::ZERO };
+        let mut servers = ServerList { own_id: id, lines: machine.file.clone() };
+        if machine.has_wildcard && servers.lines.len() > 1 {
+            servers.lines.get_mut(&id).unwrap().host = None;
+        }
+        let (config, state) = (initial_config(&servers, &[].into()), data.newest_state());
+        disk.data =
+            Some(NodeData::restored(config.node, disk.directory, &config.membership, state, at));
+        disk.files.insert(RESTORE_POINT_FILE, serde_json::json!(point));
+        disk
     }
 
     /// The servers whose warnings contain a command, each with that command.
@@ -220,14 +282,14 @@ impl Scenario {
         for (id, machine) in &self.world.machines {
             let Some(answer) = machine.answer() else { continue };
             let text = answer.report.warnings.concat();
-            for command in ["run `zabkeeper recover ", "run `mv "] {
+            for command in ["run `zabkeeper recover ", "run `mv ", OTHER_HOST] {
                 remedies.extend(text.contains(command).then_some((*id, command)));
             }
         }
         remedies
     }
 
-    fn follow_remedies(&mut self) -> Checked {
+    pub(super) fn follow_remedies(&mut self) -> Checked {
         for _ in 0..MAX_READINGS {
             self.wanted.keys().try_for_each(|id| self.world.start(*id))?;
             let earlier = self.printed_remedies();
@@ -240,6 +302,8 @@ impl Scenario {
                 self.world.accepted_changes.insert(command.into());
                 if command.contains("recover") {
                     self.recover(id)?
+                } else if command == OTHER_HOST {
+                    self.world.restart(id)?
                 } else {
                     self.move_data_away(id)?
                 }
@@ -250,8 +314,17 @@ impl Scenario {
     }
 }
 
-fn start_ensemble(seed: u64, bug: Option<PlantedBug>, sizes: &[u32]) -> Checked<Scenario> {
+pub(super) fn start_ensemble(
+    seed: u64,
+    bug: Option<PlantedBug>,
+    sizes: &[u32],
+) -> Checked<Scenario> {
     let mut world = World::new(seed, bug);
+    world.choose_disk_delays();
+    start_in(world, seed, sizes)
+}
+
+fn start_in(mut world: World, seed: u64, sizes: &[u32]) -> Checked<Scenario> {
     (world.has_prompt_answers, world.crash_odds) = (true, 0.0);
     let count = *sizes.choose(&mut world.rng).unwrap();
     let mut wanted = lines(1..=count);
@@ -273,7 +346,28 @@ fn simulate_split(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
 }
 
 fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
-    let mut scenario = start_ensemble(seed, bug, &[2, 3, 3, 3, 4, 5])?;
+    match seed % 9 {
+        0 => simulate_replacement(seed, bug),
+        1 => simulate_backup(seed, bug),
+        _ => reset_and_recover(start_ensemble(seed, bug, SIZES)?),
+    }
+}
+
+fn simulate_replacement(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
+    let mut scenario = start_ensemble(seed, bug, &[3, 3, 5])?;
+    scenario.reset_during_replacement()?;
+    scenario.follow_remedies()?;
+    Ok(scenario.world)
+}
+
+fn simulate_backup(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
+    let mut scenario = start_ensemble(seed, bug, SIZES)?;
+    scenario.restore_while_all_are_down()?;
+    scenario.follow_remedies()?;
+    Ok(scenario.world)
+}
+
+fn reset_and_recover(mut scenario: Scenario) -> Checked<World> {
     for _ in 0..scenario.world.rng.random_range(1..=2) {
         if scenario.world.rng.random_bool(0.7) {
             scenario.reset_disks()?
@@ -295,6 +389,8 @@ fn restored_disks_lose_no_write_and_the_printed_remedies_work() {
 #[test]
 #[ignore = "needs time"]
 fn rare_resets_have_a_remedy() {
+    // These seeds need disks without delays.
+    let simulate = |seed, bug| reset_and_recover(start_in(World::new(seed, bug), seed, SIZES)?);
     // Only an observer has logged the latest start of a voter.
     assert!(simulate_all(2_000_971..2_000_972, simulate).contains("run `mv "));
     // The newest snapshot has an uncommitted change of the voters.
@@ -323,4 +419,10 @@ fn other_side_of_a_split_keeps_its_writes_until_the_operator_gives_them_up() {
         result.is_err_and(|error| error == "a server with other writes does not ask the operator")
     };
     assert!((0..100).any(is_found));
+}
+
+#[test]
+#[ignore = "needs time"]
+fn learner_with_the_only_copy_of_writes_prints_a_remedy() {
+    assert!(simulate_all(0..20, simulate_replacement).contains("run `zabkeeper recover "));
 }

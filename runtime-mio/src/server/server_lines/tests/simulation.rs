@@ -258,7 +258,7 @@ impl Scenario {
     }
 
     /// The old name usually ends at once.
-    fn rename_host(&mut self, id: u32) {
+    pub(super) fn rename_host(&mut self, id: u32) {
         let host = format!("host{}", self.world.next_id());
         if self.world.rng.random_bool(0.7) {
             self.world.hosts.retain(|_, machine| *machine != id);
@@ -423,9 +423,10 @@ impl Scenario {
             let node = self.world.machines[id].replica().map(|replica| replica.node());
             let member =
                 node.filter(|it| it.is_serving()).and_then(|it| members.members().get(&it.id()));
-            member.is_some_and(|it| {
-                it.server_id() == Some(*id) && it.kind == line.kind() && line.is_at(it)
-            })
+            self.world.is_in_production(*id)
+                && member.is_some_and(|it| {
+                    it.server_id() == Some(*id) && it.kind == line.kind() && line.is_at(it)
+                })
         };
         members.members().len() == self.wanted.len()
             && members.changes().running().is_none()
@@ -468,7 +469,7 @@ impl Scenario {
 
 fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
     let mut world = World::new(seed, bug);
-
+    world.choose_disk_delays();
     let count = if world.rng.random_bool(0.2) { 1 } else { 3 };
     world.machine(1).file = lines(1..=count);
     // The file of a single server is that of a majority.

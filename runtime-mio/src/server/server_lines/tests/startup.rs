@@ -123,12 +123,18 @@ fn restore_is_active_only_after_its_node_has_run() {
 }
 
 #[test]
-fn restore_stays_suspended_while_the_ensemble_that_has_served_elects_a_leader() {
-    let mut startup = restored_server(OWN_LOG.epoch - 1);
+fn restore_stays_suspended_while_the_ensemble_that_has_served_elects_or_is_silent() {
     let old = Inventory { voter_count: 3, ..OTHER };
-    assert!(next_report(&mut startup, [Silent; 2]).restore.is_some());
-    assert_eq!(next_report(&mut startup, [Serves(old), Silent]).restore, None);
-    assert_eq!(next_report(&mut startup, [Elects(old), Silent]).restore, None);
+    for source_epoch in [OWN_LOG.epoch - 1, OWN_LOG.epoch - 2] {
+        let mut startup = restored_server(source_epoch);
+        assert!(next_report(&mut startup, [Silent; 2]).restore.is_some());
+        for other in [Serves(old), Elects(old), Silent] {
+            let report = next_report(&mut startup, [other, Silent]);
+            assert_eq!(report.restore, None);
+            assert_eq!(report.suspended_source, Some(OTHER.cluster));
+            assert!(report.warnings.concat().contains("run `mv "), "{report:?}");
+        }
+    }
 }
 
 #[test]

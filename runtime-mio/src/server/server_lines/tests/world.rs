@@ -3,9 +3,9 @@
 use super::lines;
 use super::machine::{App, Disk, Machine, NodeData, Process};
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Request};
@@ -15,7 +15,7 @@ use zabkeeper_core::types::{
 use zabkeeper_core::zab::{Membership, Rejection};
 use zabkeeper_core::{Action, Event, Input, Outputs};
 
-/// Messages and disk writes take one tick.
+/// A message takes one tick, and so does the news that a disk has completed a write.
 const TICK: Micros = Micros::millis(20);
 pub(super) const TICKS_PER_SECOND: u32 = 50;
 /// A server that no majority ever lists.
@@ -58,6 +58,12 @@ pub(super) enum PlantedBug {
     ForgetsRestore,
     /// A server joins any recovered ensemble whose log was at least as long and as new as its own.
     IgnoresRecoveredLog,
+    /// A restored backup replaces an ensemble that serves, as `recover` does.
+    RestoreStopsItsSource,
+    /// A restored server forgets with its next start that it has seen its source serve.
+    ForgetsSuspension,
+    /// A node that lacks a required entry keeps its rank in the elections of the others.
+    LaggingNodeWins,
 }
 
 struct Delivery {
@@ -82,6 +88,10 @@ pub(super) struct World {
     pub(super) crash_odds: f64,
     /// If false, a server that runs can seem silent for seconds.
     pub(super) has_prompt_answers: bool,
+    /// If true, a member reports its status only to the hosts in its lines and in its log.
+    pub(super) filters_hosts: bool,
+    /// If true, the scenario itself checks when a second ensemble may serve.
+    pub(super) allows_other_ensembles: bool,
     /// The writes that every node must have before it acknowledges another one.
     pub(super) required: BTreeSet<u64>,
     /// A recovered server serves alone until the others have joined.
@@ -120,6 +130,8 @@ impl World {
             has_clients: true,
             crash_odds: 0.01,
             has_prompt_answers: false,
+            filters_hosts: false,
+            allows_other_ensembles: false,
             required: BTreeSet::new(),
             is_recovering: false,
             converted_log: Vec::new(),
@@ -137,13 +149,20 @@ impl World {
         }
     }
 
+    pub(super) fn choose_disk_delays(&mut self) {
+        for machine in self.machines.values_mut() {
+            machine.flush_ticks = *[0, 0, 1, 3, 5].choose(&mut self.rng).unwrap();
+        }
+    }
+
     pub(super) const fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }
 
-    pub(super) fn now(&self) -> Now {
-        Now { at: self.time, wall: WallTime::from_millis(1 + self.time.as_micros() / 1000) }
+    pub(super) fn now(&self, id: u32) -> Now {
+        let wall = self.time.after(self.machines[&id].clock_offset);
+        Now { at: self.time, wall: WallTime::from_millis(1 + wall.as_micros() / 1000) }
     }
 
     pub(super) fn machine(&mut self, id: u32) -> &mut Machine {
@@ -180,8 +199,18 @@ impl World {
         }
     }
 
+    /// Cuts the power, so the disk keeps only a beginning of the actions that wait for it.
     pub(super) fn stop(&mut self, id: u32) {
-        self.machine(id).process = None;
+        let Machine { process, disk, .. } = self.machines.get_mut(&id).unwrap();
+        // The scenario may have replaced the disk already.
+        if let Some(process) = process.take().filter(|process| !process.unflushed.is_empty())
+            && let Some(data) = disk.data.as_mut().filter(|data| data.process == process.id)
+        {
+            let count = self.rng.random_range(0..=process.unflushed.len());
+            for (_, action) in process.unflushed.into_iter().take(count) {
+                data.perform(action);
+            }
+        }
         let conns = self.conns.iter().filter(|(_, ends)| ends.contains(&id));
         for conn in conns.map(|(conn, _)| *conn).collect::<Vec<_>>() {
             self.close(id, conn);
@@ -204,6 +233,9 @@ impl World {
         let to = *self.hosts.get(addr.split_once(':')?.0)?;
         let allowed = process.and_then(|process| process.published.allowed_addresses.as_ref());
         if allowed.is_some_and(|allowed| !allowed.contains(addr)) {
+            return None;
+        }
+        if self.ticks < self.machines[&to].resolves_at {
             return None;
         }
         (self.isolated.contains(&from) == self.isolated.contains(&to)).then_some(to)
@@ -237,12 +269,24 @@ impl World {
         if self.has_reached_production {
             return Err("a copy for tests has reached production".into());
         }
-        for Delivery { from, to, process, input } in mem::take(&mut self.deliveries) {
+        let is_due = |delivery: &mut Delivery| {
+            let process = self.machines[&delivery.to].process.as_ref();
+            process.is_none_or(|process| process.paused_ticks == 0)
+        };
+        let due: Vec<_> = self.deliveries.extract_if(.., is_due).collect();
+        for Delivery { from, to, process, input } in due {
             if self.machines[&to].process.as_ref().is_some_and(|it| it.id == process) {
                 self.handle(from, to, input)?;
             }
         }
         for id in self.machines.keys().copied().collect::<Vec<_>>() {
+            let Some(process) = &mut self.machine(id).process else { continue };
+            if process.paused_ticks > 0 {
+                process.paused_ticks -= 1;
+                process.age += Duration::from_micros(TICK.get());
+                continue;
+            }
+            self.flush(id);
             let deadline = self.machines[&id].replica().and_then(|replica| replica.deadline());
             if deadline.is_some_and(|at| at <= self.time) {
                 self.handle(id, id, Input::Event(Event::Tick))?;
@@ -271,8 +315,18 @@ impl World {
         Ok(())
     }
 
+    fn flush(&mut self, id: u32) {
+        let now = self.ticks;
+        while let Some((_, action)) = self.process(id).unflushed.pop_front_if(|(at, _)| *at <= now)
+        {
+            if let Some(event) = self.machine(id).disk.data.as_mut().unwrap().perform(action) {
+                self.send(id, id, event);
+            }
+        }
+    }
+
     pub(super) fn handle(&mut self, from: u32, id: u32, input: Input<()>) -> Checked {
-        let now = self.now();
+        let now = self.now(id);
         let Some(replica) = &mut self.process(id).replica else { return Ok(()) };
         let mut outputs = Outputs::new();
         replica.handle(now, input, &mut outputs);
@@ -302,6 +356,9 @@ impl World {
             let ReplicaResult::Done { revision, .. } = result else { continue };
             let disks = self.machines.values().flat_map(|it| it.old_disks.iter().chain([&it.disk]));
             if !self.is_in_production(id) {
+                if self.allows_other_ensembles {
+                    continue;
+                }
                 return Err("two ensembles".into());
             }
             let machine = &self.machines[&id];
@@ -323,8 +380,11 @@ impl World {
                 addresses.filter_map(|addr| self.resolve(id, addr)).collect()
             };
             match action {
-                Action::Notify { to, vote } => {
+                Action::Notify { to, mut vote } => {
                     for to in receivers(to) {
+                        if self.bug == Some(PlantedBug::LaggingNodeWins) {
+                            vote.abstains &= vote.own.txid >= self.process(id).required_txid;
+                        }
                         self.send(id, to, Event::Notified(vote.clone()));
                     }
                 }
@@ -354,10 +414,9 @@ impl World {
                 Action::Close { conn, .. } => self.close(id, conn),
                 Action::Halt(reason) => return self.halt(id, &reason),
                 action => {
-                    let data = self.machine(id).disk.data.as_mut().unwrap();
-                    if let Some(event) = data.perform(action) {
-                        self.send(id, id, event);
-                    }
+                    let due = self.ticks + self.machines[&id].flush_ticks;
+                    self.process(id).unflushed.push_back((due, action));
+                    self.flush(id);
                 }
             }
         }

@@ -123,10 +123,7 @@ pub(crate) struct Startup {
     pub(crate) inputs: ActionResults,
     result: StartupResult,
     /// The server that has replaced this one's ensemble. Its silence does not undo that.
-    successor: Option<u32>,
-    /// True if another ensemble has served before this restored one has run. The restore may then
-    /// be a mistake, so it must not take effect merely because the others elect a new leader.
-    is_restore_suspended: bool,
+    successor: Option<(u32, RestorePoint)>,
     paths: ServerPaths,
     phase: Phase,
     content: Content,
@@ -170,6 +167,7 @@ impl Startup {
         if !matches!(self.phase, Phase::New | Phase::AskingServers(_) | Phase::ReadingData) {
             self.update_readiness(results, survey);
         }
+        self.maybe_suspend_restore(results);
         match mem::take(&mut self.phase) {
             Phase::New => self.begin(survey),
             Phase::FindingHost => self.find_host(results, survey),
@@ -428,12 +426,12 @@ impl Startup {
         self.result.has_moved = survey.has_moved();
         if let Some(member) = self.dir.member.clone() {
             self.result.has_moved = member.has_moved(&self.servers);
-            self.result.awaits_majority = member.awaits_majority(&self.servers);
+            self.result.awaits_majority = self.awaits_majority();
             self.emit(Effect::AwaitMajority(self.result.awaits_majority));
             if !self.result.awaits_majority {
                 self.emit(Effect::RemoveFile(stored::UNCONFIRMED_FILE));
-            } else if member.is_sole_voter() {
-                // It records the new lines at once, so its next start would take them for old ones.
+            } else if member.is_sole_voter() || self.dir.restore.is_some() {
+                // The log records the new lines, so the next start would take them for old ones.
                 self.emit(Effect::WriteFile(stored::UNCONFIRMED_FILE, json!(null)));
             }
             let is_alone = self.servers.others().next().is_none();
@@ -457,14 +455,22 @@ impl Startup {
             // A copy can leave the file of another ensemble.
             self.emit(Effect::RemoveFile(RESTORE_POINT_FILE));
         }
-        let Report { log, restore, .. } = self.report(Stage::Member);
-        let report = Report { log, restore, ..Report::new(&self.servers, Stage::Member) };
+        let report = Report {
+            inventory: None,
+            has_zookeeper_data: false,
+            has_lost_data: false,
+            ..self.report(Stage::Member)
+        };
         self.emit(Effect::Publish(report.into()));
         self.actions.push_back(Action::Start);
     }
 
     fn is_voter(&self) -> bool {
         self.servers.voter(self.servers.own_id).is_some()
+    }
+
+    fn awaits_majority(&self) -> bool {
+        self.dir.member.as_ref().is_some_and(|member| member.awaits_majority(&self.servers))
     }
 
     fn is_outdated(&self) -> bool {
@@ -485,20 +491,16 @@ impl Startup {
         let has_lost_data = self.is_outdated() && inventory.is_none();
         let is_original = |member: &&StoredMember| member.standing(&self.servers) != Standing::Copy;
         let log = self.dir.member.as_ref().filter(is_original).and_then(|member| member.log);
-        let restore = self
-            .dir
-            .restore
-            .clone()
-            .filter(|_| stage != Stage::Joining && !self.is_restore_suspended);
+        let restore = self.dir.restore.as_ref().filter(|_| stage != Stage::Joining);
         Report {
             has_zookeeper_data,
             has_lost_data,
             inventory,
             log,
-            restore,
             is_restore_active: self.is_restore_active(),
             ..Report::new(&self.servers, stage)
         }
+        .with_restore(restore, self.awaits_majority())
     }
 
     fn poll(&mut self, next: Phase) {

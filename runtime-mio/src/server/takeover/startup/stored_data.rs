@@ -2,11 +2,15 @@
 
 use super::{Action, Phase, Startup};
 use crate::server::server_lines::advice;
-use crate::server::server_lines::inventory::{LogSummary, Standing, to_txid};
-use crate::server::server_lines::newer_data::ListedLogs;
+use crate::server::server_lines::effect::Effect;
+use crate::server::server_lines::inventory::{Inventory, LogSummary, Standing, to_txid};
+use crate::server::server_lines::newer_data::{ListedLogs, must_suspend};
+use crate::server::server_lines::poller::PollResults;
 use crate::server::server_lines::report::Stage;
-use crate::server::server_lines::survey::Survey;
+use crate::server::server_lines::stored::UNCONFIRMED_FILE;
+use crate::server::server_lines::survey::{Answer, Survey};
 use crate::server::server_lines::verdict::{Obstacle, Verdict, judge};
+use serde_json::json;
 use std::time::Duration;
 
 impl Startup {
@@ -30,22 +34,46 @@ impl Startup {
 
     fn compare_logs<'a>(&mut self, survey: &'a Survey) -> Option<ListedLogs<'a>> {
         let member = self.dir.member.as_ref()?;
-        let logs = ListedLogs::find(member.log?, self.dir.restore.clone(), &self.servers, survey);
+        let logs = ListedLogs::find(member.log?, self.report(Stage::Starting), survey);
         logs.update(member.node, &mut self.result.required_log);
         let is_silent = |id: &u32| {
             self.servers.lines.get(id).is_some_and(|line| survey.at_line(line).is_none())
         };
-        self.successor =
-            logs.successor().map(|server| server.id).or(self.successor.filter(is_silent));
-        let mut others = logs.other_ensembles.iter();
-        self.is_restore_suspended = self.dir.restore.is_some()
-            && member.is_sole_voter()
-            && !self.is_restore_active()
-            && others.any(|server| {
-                server.answer.status.role.is_serving()
-                    || (self.is_restore_suspended && server.answer.report.stage != Stage::Joining)
-            });
+        let earlier =
+            self.successor.take().filter(|(id, point)| is_silent(id) && logs.gives_way_to(point));
+        let current = logs
+            .successor()
+            .and_then(|server| Some((server.id, server.answer.report.restore.clone()?)));
+        self.successor = current.or(earlier);
         Some(logs)
+    }
+
+    pub(super) fn maybe_suspend_restore(&mut self, results: &PollResults) {
+        let has_run = self.is_restore_active();
+        if let (Some(member), Some(point)) = (&mut self.dir.member, &self.dir.restore)
+            && member.is_sole_voter()
+            && !member.is_unconfirmed
+            && must_suspend(point, has_run, &self.servers, results)
+        {
+            member.is_unconfirmed = true;
+            self.emit(Effect::WriteFile(UNCONFIRMED_FILE, json!(null)));
+        }
+    }
+
+    /// A suspended node would take in empty servers that the other ensemble needs. So it runs only
+    /// if they suffice for a majority.
+    fn is_suspended_without_majority(&self, own: &Inventory, survey: &Survey) -> bool {
+        let may_join = |answer: &Answer| {
+            answer.report.stage == Stage::Joining
+                || answer.log().is_none_or(|log| log.cluster == own.cluster)
+        };
+        let joining =
+            self.servers.others().filter(|(_, line)| survey.at_line(line).is_some_and(may_join));
+        let ids = joining.map(|(id, _)| id).chain([self.servers.own_id]);
+        self.dir.restore.is_some()
+            && own.is_sole_voter()
+            && self.dir.member.as_ref().is_some_and(|member| member.is_unconfirmed)
+            && !self.servers.is_majority(ids)
     }
 
     /// A sole voter needs no election, so it must not start at all if it lacks committed entries.
@@ -79,14 +107,17 @@ impl Startup {
         }
         let verdict = match judge(&own, &self.servers, &rivals) {
             _ if may_join => Verdict::Join,
-            Verdict::Run if self.is_restore_suspended || logs.has_serving_rival(&self.servers) => {
+            Verdict::Run if logs.has_serving_rival(&self.servers) => {
                 Verdict::Wait(Obstacle::OtherEnsemble)
             }
             verdict => verdict,
         };
-        let reason = match (verdict, self.successor) {
+        let reason = match (verdict, &self.successor) {
             (Verdict::Join, _) => return self.ask_for_admission(survey),
-            (_, Some(id)) => advice::describe_replacement(id, &self.paths),
+            (_, Some((id, _))) => advice::describe_replacement(*id, &self.paths),
+            _ if self.is_suspended_without_majority(&own, survey) => {
+                advice::describe_suspension(&own, &self.servers, survey, &self.paths)
+            }
             (Verdict::Run, _) if !self.leads_without_writes() => return self.start(survey),
             (Verdict::Run, _) => {
                 advice::describe_missing_writes(self.result.required_log.server_id)
@@ -94,7 +125,14 @@ impl Startup {
             (Verdict::Wait(obstacle), _) => {
                 let mut text = advice::describe_obstacle(&obstacle, &own, &self.servers, survey);
                 if obstacle == Obstacle::OtherEnsemble && !text.is_empty() {
-                    text += &format!(". For this server, that takes {}", self.paths.move_command());
+                    text += &format!(
+                        ". For this server, stop it, and run {}",
+                        self.paths.move_command()
+                    );
+                }
+                // With `0.0.0.0`, the host may come from a server that had older lines.
+                if self.new_host.is_some() {
+                    text.extend(advice::describe_other_host(&self.servers, survey));
                 }
                 text
             }
