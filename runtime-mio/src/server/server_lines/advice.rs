@@ -430,7 +430,8 @@ pub(crate) fn describe_suspension(
         "{cause}. So this server's restored data stays unused until {} of the {count} voters run in \
          its ensemble. To join the other ensemble, stop this node, run {}, and start it again. To \
          replace that ensemble and give up its writes, stop all its servers, and start them without \
-         their data",
+         their data. To serve with fewer voters, stop all servers, move this directory away, and \
+         repeat `restore` or `recover`",
         count / 2 + 1,
         paths.move_command()
     )

@@ -91,7 +91,7 @@ impl<'a> ListedLogs<'a> {
         point.source_cluster == Some(self.own.cluster) && !(point.is_from_backup() && self.is_up())
     }
 
-    fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.has_served || self.same_ensemble.iter().any(ListedLog::is_up)
     }
 
@@ -140,9 +140,9 @@ impl<'a> ListedLogs<'a> {
         !self.other_ensembles.is_empty() && self.other_ensembles.iter().all(gives_way)
     }
 
-    /// True if a listed voter serves another ensemble with writes, and this one is down. A majority
+    /// A listed voter that serves another ensemble with writes, while this one is down. A majority
     /// of the listed voters waits only for an ensemble that an operator has restored.
-    pub(crate) fn has_serving_rival(&self, servers: &ServerList) -> bool {
+    pub(crate) fn serving_rival(&self, servers: &ServerList) -> Option<&ListedLog<'a>> {
         let ids = self.same_ensemble.iter().map(|server| server.id);
         let has_majority = servers.is_majority(ids.chain([servers.own_id]));
         let is_rival = |ListedLog { id, log, answer }: &ListedLog<'_>| {
@@ -151,7 +151,7 @@ impl<'a> ListedLogs<'a> {
             let is_restored = log.is_voter && answer.report.restore.is_some();
             serves && has_writes && servers.voter(*id).is_some() && (is_restored || !has_majority)
         };
-        !self.is_up() && self.other_ensembles.iter().any(is_rival)
+        self.other_ensembles.iter().find(|server| is_rival(server) && !self.is_up())
     }
 }
 

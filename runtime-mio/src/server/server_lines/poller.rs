@@ -23,6 +23,8 @@ use zabkeeper_proto::{decode_status_details, probe};
 pub(crate) const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A server that is starting answers no probe, but may accept the next request for its report.
+const SHORT_PROBE_TIMEOUT: Duration = Duration::from_millis(150);
 const UDP_TIMEOUT: Duration = Duration::from_millis(500);
 /// A host name can move to another machine while the former one still answers.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(30);
@@ -64,6 +66,8 @@ pub(crate) struct Poller {
     states: BTreeMap<String, PollState>,
     /// The lines whose further ports are tested, by their native addresses.
     tested_lines: BTreeMap<String, ServerLine>,
+    /// If false, the tested lines only get probes, with a short timeout.
+    pub(crate) tests_ports: bool,
     /// What to ask at the quorum port of a tested line if the native port is closed to this node.
     pub(crate) probes: Vec<Probe>,
 }
@@ -72,7 +76,16 @@ impl Poller {
     pub(crate) fn new(connector: Connector) -> Self {
         let (sender, receiver) = channel();
         let (results, states, tested_lines, probes) = Default::default();
-        Self { connector, sender, receiver, results, states, tested_lines, probes }
+        Self {
+            connector,
+            sender,
+            receiver,
+            results,
+            states,
+            tested_lines,
+            tests_ports: true,
+            probes,
+        }
     }
 
     /// For a node that does not run yet, and asks the servers in its lines.
@@ -131,15 +144,19 @@ impl Poller {
         let (line, sender) = (self.tested_lines.get(addr).cloned(), self.sender.clone());
         let mut client =
             ReportClient { connector: self.connector.clone(), addr: addr.to_owned(), conn: None };
+        let tests_ports = self.tests_ports;
+        let timeout = if tests_ports { PROBE_TIMEOUT } else { SHORT_PROBE_TIMEOUT };
         let serve = move || {
             let (mut has_udp, mut has_quorum_port) = (false, false);
             for probes in requests {
                 let mut result = PollResult { has_udp, has_quorum_port, ..PollResult::default() };
                 let is_closed = result.request_report(&mut client);
                 if let Some(line) = &line {
-                    result.test_ports(line);
+                    if tests_ports {
+                        result.test_ports(line);
+                    }
                     if is_closed {
-                        result.send_probes(&client.connector, line, &probes);
+                        result.send_probes(&client.connector, line, &probes, timeout);
                     }
                 }
                 (has_udp, has_quorum_port) = (result.has_udp, result.has_quorum_port);
@@ -224,13 +241,18 @@ impl PollResult {
         }
     }
 
-    fn send_probes(&mut self, connector: &Connector, line: &ServerLine, probes: &[Probe]) {
+    fn send_probes(
+        &mut self,
+        connector: &Connector,
+        line: &ServerLine,
+        probes: &[Probe],
+        timeout: Duration,
+    ) {
         let addr = line.addr(line.quorum_port);
         for probe in probes {
             let mut request = Vec::new();
             probe::encode(probe, &mut request);
-            match exchange_with_peer(connector, &addr, &request, PROBE_TIMEOUT, probe::decode_reply)
-            {
+            match exchange_with_peer(connector, &addr, &request, timeout, probe::decode_reply) {
                 Ok(reply) => self.probe_replies.push(reply),
                 Err(error) => {
                     self.is_refused |= is_misconfiguration(&error);

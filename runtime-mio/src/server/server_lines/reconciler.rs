@@ -77,6 +77,9 @@ pub(super) struct Reconciler {
     log: Option<LogSummary>,
     outdated_members: Vec<u32>,
     has_stepped_back: bool,
+    /// The end of the log when a move was complete. Until the disk has a later entry, it may lack the
+    /// commit of the new addresses, so the next start must still count as a move.
+    move_ended_at: Option<Txid>,
     readiness: Readiness,
     settling_since: Duration,
     /// Whether the node has started with other lines than its log records.
@@ -201,7 +204,8 @@ impl Reconciler {
         let version = status.membership.version();
         let ready = status.followers.iter().filter(|it| it.ready).map(|it| it.node).collect();
         let state = Some((status.role, version, ready));
-        if self.last_state != state {
+        let is_move_durable = self.move_ended_at.take_if(|txid| status.durable > *txid).is_some();
+        if self.last_state != state || is_move_durable {
             (self.last_state, self.busy_until) = (state, self.now + BUSY_PERIOD);
             self.refusals.clear();
             self.follow_own_host(status);
@@ -237,10 +241,13 @@ impl Reconciler {
     fn save_addresses(&mut self, status: &Status) {
         let members = &status.membership;
         if status.role.is_serving() && lists_all_members(&self.servers, members) {
-            self.start.has_moved = false;
+            if mem::take(&mut self.start.has_moved) {
+                self.move_ended_at = Some(status.last);
+            }
             self.emit(Effect::AllowAddresses(None));
         }
-        if let Some(line) = self.servers.own_line().filter(|_| !self.start.has_moved) {
+        let is_moving = self.start.has_moved || self.move_ended_at.is_some();
+        if let Some(line) = self.servers.own_line().filter(|_| !is_moving) {
             self.emit(Effect::SaveAddresses(line.addresses()));
         }
         let ports = NativePorts::of(self.paths.first_request_port, &self.servers, members);
@@ -322,13 +329,13 @@ impl Reconciler {
             self.actions.push(Action::Locate(BTreeMap::new()));
         }
         self.located = located;
-        let mut warnings = Vec::new();
+        let (mut warnings, mut minority) = (Vec::new(), None);
         if let Some(own) = &self.inventory {
             if let Some(newer) = survey.newer_members(status, own, &self.servers) {
                 self.actions.push(Action::Redirect(newer));
             }
             warnings.extend(describe_other_ensembles(own, &self.servers, survey));
-            warnings.extend(describe_minority(own, &self.servers, survey, &self.paths));
+            minority = describe_minority(own, &self.servers, survey, &self.paths);
         }
         warnings.extend(self.compare_data(status.node, survey, results));
         if self.has_stepped_back {
@@ -346,11 +353,11 @@ impl Reconciler {
             let warning = [members].into_iter().chain(pending).find_map(|members| {
                 describe_lost_quorum(status, members, survey, &self.servers, &self.paths)
             });
-            warnings.extend(warning.filter(|_| survey.is_complete));
+            warnings.extend(minority.or(warning).filter(|_| survey.is_complete));
             self.update_readiness(status, survey, None);
             return self.publish(status, warnings);
         };
-        warnings.extend(describe_reset_ensemble(node, survey, &self.paths));
+        warnings.extend(minority.or_else(|| describe_reset_ensemble(node, survey, &self.paths)));
         if self.start.awaits_majority {
             warnings.push(describe_missing_majority(&self.servers));
         }

@@ -259,10 +259,10 @@ pub(crate) struct Report {
     /// True if the restored ensemble has run with the node's lines.
     #[serde(default)]
     pub(crate) is_restore_active: bool,
-    /// The ensemble from which a restored node has its data, while it awaits a majority. Release
-    /// 0.7.0 lacks this field, and the following one.
+    /// The restore point while the node awaits a majority. Release 0.7.0 lacks this field, and the
+    /// following one.
     #[serde(default)]
-    pub(crate) suspended_source: Option<u64>,
+    pub(crate) suspended_restore: Option<RestorePoint>,
     /// True if the node has had a leader since its process began.
     #[serde(default)]
     pub(crate) has_served: bool,
@@ -280,7 +280,7 @@ impl Report {
 
     pub(crate) fn with_restore(mut self, point: Option<&RestorePoint>, is_suspended: bool) -> Self {
         if is_suspended {
-            self.suspended_source = point.and_then(|point| point.source_cluster);
+            self.suspended_restore = point.cloned();
         } else {
             self.restore = point.cloned();
         }

@@ -81,7 +81,9 @@ impl Holder<'_> {
     fn displaces_unused(&self, own: &Inventory) -> bool {
         let is_alone = own.is_sole_voter() || own.standing == Standing::Copy;
         // The writes in a backup of the own ensemble show that this directory is only lagging.
-        let is_own_backup = self.answer.report.suspended_source == Some(own.cluster);
+        let suspended = self.answer.report.suspended_restore.as_ref();
+        let is_own_backup =
+            suspended.is_some_and(|point| point.source_cluster == Some(own.cluster));
         (self.inventory.has_writes && !is_own_backup) || (is_alone && self.is_serving())
     }
 

@@ -73,13 +73,15 @@ pub fn prepare(
         config: options.node_mut(),
         files,
         on_wait: &on_wait,
-        poller: Poller::new(node_connector(sockets.tls.as_ref())),
+        poller: Poller::for_lines(node_connector(sockets.tls.as_ref()), servers),
         published: sockets.published.clone(),
         tls: sockets.tls.clone(),
         admission: None,
         change_id: ChangeId::new(rand::random::<u64>() >> 16),
         started_at: Instant::now(),
     };
+    // The test of a closed port would delay the answers, for which a member waits only briefly.
+    driver.poller.tests_ports = false;
     let mut action = driver.run(None)?;
     if matches!(action, Action::Listen) {
         let listener = JoinListener::without_identity(&sockets, driver.config)?;

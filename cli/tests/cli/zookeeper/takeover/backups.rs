@@ -70,6 +70,7 @@ fn suspended_backup_takes_over_once_a_majority_has_joined_it() {
     wait_until("the quorum is lost", || !machines[2].node.status().role.is_serving());
     run_all(&mut machines[..2], 2);
     machines[0].node.succeed(&["add", "today", "1"]);
+    assert!(machines[1].node.path("zabkeeper/restored-from").exists());
     machines[2].node.wait_for_log(&["a majority of the listed voters serves another ensemble"]);
 }
 

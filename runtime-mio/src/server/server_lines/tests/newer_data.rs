@@ -156,7 +156,8 @@ fn member_without_writes_yet_does_not_yield_to_a_suspended_backup_of_its_ensembl
     let own = Inventory { directory: 1, has_writes: false, ..SOURCE };
     for (source, expected) in [(own.cluster, false), (8, true)] {
         let mut survey = survey([Elects(OTHER), Silent]);
-        survey.answers.get_mut("zk2:5003").unwrap().report.suspended_source = Some(source);
+        let point = RestorePoint { source_cluster: Some(source), ..restore_point() };
+        survey.answers.get_mut("zk2:5003").unwrap().report.suspended_restore = Some(point);
         assert_eq!(must_step_back(&own, &servers, &survey), expected);
     }
 }

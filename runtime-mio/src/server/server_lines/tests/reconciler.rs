@@ -10,6 +10,7 @@ use crate::server::server_lines::poller::PollResults;
 use crate::server::server_lines::reconciler::{Action, Reconciler};
 use crate::server::server_lines::stored::HOST_FILE;
 use std::time::Duration;
+use zabkeeper_core::types::{Epoch, Txid};
 
 /// A node that has moved to `host`, and whose log has the host `zk1`.
 fn moved_node(host: &str, stored_host: Option<&str>) -> Reconciler {
@@ -20,9 +21,12 @@ fn moved_node(host: &str, stored_host: Option<&str>) -> Reconciler {
     Reconciler::new(servers, ServerPaths::default(), start)
 }
 
-fn first_effects(mut reconciler: Reconciler) -> Vec<Effect> {
+fn next_effects(reconciler: &mut Reconciler, log_end: u64) -> Vec<Effect> {
+    let mut status = leader(1, 5, 2).status;
+    status.last = Txid::new(Epoch::new(1), log_end).unwrap();
+    status.durable = status.last;
     let node = NodeState {
-        status: leader(1, 5, 2).status,
+        status,
         usage: Usage::UNKNOWN,
         outdated_members: Vec::new(),
         pending_members: None,
@@ -38,7 +42,7 @@ fn first_effects(mut reconciler: Reconciler) -> Vec<Effect> {
 #[test]
 fn log_replaces_a_stored_host_but_not_one_from_the_own_line() {
     for (stored_host, expected) in [(Some("old"), true), (None, false)] {
-        let stores_host = first_effects(moved_node("old", stored_host))
+        let stores_host = next_effects(&mut moved_node("old", stored_host), 9)
             .iter()
             .any(|effect| matches!(effect, Effect::WriteFile(HOST_FILE, host) if host == "zk1"));
         assert_eq!(stores_host, expected, "{stored_host:?}");
@@ -48,10 +52,13 @@ fn log_replaces_a_stored_host_but_not_one_from_the_own_line() {
 #[test]
 fn move_ends_once_the_log_has_the_addresses_of_the_lines() {
     for (host, has_ended) in [("zk1", true), ("new", false)] {
-        let effects = first_effects(moved_node(host, None));
+        let mut reconciler = moved_node(host, None);
+        let effects = next_effects(&mut reconciler, 9);
         let allows_all =
             effects.iter().any(|effect| matches!(effect, Effect::AllowAddresses(None)));
-        let saves = effects.iter().any(|effect| matches!(effect, Effect::SaveAddresses(_)));
-        assert_eq!([allows_all, saves], [has_ended; 2], "{host}");
+        assert_eq!(allows_all, has_ended, "{host}");
+        let saves = |effect: &Effect| matches!(effect, Effect::SaveAddresses(_));
+        assert!(!effects.iter().any(saves), "{host}");
+        assert_eq!(next_effects(&mut reconciler, 10).iter().any(saves), has_ended, "{host}");
     }
 }

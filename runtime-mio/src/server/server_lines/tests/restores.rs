@@ -168,7 +168,12 @@ impl Scenario {
     fn restore_while_all_are_down(&mut self) -> Checked {
         let ids = self.shuffled_servers();
         self.check_writes()?;
-        let (id, backup) = (ids[0], self.copy_of(ids[1]));
+        let (id, mut backup) = (ids[0], self.copy_of(ids[1]));
+        let is_voter = ids.len() > 2 && !self.wanted[&id].is_observer;
+        let is_unrelated = is_voter && self.world.rng.random_bool(0.3);
+        if is_unrelated {
+            backup = self.restored_disk(id, &backup, false);
+        }
         self.pass_time(TICKS_PER_SECOND)?;
         ids.iter().for_each(|id| self.world.stop(*id));
         // With `0.0.0.0`, the server could not run before another one tells it its host.
@@ -179,13 +184,23 @@ impl Scenario {
         self.world.start(id)?;
         self.await_writes(1)?;
         for other in &ids[1..] {
-            if self.world.rng.random_bool(0.3) {
+            if !is_unrelated && self.world.rng.random_bool(0.3) {
                 self.world.restart(id)?;
             }
             self.world.start(*other)?;
             self.pass_time(2 * TICKS_PER_SECOND)?;
         }
-        self.await_writes(1)
+        self.wait(TICKS_PER_SECOND)?;
+        // The old servers keep waiting while the restored one is down, or has other lines.
+        self.world.stop(id);
+        let is_alone = self.world.members.as_ref().unwrap().members().len() == 1;
+        if is_voter && is_alone && self.world.rng.random_bool(0.5) {
+            self.world.machine(id).file.get_mut(&ids[1]).unwrap().is_observer ^= true;
+            self.world.start(id)?;
+        }
+        self.pass_time(3 * TICKS_PER_SECOND)?;
+        self.world.machine(id).file.clone_from(&self.wanted);
+        self.world.restart(id)
     }
 
     /// Two of three servers serve from old copies while the third is down. One is then recovered.

@@ -1,6 +1,7 @@
 //! What a server publishes and logs before its node runs.
 
 use super::machine::Disk;
+use super::machine::waiting_status;
 use super::newer_data::{OWN_LOG, restore_point};
 use super::verdict::Other::{self, Elects, Empty, Serves, Silent};
 use super::verdict::{OTHER, SINGLE, stored, survey};
@@ -15,7 +16,8 @@ use crate::server::server_lines::report::{Lines, Report, ServerList, Stage};
 use crate::server::server_lines::standing::StoredMember;
 use crate::server::takeover::startup::{Action, DataDir, Startup};
 use std::time::Duration;
-use zabkeeper_core::types::Incarnation;
+use zabkeeper_core::types::{ClusterId, Incarnation};
+use zabkeeper_core::zab::ProbeReply;
 
 const NEW_DIRECTORY: Incarnation = Incarnation::new(50);
 
@@ -131,7 +133,7 @@ fn restore_stays_suspended_while_the_ensemble_that_has_served_elects_or_is_silen
         for other in [Serves(old), Elects(old), Silent] {
             let report = next_report(&mut startup, [other, Silent]);
             assert_eq!(report.restore, None);
-            assert_eq!(report.suspended_source, Some(OTHER.cluster));
+            assert!(report.suspended_restore.is_some());
             assert!(report.warnings.concat().contains("run `mv "), "{report:?}");
         }
     }
@@ -143,4 +145,28 @@ fn observer_does_not_advise_removing_the_fences_of_voters_without_an_ensemble() 
     next_report(&mut startup, [Silent; 2]);
     let warning = next_report(&mut startup, [Empty; 2]).warnings.concat();
     assert!(warning.ends_with("no voter runs it yet; see their logs"), "{warning}");
+}
+
+#[test]
+fn only_the_refusal_of_a_serving_rival_delays_a_start_and_only_for_some_seconds() {
+    let (own, other) = (stored().members.cluster(), Some(ClusterId::new(OTHER.cluster)));
+    for (cluster, serving, expected) in [(other, true, 6), (other, false, 1), (own, true, 1)] {
+        let member = Some(StoredMember { log: Some(OWN_LOG), ..stored() });
+        let servers = ServerList { own_id: 2, lines: lines(1..=3) };
+        let mut startup =
+            Startup::new(servers, ServerPaths::default(), DataDir { member, ..DataDir::default() });
+        let reply = startup.probes()[0].reply(&waiting_status(NEW_DIRECTORY));
+        let probe_replies = vec![ProbeReply { cluster, serving, ..reply }];
+        let result = PollResult { probe_replies, ..PollResult::default() };
+        let results = PollResults([("zk1:5003".to_owned(), Some(result))].into());
+        let mut seconds = 0;
+        while seconds < 10 {
+            match startup.next_action(Duration::from_secs(seconds), &results) {
+                Action::Poll { .. } => seconds += 1,
+                Action::Start => break,
+                _ => {}
+            }
+        }
+        assert_eq!(seconds, expected);
+    }
 }

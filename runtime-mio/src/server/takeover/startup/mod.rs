@@ -30,6 +30,8 @@ const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Silent servers delay a member by this time. With the last poll, that is less than a second.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
+/// Lets a server that may have replaced this one's ensemble look up its new address.
+const RIVAL_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// What the server's files contained when the process began.
 #[derive(Default)]
@@ -171,6 +173,9 @@ impl Startup {
         match mem::take(&mut self.phase) {
             Phase::New => self.begin(survey),
             Phase::FindingHost => self.find_host(results, survey),
+            Phase::AskingServers(deadline) if self.is_refused_by_rival(results) => {
+                self.ask_servers(deadline.max(RIVAL_TIMEOUT), survey)
+            }
             Phase::AskingServers(deadline) => self.ask_servers(deadline, survey),
             Phase::ReadingData => self.on_data_read(),
             Phase::LookingForEnsemble(takeover) if !survey.is_complete && !self.is_outdated() => {
@@ -406,7 +411,9 @@ impl Startup {
         }
         self.result = StartupResult::default();
         // The operator's choice must outlast the server on which it was made.
-        let mut points = survey.answers.values().filter_map(|answer| answer.report.restore.clone());
+        let reports = survey.answers.values().map(|answer| &answer.report);
+        let mut points = reports
+            .filter_map(|report| report.restore.clone().or(report.suspended_restore.clone()));
         self.dir.restore =
             points.find(|point| self.inputs.admitted_to == Some(ClusterId::new(point.cluster)));
         if let Some(point) = &self.dir.restore {
@@ -430,7 +437,9 @@ impl Startup {
             self.emit(Effect::AwaitMajority(self.result.awaits_majority));
             if !self.result.awaits_majority {
                 self.emit(Effect::RemoveFile(stored::UNCONFIRMED_FILE));
-            } else if member.is_sole_voter() || self.dir.restore.is_some() {
+            } else if member.is_sole_voter()
+                || (self.dir.restore.is_some() && member.members.is_voter(member.node))
+            {
                 // The log records the new lines, so the next start would take them for old ones.
                 self.emit(Effect::WriteFile(stored::UNCONFIRMED_FILE, json!(null)));
             }
@@ -459,6 +468,7 @@ impl Startup {
             inventory: None,
             has_zookeeper_data: false,
             has_lost_data: false,
+            is_restore_active: !self.result.awaits_majority,
             ..self.report(Stage::Member)
         };
         self.emit(Effect::Publish(report.into()));
@@ -497,7 +507,7 @@ impl Startup {
             has_lost_data,
             inventory,
             log,
-            is_restore_active: self.is_restore_active(),
+            is_restore_active: self.has_restore_run() && !self.awaits_majority(),
             ..Report::new(&self.servers, stage)
         }
         .with_restore(restore, self.awaits_majority())

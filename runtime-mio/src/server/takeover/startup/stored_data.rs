@@ -19,7 +19,7 @@ impl Startup {
         let has_leader = logs.same_ensemble.iter().any(|server| server.answer.leads());
         let has_all = self.servers.others().all(|(_, line)| survey.at_line(line).is_some());
         if self.successor.is_some()
-            || logs.has_serving_rival(&self.servers)
+            || logs.serving_rival(&self.servers).is_some()
             || self.leads_without_writes()
         {
             self.begin_waiting();
@@ -32,24 +32,41 @@ impl Startup {
         }
     }
 
+    /// True if a listed voter serves another ensemble, but does not know this machine's address yet.
+    pub(super) fn is_refused_by_rival(&self, results: &PollResults) -> bool {
+        let own = self.dir.member.as_ref().and_then(|member| member.members.cluster());
+        let voters =
+            self.servers.other_voters().filter_map(|(_, line)| results.get(&line.request_addr()));
+        let mut replies = voters.flat_map(|result| &result.probe_replies);
+        replies.any(|reply| reply.serving && reply.cluster != own)
+    }
+
     fn compare_logs<'a>(&mut self, survey: &'a Survey) -> Option<ListedLogs<'a>> {
         let member = self.dir.member.as_ref()?;
         let logs = ListedLogs::find(member.log?, self.report(Stage::Starting), survey);
         logs.update(member.node, &mut self.result.required_log);
-        let is_silent = |id: &u32| {
-            self.servers.lines.get(id).is_some_and(|line| survey.at_line(line).is_none())
-        };
-        let earlier =
-            self.successor.take().filter(|(id, point)| is_silent(id) && logs.gives_way_to(point));
+        // Neither a restart of the successor nor an edit of its lines undoes the replacement.
+        let earlier = self.successor.take().filter(|(id, point)| {
+            let has_data =
+                |answer: &Answer| answer.log().is_some_and(|log| log.cluster == point.cluster);
+            let answer = self.servers.lines.get(id).and_then(|line| survey.at_line(line));
+            answer.is_none_or(has_data) && (logs.gives_way_to(point) || !logs.is_up())
+        });
+        // A rival may have been restored from another source. `judge` decides for a sole voter.
+        let own_source = self.dir.restore.as_ref().and_then(|point| point.source_cluster);
+        let rival = logs
+            .serving_rival(&self.servers)
+            .filter(|rival| !member.is_sole_voter() && own_source != Some(rival.log.cluster));
         let current = logs
             .successor()
+            .or(rival)
             .and_then(|server| Some((server.id, server.answer.report.restore.clone()?)));
         self.successor = current.or(earlier);
         Some(logs)
     }
 
     pub(super) fn maybe_suspend_restore(&mut self, results: &PollResults) {
-        let has_run = self.is_restore_active();
+        let has_run = self.has_restore_run();
         if let (Some(member), Some(point)) = (&mut self.dir.member, &self.dir.restore)
             && member.is_sole_voter()
             && !member.is_unconfirmed
@@ -83,14 +100,12 @@ impl Startup {
         member.is_sole_voter() && member.log.is_some_and(is_behind)
     }
 
-    pub(super) fn is_restore_active(&self) -> bool {
+    pub(super) fn has_restore_run(&self) -> bool {
         let (Some(member), Some(restore)) = (&self.dir.member, &self.dir.restore) else {
             return false;
         };
         // The command itself has used the epoch after that of the source.
-        let has_run =
-            member.log.is_some_and(|log| log.epoch.saturating_sub(1) > restore.source_epoch);
-        has_run && !member.awaits_majority(&self.servers)
+        member.log.is_some_and(|log| log.epoch.saturating_sub(1) > restore.source_epoch)
     }
 
     pub(super) fn compare_data(&mut self, survey: &Survey) {
@@ -107,7 +122,7 @@ impl Startup {
         }
         let verdict = match judge(&own, &self.servers, &rivals) {
             _ if may_join => Verdict::Join,
-            Verdict::Run if logs.has_serving_rival(&self.servers) => {
+            Verdict::Run if logs.serving_rival(&self.servers).is_some() => {
                 Verdict::Wait(Obstacle::OtherEnsemble)
             }
             verdict => verdict,
