@@ -141,7 +141,7 @@ impl Startup {
                 let mut text = advice::describe_obstacle(&obstacle, &own, &self.servers, survey);
                 if obstacle == Obstacle::OtherEnsemble && !text.is_empty() {
                     text += &format!(
-                        ". For this server, stop it, and run {}",
+                        ". If you do not need this server's data, stop it, and run {}",
                         self.paths.move_command()
                     );
                 }
