@@ -33,6 +33,9 @@ struct Run {
     active_restores: BTreeSet<u32>,
     /// True if the majority was down while there was such a backup, and has not served since.
     may_be_replaced: bool,
+    /// True if an old copy could vote while the only intact disk with some entry was down. Nobody
+    /// can recognise the copy then, so the manual admits the loss of that entry.
+    has_undetectable_copy: bool,
 }
 
 impl World {
@@ -87,6 +90,7 @@ impl Run {
     fn tick(&mut self) -> Checked {
         self.world().tick()?;
         self.check_restores()?;
+        self.has_undetectable_copy |= self.can_old_copy_elect_a_shorter_log();
         let world = &mut self.scenario.world;
         for id in &self.majority {
             if world.serves(*id) {
@@ -121,6 +125,21 @@ impl Run {
             world.log_machines();
             Err(NO_SERVICE.into())
         }
+    }
+
+    fn can_old_copy_elect_a_shorter_log(&self) -> bool {
+        let world = &self.scenario.world;
+        let log_end = |id: &u32| world.machines[id].disk.last().txid;
+        let is_electing_copy = |id: &u32| {
+            let machine = &world.machines[id];
+            machine.disk.is_copy && machine.replica().is_some() && !world.serves(*id)
+        };
+        let running = self.majority.iter().filter(|id| world.running(**id).is_some());
+        self.others.iter().any(is_electing_copy)
+            && running
+                .map(log_end)
+                .max()
+                .is_some_and(|end| self.majority.iter().any(|id| log_end(id) > end))
     }
 
     fn check_restores(&mut self) -> Checked {
@@ -316,11 +335,20 @@ fn start(seed: u64, bug: Option<PlantedBug>) -> Checked<Run> {
         outage_ticks: 0,
         active_restores,
         may_be_replaced: false,
+        has_undetectable_copy: false,
     })
 }
 
 fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
     let mut run = start(seed, bug)?;
+    match run_events(&mut run) {
+        Err(error) if error == "two histories" && run.has_undetectable_copy => {}
+        result => result?,
+    }
+    Ok(run.scenario.world)
+}
+
+fn run_events(run: &mut Run) -> Checked {
     for _ in 0..run.world().rng.random_range(1..=MAX_EVENTS) {
         run.random_event()?;
         run.pass_time()?;
@@ -334,8 +362,7 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
         }
         run.await_service()?;
     }
-    run.scenario.follow_remedies()?;
-    Ok(run.scenario.world)
+    run.scenario.follow_remedies()
 }
 
 #[test]

@@ -207,7 +207,10 @@ impl World {
     }
 
     fn set_aside(&mut self, id: u32, new_directory: u64, kind: &str) -> Checked {
-        if self.has_original(id) {
+        // A new member that has received nothing yet may join a backup that has taken over.
+        let may_leave =
+            self.allows_other_ensembles && self.machines[&id].disk.last().txid.is_zero();
+        if self.has_original(id) && !may_leave {
             return Err("an original has given way".into());
         }
         self.accepted_changes.insert(kind.into());

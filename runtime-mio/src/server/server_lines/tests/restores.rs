@@ -70,14 +70,15 @@ impl Scenario {
     fn keep_only_writes_of(&mut self, id: u32) {
         let data = self.world.machine(id).disk.data.clone().unwrap();
         let mut kept = data.clone();
+        let committed = data.journal.committed.max(data.journal.log.base().at.txid);
         // A learner cannot be elected, so it protects only what it knows to be committed.
         if !self.world.machines[&id].disk.stored_member().unwrap().log.unwrap().is_voter {
-            let committed = data.journal.log.position_at(data.journal.committed).unwrap();
+            let committed = data.journal.log.position_at(committed).unwrap();
             kept.journal.apply(&zabkeeper_core::zab::Record::Truncate(committed)).unwrap();
         }
         self.world.acknowledged = &self.world.acknowledged & &kept.newest_state().machine().0;
         self.world.required = self.world.acknowledged.clone();
-        self.world.members = Some(data.journal.log.membership_at(data.journal.committed));
+        self.world.members = Some(data.journal.log.membership_at(committed));
         self.world.history.clear();
     }
 
