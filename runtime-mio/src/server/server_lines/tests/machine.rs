@@ -308,6 +308,7 @@ pub(super) struct Process {
     /// For this many ticks, the process does nothing, and its input waits.
     pub(super) paused_ticks: u32,
     pub(super) required_txid: Txid,
+    /// True if the node has served at a step of its reconciler, which misses a shorter service.
     pub(super) has_served: bool,
 }
 

@@ -91,12 +91,7 @@ impl Run {
         self.world().tick()?;
         self.check_restores()?;
         self.has_undetectable_copy |= self.can_old_copy_elect_a_shorter_log();
-        let world = &mut self.scenario.world;
-        for id in &self.majority {
-            if world.serves(*id) {
-                world.process(*id).has_served = true;
-            }
-        }
+        let world = &self.scenario.world;
         let running: Vec<_> = self.majority.iter().filter_map(|id| world.running(*id)).collect();
         let is_down = !running.iter().any(|process| process.has_served);
         self.may_be_replaced |= is_down && !self.active_restores.is_empty();

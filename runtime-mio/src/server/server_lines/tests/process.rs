@@ -270,10 +270,11 @@ impl World {
         self.poll(id, &addresses, &[]);
         let has_submitted =
             self.premature_request(id).is_some_and(|request| self.submit(id, request));
-        let Process { replica, reconciler, results, age, .. } = self.process(id);
+        let Process { replica, reconciler, results, age, has_served, .. } = self.process(id);
         let actions = match replica {
             Some(replica) => {
                 let status = replica.status();
+                *has_served |= status.role.is_serving();
                 let voters = ready_future_voters(&status).into_iter().filter(|_| !are_ports_closed);
                 replica.report_reachable(status.membership.version(), voters);
                 let mut outdated_members = replica.node().outdated_members();
