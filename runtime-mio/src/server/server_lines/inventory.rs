@@ -158,6 +158,9 @@ pub(crate) struct Inventory {
     pub(crate) log_end: [u64; 3],
     /// The epoch and counter of the entry with the newest members.
     pub(crate) members_version: [u64; 2],
+    /// `None` for a node that runs, whose members are committed, and before release 0.8.0.
+    #[serde(default)]
+    pub(crate) committed: Option<[u64; 2]>,
     pub(crate) voter_count: usize,
     pub(crate) is_voter: bool,
     /// True if its node does not run, and its members had not finished following the lines.
@@ -185,6 +188,7 @@ impl Inventory {
             log_end: [current.get(), last.epoch().get(), last.counter()],
             members_version: [version.epoch().get(), version.counter()],
             voter_count: members.voters().count(),
+            committed: None,
             last_write: None,
             is_voter: members.is_voter(node),
             has_pending_lines: false,

@@ -228,12 +228,16 @@ impl Reconciler {
         let is_current = differing_lines(&self.servers, &lines, |_| true).is_empty();
         let recorded = lines.remove(&id).filter(|_| is_current && status.role.is_serving());
         let member = status.membership.members().get(&status.node);
-        if let Some(line) = recorded.filter(|line| member.is_some_and(|it| line.is_at(it)))
+        let is_stored = |line: &ServerLine| member.is_some_and(|member| line.is_at(member));
+        if let Some(line) = recorded.filter(|line| line.host.is_some())
             && let Some(own) = self.servers.lines.get_mut(&id).filter(|own| own.host != line.host)
             && self.start.stored_host == own.host
+            // A host that neither the line nor the member has may come from a typing error.
+            && (is_stored(&line) || !is_stored(own))
         {
             (own.host, self.start.stored_host) = (line.host.clone(), line.host);
             self.emit(Effect::WriteFile(HOST_FILE, json!(self.start.stored_host)));
+            self.on_reloaded();
         }
     }
 

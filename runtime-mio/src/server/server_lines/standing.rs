@@ -60,7 +60,8 @@ impl StoredMember {
         let stored = Inventory::new(self.node, directory, &self.members, log_end, usage)?;
         let has_pending_lines = !Record::read(&self.members).unwrap_or_default().pending.is_empty();
         let standing = self.standing(servers);
-        Some(Inventory { standing, last_write, has_pending_lines, ..stored })
+        let committed = self.log.map(|log| log.committed);
+        Some(Inventory { standing, committed, last_write, has_pending_lines, ..stored })
     }
 
     fn is_at_stored_address(&self, servers: &ServerList) -> bool {

@@ -55,6 +55,17 @@ impl Holder<'_> {
         membership.members().get(node).is_some_and(|member| member.server_id() == Some(self.id))
     }
 
+    /// In a power cut, a sole voter can lose a change that it has proposed and a learner has stored.
+    /// That change was never committed, so it does not count against the original.
+    fn has_newer_members(&self, own: &Inventory) -> bool {
+        let Inventory { members_version, committed, .. } = self.inventory;
+        let [_, own_last @ ..] = own.log_end;
+        // A directory without a log has the committed members with which it has joined.
+        let is_proposal = committed
+            .is_some_and(|txid| txid < members_version && txid != [0, 0] && txid <= own_last);
+        members_version > own.members_version && (own.standing == Standing::Copy || !is_proposal)
+    }
+
     /// True if the ensemble goes on without the directory `own`. A copy takes the place of its
     /// member only if the whole ensemble has moved, and cannot do without it.
     fn supersedes(&self, own: &Inventory, servers: &ServerList, survey: &Survey) -> bool {
@@ -62,8 +73,7 @@ impl Holder<'_> {
             return self.answer.is_member();
         }
         let members = &self.answer.status.membership;
-        let is_outdated = own.is_sole_voter()
-            && (self.is_serving() || self.inventory.members_version > own.members_version);
+        let is_outdated = own.is_sole_voter() && (self.is_serving() || self.has_newer_members(own));
         let has_other_name = members.members().values().any(|member| {
             member.incarnation.is_some_and(|directory| directory.get() == own.directory)
                 && member.server_id().is_some_and(|id| id != servers.own_id)

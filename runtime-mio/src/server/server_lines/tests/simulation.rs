@@ -553,3 +553,12 @@ fn simulation_finds_planted_bugs() {
         assert!((0..SEEDS).any(is_found), "{bug:?}");
     }
 }
+
+#[test]
+#[ignore = "needs time"]
+fn rare_orders_of_edits_and_faults_end_well() {
+    // A server with `0.0.0.0` has stored a host that another server had mistyped.
+    assert_eq!(simulate(2_002_427, None).err(), None);
+    // A sole voter loses its proposal of a promotion, which the clone of a learner has.
+    assert_eq!(simulate(2_006_340, None).err(), None);
+}

@@ -60,6 +60,7 @@ pub(super) const SINGLE: Inventory = Inventory {
     standing: Standing::NewLines,
     log_end: [2, 2, 9],
     members_version: [1, 1],
+    committed: None,
     voter_count: 1,
     is_voter: true,
     has_pending_lines: false,
@@ -255,4 +256,15 @@ fn only_a_sole_voter_or_an_ensemble_without_writes_steps_back() {
     assert!(!steps_back(SINGLE, Waits(OTHER)) && !steps_back(SINGLE, Serves(UNUSED)));
     let second = Inventory { cluster: 4, directory: 4, ..UNUSED };
     assert!(!steps_back(member, Serves(OTHER)) && !steps_back(unused_member, Serves(second)));
+}
+
+#[test]
+fn sole_voter_gives_way_to_newer_members_only_if_they_are_committed() {
+    for (committed, expected) in
+        [([2, 9], Verdict::Run), ([2, 10], Verdict::Join), ([0, 0], Verdict::Join)]
+    {
+        let committed = Some(committed);
+        let learner = Inventory { directory: 2, members_version: [2, 10], committed, ..COPY };
+        assert_eq!(verdict(SINGLE, [Waits(learner), Empty]), expected);
+    }
 }
