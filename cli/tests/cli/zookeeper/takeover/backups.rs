@@ -13,8 +13,15 @@ const SUSPENDED: &str = "restored data stays unused";
 
 /// Stops the first machine, and gives it a backup that lacks the key `today`.
 fn restore_on_first(machines: &mut [Machine; 3]) {
+    // A backup without keys would count as empty.
+    machines[0].node.succeed(&["set", "yesterday", "1"]);
     let backup = machines[1].node.path("backup.zkb").display().to_string();
-    machines[1].succeed(&["backup", &backup, "--config"]);
+    let mut arguments = vec!["backup", &backup];
+    if let Some(credentials) = &machines[0].node.credentials {
+        arguments.extend(["--tls", credentials.to_str().unwrap()]);
+    }
+    arguments.push("--config");
+    machines[0].succeed(&arguments);
     machines[1].node.succeed(&["set", "today", "1"]);
     assert_all_have(machines, "today");
     erase(&mut machines[0]);
