@@ -7,6 +7,7 @@ use super::restores::{SIZES, start_ensemble};
 use super::simulation::{Scenario, seeds, simulate_all};
 use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
 use crate::backup::{RESTORE_POINT_FILE, RestorePoint};
+use crate::server::server_lines::survey::Answer;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::BTreeSet;
@@ -49,7 +50,10 @@ impl World {
         let results = &machine.process.as_ref().unwrap().results;
         let voters = machine.file.values().filter(|line| !line.is_observer);
         let serves = voters.filter_map(|line| results.get(&line.request_addr())).any(|result| {
-            let status = result.answer.as_ref().map(|answer| &answer.status);
+            // The report of a new member shows the writes one step after it has begun to serve.
+            let shows_writes =
+                |answer: &&Answer| answer.inventory().is_some_and(|data| data.has_writes);
+            let status = result.answer.as_ref().filter(shows_writes).map(|answer| &answer.status);
             status.is_some_and(|own| own.role.is_serving() && own.membership.cluster() == cluster)
                 || result
                     .probe_replies
