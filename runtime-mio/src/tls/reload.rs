@@ -151,6 +151,6 @@ fn check_files(
 }
 
 fn adopt(tls: &NodeTls, credentials: Credentials) {
-    log::info!("reloaded TLS: {}", credentials.summary);
     tls.replace_credentials(credentials);
+    log::info!("reloaded TLS: {}", tls.credentials().summary);
 }
