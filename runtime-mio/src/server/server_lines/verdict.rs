@@ -90,7 +90,7 @@ impl Holder<'_> {
     /// several voters may only be lagging, so another ensemble without writes does not displace it.
     fn displaces_unused(&self, own: &Inventory) -> bool {
         let is_alone = own.is_sole_voter() || own.standing == Standing::Copy;
-        // The writes in a backup of the own ensemble show that this directory is only lagging.
+        // If a backup of this node's ensemble has writes, the node has just not received them yet.
         let suspended = self.answer.report.suspended_restore.as_ref();
         let is_own_backup =
             suspended.is_some_and(|point| point.source_cluster == Some(own.cluster));
