@@ -151,7 +151,8 @@ impl Reconciler {
         let (survey, restart) = (results.survey(), Action::Exit { must_restart: true });
         let has_answers = survey.is_complete && !results.0.is_empty();
         if self.has_stepped_back {
-            vec![restart]
+            // While the node runs, a failure to write this file is only logged.
+            vec![Action::Effect(Effect::WriteFile(UNCONFIRMED_FILE, json!(null))), restart]
         } else if self.servers.other_voters().next().is_none() {
             vec![Action::Exit { must_restart: false }]
         } else if !has_answers && survey.leader(None).is_none() {
