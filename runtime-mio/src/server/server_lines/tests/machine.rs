@@ -76,6 +76,9 @@ pub(super) struct Disk {
     pub(super) new_directory: Option<Incarnation>,
     /// Only the checks know this.
     pub(super) is_copy: bool,
+    /// True if this copy has started at the address of its member, where it counts as that member.
+    /// Only the checks know this.
+    pub(super) has_had_members_address: bool,
     /// True if the server has had evidence that its restored backup must not take over. Only the
     /// checks know this.
     pub(super) has_seen_production: bool,

@@ -170,8 +170,14 @@ impl World {
         let (seed, now, bug) = (self.next_id(), self.now(id), self.bug);
         let Machine { disk, process, .. } = self.machine(id);
         let process = process.as_mut().unwrap();
-        let members = disk.stored_member().unwrap().members;
-        let (servers, start) = mem::take(&mut process.startup).finish(members);
+        let stored = disk.stored_member().unwrap();
+        let (servers, start) = mem::take(&mut process.startup).finish(stored.members.clone());
+        if disk.is_copy
+            && let Some((line, member)) = servers.own_line().zip(stored.member())
+            && member.server_id() != Some(servers.own_id)
+        {
+            disk.has_had_members_address |= line.has_quorum_addr_of(member);
+        }
         process.required_txid = start.required_log.txid();
         process.reconciler = Reconciler::new(servers, ServerPaths::default(), start);
         (disk.new_directory, process.results, process.age) = Default::default();

@@ -397,9 +397,32 @@ impl Scenario {
             self.world.stop(id);
             self.world.machine(id).file.clone_from(&self.wanted);
         }
-        self.run_until("the members differ from the lines", Self::is_settled)?;
+        let failure = "the members differ from the lines";
+        self.run_until(failure, |it| it.is_settled() || it.find_displaced_original().is_some())?;
+        if let Some((original, copy)) = self.find_displaced_original() {
+            // The operator follows the warning, and starts the server without its data.
+            self.world.stop(original);
+            self.world.machine(original).disk = Disk::empty(self.world.next_id());
+            self.world.machine(copy).disk.is_copy = false;
+            self.run_until(failure, Self::is_settled)?;
+        }
         (1..STRANGER).for_each(|id| self.world.stop(TEST_OFFSET + id));
         Ok(())
+    }
+
+    /// With `0.0.0.0`, a copy can learn the address of its member from a server with older lines.
+    /// Returns an original that waits with a remedy, and such a copy that serves in its place.
+    fn find_displaced_original(&self) -> Option<(u32, u32)> {
+        let (copy_id, copy) = self.servers().find(|(_, machine)| {
+            let serves = machine.replica().is_some_and(|replica| replica.node().is_serving());
+            machine.disk.has_had_members_address && serves
+        })?;
+        let (original_id, original) = self.servers().find(|(_, machine)| {
+            machine.disk.directory == copy.disk.directory && !machine.disk.is_copy
+        })?;
+        let warnings = original.answer()?.report.warnings;
+        let has_remedy = warnings.iter().any(|text| text.contains("start them without it"));
+        has_remedy.then_some((*original_id, *copy_id))
     }
 
     /// Like a supervisor, starts the servers again whenever they have ended.
@@ -561,4 +584,6 @@ fn rare_orders_of_edits_and_faults_end_well() {
     assert_eq!(simulate(2_002_427, None).err(), None);
     // A sole voter loses its proposal of a promotion, which the clone of a learner has.
     assert_eq!(simulate(2_006_340, None).err(), None);
+    // After a swap of addresses, a clone with `0.0.0.0` gets the address of its member.
+    assert_eq!(simulate(5_016_707, None).err(), None);
 }
