@@ -14,16 +14,9 @@ pub(crate) fn client_share_bytes() -> Option<usize> {
     Some(usize::try_from(memory_limit_bytes()? / CLIENT_MEMORY_DIVISOR).unwrap_or(usize::MAX))
 }
 
-/// The default of a budget for clients, which a node's start lowers to the share. The odd byte tells
-/// it from a setting of exactly that share.
+/// The default of a budget for clients, which a node's start lowers to the share.
 pub(crate) fn default_budget_bytes(min_bytes: usize) -> usize {
-    client_share_bytes().unwrap_or(0).saturating_add(1).max(min_bytes)
-}
-
-/// The part of a budget that one request may fill. The event loop does nothing else meanwhile, so
-/// this grows only with a setting, and not with the machine.
-pub(crate) fn request_budget_bytes(configured: usize, min_bytes: usize) -> usize {
-    if configured == default_budget_bytes(min_bytes) { min_bytes } else { configured }
+    client_share_bytes().unwrap_or(0).max(min_bytes)
 }
 
 /// Bytes of memory that this process may use: the minimum of the machine's memory, the limits of
@@ -33,7 +26,9 @@ pub(crate) fn memory_limit_bytes() -> Option<u64> {
     let machine_memory =
         fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_mem_total(&text));
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let cgroup_limit = cgroup_memory_limit(&groups, |path| fs::read_to_string(path).ok());
+    let cgroup_limit = cgroup_memory_limit(&groups, |file| {
+        read_cgroup_limit(file, |path| fs::read_to_string(path).ok())
+    });
     rlimits.into_iter().chain([machine_memory, cgroup_limit]).flatten().min()
 }
 
@@ -43,8 +38,7 @@ pub fn available_memory_bytes() -> Option<u64> {
     let of_machine =
         read("/proc/meminfo".as_ref()).and_then(|it| parse_kib_field(&it, "MemAvailable:"));
     let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
-    let of_groups =
-        cgroup_memory_limit(&groups, |file| Some(unused_cgroup_bytes(file, read)?.to_string()));
+    let of_groups = cgroup_memory_limit(&groups, |file| unused_cgroup_bytes(file, read));
     [memory_limit_bytes(), of_machine, of_groups].into_iter().flatten().min()
 }
 
@@ -61,9 +55,19 @@ const USED_MEMORY_FIELDS: [&str; 8] = [
     "total_shmem",
 ];
 
+/// A container sees no group above its own. Version 1 of control groups still reports their lowest
+/// limit in `memory.stat`, and version 2 does not.
+fn read_cgroup_limit(limit_file: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let own = read(limit_file).and_then(|text| text.trim().parse().ok());
+    let stat = read(&limit_file.with_file_name("memory.stat")).unwrap_or_default();
+    let inherited =
+        stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.parse().ok());
+    own.into_iter().chain(inherited).min()
+}
+
 /// The page cache counts as unused, because the kernel frees it on demand.
 fn unused_cgroup_bytes(limit_file: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let limit: u64 = read(limit_file)?.trim().parse().ok()?;
+    let limit = read_cgroup_limit(limit_file, &read)?;
     let stat = read(&limit_file.with_file_name("memory.stat"))?;
     let mut used_bytes = 0_u64;
     for (name, bytes) in stat.lines().filter_map(|line| line.split_once(' ')) {
@@ -95,7 +99,7 @@ fn parse_kib_field(text: &str, label: &str) -> Option<u64> {
 /// The lowest memory limit of the control groups in `/proc/self/cgroup` and of all groups above
 /// them. `memory.high` counts as a limit, too, because the kernel severely slows down processes
 /// that exceed it.
-fn cgroup_memory_limit(text: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+fn cgroup_memory_limit(text: &str, read_limit: impl Fn(&Path) -> Option<u64>) -> Option<u64> {
     let limit_of = |line: &str| {
         let mut parts = line.splitn(3, ':');
         let _hierarchy_id = parts.next()?;
@@ -113,7 +117,7 @@ fn cgroup_memory_limit(text: &str, read: impl Fn(&Path) -> Option<String>) -> Op
         // group are then in the directory `root` itself.
         let groups = own_group.ancestors().map(|group| Path::new(root).join(group));
         let limits = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
-        limits.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min()
+        limits.filter_map(|path| read_limit(&path)).min()
     };
     text.lines().filter_map(limit_of).min()
 }
@@ -135,6 +139,7 @@ mod tests {
             };
             Some(text.to_owned())
         };
+        let read = |file: &Path| read_cgroup_limit(file, read);
         assert_eq!(cgroup_memory_limit("0::/a/b\n", read), Some(96 << 20));
         assert_eq!(
             cgroup_memory_limit("4:cpu,memory:/a\n3:pids:/x\n", read),
@@ -143,6 +148,24 @@ mod tests {
         assert_eq!(cgroup_memory_limit("0::/slow\n", read), Some(48 << 20));
         assert_eq!(cgroup_memory_limit("0::/c\n", read), None);
         assert_eq!(parse_mem_total("MemFree: 7 kB\nMemTotal:       2048 kB\n"), Some(2 << 20));
+    }
+
+    #[test]
+    fn limit_of_a_hidden_parent_group_counts() {
+        for (own, inherited, limit) in [(u64::MAX, 512, 512), (256, 512, 256)] {
+            let read = |path: &Path| match path.to_str().unwrap() {
+                "/sys/fs/cgroup/memory/memory.limit_in_bytes" => Some(format!("{own}\n")),
+                "/sys/fs/cgroup/memory/memory.stat" => Some(format!(
+                    "hierarchical_memory_limit {inherited}\nhierarchical_memsw_limit 1\ntotal_rss 6\n"
+                )),
+                _ => None,
+            };
+            let groups = "4:memory:/ecs/task/container\n";
+            let found = cgroup_memory_limit(groups, |file| read_cgroup_limit(file, read));
+            assert_eq!(found, Some(limit));
+            let unused = cgroup_memory_limit(groups, |file| unused_cgroup_bytes(file, read));
+            assert_eq!(unused, Some(limit - 6));
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::access::operations::{
     access_command, command_name, deleted_subtree, query_as, query_name, without_sequence,
 };
 use super::access::requests::is_checked_by_store;
-use super::budget::MAX_UNRESERVED_BYTES;
+use super::budget::{MAX_SMALL_VALUE_BYTES, MAX_UNRESERVED_BYTES};
 use super::conn::{
     BlockedOn, Conn, MAX_UNTHROTTLED_TXN_STEPS, MemoryGrantOrder, PendingRequest, ReceivedRequest,
     ServiceLevel, UnansweredTotals,
@@ -141,6 +141,11 @@ impl Service {
             (caller, *op) = self.end_instead_of_resume(conn_id, attachment);
         }
 
+        let read_value_bytes = request
+            .inbound
+            .op
+            .as_ref()
+            .map_or(0, |op| self.read_value_bytes(conn_id, op, transport));
         let mut pending = PendingRequest {
             wire_id: request.inbound.id,
             request_id: self.outbox.last_request_id(),
@@ -153,6 +158,7 @@ impl Service {
             is_list: cost.is_list,
             list_growth_bytes: cost.list_growth_bytes,
             pipelined_list_bytes: cost.pipelined_list_bytes,
+            read_value_bytes,
             ..PendingRequest::default()
         };
         self.dispatch(conn_id, caller, request, &mut pending, transport);
@@ -163,7 +169,8 @@ impl Service {
             Some(conn) if !conn.protocol.is_zookeeper() => conn.add_request(pending),
             _ => self.add_zookeeper_request(conn_id, pending),
         }
-        if cost.implicit_key_count > 0 || is_any_list || cost.is_bulk_write {
+        let has_large_reply = is_any_list || read_value_bytes > MAX_UNRESERVED_BYTES;
+        if cost.implicit_key_count > 0 || has_large_reply || cost.is_bulk_write {
             self.update_resource_charge(conn_id);
         }
         RequestStartOutcome::Started
@@ -455,6 +462,9 @@ impl Service {
                 pending.is_write = true;
                 pending.needs_quorum = true;
                 pending.write_bytes = request.inbound.bytes;
+                if pending.write_bytes > MAX_SMALL_VALUE_BYTES {
+                    pending.written_value_bytes = command.max_value_bytes();
+                }
                 pending.operation = command_name(&command);
                 mutant!(CheckedOnReceipt: caller = super::access::requests::caller_after_check_on_receipt(caller, &command, transport.access()));
                 mutant!(CheckedOnReceipt: credential = self.credential_of(conn_id, caller));

@@ -16,6 +16,9 @@ pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 256;
 /// Size in bytes up to which requests and replies need no reservation, even under memory pressure.
 pub(super) const MAX_UNRESERVED_BYTES: usize = 4 << 10;
 
+/// A full pipeline of values up to this size fits into a connection's default buffer.
+pub(super) const MAX_SMALL_VALUE_BYTES: usize = 1 << 10;
+
 /// A reservation that overtakes others gets at most `1 / OVERTAKING_DIVISOR` of the remaining
 /// memory. So however many reservations of one size there are, there is memory for smaller ones.
 const OUT_OF_ORDER_GRANT_DIVISOR: usize = 8;
@@ -48,6 +51,8 @@ pub(super) struct ResourceCharge {
     pub(super) pipelined_list_bytes: usize,
     /// Expected memory of the replies to all pending requests.
     pub(super) expected_reply_bytes: usize,
+    /// Part of `expected_reply_bytes` that is known, and not derived from an average.
+    pub(super) known_reply_bytes: usize,
 }
 
 /// The memory budget and its current use, in bytes.
@@ -86,6 +91,8 @@ impl MemoryBudget {
             total.pipelined_list_bytes - old.pipelined_list_bytes + new.pipelined_list_bytes;
         total.expected_reply_bytes =
             total.expected_reply_bytes - old.expected_reply_bytes + new.expected_reply_bytes;
+        total.known_reply_bytes =
+            total.known_reply_bytes - old.known_reply_bytes + new.known_reply_bytes;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small
@@ -138,6 +145,11 @@ impl MemoryBudget {
     /// True if even the expected replies would cause no memory pressure.
     pub(super) const fn allows_long_pipelines(&self) -> bool {
         self.used_bytes() + self.total.expected_reply_bytes <= self.limit_bytes / 2
+    }
+
+    /// True if the replies of known size would cause no memory pressure.
+    pub(super) const fn allows_large_replies(&self) -> bool {
+        self.used_bytes() + self.total.known_reply_bytes <= self.limit_bytes / 2
     }
 
     /// Size at which a connection's buffer counts as full, in bytes: `max_bytes`, or only

@@ -284,4 +284,8 @@ pub enum ClientFault {
     SessionLost,
     /// ZooKeeper's watches and events exceed their budget, and this connection uses the most.
     WatchMemory,
+    /// Other clients' writes have made the pipelined lists of ZooKeeper's clients outgrow the budget.
+    ListMemory,
+    /// The reply to a multiRead would exceed its limit.
+    ReplyTooLarge,
 }

@@ -5,9 +5,10 @@ use super::anonymous::AnonymousAccess;
 use super::error::ConfigError;
 use super::file::{parse_root, read_config};
 use super::history::HistoryConfig;
-use super::json::ObjectFields;
+use super::json::{JsonValue, ObjectFields};
 use super::request_hosts::{HostPattern, take_request_hosts};
 use super::server::{JoinConfig, ServerConfig};
+use super::settings::NetLimits;
 use super::tls::take_tls;
 use super::zookeeper::{ZooCfgSettings, ZooKeeperConfig};
 use crate::storage::StorageEngine;
@@ -57,6 +58,8 @@ pub struct ServerOptions {
     /// True if neither a `zoo.cfg` nor its settings limit the connections. ZooKeeper then has no
     /// limit, so the node's follows the machine.
     pub(crate) derives_max_clients: bool,
+    /// The default of `Limits.ClientsBytes`, or `None` if the file sets that.
+    default_clients_bytes: Option<usize>,
 }
 
 /// Settings that take precedence over a configuration file, such as those of a command line.
@@ -152,7 +155,11 @@ impl ServerOptions {
         path: Option<&Path>,
         overrides: &ConfigOverrides,
     ) -> Result<Self, ConfigError> {
+        let limits = root.clone().take("Limits");
+        let clients_bytes = limits.as_ref().and_then(|limits| limits.field("ClientsBytes"));
         let mut options = Self::from(JoinConfig::from_fields(&mut root, overrides.is_learner)?);
+        options.default_clients_bytes = matches!(clients_bytes, None | Some(JsonValue::Null))
+            .then_some(options.node.net.clients_memory);
         options.is_learner = overrides.is_learner;
         options.storage_engine = take_storage_engine(&mut root)?;
         options.request_hosts = take_request_hosts(&mut root)?;
@@ -187,6 +194,12 @@ impl ServerOptions {
     /// The settings of the node, to change them.
     pub const fn node_mut(&mut self) -> &mut ServerConfig {
         &mut self.node
+    }
+
+    /// `Limits.ClientsBytes`, if the file has set it, or the program has changed it.
+    pub(crate) fn clients_bytes_setting(&self) -> Option<usize> {
+        let bytes = Some(self.node.net.clients_memory);
+        bytes.filter(|_| bytes != self.default_clients_bytes)
     }
 
     /// The client addresses of the ensemble that the node joins. Empty if it forms a new ensemble.
@@ -302,6 +315,7 @@ impl From<ServerConfig> for ServerOptions {
             history: None,
             is_translated: false,
             derives_max_clients: false,
+            default_clients_bytes: Some(NetLimits::default().clients_memory),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::error::ConfigError;
 use super::json::{JsonValue, ObjectFields};
-use crate::memory::{default_budget_bytes, request_budget_bytes};
+use crate::memory::default_budget_bytes;
 use crate::storage;
 use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_core::types::Micros;
@@ -57,15 +57,6 @@ pub struct NetLimits {
 }
 
 impl NetLimits {
-    /// Size of the largest list that these settings allow on the ZooKeeper port.
-    #[doc(hidden)]
-    pub fn max_list_bytes(&self) -> usize {
-        let min_bytes = zabkeeper_core::service::Limits::default().memory_bytes;
-        let bytes = request_budget_bytes(self.clients_memory, min_bytes);
-        // The length of a packet is an `i32`, and also covers its header.
-        (bytes - bytes / 4).min(i32::MAX as usize - (1 << 20))
-    }
-
     /// The memory for clients with which a request and a reply of the largest size cause no memory
     /// pressure.
     pub(crate) const fn client_memory_for_values(&self) -> usize {

@@ -170,7 +170,7 @@ table! {
         ZooKeeperRequests "zookeeper.requests" Times "Requests on the ZooKeeper port, including handshakes and pings."
         ZooKeeperEvents "zookeeper.events" Times "Watch events sent on the ZooKeeper port."
         ZooKeeperWords "zookeeper.words" Times "Four-letter words received on the ZooKeeper port."
-        ZooKeeperReplyTooLarge "zookeeper.reply_too_large" Times "Replies on the ZooKeeper port that were replaced by an error because of their size."
+        ZooKeeperReplyTooLarge "zookeeper.reply_too_large" Times "Replies on the ZooKeeper port that were not sent because of their size."
 
         ZooKeeperCloseNormal "zookeeper_close.normal" Times "The client disconnected, or got its last reply."
         ZooKeeperCloseSessionLost "zookeeper_close.session_lost" Times "The session ended, or moved to another connection."

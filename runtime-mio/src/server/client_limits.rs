@@ -1,5 +1,6 @@
 //! The limits that the clients of a node will meet on this machine.
 
+use super::client::zookeeper::budgets::MemorySettings;
 use super::start::service_limits;
 use crate::config::ServerOptions;
 use crate::engine::resources;
@@ -32,6 +33,13 @@ pub struct ClientLimits {
 }
 
 impl ClientLimits {
+    /// Size of the largest list that a node with these options, or with the defaults, allows on the
+    /// ZooKeeper port if it has enough memory.
+    pub fn max_list_bytes(options: Option<&ServerOptions>) -> usize {
+        let clients_bytes = options.and_then(ServerOptions::clients_bytes_setting);
+        MemorySettings::new(clients_bytes, None).max_list_bytes()
+    }
+
     pub fn of(options: &ServerOptions) -> Self {
         let configured = service_limits(options.node());
         let zookeeper = options.zookeeper();

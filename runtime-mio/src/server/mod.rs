@@ -103,7 +103,7 @@ impl Server {
         if client_limits::has_key_api(&options) {
             resources::fit_clients_to_key_api(&mut config.server);
         }
-        let (node, handle) = start::prepare(config, sockets, options.storage_engine())?;
+        let (node, handle) = start::prepare(config, sockets, &options)?;
         let history_owner = start::check_history_owner(&options, Some(node.incarnation))?;
         let (thread, journal) = node.spawn(|_| ())?;
         recorder::thread::spawn(&options, history_owner, handle.clone(), journal);

@@ -1,6 +1,7 @@
 //! Starts the engine with the tree and its clients.
 
 use super::client::handler::ClientHandler;
+use super::client::zookeeper::budgets::MemorySettings;
 use super::client::zookeeper::port::{BoundPorts, ZooKeeperPort};
 use super::frontend::TreeFrontend;
 use super::handle::Handle;
@@ -15,9 +16,8 @@ use crate::engine::start::{
     load_state,
 };
 use crate::engine::start_error::StartError;
-use crate::memory::request_budget_bytes;
 use crate::recorder::owner::Owner;
-use crate::storage::{self, OfflineDir, StorageEngine};
+use crate::storage::{self, OfflineDir};
 use crate::tls::ZooKeeperTls;
 use std::io;
 use std::sync::Arc;
@@ -30,26 +30,26 @@ use zabkeeper_zookeeper::CodecConfig;
 pub(super) fn prepare(
     JoinConfig { server: config, endpoints }: JoinConfig,
     sockets: Sockets,
-    storage_engine: Option<StorageEngine>,
+    options: &ServerOptions,
 ) -> Result<(PreparedNode<Store, TreeFrontend>, Handle), StartError> {
     // Report a wrong setting before the data directory is changed.
     let codec_config = check_zookeeper_port(&sockets)?;
     let zookeeper_tls = open_zookeeper_tls(&sockets)?;
-    let max_list_bytes = config.net.max_list_bytes();
+    let watch_bytes = sockets.zookeeper.as_ref().and_then(|port| port.watch_bytes_setting());
+    let memory = MemorySettings::new(options.clients_bytes_setting(), watch_bytes);
     let mut config = resources::fit_limits_to_host(config);
     let has_tls = sockets.tls.is_some() || zookeeper_tls.is_some();
     let max_waiting_clients = has_tls.then(|| resources::fit_handshakes_to_host(&mut config));
     let tls = TlsSetup { zookeeper_tls, max_waiting_clients };
     let config = JoinConfig { server: config, endpoints };
-    start::prepare(config, sockets, tls, storage_engine, |setup| {
-        let limits = Limits { max_list_bytes, ..service_limits(setup.config) };
-        build_frontend(setup, limits, codec_config)
+    start::prepare(config, sockets, tls, options.storage_engine(), |setup| {
+        build_frontend(setup, memory, codec_config)
     })
 }
 
 fn build_frontend(
     FrontendSetup { config, sockets, replica, handle, now }: FrontendSetup<'_, Store>,
-    limits: Limits,
+    memory: MemorySettings,
     codec_config: Option<CodecConfig>,
 ) -> Result<(TreeFrontend, Handle), StartError> {
     replica.audit_refusals();
@@ -63,7 +63,7 @@ fn build_frontend(
     }
     let shared = Arc::new(shared);
     let mut clients =
-        build_client_handler(config, limits, sockets, codec_config, Arc::clone(&shared), now)
+        build_client_handler(config, memory, sockets, codec_config, Arc::clone(&shared), now)
             .map_err(StartError::socket_setup_failed)?;
     let engine = handle.clone();
     clients.start_kerberos(move || engine.wake()).map_err(StartError::spawn_failed)?;
@@ -88,17 +88,18 @@ fn open_zookeeper_tls(sockets: &Sockets) -> Result<Option<ZooKeeperTls>, StartEr
 /// `codec_config` is present if `sockets` has a ZooKeeper port.
 fn build_client_handler(
     config: &ServerConfig,
-    mut limits: Limits,
+    memory: MemorySettings,
     sockets: &Sockets,
     codec_config: Option<CodecConfig>,
     shared: Arc<ServerShared>,
     now: Instant,
 ) -> io::Result<ClientHandler> {
+    let mut limits = service_limits(config);
     let (Some(zookeeper), Some(codec_config)) = (&sockets.zookeeper, codec_config) else {
         return Ok(ClientHandler::new(Service::new(limits, RequestId::new(0)), None, shared));
     };
-    limits.max_event_bytes_per_entry =
-        request_budget_bytes(zookeeper.watch_bytes, Limits::default().zookeeper_watch_bytes);
+    limits.max_list_bytes = memory.max_list_bytes();
+    limits.max_event_bytes_per_entry = memory.max_event_bytes_per_entry();
     limits.zookeeper_watch_bytes = resources::fit_watch_bytes_to_host(zookeeper.watch_bytes);
     log::info!(
         "{}: ZooKeeper port: session timeouts of {} to {} ms, {} bytes for watches, four-letter \
@@ -126,7 +127,7 @@ fn build_client_handler(
             service.set_fair_share(conn_count);
         }
     }
-    let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, &ports, now)?;
+    let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, memory, &ports, now)?;
     Ok(ClientHandler::new(service, Some(port), shared))
 }
 

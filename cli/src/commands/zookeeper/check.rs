@@ -212,12 +212,16 @@ impl CheckReport {
                 srvr.connections
             ));
         }
-        let limit = ClientLimits::of(options).watches;
+        let ClientLimits { watches: limit, lacks_memory, .. } = ClientLimits::of(options);
+        let remedy = if lacks_memory {
+            "give it more memory"
+        } else {
+            "remove ZooKeeper.WatchBytes from the file that zabkeeper.settings names"
+        };
         if let Some(count) = addr.and_then(request_watch_count).filter(|count| *count > limit) {
             self.remarks.push(format!(
                 "ZooKeeper has {count} watches, but the node holds only {limit} with paths of 100 \
-                 bytes, and disconnects clients beyond that; give it more memory, or raise \
-                 ZooKeeper.WatchBytes in the file that zabkeeper.settings names"
+                 bytes, and disconnects clients beyond that; {remedy}"
             ));
         }
         Some(srvr)

@@ -178,7 +178,8 @@ fn multi_read_cannot_exhaust_the_memory() {
     let read = |count| {
         Request::MultiRead(vec![Request::GetData { path: "/a".into(), watch: false }; count])
     };
-    assert_eq!(client.call(&read(50_000)), Response::Error(ZkError::Marshalling.code()));
-    node.wait_for_log(&["Limits.ClientsBytes"]);
+    assert_eq!(client.try_call(&read(50_000)), None);
+    node.wait_for_log(&["multiRead would be too large", "Limits.ClientsBytes"]);
+    let mut client = client.resume_at(&addr).unwrap();
     assert!(!matches!(client.call(&read(2)), Response::Error(_)));
 }

@@ -2,8 +2,9 @@
 //! request could make others wait, and its delay would reveal the size of a forbidden subtree.
 
 use super::operations::{query_as, without_sequence};
-use crate::api::{CallerId, Command, Path, Permission, Query, ZkRead};
+use crate::api::{CallerId, Command, Op, Path, Permission, Query, Step, ZkRead};
 use crate::service::Service;
+use crate::service::budget::MAX_SMALL_VALUE_BYTES;
 use crate::service::transport::Transport;
 use crate::types::ConnId;
 use alloc::boxed::Box;
@@ -31,6 +32,44 @@ impl Service {
             return transport.page_bytes(query);
         }
         transport.page_bytes(&query_as(caller, query.clone()))
+    }
+
+    /// The expected size of the values in the reply to `op`, unless that is a list. The lookups are
+    /// skipped for the first request of a pipeline, which starts anyway, and if all values are small.
+    pub(in crate::service) fn read_value_bytes(
+        &self,
+        conn_id: ConnId,
+        op: &Op,
+        transport: &impl Transport,
+    ) -> usize {
+        let conn = self.conns.get(conn_id).filter(|conn| !conn.pipeline.is_empty());
+        let Some((conn, store)) = conn.zip(transport.store()) else { return 0 };
+        // An earlier write of the connection may store its value under any of these keys.
+        let written_bytes = conn.pipeline.unanswered().max_written_value_bytes;
+        if store.max_value_bytes.max(written_bytes) <= MAX_SMALL_VALUE_BYTES {
+            return 0;
+        }
+        let value_bytes = |path: &Path| {
+            let is_forbidden = self.access.policy.is_enforced()
+                && !transport.access().allows(conn.access.caller(), Permission::Read, path);
+            if is_forbidden { 0 } else { store.value_bytes(path).max(written_bytes) }
+        };
+        match op {
+            Op::Read { query: Query::Get { path }, .. } => value_bytes(path),
+            Op::Read { query: Query::ZooKeeper(query), .. } => match &query.read {
+                ZkRead::GetData(path) => value_bytes(path),
+                _ => 0,
+            },
+            Op::Write(command) => {
+                let Command::Txn(txn) = without_sequence(command) else { return 0 };
+                let step_bytes = txn.steps().map(|step| match step {
+                    Step::Get(path) => value_bytes(path),
+                    _ => 0,
+                });
+                step_bytes.sum()
+            }
+            _ => 0,
+        }
     }
 
     /// See [`Transport::implicit_key_count`].

@@ -147,6 +147,11 @@ impl Conn {
         if budget.is_under_pressure() && self.memory.total_bytes() > MAX_UNRESERVED_BYTES {
             return false;
         }
+        // A client that pauses keeps the values in its replies alive, so large ones need free memory.
+        let known_bytes = self.output.unsent_bytes() + self.pipeline.known_reply_bytes();
+        if known_bytes > limits.large_request_bytes() && !budget.allows_large_replies() {
+            return false;
+        }
         let expected_unsent = self.output.unsent_bytes() + self.pipeline.expected_reply_bytes();
         expected_unsent < limits.max_unsent_bytes
             || self.pipeline.len() < MIN_PIPELINE_DEPTH
@@ -214,6 +219,7 @@ impl Conn {
             list_growth_bytes: self.pipeline.unanswered().list_growth_bytes,
             pipelined_list_bytes: self.pipeline.pipelined_list_bytes(),
             expected_reply_bytes: self.pipeline.expected_reply_bytes(),
+            known_reply_bytes: self.pipeline.known_reply_bytes(),
             ..ResourceCharge::default()
         };
         // If such a request counted as reserved, it could block the requests on which it depends,

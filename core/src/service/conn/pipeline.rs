@@ -44,6 +44,10 @@ pub(crate) struct PendingRequest {
     pub(crate) list_growth_bytes: usize,
     /// Expected, and later actual, size of a pipelined list. See `zookeeper/lists.rs`.
     pub(crate) pipelined_list_bytes: usize,
+    /// Expected size of the values in the reply, or 0 if they are known to be small.
+    pub(crate) read_value_bytes: usize,
+    /// Size of the largest value that a write stores, or 0 if all are small.
+    pub(crate) written_value_bytes: usize,
 }
 
 /// Running totals over the unanswered requests.
@@ -57,10 +61,14 @@ pub(crate) struct UnansweredTotals {
     pub(crate) page_count: usize,
     pub(crate) quorum_request_count: usize,
     pub(crate) list_growth_bytes: usize,
+    pub(crate) read_value_bytes: usize,
+    written_value_bytes: usize,
+    /// No unanswered write stores a larger value, unless all their values are small.
+    pub(crate) max_written_value_bytes: usize,
 }
 
 impl UnansweredTotals {
-    const fn add(&mut self, request: &PendingRequest) {
+    fn add(&mut self, request: &PendingRequest) {
         self.request_bytes += request.memory_bytes;
         self.txn_steps += request.txn_steps;
         self.implicit_keys += request.implicit_key_count;
@@ -69,9 +77,15 @@ impl UnansweredTotals {
         self.page_count += request.has_paged_reply as usize;
         self.quorum_request_count += request.needs_quorum as usize;
         self.list_growth_bytes += request.list_growth_bytes;
+        self.read_value_bytes += request.read_value_bytes;
+        if request.written_value_bytes > 0 {
+            self.written_value_bytes += request.written_value_bytes;
+            self.max_written_value_bytes =
+                self.max_written_value_bytes.max(request.written_value_bytes);
+        }
     }
 
-    const fn remove(&mut self, request: &PendingRequest) {
+    fn remove(&mut self, request: &PendingRequest) {
         self.request_bytes -= request.memory_bytes;
         self.txn_steps -= request.txn_steps;
         self.implicit_keys -= request.implicit_key_count;
@@ -80,6 +94,12 @@ impl UnansweredTotals {
         self.page_count -= request.has_paged_reply as usize;
         self.quorum_request_count -= request.needs_quorum as usize;
         self.list_growth_bytes -= request.list_growth_bytes;
+        self.read_value_bytes -= request.read_value_bytes;
+        if request.written_value_bytes > 0 {
+            self.written_value_bytes -= request.written_value_bytes;
+            self.max_written_value_bytes =
+                self.max_written_value_bytes.min(self.written_value_bytes);
+        }
     }
 }
 
@@ -239,8 +259,14 @@ impl Pipeline {
         self.unencoded_reply_bytes
     }
 
-    /// A generous estimate of the memory that the replies to all pending requests will need.
+    /// The memory that the replies to all pending requests are known to need.
+    pub(crate) const fn known_reply_bytes(&self) -> usize {
+        self.unencoded_reply_bytes + self.unanswered.read_value_bytes
+    }
+
+    /// A generous estimate of that memory. The average covers the replies of unknown size.
     pub(crate) fn expected_reply_bytes(&self) -> usize {
-        self.unencoded_reply_bytes + self.len() * self.average_reply_bytes
+        let average_bytes = self.len() * self.average_reply_bytes;
+        self.unencoded_reply_bytes + average_bytes.max(self.unanswered.read_value_bytes)
     }
 }

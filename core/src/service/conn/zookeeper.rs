@@ -31,6 +31,9 @@ pub(crate) enum ResultAction {
     CheckWatches(Path, ZkWatchFilter),
     RemoveWatches(Path, ZkWatchFilter),
     Close,
+    /// ZooKeeper's clients lose their connection if a multiRead is too large for them. Some split
+    /// their batch only then.
+    CloseIfTooLarge,
 }
 
 /// A linearizable read that follows a keepalive, and for which the connection's output waits.

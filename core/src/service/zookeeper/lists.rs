@@ -63,7 +63,7 @@ impl Service {
         conn.pipeline.resize_pipelined_list(request_id, unshared_bytes(response));
         self.update_resource_charge(conn_id);
         if self.budget.total.pipelined_list_bytes > self.limits.memory_bytes {
-            self.close_before(conn_id, request_id, ClientFault::MemoryPressure);
+            self.close_before(conn_id, request_id, ClientFault::ListMemory);
             return false;
         }
         true

@@ -255,7 +255,9 @@ fn translate_in_session(
             return Op::Write(Command::Session(SessionCommand::End(attachment)));
         }
         ZkRequest::Read { read: requested, watch } => {
-            if watch {
+            if matches!(requested, ZkRead::Multi(_)) {
+                conn.next_action = Some(ResultAction::CloseIfTooLarge);
+            } else if watch {
                 conn.next_action = watch_action(&requested);
             }
             read = requested;

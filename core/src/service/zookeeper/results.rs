@@ -28,6 +28,11 @@ impl Service {
             return None;
         };
         let response = match response {
+            Response::ZooKeeper(ZkResponse::TooLarge)
+                if matches!(action, Some(ResultAction::CloseIfTooLarge)) =>
+            {
+                Err(ClientFault::ReplyTooLarge)
+            }
             Response::ZooKeeper(response) => Ok(self.on_response(conn_id, action, response)),
             Response::Session(Ok(info)) => match action {
                 Some(ResultAction::Establish { has_derived_password }) => {
@@ -163,7 +168,10 @@ impl Service {
                 }
             }
             Some(
-                ResultAction::Establish { .. } | ResultAction::ReportExpiry | ResultAction::Close,
+                ResultAction::Establish { .. }
+                | ResultAction::ReportExpiry
+                | ResultAction::Close
+                | ResultAction::CloseIfTooLarge,
             )
             | None => return response,
         }

@@ -49,6 +49,8 @@ pub struct Store {
     pub(super) loaded_elements: Vec<(Key, Node)>,
     /// Approximate memory usage of all elements, in bytes.
     pub(super) memory_bytes: usize,
+    /// No value is larger. This does not fall when values are deleted.
+    pub(crate) max_value_bytes: usize,
     /// Cost of the last command, measured in changed nodes.
     pub(super) apply_cost_in_nodes: usize,
     /// To generate a name with the next number, a command searches the existing names for the
@@ -203,6 +205,7 @@ impl Default for Store {
             earlier_timeouts: EarlierTimeouts::default(),
             session_buffer: Vec::new(),
             recent_lists: RecentLists::default(),
+            max_value_bytes: 0,
         }
     }
 }

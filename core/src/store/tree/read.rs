@@ -108,6 +108,11 @@ impl Store {
         ElementView(&self.nodes)
     }
 
+    /// The size of a key's value, or 0 if the key does not exist. Checks no permission.
+    pub(crate) fn value_bytes(&self, path: &Path) -> usize {
+        self.nodes.get(&path.to_key()).map_or(0, |node| node.value().len())
+    }
+
     /// Number of nodes and other elements.
     pub(crate) fn total_element_count(&self) -> usize {
         self.nodes.len()

@@ -50,6 +50,7 @@ impl Store {
         self.digest = self.digest.minus(node.digest());
         self.memory_bytes = self.memory_bytes.saturating_sub(node.heap_bytes());
         node.set(key.as_bytes(), value, after);
+        self.max_value_bytes = self.max_value_bytes.max(value.len());
         self.memory_bytes += node.heap_bytes();
         self.digest = self.digest.plus(node.digest());
         self.update_indexes(key, Some(&before), Some(&after));
@@ -115,6 +116,7 @@ impl Store {
         let node = Node::with_private_stat(key.as_bytes(), value, stat, private);
         self.digest = self.digest.plus(node.digest());
         self.memory_bytes += element_bytes(&key, &node);
+        self.max_value_bytes = self.max_value_bytes.max(value.len());
         self.record_change(&key, None, None);
         self.update_indexes(&key, None, Some(&stat));
         self.record_effect(&key, None, Some(&stat), Some(value));
@@ -315,6 +317,7 @@ impl Store {
     pub(crate) fn account_for_added_element(&mut self, key: &Key, node: &Node) {
         self.digest = self.digest.plus(node.digest());
         self.memory_bytes += element_bytes(key, node);
+        self.max_value_bytes = self.max_value_bytes.max(node.value().len());
         self.update_indexes(key, None, Some(&node.stat()));
     }
 

@@ -93,6 +93,8 @@ pub struct ZooKeeperConfig {
     pub admin_server_addr: Option<String>,
     /// The address at which it serves metrics with ZooKeeper's names.
     pub metrics_addr: Option<String>,
+    /// The default of `watch_bytes`, or `None` if the file sets `WatchBytes`.
+    default_watch_bytes: Option<usize>,
     /// Has no slash at its end.
     pub(crate) admin_server_path: String,
     /// False if the AdminServer runs only because that is ZooKeeper's default.
@@ -117,6 +119,12 @@ impl ZooKeeperConfig {
         self.skips_acls
     }
 
+    /// `WatchBytes`, if the file has set it, or the program has changed it.
+    pub(crate) fn watch_bytes_setting(&self) -> Option<usize> {
+        let bytes = Some(self.watch_bytes);
+        bytes.filter(|_| bytes != self.default_watch_bytes)
+    }
+
     /// Like [`Self::new`], for a port that accepts only TLS.
     pub fn tls_only(tls: ZooKeeperTlsConfig) -> Self {
         Self::with_listeners(None, Some(tls))
@@ -124,13 +132,15 @@ impl ZooKeeperConfig {
 
     fn with_listeners(addr: Option<String>, tls: Option<ZooKeeperTlsConfig>) -> Self {
         let codec = CodecConfig::default();
+        let watch_bytes = default_budget_bytes(Limits::default().zookeeper_watch_bytes);
         Self {
             addr,
             tls,
             min_session_millis: codec.min_session_millis,
             max_session_millis: codec.max_session_millis,
             words: Whitelist::default(),
-            watch_bytes: default_budget_bytes(Limits::default().zookeeper_watch_bytes),
+            watch_bytes,
+            default_watch_bytes: Some(watch_bytes),
             super_digest_file: None,
             sasl_users_file: None,
             user: None,
@@ -284,6 +294,7 @@ impl ZooKeeperConfig {
         self.check_session_timeouts().map_err(|why| fields.contradiction("MinSessionMs", &why))?;
         if let Some(bytes) = fields.take_number("WatchBytes", MIN_WATCH_BYTES as u64..=1 << 40)? {
             self.watch_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+            self.default_watch_bytes = None;
         }
         if let Some(words) = take_words(&mut fields)? {
             self.words = words;

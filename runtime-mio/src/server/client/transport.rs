@@ -157,14 +157,15 @@ impl Transport for ClientTransport<'_> {
         } else if socket.protocol.is_zookeeper() {
             metrics.increment(Counter::ZooKeeperEvents);
         }
-        match reply.result {
-            RequestResult::Refused(_) => metrics.increment(Counter::ClientRefused),
-            RequestResult::Done { response: Response::ZooKeeper(response), .. } => {
-                faults::report_exceeded_limit(self.cx, socket.conn.peer(), response);
+        let (client, unsent_bytes) = (socket.conn.peer(), socket.conn.unsent_len());
+        match (reply.result, &self.sockets.zookeeper_port) {
+            (RequestResult::Refused(_), _) => metrics.increment(Counter::ClientRefused),
+            (RequestResult::Done { response: Response::ZooKeeper(response), .. }, Some(port)) => {
+                faults::report_exceeded_limit(self.cx, client, response, &port.memory);
             }
             _ => {}
         }
-        socket.conn.unsent_len()
+        unsent_bytes
     }
 
     fn execute_operator_request_from(
@@ -217,9 +218,12 @@ impl Transport for ClientTransport<'_> {
     fn close(&mut self, id: ConnId, fault: Option<ClientFault>) {
         let Some(mut socket) = self.sockets.remove(id) else { return };
         socket.conn.deregister(self.cx.registry());
-        if let Protocol::ZooKeeper { codec, stats } = &socket.protocol {
+        if let Protocol::ZooKeeper { codec, stats } = &socket.protocol
+            && let Some(port) = &self.sockets.zookeeper_port
+        {
             let has_session = codec.session().is_some();
-            faults::report_close(self.cx, socket.conn.peer(), stats, has_session, fault);
+            let client = socket.conn.peer();
+            faults::report_close(self.cx, client, stats, has_session, fault, &port.memory);
             if let Some(failure) = codec.auth_failure() {
                 faults::report_auth_failure(self.cx, socket.conn.peer(), failure);
             }
@@ -322,7 +326,9 @@ fn log_disconnect(cx: &mut Context, socket: &ClientSocket, fault: ClientFault) {
         | ClientFault::Refused(_)
         | ClientFault::UnknownResult
         | ClientFault::SessionLost
-        | ClientFault::WatchMemory => return,
+        | ClientFault::WatchMemory
+        | ClientFault::ListMemory
+        | ClientFault::ReplyTooLarge => return,
     };
     let client_addr = socket.conn.peer();
     let bytes = socket.conn.memory_bytes();

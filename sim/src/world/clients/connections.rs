@@ -401,7 +401,9 @@ fn may_affect_regular_client(fault: ClientFault, is_zookeeper: bool) -> bool {
         | ClientFault::Refused(_)
         | ClientFault::UnknownResult
         | ClientFault::SessionLost
-        | ClientFault::WatchMemory => is_zookeeper,
+        | ClientFault::WatchMemory
+        | ClientFault::ListMemory
+        | ClientFault::ReplyTooLarge => is_zookeeper,
     }
 }
 

@@ -117,7 +117,7 @@ pub(super) fn build_tree(
     let mut refused = BoundedList::default();
     let mut large_values = BoundedList::default();
     let limits = summary.limits.net.clone();
-    let mut lists = ListSizes::new(limits.max_list_bytes());
+    let mut lists = ListSizes::new(summary.limits.list_bytes);
     for (index, (path, node)) in tree.into_iter().enumerate() {
         progress.report(format_args!("converting: {index} of {total} znodes"));
         lists.add(&path);
@@ -178,7 +178,7 @@ fn report_oversized_lists(lists: ListSizes, summary: &mut Summary) {
     if paths.count > 0 {
         summary.warnings.push(format!(
             "a list of children may take 48 MiB, or three quarters of Limits.ClientsBytes if it is \
-             set; raise that, or getChildren fails for {}",
+             set; set that to an eighth of the node's memory, or getChildren fails for {}",
             paths.join(", ")
         ));
     }

@@ -10,11 +10,19 @@ use zabkeeper_runtime_mio::server::{ClientLimits, default_tree_bytes};
 const BYTES_PER_MEGABYTE: usize = 1_000_000;
 
 /// The limits with which the warnings compare the data. Without a node, these are the defaults.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct NodeLimits {
     pub(super) net: NetLimits,
+    pub(super) list_bytes: usize,
     /// `None` if it depends on the memory of the machine.
     tree_bytes: Option<usize>,
+}
+
+impl Default for NodeLimits {
+    fn default() -> Self {
+        let list_bytes = ClientLimits::max_list_bytes(None);
+        Self { net: NetLimits::default(), list_bytes, tree_bytes: None }
+    }
 }
 
 impl NodeLimits {
@@ -22,6 +30,7 @@ impl NodeLimits {
         let node = options.node();
         Self {
             net: NetLimits { clients: ClientLimits::of(options).connections, ..node.net.clone() },
+            list_bytes: ClientLimits::max_list_bytes(Some(options)),
             tree_bytes: Some(node.core.limits.state_bytes).filter(|bytes| *bytes != usize::MAX),
         }
     }

@@ -57,6 +57,33 @@ fn budgets_follow_the_machine_unless_they_are_set() {
 }
 
 #[test]
+#[ignore = "needs time"]
+fn advice_after_an_oversized_reply_helps_and_keeps_the_budget() {
+    const BUDGET_BYTES: u64 = 512 * MIB;
+    let get_data = Request::GetData { path: "/a".into(), watch: false };
+    let multi_read = Request::MultiRead(vec![get_data; 60]);
+    for (limits, is_answered) in [(json!({}), false), (json!({"ClientsBytes": BUDGET_BYTES}), true)]
+    {
+        let [mut machine] = machines();
+        let settings = json!({"Limits": limits, "AdminAddr": machine.node.admin_addr});
+        machine.node.write("settings.json", &settings.to_string());
+        start_within(&mut machine, 4096, 1024);
+        machine.node.wait_for_log(&[&format!(" {BUDGET_BYTES} bytes for clients")]);
+        let mut client = ZkClient::connect(machine.node.addr(Port::ZooKeeper));
+        client.create("/a", &vec![0; 900_000], CreateFlags::Persistent);
+        if is_answered {
+            assert!(!matches!(client.call(&multi_read), Response::Error(_)));
+        } else {
+            assert_eq!(client.try_call(&multi_read), None);
+            machine.node.wait_for_log(&[&format!("set Limits.ClientsBytes to {BUDGET_BYTES},")]);
+            wait_until("the metric counts it", || {
+                machine.node.metric("zookeeper_reply_too_large_total") == 1
+            });
+        }
+    }
+}
+
+#[test]
 fn node_holds_as_many_watches_as_its_remark_says() {
     let [mut machine] = machines();
     machine.set(json!({"ZooKeeper": {"WatchBytes": MIB}}));

@@ -119,7 +119,20 @@ fn pipelined_lists_that_other_nodes_inflate_stay_within_the_budget() {
     assert!(harness.service.budget.total.unencoded_reply_bytes <= 16 << 20);
     let reply_count: usize = lists.iter().map(|_| harness.packets(conn).len()).sum();
     assert_eq!(reply_count, 1 + 14);
-    assert_eq!(harness.transport.closed_conns, [(conn, Some(ClientFault::MemoryPressure))]);
+    assert_eq!(harness.transport.closed_conns, [(conn, Some(ClientFault::ListMemory))]);
+}
+
+#[test]
+fn oversized_multi_read_closes_its_connection_and_an_oversized_list_does_not() {
+    let mut harness = ServiceHarness::new(|_| ());
+    harness.transport.page_bytes = Some(100);
+    let conn = harness.open_zookeeper_session();
+    let read = ZkRead::Multi(vec![ZkRead::GetData(path("a"))]);
+    let multi_read = ZkRequest::Read { read, watch: false };
+    assert_eq!(harness.call(conn, get_children(), ZkResponse::TooLarge), ["TooLarge"]);
+    assert_eq!(harness.call(conn, multi_read.clone(), ZkResponse::Multi(vec![])), ["Multi([])"]);
+    assert!(harness.call(conn, multi_read, ZkResponse::TooLarge).is_empty());
+    assert_eq!(harness.transport.closed_conns, [(conn, Some(ClientFault::ReplyTooLarge))]);
 }
 
 #[test]

@@ -24,11 +24,19 @@ struct Pipelines {
 impl Pipelines {
     /// The value of `/read`, and the names below it, have about `reply_bytes` bytes each.
     fn new(reply_bytes: usize, is_at_leader: bool) -> Self {
+        Self::with_sizes(reply_bytes, reply_bytes, is_at_leader)
+    }
+
+    fn new_with_value(value_bytes: usize) -> Self {
+        Self::with_sizes(value_bytes, 100, false)
+    }
+
+    fn with_sizes(value_bytes: usize, list_bytes: usize, is_at_leader: bool) -> Self {
         let mut store = Store::default();
         let mut revision = Revision::ZERO;
         let names =
-            (0..25).map(|index| (format!("read/{index:0width$}", width = reply_bytes / 25), 0));
-        for (key, bytes) in names.chain([("read".into(), reply_bytes), ("a".into(), 0)]) {
+            (0..25).map(|index| (format!("read/{index:0width$}", width = list_bytes / 25), 0));
+        for (key, bytes) in names.chain([("read".into(), value_bytes), ("a".into(), 0)]) {
             revision = revision.next();
             let command = Command::Set { path: path(&key), value: vec![0; bytes].into() };
             store.apply(EntryMeta { revision, ..EntryMeta::default() }, &command.encode());
@@ -95,13 +103,56 @@ impl Pipelines {
         panic!("the replies are {answered_ids:?}");
     }
 
-    fn count_steps_of_pair(&mut self, pair: [&Op; 2]) -> usize {
+    fn connect_for(&mut self, op: &Op) -> ConnId {
         let conn = self.harness.connect();
-        if matches!(pair[0], Op::ZooKeeper(_)) {
+        if matches!(op, Op::ZooKeeper(_)) {
             self.harness.service.mark_zookeeper(conn);
             self.count_steps(conn, vec![Op::ZooKeeper(handshake(0))]);
         }
+        conn
+    }
+
+    fn count_steps_of_pair(&mut self, pair: [&Op; 2]) -> usize {
+        let conn = self.connect_for(pair[0]);
         self.count_steps(conn, pair.into_iter().cycle().take(REQUEST_COUNT).cloned().collect())
+    }
+
+    /// After a few small requests, each client sends `ops`, and pauses before it reads the replies.
+    fn check_paused_clients(mut self, client_count: usize, small: &Op, ops: &[Op]) {
+        let conns: Vec<ConnId> = (0..client_count).map(|_| self.connect_for(small)).collect();
+        for &conn in &conns {
+            self.count_steps(conn, vec![small.clone(); 40]);
+        }
+        for &conn in &conns {
+            self.harness.client(conn).bytes_per_write = Some(0);
+            for (id, op) in (1..).zip(ops) {
+                self.harness.send(conn, id, op.clone());
+            }
+        }
+        for _ in 0..4 * STEPS_PER_WRITE {
+            self.step();
+            assert!(!self.harness.service.budget.is_exceeded());
+        }
+        for &conn in &conns {
+            self.harness.client(conn).bytes_per_write = None;
+            self.harness.service.on_writable(conn);
+        }
+        let mut reply_count = 0;
+        for _ in 0..ops.len() * STEPS_PER_WRITE {
+            self.step();
+            for &conn in &conns {
+                reply_count += self.harness.client(conn).replies.drain(..).count();
+            }
+        }
+        assert_eq!(reply_count, client_count * ops.len());
+    }
+
+    fn step(&mut self) {
+        self.run_event_loops();
+        self.harness.service.check_invariants();
+        assert_eq!(self.harness.transport.closed_conns, []);
+        let inputs = mem::take(&mut self.ensemble.inputs);
+        self.ensemble.handle(inputs);
     }
 }
 
@@ -238,4 +289,63 @@ fn sync_takes_one_round_trip_at_any_of_three_voters() {
         let sync = Op::ZooKeeper(ZkRequest::Sync);
         assert_eq!(Pipelines::new(100, is_at_leader).count_steps_of_pair([&sync; 2]), 2);
     }
+}
+
+const LARGE_VALUE_BYTES: usize = 200_000;
+/// The replies to this many reads of a large value exceed the default budget.
+const LARGE_READ_COUNT: usize = 400;
+
+fn get_data(key: &str) -> Op {
+    Op::ZooKeeper(ZkRequest::Read { read: ZkRead::GetData(path(key)), watch: false })
+}
+
+#[test]
+fn paused_client_stays_within_the_budget_whatever_reads_its_large_values() {
+    let get = |level| Op::Read { query: Query::Get { path: path("read") }, level };
+    let txn = Txn { then: vec![Step::Get(path("read"))], ..Txn::default() };
+    let ping = Op::ZooKeeper(ping());
+    for (small, first, read) in [
+        (ping.clone(), Op::ZooKeeper(set_data(1)), get_data("read")),
+        (ping.clone(), ping, get_data("read")),
+        (set(), set(), get(ReadLevel::Local(Revision::ZERO))),
+        (set(), set(), get(ReadLevel::Linearizable)),
+        (set(), set(), Op::Write(Command::Txn(txn))),
+    ] {
+        let mut ops = vec![first];
+        ops.resize(1 + LARGE_READ_COUNT, read);
+        Pipelines::new_with_value(LARGE_VALUE_BYTES).check_paused_clients(1, &small, &ops);
+    }
+}
+
+#[test]
+fn many_paused_clients_wait_for_memory_together() {
+    let mut ops = vec![Op::ZooKeeper(set_data(1))];
+    ops.resize(50, get_data("read"));
+    let pipelines = Pipelines::new_with_value(LARGE_VALUE_BYTES);
+    pipelines.check_paused_clients(40, &Op::ZooKeeper(ping()), &ops);
+}
+
+#[test]
+fn reads_count_with_a_large_value_that_their_connection_is_still_writing() {
+    let mut pipelines = Pipelines::new(100, false);
+    let conn = pipelines.connect_for(&get_data("a"));
+    let harness = &mut pipelines.harness;
+    harness.send(conn, 1, Op::ZooKeeper(set_data(LARGE_VALUE_BYTES)));
+    harness.client(conn).requests_in_socket.back_mut().unwrap().bytes = LARGE_VALUE_BYTES;
+    harness.client(conn).bytes_per_write = Some(0);
+    for id in 2..=LARGE_READ_COUNT as u64 {
+        harness.send(conn, id, get_data("a"));
+    }
+    for _ in 0..2 * STEPS_PER_WRITE {
+        pipelines.step();
+    }
+    let budget = &pipelines.harness.service.budget;
+    assert!((10 << 20..=17 << 20).contains(&budget.total.unencoded_reply_bytes), "{budget:?}");
+}
+
+#[test]
+fn small_reads_share_one_round_trip_beside_a_large_value() {
+    let pair = [&Op::ZooKeeper(set_data(1)), &get_data("a")];
+    let steps = Pipelines::new_with_value(LARGE_VALUE_BYTES).count_steps_of_pair(pair);
+    assert_eq!(steps, Pipelines::new_with_value(1).count_steps_of_pair(pair));
 }

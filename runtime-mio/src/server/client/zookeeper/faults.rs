@@ -1,6 +1,7 @@
 //! Counts and logs why the node closes ZooKeeper connections. The protocol cannot tell the client,
 //! so the log is the only place where an operator finds the reason.
 
+use super::budgets::MemorySettings;
 use super::port::has_feature_level;
 use super::stats::SocketStats;
 use crate::metrics::Counter;
@@ -23,12 +24,20 @@ pub(crate) fn report_close(
     stats: &SocketStats,
     has_session: bool,
     fault: Option<ClientFault>,
+    memory: &MemorySettings,
 ) {
+    match fault {
+        Some(ClientFault::ListMemory) => cx.telemetry.metrics().increment(Counter::ClientGreedy),
+        Some(ClientFault::ReplyTooLarge) => {
+            cx.telemetry.metrics().increment(Counter::ZooKeeperReplyTooLarge);
+        }
+        _ => {}
+    }
     let counter = close_counter(stats, fault);
     if counter == Counter::ZooKeeperCloseNormal && has_session && !stats.has_sent_last_request {
         cx.telemetry.metrics().increment(Counter::ZooKeeperDropped);
     }
-    match fault.and_then(|fault| describe_fault(cx, fault)) {
+    match fault.and_then(|fault| describe_fault(cx, fault, memory)) {
         Some((level, reason)) => {
             let text = format!("disconnected the ZooKeeper client {client}: {reason}");
             cx.telemetry.log_and_count(counter, level, cx.now, &text);
@@ -56,13 +65,18 @@ pub(crate) fn report_missing_x509_id(cx: &mut Context, client: SocketAddr, reaso
 }
 
 /// Names the limits behind an error, since ZooKeeper lacks them and the client gets only a code.
-pub(crate) fn report_exceeded_limit(cx: &mut Context, client: SocketAddr, response: &ZkResponse) {
+pub(crate) fn report_exceeded_limit(
+    cx: &mut Context,
+    client: SocketAddr,
+    response: &ZkResponse,
+    memory: &MemorySettings,
+) {
     match response {
         ZkResponse::TooLarge => {
             let text = format!(
                 "the ZooKeeper client {client} got a marshalling error, because its reply would \
-                 be too large; set Limits.ClientsBytes above 64 MiB, or raise it, or spread the \
-                 children over several parents"
+                 be too large; spread the children over several parents, or {}",
+                memory.advice_for_large_reply()
             );
             cx.telemetry.log_and_count(Counter::ZooKeeperReplyTooLarge, Level::Warn, cx.now, &text);
         }
@@ -87,20 +101,29 @@ const fn close_counter(stats: &SocketStats, fault: Option<ClientFault>) -> Count
         Some(ClientFault::SessionLost) => Counter::ZooKeeperCloseSessionLost,
         Some(ClientFault::Idle) => Counter::ZooKeeperCloseIdle,
         Some(
-            ClientFault::SlowReader | ClientFault::IncompleteRequest | ClientFault::MemoryPressure,
+            ClientFault::SlowReader
+            | ClientFault::IncompleteRequest
+            | ClientFault::MemoryPressure
+            | ClientFault::ListMemory,
         ) => Counter::ZooKeeperCloseSlow,
         Some(ClientFault::ZxidAhead) => Counter::ZooKeeperCloseZxidAhead,
         Some(ClientFault::Unavailable | ClientFault::TooManyStatusOnly) => {
             Counter::ZooKeeperCloseUnavailable
         }
-        Some(ClientFault::Refused(_)) => Counter::ZooKeeperCloseRefused,
+        Some(ClientFault::Refused(_) | ClientFault::ReplyTooLarge) => {
+            Counter::ZooKeeperCloseRefused
+        }
         Some(ClientFault::UnknownResult) => Counter::ZooKeeperCloseUnknownResult,
         Some(ClientFault::WatchMemory) => Counter::ZooKeeperCloseWatchMemory,
     }
 }
 
 /// `None` if the fault is routine, or has a log line elsewhere.
-fn describe_fault(cx: &Context, fault: ClientFault) -> Option<(Level, String)> {
+fn describe_fault(
+    cx: &Context,
+    fault: ClientFault,
+    memory: &MemorySettings,
+) -> Option<(Level, String)> {
     let (level, reason) = match fault {
         ClientFault::ZxidAhead => {
             let applied = cx.replica.applied_revision().get();
@@ -127,11 +150,29 @@ fn describe_fault(cx: &Context, fault: ClientFault) -> Option<(Level, String)> {
         ClientFault::UnknownResult => {
             (Level::Info, "the leader did not confirm a write, which may or may not be executed")
         }
-        ClientFault::WatchMemory => (
-            Level::Warn,
-            "watches and unsent events exceed their memory, and this client uses the most; raise \
-             ZooKeeper.WatchBytes, or set fewer watches",
-        ),
+        ClientFault::WatchMemory => {
+            let reason = format!(
+                "watches and unsent events exceed their memory, and this client uses the most; set \
+                 fewer watches, or {}",
+                memory.advice_for_watches()
+            );
+            return Some((Level::Warn, reason));
+        }
+        ClientFault::ListMemory => {
+            let reason = format!(
+                "the lists behind its writes have outgrown the memory for clients, because others \
+                 added children meanwhile; pipeline fewer lists, or {}",
+                memory.advice_for_buffers()
+            );
+            return Some((Level::Warn, reason));
+        }
+        ClientFault::ReplyTooLarge => {
+            let reason = format!(
+                "the reply to its multiRead would be too large; read fewer znodes at once, or {}",
+                memory.advice_for_large_reply()
+            );
+            return Some((Level::Warn, reason));
+        }
         ClientFault::Unavailable
         | ClientFault::SessionLost
         | ClientFault::SlowReader

@@ -1,6 +1,7 @@
 //! The ZooKeeper port. Its sockets share the service with those of the request port, and differ in
 //! their codec, their statistics and their log lines.
 
+pub(crate) mod budgets;
 pub(super) mod codec;
 pub(super) mod faults;
 mod host;

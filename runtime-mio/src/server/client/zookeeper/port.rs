@@ -1,5 +1,6 @@
 //! The settings of an open ZooKeeper port, and its warnings about them.
 
+use super::budgets::MemorySettings;
 use super::host::Host;
 use super::identities::ClientIdentities;
 use super::sasl_reload::spawn_reloader;
@@ -31,6 +32,7 @@ pub(crate) struct ZooKeeperPort {
     pub(crate) identities: ClientIdentities,
     pub(crate) kerberos: Option<KerberosConfig>,
     pub(crate) derives_session_passwords: bool,
+    pub(crate) memory: MemorySettings,
     pub(super) whitelist: Whitelist,
     pub(super) settings: Settings,
     pub(super) log_dir: Option<String>,
@@ -58,6 +60,7 @@ impl ZooKeeperPort {
         mut codec_config: CodecConfig,
         node: &ServerConfig,
         service: &Service,
+        memory: MemorySettings,
         ports: &BoundPorts,
         now: Instant,
     ) -> io::Result<Self> {
@@ -94,6 +97,7 @@ impl ZooKeeperPort {
             identities: ClientIdentities::new(config.user.clone()),
             kerberos: config.kerberos.clone(),
             derives_session_passwords: config.derives_session_passwords,
+            memory,
             whitelist: config.words.clone(),
             settings,
             log_dir: config.zoo_cfg.as_ref().and_then(|zoo_cfg| zoo_cfg.log_dir.clone()),
