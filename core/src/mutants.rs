@@ -420,4 +420,9 @@ pub enum Mutant {
     QuestionConfirmsOtherReads,
     /// M233: a follower's read does not wait for the end of a session that the leader has proposed.
     ReadOvertakesSessionEnd,
+    /// M234: a replica applies commands while a job has borrowed its state.
+    ApplyWhileLent,
+    /// M235: a replica that stops does not take its state back from a job, and so writes no last
+    /// checkpoint.
+    StopWithoutReclaiming,
 }

@@ -118,11 +118,19 @@ impl<M: Machine> Application for MachineApp<M> {
     }
 
     fn on_new_epoch(&mut self) {
-        self.inner.machine_mut().response_digest.on_new_epoch();
+        self.inner.machine_mut().trailer.response_digest.on_new_epoch();
     }
 
     fn response_digests(&self, applied: Revision) -> BTreeMap<Revision, Digest> {
-        self.inner.machine().response_digest.by_revision(applied)
+        self.inner.machine().trailer.response_digest.by_revision(applied)
+    }
+
+    fn response_digest_sums(&self) -> BTreeMap<Revision, Digest> {
+        self.inner.machine().trailer.response_digest.sums_by_revision()
+    }
+
+    fn dropped_state_bytes(&self) -> u64 {
+        self.inner.machine().trailer.dropped_bytes
     }
 
     fn allow_lending(&mut self) {
@@ -208,10 +216,13 @@ impl<M: Machine> Application for MachineApp<M> {
         self.inner.load(key, value)
     }
 
+    /// A replica calls this only for a state that it has received.
     fn prepare_finish_load(&mut self, revision: Revision) {
         let input = (mem::take(&mut self.inner), revision);
         self.decoding = Some(Task::new(input, |(mut inner, revision)| {
-            inner.finish_load(revision).map(|()| inner)
+            inner.finish_load(revision)?;
+            inner.machine_mut().count_dropped_bytes();
+            Ok(inner)
         }));
     }
 
@@ -230,6 +241,14 @@ impl<M: Machine> Application for MachineApp<M> {
         let result = self.load_result.take().unwrap_or_else(|| self.inner.finish_load(revision));
         if let Err(error @ LoadError::Undecodable { .. }) = &result {
             log::error!("{error}");
+        } else if self.dropped_state_bytes() > 0 {
+            log::error!(
+                "this node has dropped {} bytes of a state of {} that it received, probably fields \
+                 of another version. Its state may differ: keep it from leading, and replace it \
+                 with a node that runs the leader's version",
+                self.dropped_state_bytes(),
+                M::NAME
+            );
         }
         result
     }

@@ -14,6 +14,7 @@ mod state;
 mod task;
 #[cfg(test)]
 mod tests;
+mod trailer;
 
 pub use machine::Machine;
 pub use proposal::ProposalId;

@@ -1,13 +1,13 @@
 //! The replicated state: a [`Machine`], and the responses to its latest commands with ids.
 //!
 //! The serialized state is a version byte, the digest (8 bytes), the recent responses, the
-//! machine as CBOR, and perhaps a [`ResponseDigest`].
+//! machine as CBOR, and perhaps a [`Trailer`].
 
 use crate::cbor::{self, LOAD_STACK_BYTES, SAVE_STACK_BYTES, panic_message};
 use crate::machine::Machine;
 use crate::proposal::{decode_command, take_number};
-use crate::response_digest::ResponseDigest;
 use crate::responses::{Lookup, RecentResponses};
+use crate::trailer::Trailer;
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use zabkeeper_core::replica::{LoadError, SaveError, StateMachine};
@@ -37,7 +37,9 @@ pub struct MachineState<M> {
     /// Covers all commands and responses. A digest of the serialized machine would take long, and
     /// would depend on the order of its hash maps.
     digest: Digest,
-    pub(crate) response_digest: ResponseDigest,
+    pub(crate) trailer: Trailer,
+    /// The size of the bytes from which the machine was decoded.
+    decoded_bytes: usize,
 }
 
 impl<M> MachineState<M> {
@@ -47,7 +49,8 @@ impl<M> MachineState<M> {
             machine,
             responses: RecentResponses::forgotten_up_to(revision),
             digest: Digest::ZERO,
-            response_digest: ResponseDigest::default(),
+            trailer: Trailer::default(),
+            decoded_bytes: 0,
         }
     }
 
@@ -68,15 +71,27 @@ impl<M: Machine> MachineState<M> {
         let mut bytes = vec![FORMAT_VERSION];
         bytes.extend(self.digest.get().to_be_bytes());
         self.responses.encode(&mut bytes);
+        let machine_start = bytes.len();
         cbor::encode(&self.machine, &mut bytes).map_err(|error| error.to_string())?;
-        self.response_digest.encode(self.digest, &mut bytes);
+        self.trailer.encode(self.digest, machine_start, &mut bytes);
         Ok(bytes)
+    }
+
+    /// Finds out whether the decoder has skipped fields, by encoding the machine again.
+    pub(crate) fn count_dropped_bytes(&mut self) {
+        let mut bytes = Vec::new();
+        let kept_bytes = match cbor::encode(&self.machine, &mut bytes) {
+            Ok(()) => bytes.len(),
+            // The next checkpoint reports this failure.
+            Err(_) => self.decoded_bytes,
+        };
+        self.trailer.dropped_bytes = self.decoded_bytes.saturating_sub(kept_bytes) as u64;
     }
 
     /// Moves the state out. Only the digests remain, which a status needs.
     pub(crate) fn lend(&mut self) -> Self {
-        let response_digest = self.response_digest.clone();
-        let digests = Self { digest: self.digest, response_digest, ..Self::default() };
+        let digests =
+            Self { digest: self.digest, trailer: self.trailer.clone(), ..Self::default() };
         mem::replace(self, digests)
     }
 
@@ -96,11 +111,14 @@ impl<M: Machine> MachineState<M> {
         }
         let head = take_number(&mut bytes).zip(RecentResponses::decode(&mut bytes));
         let (digest, responses) = head.ok_or(LoadError::Malformed(DESCRIPTION))?;
-        let machine = cbor::decode(bytes, max_stack_bytes)
-            .map_err(|error| LoadError::Undecodable { name: M::NAME, reason: error.to_string() })?;
         let digest = Digest::new(digest);
-        let response_digest = ResponseDigest::decode(digest, bytes).unwrap_or_default();
-        Ok(Self { machine, responses, digest, response_digest })
+        let (encoded, trailer) = Trailer::decode(digest, bytes);
+        if encoded.is_damaged() {
+            return Err(LoadError::Malformed(DESCRIPTION));
+        }
+        let machine = cbor::decode(encoded.bytes, max_stack_bytes)
+            .map_err(|error| LoadError::Undecodable { name: M::NAME, reason: error.to_string() })?;
+        Ok(Self { machine, responses, digest, trailer, decoded_bytes: encoded.bytes.len() })
     }
 
     pub(crate) fn may_grow(&self, bytes: &[u8]) -> bool {
@@ -150,7 +168,7 @@ impl<M: Machine> StateMachine for MachineState<M> {
         let sum =
             encoded.iter().map(|byte| (u64::from(*byte) + 1).pow(3)).fold(0, u64::wrapping_add);
         self.digest = Digester::after(self.digest).bytes(bytes).number(sum).finish();
-        self.response_digest.add(meta.revision, sum);
+        self.trailer.response_digest.add(meta.revision, sum);
         Ok(response)
     }
 

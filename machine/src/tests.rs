@@ -1,9 +1,12 @@
 use crate::adapter::{MachineApp, MachineState, NoResponse, encode_command, new_proposal_id};
+use crate::response_digest::ResponseDigest;
 use crate::responses::MAX_RESPONSES;
+use crate::trailer::Trailer;
 use crate::{EntryMeta, Machine, ProposalId, Revision, WallTime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use zabkeeper_core::replica::application::Application;
@@ -356,12 +359,12 @@ fn response_digest_survives_a_snapshot_and_ignores_the_order_of_a_hash_map() {
     let mut state = MachineState::<Pairs>::default();
     for number in 1..30 {
         if number % 10 == 1 {
-            state.response_digest.on_new_epoch();
+            state.trailer.response_digest.on_new_epoch();
         }
         let (mut restored, at) = (copy(&state), Revision::new(number.into()));
         let digests = [&mut state, &mut restored].map(|state| {
             apply(state, at.get(), None, (number, 1)).unwrap();
-            state.response_digest.by_revision(at)[&at]
+            state.trailer.response_digest.by_revision(at)[&at]
         });
         assert_eq!(digests[0], digests[1]);
     }
@@ -370,33 +373,99 @@ fn response_digest_survives_a_snapshot_and_ignores_the_order_of_a_hash_map() {
 #[test]
 fn state_of_an_earlier_release_lacks_only_the_response_digest_until_the_next_epoch() {
     let [mut old, mut new] = [(); 2].map(|()| MachineState::<Filler>::default());
-    new.response_digest.on_new_epoch();
+    new.trailer.response_digest.on_new_epoch();
     for state in [&mut old, &mut new] {
         apply(state, 1, None, 1).unwrap();
     }
     assert!(new.snapshot().starts_with(&old.snapshot()));
     let mut upgraded = copy(&old);
-    assert!(upgraded.response_digest.by_revision(Revision::new(1)).is_empty());
+    assert!(upgraded.trailer.response_digest.by_revision(Revision::new(1)).is_empty());
     let digests = [&mut upgraded, &mut new].map(|state| {
-        state.response_digest.on_new_epoch();
+        state.trailer.response_digest.on_new_epoch();
         apply(state, 3, None, 1).unwrap();
-        state.response_digest.by_revision(Revision::new(3))
+        state.trailer.response_digest.by_revision(Revision::new(3))[&Revision::new(3)]
     });
-    assert!(digests[0] == digests[1] && !digests[0].is_empty());
+    assert_eq!(digests[0], digests[1]);
 }
 
 #[test]
 fn nodes_at_different_revisions_have_a_response_digest_to_compare() {
     let digests = |first_command, last| {
         let mut state = MachineState::<Filler>::default();
-        state.response_digest.on_new_epoch();
+        state.trailer.response_digest.on_new_epoch();
         apply(&mut state, 1, None, first_command).unwrap();
         for revision in 2..=last {
             apply(&mut state, revision, None, 0).unwrap();
         }
-        state.response_digest.by_revision(Revision::new(last))
+        state.trailer.response_digest.by_revision(Revision::new(last))
     };
     let common = Revision::new(512);
     assert_eq!(digests(1, 700)[&common], digests(1, 999)[&common]);
     assert_ne!(digests(1, 700)[&common], digests(2, 999)[&common]);
+}
+
+/// Applies one command in each of these epochs, and saves the state in between.
+fn run_epochs(state: &mut MachineState<Filler>, epochs: Range<u64>, command: usize) {
+    for epoch in epochs {
+        state.trailer.response_digest.on_new_epoch();
+        apply(state, 2 * epoch, None, command).unwrap();
+        *state = copy(state);
+    }
+}
+
+/// The differences between the sums of two nodes. More than one shows different responses.
+fn offsets(one: &MachineState<Filler>, other: &MachineState<Filler>) -> BTreeSet<u64> {
+    let [one, other] = [one, other].map(|state| state.trailer.response_digest.sums_by_revision());
+    let common = one.iter().filter_map(|(revision, sum)| Some((sum, other.get(revision)?)));
+    common.map(|(sum, other_sum)| sum.get().wrapping_sub(other_sum.get())).collect()
+}
+
+#[test]
+fn different_response_outlasts_any_number_of_epochs_although_the_nodes_were_upgraded_apart() {
+    let [mut early, mut late] = [(); 2].map(|()| MachineState::<Filler>::default());
+    run_epochs(&mut early, 1..100, 1);
+    run_epochs(&mut late, 30..100, 1);
+    let mut wrong = late.clone();
+    run_epochs(&mut wrong, 100..101, 2);
+    run_epochs(&mut wrong, 101..400, 1);
+    for state in [&mut early, &mut late] {
+        run_epochs(state, 100..400, 1);
+    }
+    assert_eq!(offsets(&early, &late).len(), 1);
+    assert_eq!(offsets(&early, &wrong).len(), 2);
+    assert!(wrong.snapshot().len() < 4096);
+}
+
+#[test]
+fn release_0_7_0_reads_the_digest_of_a_new_state_and_its_own_state_keeps_that_digest() {
+    const DIGEST_BYTES: usize = 24;
+    let mut state = MachineState::<Filler>::default();
+    run_epochs(&mut state, 1..4, 1);
+    let bytes = state.snapshot();
+    let (_, read_by_old) = ResponseDigest::decode(state.digest(), &bytes).unwrap();
+    let at = Revision::new(7);
+    let digest = state.trailer.response_digest.by_revision(at)[&at];
+    assert_eq!(read_by_old.by_revision(at), [(at, digest)].into());
+
+    state.trailer = Trailer::default();
+    let saved_by_old = [&state.snapshot(), &bytes[bytes.len() - DIGEST_BYTES..]].concat();
+    let mut upgraded = MachineState::<Filler>::restore(&saved_by_old).unwrap();
+    upgraded.count_dropped_bytes();
+    assert_eq!(upgraded.trailer.dropped_bytes, 0);
+    run_epochs(&mut upgraded, 4..5, 1);
+    assert_eq!(upgraded.trailer.response_digest.by_revision(Revision::new(8))[&at], digest);
+}
+
+#[test]
+fn damaged_machine_is_not_taken_for_that_of_another_version() {
+    let mut state = MachineState::<Filler>::default();
+    run_epochs(&mut state, 1..3, 1);
+    let bytes = state.snapshot();
+    assert!(matches!(MachineState::<Pairs>::restore(&bytes), Err(LoadError::Undecodable { .. })));
+    for index in 0..bytes.len() {
+        let mut damaged = bytes.clone();
+        damaged[index] ^= 0x41;
+        let result = MachineState::<Filler>::restore(&damaged);
+        assert!(!matches!(result, Err(LoadError::Undecodable { .. })), "byte {index}");
+    }
 }

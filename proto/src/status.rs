@@ -50,6 +50,8 @@ impl From<&Status> for wire::Status {
             old_copy_warning: String::new(),
             has_state_digest: false,
             response_digests: Vec::new(),
+            response_digest_sums: Vec::new(),
+            dropped_state_bytes: 0,
         }
     }
 }

@@ -124,6 +124,10 @@ pub struct StatusDetails {
     pub response_digests: BTreeMap<Revision, Digest>,
     /// The remedy if the node has no quorum because it refuses old copies. Empty before 0.8.0.
     pub old_copy_warning: String,
+    /// Running sums of the digests of an embedded node's ended epochs. Empty before 0.8.0.
+    pub response_digest_sums: BTreeMap<Revision, Digest>,
+    /// The bytes that an embedded node has dropped of a received state. 0 before 0.8.0.
+    pub dropped_state_bytes: u64,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -140,10 +144,9 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.port_warnings.clone_from(&details.port_warnings);
     status.old_copy_warning.clone_from(&details.old_copy_warning);
     status.has_state_digest = details.has_state_digest;
-    for (revision, digest) in &details.response_digests {
-        let sample = wire::ResponseDigest { revision: revision.get(), digest: digest.get() };
-        status.response_digests.push(sample);
-    }
+    status.response_digests = digests_to_wire(&details.response_digests);
+    status.response_digest_sums = digests_to_wire(&details.response_digest_sums);
+    status.dropped_state_bytes = details.dropped_state_bytes;
     if details.access_mode != AccessMode::Off {
         status.access_mode = mode_to_wire(details.access_mode);
     }
@@ -175,13 +178,26 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         port_warnings: status.port_warnings,
         old_copy_warning: status.old_copy_warning,
         has_state_digest: status.has_state_digest,
-        response_digests: status
-            .response_digests
-            .iter()
-            .map(|sample| (Revision::new(sample.revision), Digest::new(sample.digest)))
-            .collect(),
+        response_digests: digests_from_wire(&status.response_digests),
+        response_digest_sums: digests_from_wire(&status.response_digest_sums),
+        dropped_state_bytes: status.dropped_state_bytes,
     };
     Some((Incarnation::new(status.incarnation), details))
+}
+
+fn digests_to_wire(digests: &BTreeMap<Revision, Digest>) -> Vec<wire::ResponseDigest> {
+    let to_wire = |(revision, digest): (&Revision, &Digest)| wire::ResponseDigest {
+        revision: revision.get(),
+        digest: digest.get(),
+    };
+    digests.iter().map(to_wire).collect()
+}
+
+fn digests_from_wire(digests: &[wire::ResponseDigest]) -> BTreeMap<Revision, Digest> {
+    digests
+        .iter()
+        .map(|sample| (Revision::new(sample.revision), Digest::new(sample.digest)))
+        .collect()
 }
 
 const fn storage_to_wire(storage: StorageStatus) -> wire::StorageStatus {
@@ -295,6 +311,8 @@ mod tests {
                 old_copy_warning: "old copy".into(),
                 has_state_digest: true,
                 response_digests: [(Revision::new(3), Digest::new(4))].into(),
+                response_digest_sums: [(Revision::new(5), Digest::new(6))].into(),
+                dropped_state_bytes: 7,
             };
             let mut bytes = Vec::new();
             encode_status(1, &status(), &details, &mut bytes);

@@ -13,13 +13,13 @@ use zabkeeper_core::{Action, Event, Input, Outputs, Replica};
 type Response = <App as Application>::Response;
 
 pub(crate) struct Runtime {
-    now: Now,
+    pub(crate) now: Now,
     pub(crate) disks: BTreeMap<NodeId, Disk>,
     /// The nodes that run.
     pub(crate) replicas: BTreeMap<NodeId, Replica<App>>,
     connections: BTreeMap<ConnId, [NodeId; 2]>,
-    inputs: VecDeque<(NodeId, Input<()>)>,
-    results: BTreeMap<RequestId, ReplicaResult<Response>>,
+    pub(crate) inputs: VecDeque<(NodeId, Input<()>)>,
+    pub(crate) results: BTreeMap<RequestId, ReplicaResult<Response>>,
     /// The source of seeds, and of the ids of connections and requests.
     last_number: u64,
 }
@@ -75,7 +75,7 @@ impl Runtime {
     }
 
     /// The event loop. When no input is left, the clock jumps to the next deadline.
-    fn run_until<T>(&mut self, mut result: impl FnMut(&mut Self) -> Option<T>) -> T {
+    pub(crate) fn run_until<T>(&mut self, mut result: impl FnMut(&mut Self) -> Option<T>) -> T {
         let give_up_at = self.now.at.after(Micros::millis(60_000));
         loop {
             while let Some((id, input)) = self.inputs.pop_front() {
@@ -100,7 +100,7 @@ impl Runtime {
         outputs.actions.into_iter().for_each(|action| self.perform(id, action));
     }
 
-    fn perform(&mut self, id: NodeId, action: Action) {
+    pub(crate) fn perform(&mut self, id: NodeId, action: Action) {
         match action {
             Action::Notify { to, vote } => self.deliver(to, Event::Notified(vote)),
             Action::Connect(to) if self.replicas.contains_key(&to) => {
@@ -167,7 +167,7 @@ impl Runtime {
         self.connections.get(&conn)?.iter().copied().find(|end| *end != id)
     }
 
-    fn deliver(&mut self, to: NodeId, event: Event) {
+    pub(crate) fn deliver(&mut self, to: NodeId, event: Event) {
         if self.replicas.contains_key(&to) {
             self.inputs.push_back((to, Input::Event(event)));
         }
@@ -177,7 +177,7 @@ impl Runtime {
         self.disks.get_mut(&id).expect("every node has a disk")
     }
 
-    const fn next_number(&mut self) -> u64 {
+    pub(crate) const fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }

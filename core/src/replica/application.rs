@@ -22,7 +22,8 @@ pub enum LoadError {
     Unsupported(&'static str),
     /// The elements contradict each other.
     Inconsistent(&'static str),
-    /// The elements are undamaged, but this version of the application cannot decode its state.
+    /// The elements are undamaged, but this version of the application cannot decode its state. A
+    /// node that receives such a state halts.
     Undecodable {
         /// The name of the application.
         name: &'static str,
@@ -315,6 +316,19 @@ pub trait Application: Clone + fmt::Debug {
     /// if two nodes have different digests for one revision. The state is at `applied`.
     fn response_digests(&self, _applied: Revision) -> BTreeMap<Revision, Digest> {
         BTreeMap::new()
+    }
+
+    /// For the last revisions of some epochs, the wrapping sum of the digests of all epochs since a
+    /// point that can differ between nodes. Tools warn if the sums of two nodes have grown
+    /// differently between two revisions.
+    fn response_digest_sums(&self) -> BTreeMap<Revision, Digest> {
+        BTreeMap::new()
+    }
+
+    /// The number of bytes that this node has dropped of the last state that it has received,
+    /// because its version of the application did not know them. Tools warn unless this is 0.
+    fn dropped_state_bytes(&self) -> u64 {
+        0
     }
 
     /// Permits the application to lend its state to jobs. See

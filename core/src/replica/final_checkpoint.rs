@@ -21,7 +21,7 @@ impl<A: Application> Replica<A> {
             self.app.close_snapshot(conn);
         }
         self.jobs.run_unless_delegated(&mut self.app);
-        self.app.reclaim_state();
+        mutant!(StopWithoutReclaiming, self.app.reclaim_state() => ());
         if self.app.is_state_lent() {
             return Vec::new();
         }

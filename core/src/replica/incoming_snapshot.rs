@@ -1,6 +1,6 @@
 //! An application state that is being built from an arriving snapshot.
 
-use super::application::Application;
+use super::application::{Application, LoadError};
 use crate::zab::{SnapshotHeader, SnapshotItem};
 
 #[derive(Clone, Debug)]
@@ -18,24 +18,26 @@ impl<A: Application> IncomingSnapshot<A> {
         Self { app, header, is_valid: true, stage: None }
     }
 
-    /// Completes the loading. Returns true if the result is the state that the leader announced.
-    pub(super) fn finish(&mut self) -> bool {
-        if self.app.finish_load(self.header.at.revision).is_err() {
-            return false;
+    /// Completes the loading. Fails unless the result is the state that the leader announced.
+    pub(super) fn finish(&mut self) -> Result<(), LoadError> {
+        self.app.finish_load(self.header.at.revision)?;
+        mutant!(SnapshotOverlays => return Ok(()));
+        if self.app.digest() != self.header.digest {
+            return Err(LoadError::Inconsistent("the state has another digest than the leader's"));
         }
-        mutant!(SnapshotOverlays => return true);
-        self.app.digest() == self.header.digest
+        Ok(())
     }
 
     /// Loads the next part of the snapshot.
-    pub(super) fn load_items(&mut self, items: &[SnapshotItem]) {
-        for item in items {
-            if !self.is_valid {
-                return;
+    pub(super) fn load_items(&mut self, items: &[SnapshotItem]) -> Result<(), LoadError> {
+        let result = items.iter().try_for_each(|item| {
+            if A::is_node_local(&item.key) {
+                return Err(LoadError::Inconsistent("an element concerns only its own node"));
             }
-            self.is_valid =
-                !A::is_node_local(&item.key) && self.app.load(&item.key, &item.value).is_ok();
-        }
+            self.app.load(&item.key, &item.value)
+        });
+        self.is_valid &= result.is_ok();
+        result
     }
 
     /// Estimates the size of the whole snapshot in bytes. `received` is the number of bytes that
@@ -85,7 +87,7 @@ mod tests {
         let mut incoming = IncomingSnapshot::new(Store::empty(), header);
         assert_eq!(incoming.estimate_total_bytes(0), None, "nothing has arrived");
         let half: &[SnapshotItem] = &items[..50];
-        incoming.load_items(half);
+        incoming.load_items(half).unwrap();
         assert!(incoming.is_valid);
         let received: usize = stream_bytes(half);
         let total = incoming.estimate_total_bytes(received as u64).unwrap() as usize;
@@ -122,7 +124,7 @@ mod tests {
         let header =
             SnapshotHeader { at: Position::ZERO, membership, digest: source.digest(), bytes: 0 };
         let mut incoming = IncomingSnapshot::new(Store::empty(), header);
-        incoming.load_items(&node_local);
+        incoming.load_items(&node_local).unwrap_err();
         assert!(!incoming.is_valid);
     }
 }

@@ -2,9 +2,9 @@
 //! replica's steps, and handles a state that cannot be saved.
 
 use super::Replica;
-use super::application::{Application, Job, SaveError};
+use super::application::{Application, Job, LoadError, SaveError};
 use crate::types::{ConnId, Now};
-use crate::zab::{Actions, Event, Position, Upcall};
+use crate::zab::{Actions, Event, HaltReason, Position, Upcall};
 use alloc::vec::Vec;
 use core::mem;
 use core::task::Poll;
@@ -68,7 +68,7 @@ impl<A: Application> Replica<A> {
                 self.node.handle(now, event, actions);
             }
         }
-        if let Some(event) = self.poll_verification() {
+        if let Some(event) = self.poll_verification(now, actions) {
             self.node.handle(now, event, actions);
         }
         if self.jobs.retry_at.is_some_and(|at| at <= now.at) {
@@ -142,17 +142,22 @@ impl<A: Application> Replica<A> {
         }
     }
 
-    pub(super) fn begin_verification(&mut self, stage: u64) -> Option<Event> {
+    pub(super) fn begin_verification(
+        &mut self,
+        now: Now,
+        stage: u64,
+        actions: &mut Actions,
+    ) -> Option<Event> {
         let Some(incoming) = self.incoming_snapshot.as_mut().filter(|incoming| incoming.is_valid)
         else {
             return Some(Event::SnapshotVerified { stage, good: false });
         };
         incoming.stage = Some(stage);
         incoming.app.prepare_finish_load(incoming.header.at.revision);
-        self.poll_verification()
+        self.poll_verification(now, actions)
     }
 
-    fn poll_verification(&mut self) -> Option<Event> {
+    fn poll_verification(&mut self, now: Now, actions: &mut Actions) -> Option<Event> {
         let incoming = self.incoming_snapshot.as_mut()?;
         let stage = incoming.stage?;
         self.jobs.run_unless_delegated(&mut incoming.app);
@@ -160,6 +165,24 @@ impl<A: Application> Replica<A> {
             return None;
         }
         incoming.stage = None;
-        Some(Event::SnapshotVerified { stage, good: incoming.finish() })
+        match incoming.finish() {
+            Ok(()) => Some(Event::SnapshotVerified { stage, good: true }),
+            Err(error) => Some(self.reject_snapshot(now, stage, error, actions)),
+        }
+    }
+
+    /// The node asks again for a damaged snapshot. If its version cannot decode an intact one, it
+    /// halts, because further attempts would only burden the leader.
+    pub(super) fn reject_snapshot(
+        &mut self,
+        now: Now,
+        stage: u64,
+        error: LoadError,
+        actions: &mut Actions,
+    ) -> Event {
+        if let LoadError::Undecodable { reason, .. } = error {
+            self.node.halt(now, HaltReason::UndecodableState { reason }, actions);
+        }
+        Event::SnapshotVerified { stage, good: false }
     }
 }

@@ -86,7 +86,7 @@ impl<A: Application> Replica<A> {
         self.queue_upcalls(actions);
         // A step reads at most one part of an outgoing snapshot.
         while !has_read_snapshot
-            && !self.app.is_state_lent()
+            && mutant!(ApplyWhileLent, !self.app.is_state_lent() => true)
             && self.budget.apply_cost > 0
             && self.budget.apply_bytes > 0
             && !self.is_blocked_by_ordered_read()
@@ -194,11 +194,10 @@ impl<A: Application> Replica<A> {
             Upcall::InstallItems { stage, items } => {
                 let incoming =
                     self.incoming_snapshot.as_mut().filter(|incoming| incoming.is_valid)?;
-                incoming.load_items(&items);
-                return (!incoming.is_valid)
-                    .then_some(Event::SnapshotVerified { stage, good: false });
+                let error = incoming.load_items(&items).err()?;
+                return Some(self.reject_snapshot(now, stage, error, actions));
             }
-            Upcall::VerifyInstall(stage) => return self.begin_verification(stage),
+            Upcall::VerifyInstall(stage) => return self.begin_verification(now, stage, actions),
             Upcall::FinishInstall => {
                 if let Some(incoming) = self.incoming_snapshot.take() {
                     self.app = incoming.app;

@@ -114,6 +114,11 @@ pub enum HaltReason {
         /// The entry that contains the command.
         at: Txid,
     },
+    /// This version of the application cannot decode the state that the leader has sent.
+    UndecodableState {
+        /// The decoder's message.
+        reason: String,
+    },
 }
 
 impl fmt::Display for HaltReason {
@@ -173,6 +178,11 @@ impl fmt::Display for HaltReason {
                 f,
                 "the ensemble has committed {at}, a command that only a newer version of this \
                  program knows; start that version"
+            ),
+            Self::UndecodableState { reason } => write!(
+                f,
+                "this version of the program cannot decode the state that the leader has sent: \
+                 {reason}; start the version that the leader runs"
             ),
         }
     }

@@ -2255,6 +2255,12 @@ pub struct Status {
     /// The remedy if this node has no quorum because it refuses old copies. Otherwise empty.
     #[prost(string, tag = "45")]
     pub old_copy_warning: ::prost::alloc::string::String,
+    /// Running sums of the digests of ended epochs. Between two revisions, they should grow equally on all nodes.
+    #[prost(message, repeated, tag = "46")]
+    pub response_digest_sums: ::prost::alloc::vec::Vec<ResponseDigest>,
+    /// The bytes that an embedded node has dropped of the last state that it has received.
+    #[prost(uint64, tag = "47")]
+    pub dropped_state_bytes: u64,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

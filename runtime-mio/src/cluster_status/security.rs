@@ -1,5 +1,6 @@
 //! What the nodes say about TLS and access control.
 
+use super::responses::describe_dropped_state;
 use super::server_lines;
 use super::summary::ClusterStatus;
 use crate::tls::TlsStatus;
@@ -53,6 +54,7 @@ impl ClusterStatus {
             warnings.push(details.checkpoint_error.clone());
         }
         warnings.extend(self.response_warning(status));
+        warnings.extend(describe_dropped_state(details.dropped_state_bytes));
         if details.access_mode == AccessMode::LogOnly {
             warnings.extend(describe_zookeeper_lockout(details.zookeeper_clients_without_user));
         }

@@ -63,7 +63,9 @@ impl ExitReason {
             ) => exit_code::WRONG_DISK,
             Self::Halted(HaltReason::ForeignPeer { .. }) => exit_code::DATA_DAMAGED,
             Self::Halted(HaltReason::NotMember) => exit_code::REMOVED,
-            Self::Halted(HaltReason::Unsupported { .. }) => exit_code::NEWER_DATA,
+            Self::Halted(HaltReason::Unsupported { .. } | HaltReason::UndecodableState { .. }) => {
+                exit_code::NEWER_DATA
+            }
             Self::Halted(_) => exit_code::HALTED,
         }
     }

@@ -51,6 +51,23 @@ impl Machine for WithBans {
     }
 }
 
+/// An unlimited [`Quota`] that ignores unknown fields.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+struct Lenient {
+    calls: u64,
+}
+
+impl Machine for Lenient {
+    const NAME: &'static str = "quota";
+    type Command = ();
+    type Response = bool;
+
+    fn apply(&mut self, _: EntryMeta, (): ()) -> bool {
+        self.calls += 1;
+        true
+    }
+}
+
 fn call<M: Machine<Command: Default>>(node: &Node<M>, count: usize) {
     for _ in 0..count {
         handle(node).propose(M::Command::default()).wait().unwrap();
@@ -89,7 +106,7 @@ fn changed_apply_leaves_the_past_alone_also_on_a_node_that_joins_later() {
 }
 
 #[test]
-fn status_warns_of_different_responses_until_the_first_command_of_a_new_epoch() {
+fn status_warns_of_different_responses_until_the_node_is_replaced() {
     let ensemble = TestEnsemble::builder().nodes(2).build();
     let old = start::<Quota<5>>(&ensemble[0]);
     let new = start::<Quota<3>>(&ensemble[1]);
@@ -97,11 +114,49 @@ fn status_warns_of_different_responses_until_the_first_command_of_a_new_epoch() 
     assert_eq!(state(&new).calls, 3);
     wait_until("status warns", || has_warning(&ensemble[0]));
     drop((old, new));
-    let nodes = [0, 1].map(|index| start::<Quota<3>>(&ensemble[index]));
-    wait_until("status still warns", || has_warning(&ensemble[0]));
-    call(&nodes[0], 1);
-    assert_eq!(state(&nodes[1]).calls, 3);
+    let [right, wrong] = [0, 1].map(|index| start::<Quota<3>>(&ensemble[index]));
+    call(&right, 1);
+    assert_eq!(state(&wrong).calls, 3);
+    assert!(has_warning(&ensemble[0]), "the warning outlasts the epoch");
+
+    let wrong_id = wrong.handle().status().unwrap().node;
+    handle(&right).remove_member(wrong_id).wait().unwrap();
+    let joining = TestNode::new().with(json!({"Join": [ensemble[0].endpoint]}));
+    let replacement = Node::<Quota<3>>::start(options(&joining).with_learner(true)).unwrap();
+    assert_eq!(state(&replacement).calls, 5);
     assert!(!has_warning(&ensemble[0]));
+}
+
+/// Returns a leader whose checkpoint has a field of the new version, and a node that will join it.
+fn leader_with_a_ban(ensemble: &TestEnsemble) -> (Node<WithBans>, TestNode) {
+    handle(&start::<WithBans>(&ensemble[0])).propose(Some("eve".into())).wait().unwrap();
+    (start(&ensemble[0]), TestNode::new().with(json!({"Join": [ensemble[0].endpoint]})))
+}
+
+#[test]
+fn status_warns_of_a_node_that_has_dropped_a_field_also_after_its_upgrade() {
+    let ensemble = TestEnsemble::builder().nodes(1).build();
+    let (_leader, joining) = leader_with_a_ban(&ensemble);
+    let is_reported = || ensemble[0].run(&["status"]).stdout.contains("it has dropped 12 bytes");
+    let old = Node::<Lenient>::start(options(&joining).with_learner(true)).unwrap();
+    assert_eq!(state(&old).calls, 0);
+    assert!(is_reported());
+    drop(old);
+    let upgraded = start::<WithBans>(&joining);
+    assert!(state(&upgraded).banned.is_empty());
+    assert!(is_reported());
+}
+
+#[test]
+fn node_halts_if_it_cannot_decode_the_leaders_state_and_catches_up_after_its_upgrade() {
+    let ensemble = TestEnsemble::builder().nodes(1).build();
+    let (_leader, joining) = leader_with_a_ban(&ensemble);
+    let old = Node::<Quota<5>>::start(options(&joining).with_learner(true)).unwrap();
+    let reason = old.wait().to_string();
+    assert!(reason.contains("unknown field `banned`"), "{reason}");
+    let upgraded = start::<WithBans>(&joining);
+    assert_eq!(state(&upgraded).banned, ["eve"]);
+    assert!(!ensemble[0].run(&["status"]).stdout.contains("dropped"));
 }
 
 #[test]

@@ -16,6 +16,9 @@ use core::task::Poll;
 const JOB_DURATION: Micros = Micros::millis(15_000);
 /// The state that cannot be saved.
 const UNSAVABLE: u8 = 0xff;
+/// The states that a follower takes for damaged, and for that of another version.
+const DAMAGED: u8 = 0xfe;
+const UNDECODABLE: u8 = 0xfd;
 
 /// The first byte of the last command.
 #[derive(Clone, Default, Debug)]
@@ -36,7 +39,11 @@ impl StateMachine for Register {
     }
 
     fn restore(snapshot: &[u8]) -> Result<Self, LoadError> {
-        Ok(Self(snapshot[0]))
+        match snapshot[0] {
+            DAMAGED => Err(LoadError::Malformed("a register")),
+            UNDECODABLE => Err(LoadError::Undecodable { name: "register", reason: "new".into() }),
+            value => Ok(Self(value)),
+        }
     }
 }
 
@@ -216,6 +223,35 @@ fn new_leader_waits_for_the_slow_snapshot_of_a_follower_that_its_quorum_needs() 
     ensemble.run_until_in_sync();
     assert_eq!(ensemble.disks[&lagging].installed_snapshot_count, 1);
     assert_eq!(ensemble.replicas[&lagging].app().inner.machine().0, 1);
+}
+
+/// Lets a follower ask for a snapshot of this state for a while.
+fn offer_snapshot(ensemble: &mut Ensemble<SlowApp>, value: u8) -> NodeId {
+    let [lagging, _] = followers(ensemble);
+    ensemble.crash(lagging);
+    write(ensemble, value, 5 * CHECKPOINT_ENTRIES);
+    ensemble.start(lagging);
+    ensemble.run_for(Micros::millis(10_000));
+    lagging
+}
+
+#[test]
+fn follower_asks_again_for_a_damaged_snapshot() {
+    let mut ensemble = Ensemble::<SlowApp>::new();
+    let lagging = offer_snapshot(&mut ensemble, DAMAGED);
+    assert_eq!(ensemble.disks[&lagging].installed_snapshot_count, 0);
+    let replica = ensemble.replicas[&lagging].clone();
+    ensemble.crash(lagging);
+    write(&mut ensemble, 1, 1);
+    ensemble.replicas.insert(lagging, replica);
+    ensemble.run_until_in_sync();
+    assert_eq!(ensemble.disks[&lagging].installed_snapshot_count, 1);
+}
+
+#[test]
+#[should_panic(expected = "has halted: UndecodableState { reason: \"new\" }")]
+fn follower_halts_at_an_undecodable_snapshot() {
+    offer_snapshot(&mut Ensemble::new(), UNDECODABLE);
 }
 
 #[test]

@@ -13,8 +13,8 @@ mod unsaved_state;
 
 use crate::types::{Epoch, Instant, Now, WallTime};
 use crate::zab::config::Config;
-use crate::zab::context::Context;
-use crate::zab::error::RestoreError;
+use crate::zab::context::{Context, Transition};
+use crate::zab::error::{HaltReason, RestoreError};
 use crate::zab::event::{Actions, Event};
 use crate::zab::history::entry::Entry;
 use crate::zab::history::log::Log;
@@ -85,6 +85,14 @@ impl Node {
             self.apply_transition(next, now, out);
         }
         self.trim_memory_log(now, out);
+    }
+
+    /// Stops the node for a reason that its application has found.
+    pub(crate) fn halt(&mut self, now: Now, reason: HaltReason, out: &mut Actions) {
+        if !self.is_halted() {
+            let now = self.advance_clock(now);
+            self.apply_transition(Transition::Halt(reason), now, out);
+        }
     }
 
     fn advance_clock(&mut self, now: Now) -> Now {

@@ -13,6 +13,8 @@ pub(crate) fn status_details<A: Application>(cx: &AppContext<A>) -> StatusDetail
     details.has_state_digest = A::HAS_STATE_DIGEST && application_name(cx).is_some();
     details.checkpoint_error = describe_save_error(cx).unwrap_or_default();
     details.response_digests = cx.replica.app().response_digests(cx.replica.applied_revision());
+    details.response_digest_sums = cx.replica.app().response_digest_sums();
+    details.dropped_state_bytes = cx.replica.app().dropped_state_bytes();
     details.port_warnings.clone_from(&cx.diagnostics.udp_monitor.warnings);
     details.old_copy_warning = cx.diagnostics.old_copy_monitor.warning.clone().unwrap_or_default();
     let space = cx.free_space.get();
