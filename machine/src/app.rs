@@ -245,7 +245,8 @@ impl<M: Machine> Application for MachineApp<M> {
             log::error!(
                 "this node has dropped {} bytes of a state of {} that it received, probably fields \
                  of another version. Its state may differ: keep it from leading, and replace it \
-                 with a node that runs the leader's version",
+                 with a node that runs the leader's version. A version with a shorter encoding \
+                 causes this error too",
                 self.dropped_state_bytes(),
                 M::NAME
             );

@@ -6,10 +6,10 @@ use super::access::operations::{
     access_command, command_name, deleted_subtree, query_as, query_name, without_sequence,
 };
 use super::access::requests::is_checked_by_store;
-use super::budget::{MAX_SMALL_VALUE_BYTES, MAX_UNRESERVED_BYTES};
+use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{
     BlockedOn, Conn, MAX_UNTHROTTLED_TXN_STEPS, MemoryGrantOrder, PendingRequest, ReceivedRequest,
-    ServiceLevel, UnansweredTotals,
+    ServiceLevel, UnansweredTotals, WrittenValues,
 };
 use super::limits::{MAX_LISTS_BEHIND_WRITES, NodeBacklog};
 use super::resuming::is_resume;
@@ -116,6 +116,7 @@ impl Service {
             conn.last_keepalive = self.now;
         }
         conn.input.share_confirmation(&mut request.inbound);
+        let is_pipelined = !conn.pipeline.is_empty();
         if let Ok(op) = &request.inbound.op
             && let Some(conn) = self.conns.get(conn_id)
             && let Some(refusal) = self.conn_refusal(conn, op).or_else(|| self.node_refusal(op))
@@ -141,11 +142,11 @@ impl Service {
             (caller, *op) = self.end_instead_of_resume(conn_id, attachment);
         }
 
-        let read_value_bytes = request
-            .inbound
-            .op
-            .as_ref()
-            .map_or(0, |op| self.read_value_bytes(conn_id, op, transport));
+        // A connection may always have one request in progress, so the first one needs no lookup.
+        let read_value_bytes = match &request.inbound.op {
+            Ok(op) if is_pipelined => self.read_value_bytes(conn_id, op, transport),
+            _ => 0,
+        };
         let mut pending = PendingRequest {
             wire_id: request.inbound.id,
             request_id: self.outbox.last_request_id(),
@@ -156,9 +157,9 @@ impl Service {
             txn_steps: cost.txn_steps,
             implicit_key_count: cost.implicit_key_count,
             is_list: cost.is_list,
-            list_growth_bytes: cost.list_growth_bytes,
+            list_growth_bytes: u32::try_from(cost.list_growth_bytes).unwrap_or(u32::MAX),
             pipelined_list_bytes: cost.pipelined_list_bytes,
-            read_value_bytes,
+            read_value_bytes: u32::try_from(read_value_bytes).unwrap_or(u32::MAX),
             ..PendingRequest::default()
         };
         self.dispatch(conn_id, caller, request, &mut pending, transport);
@@ -462,15 +463,17 @@ impl Service {
                 pending.is_write = true;
                 pending.needs_quorum = true;
                 pending.write_bytes = request.inbound.bytes;
-                if pending.write_bytes > MAX_SMALL_VALUE_BYTES {
-                    pending.written_value_bytes = command.max_value_bytes();
-                }
                 pending.operation = command_name(&command);
                 mutant!(CheckedOnReceipt: caller = super::access::requests::caller_after_check_on_receipt(caller, &command, transport.access()));
                 mutant!(CheckedOnReceipt: credential = self.credential_of(conn_id, caller));
                 let caller = self.logged_caller(caller);
                 pending.request_id =
                     self.outbox.submit_write(slot, request.deadline, caller, credential, &command);
+                if WrittenValues::may_have_large_value(pending.write_bytes)
+                    && let Some(conn) = self.conns.get_mut(conn_id)
+                {
+                    conn.pipeline.written_values.add(pending.request_id, &command);
+                }
                 if let Some(change) = access_command(&command) {
                     pending.memory_bytes =
                         self.audit_change(conn_id, pending.request_id, change, transport.access());

@@ -111,9 +111,8 @@ impl Service {
         if pipelined_list_bytes > 0 && !self.keep_pipelined_list(conn_id, request_id, &result) {
             return;
         }
-        if is_zookeeper {
-            let Some(reply) = self.zookeeper_reply(conn_id, request_id, result) else { return };
-            result = reply;
+        if is_zookeeper && !self.prepare_zookeeper_reply(conn_id, request_id, &mut result) {
+            return;
         }
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         // The leader receives the keepalives before a write.

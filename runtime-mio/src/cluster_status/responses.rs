@@ -43,7 +43,8 @@ pub(super) fn describe_dropped_state(bytes: u64) -> Option<String> {
     (bytes > 0).then(|| {
         format!(
             "it has dropped {bytes} bytes of a state that it received, so its state may differ: \
-             keep it from leading, and replace it with a node that runs the leader's version"
+             keep it from leading, and replace it with a node that runs the leader's version. A \
+             version with a shorter encoding causes this warning too"
         )
     })
 }

@@ -35,24 +35,26 @@ impl Service {
     }
 
     /// The expected size of the values in the reply to `op`, unless that is a list. The lookups are
-    /// skipped for the first request of a pipeline, which starts anyway, and if all values are small.
+    /// skipped if all values are small.
     pub(in crate::service) fn read_value_bytes(
         &self,
         conn_id: ConnId,
         op: &Op,
         transport: &impl Transport,
     ) -> usize {
-        let conn = self.conns.get(conn_id).filter(|conn| !conn.pipeline.is_empty());
-        let Some((conn, store)) = conn.zip(transport.store()) else { return 0 };
-        // An earlier write of the connection may store its value under any of these keys.
-        let written_bytes = conn.pipeline.unanswered().max_written_value_bytes;
-        if store.max_value_bytes.max(written_bytes) <= MAX_SMALL_VALUE_BYTES {
+        let Some((conn, store)) = self.conns.get(conn_id).zip(transport.store()) else { return 0 };
+        let written_values = &conn.pipeline.written_values;
+        if store.max_value_bytes <= MAX_SMALL_VALUE_BYTES && written_values.is_empty() {
             return 0;
         }
         let value_bytes = |path: &Path| {
             let is_forbidden = self.access.policy.is_enforced()
                 && !transport.access().allows(conn.access.caller(), Permission::Read, path);
-            if is_forbidden { 0 } else { store.value_bytes(path).max(written_bytes) }
+            if is_forbidden {
+                0
+            } else {
+                store.value_bytes(path).max(written_values.max_bytes(path))
+            }
         };
         match op {
             Op::Read { query: Query::Get { path }, .. } => value_bytes(path),

@@ -8,6 +8,7 @@ mod output;
 mod pipeline;
 mod protocol;
 mod watches;
+mod written_values;
 mod zookeeper;
 
 pub(super) use access::AccessPolicy;
@@ -16,6 +17,7 @@ pub(super) use memory::MemoryGrantOrder;
 pub(super) use pipeline::{PendingRequest, UnansweredTotals};
 pub(super) use protocol::Protocol;
 pub(super) use watches::{ActiveWatch, ReportingTopic};
+pub(super) use written_values::WrittenValues;
 pub(super) use zookeeper::{LeaseRenewal, ResultAction, ZkConn, ZkStage};
 
 use super::budget::{MAX_UNRESERVED_BYTES, MemoryBudget, ResourceCharge};
@@ -149,13 +151,16 @@ impl Conn {
         }
         // A client that pauses keeps the values in its replies alive, so large ones need free memory.
         let known_bytes = self.output.unsent_bytes() + self.pipeline.known_reply_bytes();
-        if known_bytes > limits.large_request_bytes() && !budget.allows_large_replies() {
+        if known_bytes > limits.large_request_bytes()
+            && !budget.allows_large_replies(self.output.has_unsent_bytes())
+        {
             return false;
         }
+        if self.pipeline.len() < MIN_PIPELINE_DEPTH {
+            return true;
+        }
         let expected_unsent = self.output.unsent_bytes() + self.pipeline.expected_reply_bytes();
-        expected_unsent < limits.max_unsent_bytes
-            || self.pipeline.len() < MIN_PIPELINE_DEPTH
-            || self.may_extend_pipeline(limits, budget)
+        expected_unsent < limits.max_unsent_bytes || self.may_extend_pipeline(limits, budget)
     }
 
     /// True if the replies wait for a quorum rather than for the client, and there is memory for

@@ -1,5 +1,6 @@
 //! The requests of a connection that have started, and whose replies are not encoded yet.
 
+use super::written_values::WrittenValues;
 use crate::api::{RequestResult, Response};
 use crate::service::budget::{MESSAGE_OVERHEAD_BYTES, reply_memory_bytes};
 use crate::types::{Instant, RequestId, SessionId};
@@ -9,6 +10,7 @@ use alloc::vec::Vec;
 /// Expected size of the first reply on a connection.
 const INITIAL_REPLY_ESTIMATE_BYTES: usize = 16 << 10;
 
+/// Two sizes have 32 bits, because copying more than 256 bytes costs a read 1 % more instructions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingRequest {
     /// The id that the client gave the request.
@@ -41,13 +43,11 @@ pub(crate) struct PendingRequest {
     /// True if the result takes a round trip to another node, or a flush.
     pub(crate) needs_quorum: bool,
     /// Size of the names and ACLs that a write adds.
-    pub(crate) list_growth_bytes: usize,
+    pub(crate) list_growth_bytes: u32,
     /// Expected, and later actual, size of a pipelined list. See `zookeeper/lists.rs`.
     pub(crate) pipelined_list_bytes: usize,
     /// Expected size of the values in the reply, or 0 if they are known to be small.
-    pub(crate) read_value_bytes: usize,
-    /// Size of the largest value that a write stores, or 0 if all are small.
-    pub(crate) written_value_bytes: usize,
+    pub(crate) read_value_bytes: u32,
 }
 
 /// Running totals over the unanswered requests.
@@ -62,13 +62,10 @@ pub(crate) struct UnansweredTotals {
     pub(crate) quorum_request_count: usize,
     pub(crate) list_growth_bytes: usize,
     pub(crate) read_value_bytes: usize,
-    written_value_bytes: usize,
-    /// No unanswered write stores a larger value, unless all their values are small.
-    pub(crate) max_written_value_bytes: usize,
 }
 
 impl UnansweredTotals {
-    fn add(&mut self, request: &PendingRequest) {
+    const fn add(&mut self, request: &PendingRequest) {
         self.request_bytes += request.memory_bytes;
         self.txn_steps += request.txn_steps;
         self.implicit_keys += request.implicit_key_count;
@@ -76,16 +73,11 @@ impl UnansweredTotals {
         self.list_count += request.is_list as usize;
         self.page_count += request.has_paged_reply as usize;
         self.quorum_request_count += request.needs_quorum as usize;
-        self.list_growth_bytes += request.list_growth_bytes;
-        self.read_value_bytes += request.read_value_bytes;
-        if request.written_value_bytes > 0 {
-            self.written_value_bytes += request.written_value_bytes;
-            self.max_written_value_bytes =
-                self.max_written_value_bytes.max(request.written_value_bytes);
-        }
+        self.list_growth_bytes += request.list_growth_bytes as usize;
+        self.read_value_bytes += request.read_value_bytes as usize;
     }
 
-    fn remove(&mut self, request: &PendingRequest) {
+    const fn remove(&mut self, request: &PendingRequest) {
         self.request_bytes -= request.memory_bytes;
         self.txn_steps -= request.txn_steps;
         self.implicit_keys -= request.implicit_key_count;
@@ -93,13 +85,8 @@ impl UnansweredTotals {
         self.list_count -= request.is_list as usize;
         self.page_count -= request.has_paged_reply as usize;
         self.quorum_request_count -= request.needs_quorum as usize;
-        self.list_growth_bytes -= request.list_growth_bytes;
-        self.read_value_bytes -= request.read_value_bytes;
-        if request.written_value_bytes > 0 {
-            self.written_value_bytes -= request.written_value_bytes;
-            self.max_written_value_bytes =
-                self.max_written_value_bytes.min(self.written_value_bytes);
-        }
+        self.list_growth_bytes -= request.list_growth_bytes as usize;
+        self.read_value_bytes -= request.read_value_bytes as usize;
     }
 }
 
@@ -113,6 +100,7 @@ pub(crate) struct Pipeline {
     average_reply_bytes: usize,
     page_count: usize,
     pipelined_list_bytes: usize,
+    pub(crate) written_values: WrittenValues,
 }
 
 impl Pipeline {
@@ -124,6 +112,7 @@ impl Pipeline {
             average_reply_bytes: INITIAL_REPLY_ESTIMATE_BYTES,
             page_count: 0,
             pipelined_list_bytes: 0,
+            written_values: WrittenValues::default(),
         }
     }
 
@@ -158,7 +147,11 @@ impl Pipeline {
     }
 
     fn unanswered_index(&self, request_id: RequestId) -> Option<usize> {
-        let index = self.requests.partition_point(|request| request.request_id < request_id);
+        let index = if self.oldest_request_id() == Some(request_id) {
+            0
+        } else {
+            self.requests.partition_point(|request| request.request_id < request_id)
+        };
         let request = self.requests.get(index)?;
         (request.request_id == request_id && request.result.is_none()).then_some(index)
     }
@@ -167,6 +160,9 @@ impl Pipeline {
         let Some(index) = self.unanswered_index(request_id) else { return };
         let Some(request) = self.requests.get_mut(index) else { return };
         self.unanswered.remove(request);
+        if request.is_write {
+            self.written_values.remove(request_id);
+        }
 
         request.memory_bytes = reply_memory_bytes(&result);
         request.result = Some(result);

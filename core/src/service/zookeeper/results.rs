@@ -10,29 +10,59 @@ use crate::service::Service;
 use crate::service::conn::{BlockedOn, Protocol, ResultAction, ZkStage};
 use crate::service::transport::ClientFault;
 use crate::types::{ConnId, RequestId, Revision};
+use core::mem;
 
 impl Service {
-    /// Returns the reply for the result of an unanswered request, or `None` if the connection is
+    /// Turns the result of an unanswered request into its reply. Returns false if the connection is
     /// closed instead.
-    pub(in crate::service) fn zookeeper_reply(
+    pub(in crate::service) fn prepare_zookeeper_reply(
         &mut self,
         conn_id: ConnId,
         request_id: RequestId,
+        result: &mut RequestResult<Response>,
+    ) -> bool {
+        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.protocol.zookeeper_mut());
+        let Some(conn) = conn else { return false };
+        let action = conn.take_action(request_id);
+        // Most results are their own replies, and need not be copied.
+        if action.is_none()
+            && let RequestResult::Done { response: Response::ZooKeeper(response), .. } = result
+            && !matches!(response, ZkResponse::WatchesRestored { .. })
+        {
+            conn.last_answered = request_id;
+            conn.last_answered_at = self.now;
+            return true;
+        }
+        let taken = mem::replace(result, RequestResult::Unknown);
+        let Some(reply) = self.zookeeper_reply(conn_id, request_id, action, taken) else {
+            return false;
+        };
+        *result = reply;
+        true
+    }
+
+    fn zookeeper_reply(
+        &mut self,
+        conn_id: ConnId,
+        request_id: RequestId,
+        action: Option<ResultAction>,
         result: RequestResult<Response>,
     ) -> Option<RequestResult<Response>> {
-        let action = self.conns.get_mut(conn_id)?.protocol.zookeeper_mut()?.take_action(request_id);
         let fault = fault_of_uncertain_result(&result);
         mutant!(ContinueAfterRefusal => if let Some(reply) = self.continue_after_refusal(conn_id, request_id, &result) { return Some(reply) });
+        if matches!(action, Some(ResultAction::CloseIfTooLarge))
+            && let RequestResult::Done {
+                response: Response::ZooKeeper(ZkResponse::TooLarge), ..
+            } = &result
+        {
+            self.close_before(conn_id, request_id, ClientFault::ReplyTooLarge);
+            return None;
+        }
         let RequestResult::Done { revision, response } = result else {
             self.close_before(conn_id, request_id, fault?);
             return None;
         };
         let response = match response {
-            Response::ZooKeeper(ZkResponse::TooLarge)
-                if matches!(action, Some(ResultAction::CloseIfTooLarge)) =>
-            {
-                Err(ClientFault::ReplyTooLarge)
-            }
             Response::ZooKeeper(response) => Ok(self.on_response(conn_id, action, response)),
             Response::Session(Ok(info)) => match action {
                 Some(ResultAction::Establish { has_derived_password }) => {
@@ -117,9 +147,6 @@ impl Service {
         action: Option<ResultAction>,
         response: ZkResponse,
     ) -> ZkResponse {
-        if action.is_none() && !matches!(response, ZkResponse::WatchesRestored { .. }) {
-            return response;
-        }
         let response = self.change_watches(conn_id, action, response);
         self.enforce_watch_budget();
         response

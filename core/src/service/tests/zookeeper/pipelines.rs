@@ -326,21 +326,44 @@ fn many_paused_clients_wait_for_memory_together() {
 }
 
 #[test]
-fn reads_count_with_a_large_value_that_their_connection_is_still_writing() {
-    let mut pipelines = Pipelines::new(100, false);
-    let conn = pipelines.connect_for(&get_data("a"));
-    let harness = &mut pipelines.harness;
-    harness.send(conn, 1, Op::ZooKeeper(set_data(LARGE_VALUE_BYTES)));
-    harness.client(conn).requests_in_socket.back_mut().unwrap().bytes = LARGE_VALUE_BYTES;
-    harness.client(conn).bytes_per_write = Some(0);
-    for id in 2..=LARGE_READ_COUNT as u64 {
-        harness.send(conn, id, get_data("a"));
-    }
-    for _ in 0..2 * STEPS_PER_WRITE {
+fn only_reads_of_its_key_count_with_a_value_that_their_connection_is_still_writing() {
+    for (key, started_count) in [("a", 80..=90), ("read", LARGE_READ_COUNT..=LARGE_READ_COUNT)] {
+        let mut pipelines = Pipelines::new(100, false);
+        let conn = pipelines.connect_for(&get_data(key));
+        let harness = &mut pipelines.harness;
+        harness.send(conn, 1, Op::ZooKeeper(set_data(LARGE_VALUE_BYTES)));
+        harness.client(conn).requests_in_socket.back_mut().unwrap().bytes = LARGE_VALUE_BYTES;
+        for id in 2..=LARGE_READ_COUNT as u64 {
+            harness.send(conn, id, get_data(key));
+        }
         pipelines.step();
+        let pipeline = &pipelines.harness.service.conns.get(conn).unwrap().pipeline;
+        assert!(started_count.contains(&pipeline.len()), "{key}: {}", pipeline.len());
+        for _ in 0..STEPS_PER_WRITE {
+            pipelines.step();
+        }
+        let pipeline = &pipelines.harness.service.conns.get(conn).unwrap().pipeline;
+        assert!(pipeline.written_values.is_empty());
     }
-    let budget = &pipelines.harness.service.budget;
-    assert!((10 << 20..=17 << 20).contains(&budget.total.unencoded_reply_bytes), "{budget:?}");
+}
+
+#[test]
+fn paused_clients_leave_memory_for_the_pipeline_of_another() {
+    let pair = [&Op::ZooKeeper(set_data(1)), &get_data("read")];
+    let mut pipelines = Pipelines::new_with_value(100_000);
+    for _ in 0..6 {
+        let conn = pipelines.connect_for(pair[0]);
+        pipelines.harness.client(conn).bytes_per_write = Some(0);
+        for (id, op) in (1..).zip(pair.into_iter().cycle().take(LARGE_READ_COUNT)) {
+            pipelines.harness.send(conn, id, op.clone());
+        }
+        for _ in 0..2 * STEPS_PER_WRITE {
+            pipelines.step();
+        }
+    }
+    assert!(!pipelines.harness.service.budget.allows_long_pipelines());
+    let round_trips = pipelines.count_steps_of_pair(pair) / STEPS_PER_WRITE;
+    assert!(round_trips <= REQUEST_COUNT / 8, "{round_trips}");
 }
 
 #[test]
