@@ -167,18 +167,15 @@ fn joining_node_waits_until_the_leader_can_save_its_state() {
 #[test]
 fn follower_installs_no_snapshot_that_it_cannot_decode() {
     let first = TestNode::new();
-    let _leader = start_restored(&first, Labels::<true>(vec![BAD.into()]));
+    let leader = start_restored(&first, Labels::<true>(vec![BAD.into()]));
     let joining = TestNode::new().with(json!({"Join": [first.endpoint]}));
-    let learner = join::<Faulty>(&joining);
-    wait_until("the snapshot is rejected", || {
-        let metrics = learner.handle().metrics_text();
-        let mut faults = metrics.lines().filter(|line| line.contains("\"peer_fault\"}"));
-        faults.any(|line| !line.ends_with(" 0"))
-    });
-    drop(learner);
+    let reason = join::<Faulty>(&joining).wait().to_string();
+    assert!(reason.contains("a bad label"), "{reason}");
+    drop(leader);
     let learner = join::<Faulty>(&joining);
     assert_eq!(handle(&learner).read_local(Faulty::clone).wait(), Ok(Faulty::default()));
     drop(learner);
+    let _leader = start::<Corrected>(&first);
     assert_eq!(count_labels(&join::<Corrected>(&joining)), 1);
 }
 
