@@ -14,9 +14,11 @@ pub(crate) fn client_share_bytes() -> Option<usize> {
     Some(usize::try_from(memory_limit_bytes()? / CLIENT_MEMORY_DIVISOR).unwrap_or(usize::MAX))
 }
 
-/// The default of a budget for clients, which a node's start lowers to the share.
+/// The default of a budget for clients, which a node's start lowers to the share. It exceeds the
+/// share by one byte, so that a program which assigns exactly the share counts as setting it. The
+/// released fields are plain numbers, so nothing else can show such an assignment.
 pub(crate) fn default_budget_bytes(min_bytes: usize) -> usize {
-    client_share_bytes().unwrap_or(0).max(min_bytes)
+    client_share_bytes().unwrap_or(0).saturating_add(1).max(min_bytes)
 }
 
 /// Bytes of memory that this process may use: the minimum of the machine's memory, the limits of

@@ -336,6 +336,15 @@ mod tests {
     }
 
     #[test]
+    fn program_that_assigns_exactly_its_share_of_the_memory_has_set_the_budget() {
+        let mut options = ServerOptions::parse("f", &config_json_with(r#""Peer": []"#)).unwrap();
+        assert_eq!(options.clients_bytes_setting(), None);
+        let share = crate::memory::client_share_bytes().unwrap();
+        options.node_mut().net.clients_memory = share;
+        assert_eq!(options.clients_bytes_setting(), Some(share));
+    }
+
+    #[test]
     fn node_join_and_admin_settings_parse_from_one_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.json");
