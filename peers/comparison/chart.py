@@ -92,6 +92,8 @@ class Chart:
     def header(self) -> Iterator[str]:
         yield text(MARGIN, 36, TITLE, "title")
         place = "in modelled zones" if self.results.has_zones else "on loopback"
+        if self.results.slow_disk:
+            place += f" (slow {self.results.slow_disk} disk)"
         subtitle = (
             f"Three nodes {place}, with {self.keys:,} keys of {self.results.value_bytes} bytes. "
             "The columns show operations per second."

@@ -1,15 +1,20 @@
 // A model of a network disk, for LD_PRELOAD. It stores 125 MB/s for each process, in the order of the writes. A flush
-// waits for all earlier writes, and 1 ms more.
+// waits for all earlier writes, and 1 ms more. While the working directory has the file `slow-disk`, it waits 100 ms.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
-enum { NANOS_PER_BYTE = 8, FLUSH_NANOS = 1000000, SECOND_NANOS = 1000000000 };
+#ifndef FLUSH_NANOS
+#define FLUSH_NANOS 1000000
+#endif
+enum { NANOS_PER_BYTE = 8, SLOW_FLUSH_NANOS = 100000000, SECOND_NANOS = 1000000000 };
 // Most smaller writes go to sockets, and an fstat for each would distort the CPU time.
 enum { MIN_CHARGED_BYTES = 1024 };
 
@@ -36,8 +41,17 @@ static ssize_t charge(int fd, ssize_t bytes) {
     return bytes;
 }
 
+// Each slow flush adds a byte to the file, so that a test can prove that the disk was slow.
+static long flush_nanos(void) {
+    int marker = open("slow-disk", O_WRONLY | O_APPEND | O_CLOEXEC);
+    if (marker < 0) return FLUSH_NANOS;
+    dprintf(marker, ".");
+    close(marker);
+    return SLOW_FLUSH_NANOS;
+}
+
 static int flush(int (*real)(int), int fd) {
-    long end = occupy(0) + FLUSH_NANOS;
+    long end = occupy(0) + flush_nanos();
     int result = real(fd);
     struct timespec time = {end / SECOND_NANOS, end % SECOND_NANOS};
     while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &time, NULL) == EINTR) {}

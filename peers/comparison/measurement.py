@@ -52,6 +52,8 @@ class Plan:
     fixed_rate_seconds: float
     hosts: list[Host]
     has_default_heap: bool
+    # The role of the node with a slow disk.
+    slow_disk: str | None
 
 
 @dataclass
@@ -62,6 +64,8 @@ class EnsembleMeasurement:
     # The ports of the ensemble that are measured.
     systems: list[str]
     keys: int
+    # None until the first measurement, so that filling and warming up are fast.
+    slow_node: int | None = None
 
     def run(self) -> None:
         self.fill()
@@ -206,13 +210,25 @@ class EnsembleMeasurement:
             label = self.label(self.systems[0], "a node ended")
             self.recorder.add_failure(f"{label}:\n{log}")
         servers.wait_until_quiet(self.ensemble, self.plan.max_quiet_seconds)
+        if self.plan.slow_disk:
+            self.slow_node = self.node_with_role(self.plan.slow_disk)
+            zones.set_slow_disk(self.ensemble, self.slow_node)
+
+    def node_with_role(self, role: str) -> int:
+        leader = self.ensemble.wait_for_all()
+        return {"leader": leader, "follower": 1 if leader == 0 else 0}[role]
 
     def run_load(self, system: str, load: Load, timing: Timing) -> Record:
         generator = self.generator(system)
-        if load.uses_one_node:
-            follower = 1 if self.ensemble.wait_for_all() == 0 else 0
+        slow_role = None if self.slow_node is None else self.plan.slow_disk
+        # A single connection would otherwise go to the first node, whatever its role.
+        if load.uses_one_node or (slow_role and load.connections == 1):
+            follower = self.node_with_role("follower")
             generator = replace(generator, nodes=[generator.nodes[follower]])
-        return generator.measure(load, timing, self.ensemble.pids())
+        output = generator.measure(load, timing, self.ensemble.pids())
+        if slow_role and self.node_with_role(slow_role) != self.slow_node:
+            raise Trouble("the leader changed during the load with a slow disk")
+        return output
 
     def summarize(self, system: str, name: str, output: Record) -> Record:
         """The figures of a run. Failed requests are also recorded as a failure."""

@@ -24,6 +24,8 @@ class Results:
     value_bytes: int
     has_zones: bool = False
     has_default_heap: bool = False
+    # The role of the node with a slow disk.
+    slow_disk: str | None = None
     versions: dict[str, str] = field(default_factory=dict)
     limits: dict[str, Record] = field(default_factory=dict)
     runs: list[Record] = field(default_factory=list)

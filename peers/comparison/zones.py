@@ -8,7 +8,7 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
-from ensemble import NODES, Host, Trouble, end_with_parent
+from ensemble import NODES, Ensemble, Host, Trouble, end_with_parent
 
 SUBNET = "10.77.0"
 CLIENT_ADDRESS = f"{SUBNET}.9"
@@ -16,6 +16,10 @@ DESCRIPTION = (
     "The nodes have round trips of 2 ms between them, "
     "and each has a disk with 125 MB/s and flushes of 1 ms. "
 )
+SLOW_DISKS = {
+    "follower": "One follower's flushes take 100 ms, and loads with one connection run there. ",
+    "leader": "The leader's flushes take 100 ms, and loads with one connection run at a follower. ",
+}
 CLONE_NEWNET = 0x4000_0000
 TUNSETIFF = 0x4004_54CA
 IFF_TUN_NO_PI = 0x1001
@@ -76,6 +80,15 @@ def check_disks(pids: list[int]) -> None:
     """A static program ignores LD_PRELOAD, and would be measured with a fast disk."""
     if any("/disk.so" not in Path(f"/proc/{pid}/maps").read_text() for pid in pids):
         raise Trouble("--zones needs a dynamically linked program")
+
+
+def set_slow_disk(ensemble: Ensemble, slow_node: int) -> None:
+    for node in range(NODES):
+        marker = Path(ensemble.directory(node), "slow-disk")
+        if node == slow_node:
+            marker.touch()
+        else:
+            marker.unlink(missing_ok=True)
 
 
 def run(*command: str, lines: str = "") -> None:
