@@ -142,7 +142,7 @@ def linearizability(name: str) -> Suite:
         f"linearizability/{name}",
         (*network.UNSHARE, *command),
         (packages.KAZOO,),
-        (*network.DEBIAN_PACKAGES, JDK, "libzookeeper-java"),
+        (*network.DEBIAN_PACKAGES, JDK, "libzookeeper-java", "gcc", "libc6-dev"),
         build_command=("cargo", "build", "--locked", *build),
     )
 

@@ -8,12 +8,14 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from random import Random
 
 from harness.errors import SetupError
 from harness.suites import CHECKER_TARGET
+from linearizability import slow_disk
 from linearizability.cluster import Cluster
 from linearizability.faults import ROUND, Fault, Faults, schedule
 from linearizability.workload import HISTORY
@@ -31,6 +33,7 @@ CONTROLS: dict[str, list[Fault]] = {
     "old-disks": [Faults.restore_old_disks],
 }
 CONTROL_OPERATIONS = 1000
+KILLED_ROLES = {"kill_leader": "leader", "kill_follower": "follower"}
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -43,6 +46,13 @@ def parse_arguments() -> argparse.Namespace:
     if arguments.faults < len(ROUND):
         parser.error(f"--faults must be at least {len(ROUND)}, to include every kind")
     return arguments
+
+
+def log_fault(text: str) -> None:
+    # The history has the monotonic clock, and the nodes' logs have UTC.
+    times = f"{time.monotonic_ns()} {time.strftime('%T', time.gmtime())}"
+    with FAULT_LOG.open("a") as log:
+        print(f"{times} {text}", file=log)
 
 
 class Run:
@@ -59,20 +69,47 @@ class Run:
         self.injected: Counter[str] = Counter()
         self.effective: Counter[str] = Counter()
         self.counters: Counter[str] = Counter()
+        self.slow_disks: Counter[str] = Counter()
+        self.slow_flushes = 0
         self.problems: list[str] = []
 
     def inject_faults(self, cluster: Cluster) -> None:
         for number, fault in enumerate(self.faults, 1):
             cluster.wait_for_all_clients()
             faults = Faults(cluster, Random(self.random.random()))
-            cluster.hurry_until(self.operations * number // len(self.faults))
-            # The history has the monotonic clock, and the nodes' logs have UTC.
-            times = f"{time.monotonic_ns()} {time.strftime('%T', time.gmtime())}"
-            roles = f"servers {cluster.rollout.servers}, leader {faults.leader}"
-            with FAULT_LOG.open("a") as log:
-                print(f"{times} {fault.__name__}: {roles}", file=log)
-            self.injected[fault.__name__] += 1
-            self.effective[fault.__name__] += fault(faults)
+            role = self.choose_slow_role(fault.__name__)
+            with self.one_slow_disk(faults, role) if role else nullcontext():
+                cluster.hurry_until(self.operations * number // len(self.faults))
+                roles = f"servers {cluster.rollout.servers}, leader {faults.leader}"
+                log_fault(f"{fault.__name__}: {roles}")
+                self.injected[fault.__name__] += 1
+                self.effective[fault.__name__] += fault(faults)
+
+    def choose_slow_role(self, kind: str) -> str | None:
+        if self.is_control:
+            return None
+        # Even the shortest run must kill a slow leader and a slow follower.
+        if kind in KILLED_ROLES and self.injected[kind] % 2 == 0:
+            return KILLED_ROLES[kind]
+        return self.random.choice(["leader", "follower", None, None])
+
+    @contextmanager
+    def one_slow_disk(self, faults: Faults, role: str) -> Iterator[None]:
+        cluster = faults.cluster
+        node = faults.leader if role == "leader" else faults.follower
+        with slow_disk.slowed(cluster.deployment, node) as marker:
+            log_fault(f"slow disk: {role} {node}")
+            cluster.wait_for(
+                f"node {node} flushes slowly", lambda: marker.stat().st_size
+            )
+            self.slow_disks[role] += 1
+            # The disk needs time to fall behind before the fault begins.
+            faults.hold()
+            yield
+            # A node that was killed must also rejoin with its slow disk.
+            cluster.wait_for_all_clients()
+            self.slow_flushes += marker.stat().st_size
+        log_fault(f"normal disk: node {node}")
 
     def record(self, stack: ExitStack) -> None:
         suite = self.arguments.suite
@@ -94,6 +131,11 @@ class Run:
             print(f"{kind}: {self.effective[kind]} of {count} took effect")
             if not self.effective[kind]:
                 self.problems.append(f"{kind} never took effect")
+        print(
+            f"slow disks: {self.slow_disks['leader']} at a leader and "
+            f"{self.slow_disks['follower']} at a follower, "
+            f"with {self.slow_flushes} slow flushes"
+        )
         counters = self.counters
         print(
             f"{counters['writes']} writes, {counters['reads']} reads "
@@ -159,6 +201,7 @@ def main() -> int:
         verdict += ", as this control must show"
     counts = (
         f"seed {run.arguments.seed}: {run.effective.total()} faults, "
+        f"{run.slow_disks.total()} slow disks, "
         f"{run.counters['operations']} operations and "
         f"{run.counters['unknown']} unknown outcomes"
     )

@@ -11,6 +11,7 @@ from drop_in.rollout import Rollout
 from harness import wire
 from harness.deployment import VERSIONS, VOTERS, Deployment
 from harness.network import HOSTS
+from linearizability import slow_disk
 from linearizability.workload import Workload
 from migration.checks import expect_equal, expect_eventually
 
@@ -28,6 +29,7 @@ class Cluster:
     ) -> None:
         self.deployment = Deployment(stack, program, VERSIONS[0], len(HOSTS))
         self.nodes = self.deployment.zabkeeper
+        slow_disk.preload(self.deployment)
         settings = Path("settings.json").resolve()
         settings.write_text(json.dumps({"Storage": storage, "Limits": LIMITS}))
         self.rollout = Rollout(self.deployment, VOTERS)
