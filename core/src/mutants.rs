@@ -66,7 +66,7 @@ pub enum Mutant {
     KeepDuties,
     /// M9: a node continues after a failed disk write.
     IgnoreStorageFailure,
-    /// M10: a node applies committed entries before its own disk has them.
+    /// M10: a node applies entries before the disks of a quorum have them.
     ApplyBeforeDurable,
     /// M13: a node prunes log entries that no checkpoint contains yet.
     PruneUnsaved,
@@ -425,4 +425,14 @@ pub enum Mutant {
     /// M235: a replica that stops does not take its state back from a job, and so writes no last
     /// checkpoint.
     StopWithoutReclaiming,
+    /// M236: a checkpoint contains entries that the node's journal has not flushed.
+    CheckpointBeforeFlush,
+    /// M237: applied entries leave the memory before the node's disk has them.
+    EvictUnflushed,
+    /// M238: a leader's flow control ignores applied entries that its disk lacks.
+    BudgetIgnoresUnflushed,
+    /// M239: a node applies a committed entry only when its own disk has it.
+    WaitForOwnDisk,
+    /// M240: a node reports its slow disk only while committed entries wait for it.
+    HideSlowDisk,
 }

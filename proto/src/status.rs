@@ -52,6 +52,7 @@ impl From<&Status> for wire::Status {
             response_digests: Vec::new(),
             response_digest_sums: Vec::new(),
             dropped_state_bytes: 0,
+            slow_flush_millis: 0,
         }
     }
 }

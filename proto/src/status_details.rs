@@ -128,6 +128,8 @@ pub struct StatusDetails {
     pub response_digest_sums: BTreeMap<Revision, Digest>,
     /// The bytes that an embedded node has dropped of a received state. 0 before 0.8.0.
     pub dropped_state_bytes: u64,
+    /// The duration of the journal's last flush if the disk stays slow. Otherwise 0.
+    pub slow_flush_millis: u64,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -147,6 +149,7 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.response_digests = digests_to_wire(&details.response_digests);
     status.response_digest_sums = digests_to_wire(&details.response_digest_sums);
     status.dropped_state_bytes = details.dropped_state_bytes;
+    status.slow_flush_millis = details.slow_flush_millis;
     if details.access_mode != AccessMode::Off {
         status.access_mode = mode_to_wire(details.access_mode);
     }
@@ -181,6 +184,7 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         response_digests: digests_from_wire(&status.response_digests),
         response_digest_sums: digests_from_wire(&status.response_digest_sums),
         dropped_state_bytes: status.dropped_state_bytes,
+        slow_flush_millis: status.slow_flush_millis,
     };
     Some((Incarnation::new(status.incarnation), details))
 }
@@ -313,6 +317,7 @@ mod tests {
                 response_digests: [(Revision::new(3), Digest::new(4))].into(),
                 response_digest_sums: [(Revision::new(5), Digest::new(6))].into(),
                 dropped_state_bytes: 7,
+                slow_flush_millis: 100,
             };
             let mut bytes = Vec::new();
             encode_status(1, &status(), &details, &mut bytes);

@@ -5,7 +5,8 @@ use zabkeeper_core::mutants::Mutant;
 
 /// All mutants that the simulator must find, each with its number in `core/src/mutants.rs`. M211, M212
 /// and M224 need grants or ACLs that few runs have, and are left to the store's property test. M225
-/// needs a restored backup, and is left to the service's tests.
+/// needs a restored backup, and is left to the service's tests. M239 and M240 need a slow disk as
+/// the only fault, and are left to `tests/simulated/slow_disk.rs`.
 pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::AckAtAppend, "M1"),
     (Mutant::AckHistoryUnflushed, "M2"),
@@ -174,6 +175,9 @@ pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::ReadIgnoresNewVoters, "M231"),
     (Mutant::QuestionConfirmsOtherReads, "M232"),
     (Mutant::ReadOvertakesSessionEnd, "M233"),
+    (Mutant::CheckpointBeforeFlush, "M236"),
+    (Mutant::EvictUnflushed, "M237"),
+    (Mutant::BudgetIgnoresUnflushed, "M238"),
 ];
 
 /// Returns the mutant with this name.

@@ -305,11 +305,14 @@ impl TestEnsemble {
 
     /// Waits until the running members have the same state.
     pub(crate) fn wait_until_converged(&self) {
-        let state = |status: Status| (status.applied, status.digest);
-        wait_until("all nodes hold the same state", || {
+        // A node applies entries before its own disk has them, and many tests kill it next.
+        let state = |status: Status| {
+            (status.durable >= status.applied).then_some((status.applied, status.digest))
+        };
+        wait_until("all nodes hold the same state, and have flushed it", || {
             let mut states = self.running_members().map(|node| state(self[node].status()));
             let first = states.next().expect("a node runs");
-            states.all(|other| other == first)
+            first.is_some() && states.all(|other| other == first)
         });
     }
 }

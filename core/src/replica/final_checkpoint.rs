@@ -15,6 +15,9 @@ impl<A: Application> Replica<A> {
     /// All jobs that the runtime has taken must have ended, and the replica must get no more inputs.
     /// Returns only [`Action::CheckpointPart`] and [`Action::Checkpoint`], to be performed after all
     /// earlier actions. If the state cannot be saved, [`Replica::save_error`] has the reason.
+    ///
+    /// The state can contain entries whose [`Action::Persist`] is still pending. So store it only
+    /// once these are flushed, and not at all if that fails.
     pub fn final_checkpoint(&mut self, now: Now) -> Vec<Action> {
         self.jobs.is_delegated = false;
         for conn in mem::take(&mut self.jobs.snapshots).into_keys() {

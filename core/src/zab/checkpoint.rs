@@ -47,6 +47,8 @@ pub(crate) struct Checkpointer {
     pub(crate) log_start: Txid,
     /// The checkpoint that is being written, if any.
     running: Option<RunningCheckpoint>,
+    /// True if the next checkpoint is due before the end of its interval.
+    is_requested: bool,
     /// The size in bytes of the entries applied since the last checkpoint began.
     bytes_since_checkpoint: usize,
     /// The number of entries applied since the last checkpoint began.
@@ -83,6 +85,7 @@ impl Checkpointer {
             checkpointed_upto,
             log_start,
             running: None,
+            is_requested: false,
             bytes_since_checkpoint: 0,
             entries_since_checkpoint: 0,
             extra_bytes: 0,
@@ -141,11 +144,17 @@ impl Checkpointer {
             || self.extra_bytes > self.max_extra_bytes;
         let has_enough_entries =
             self.entries_since_checkpoint >= with_jitter(limits.checkpoint_entries);
-        (is_disk_low || has_enough_bytes || has_enough_entries) && self.can_begin()
+        let is_urgent = is_disk_low || self.is_requested;
+        (is_urgent || has_enough_bytes || has_enough_entries) && self.can_begin()
+    }
+
+    /// Makes a checkpoint due, unless one is running or there are no new entries.
+    pub(crate) fn request(&mut self) {
+        self.is_requested = self.can_begin();
     }
 
     /// True if there are new entries, and no checkpoint is running.
-    pub(crate) fn can_begin(&self) -> bool {
+    fn can_begin(&self) -> bool {
         self.entries_since_checkpoint > 0 && self.running.is_none()
     }
 
@@ -165,6 +174,7 @@ impl Checkpointer {
     }
 
     fn begin_interval(&mut self) {
+        self.is_requested = false;
         self.bytes_since_checkpoint = 0;
         self.entries_since_checkpoint = 0;
         self.extra_bytes = 0;
@@ -366,6 +376,19 @@ mod tests {
         checkpointer.on_applied(2 * limits.checkpoint_bytes);
         assert!(checkpointer.is_due(&limits, 2, false));
         assert!(!checkpointer.is_due(&limits, 4, false));
+    }
+
+    #[test]
+    fn a_request_lasts_until_its_checkpoint_begins() {
+        let limits = Limits::default();
+        let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
+        checkpointer.on_applied(1);
+        checkpointer.request();
+        assert!(checkpointer.is_due(&limits, 1, false));
+        checkpointer.begin(base(1), at(0), Incarnation::new(1));
+        checkpointer.on_applied(1);
+        checkpointer.finish(at(0));
+        assert!(!checkpointer.is_due(&limits, 1, false));
     }
 
     fn with_extra_bytes(limits: &Limits) -> Checkpointer {

@@ -188,6 +188,7 @@ impl Context<'_> {
         assert!(base.at.txid > self.state.log.last().txid, "a snapshot that is not beyond the log");
         self.state.log = Log::new(base.clone());
         self.state.applied_bytes = 0;
+        self.state.applied_unflushed_bytes = 0;
         self.state.ensemble = Ensemble::new(base.membership.clone());
         self.state.io.clear_after_flush_tasks();
         self.state.backoff.record_progress();
@@ -227,17 +228,29 @@ impl Context<'_> {
             self.note(Note::Installed(at.txid));
         }
         if self.state.io.is_flushed() {
-            self.state.durable_txid = self.state.log.last().txid;
+            self.advance_durable(self.state.log.last().txid);
         }
     }
 
-    /// Records that the log up to `upto` is on disk, and applies its committed entries.
+    /// Records that the log up to `upto` is on disk, and applies the entries that waited for that.
     pub(crate) fn on_log_durable(&mut self, upto: Txid) {
-        self.state.durable_txid = self.state.durable_txid.max(upto);
+        self.advance_durable(upto);
         self.apply_committed();
     }
 
-    /// Raises the commit index, and applies the committed entries that are on disk.
+    fn advance_durable(&mut self, upto: Txid) {
+        let previous = self.state.durable_txid;
+        self.state.durable_txid = previous.max(upto);
+        if self.state.applied_unflushed_bytes == 0 {
+            return;
+        }
+        let last = upto.min(self.state.applied.txid);
+        let flushed = self.state.log.entries_after(previous).take_while(|entry| entry.txid <= last);
+        self.state.applied_unflushed_bytes -= flushed.map(Entry::size).sum::<usize>();
+        self.checkpoint_if_due();
+    }
+
+    /// Raises the commit index, and applies the committed entries.
     pub(crate) fn commit(&mut self, upto: Txid) {
         self.state.commit.index = self.state.commit.index.max(upto);
         let pending = self.state.ensemble.pending().map(|membership| membership.version());
@@ -286,15 +299,26 @@ impl Context<'_> {
         }
     }
 
-    /// Applies the committed entries that are on disk, in order. Does nothing unless the node
-    /// serves clients, or is being synchronised and knows which entries are committed.
+    /// Applies the committed entries in order. Does nothing unless the node serves clients, or is
+    /// being synchronised and knows which entries are committed.
+    ///
+    /// A committed entry is on the disks of a quorum, so clients need not wait for this node's disk.
     pub(crate) fn apply_committed(&mut self) {
         if !self.state.is_serving && !self.state.is_catching_up {
             return;
         }
-        let upto = self.state.commit.index.min(self.state.durable_txid);
-        mutant!(ApplyBeforeDurable: upto = self.state.commit.index);
-        self.apply(upto);
+        let committed = self.state.commit.index;
+        mutant!(ApplyBeforeDurable: committed = self.state.log.last().txid);
+        self.apply(committed.min(self.state.durable_txid));
+        if self.state.applied.txid == committed {
+            return;
+        }
+        mutant!(WaitForOwnDisk => return);
+        // A due checkpoint waits until the journal has reached the state. Under steady writes, that
+        // happens only if the state stands still.
+        if self.state.is_serving && !self.state.is_checkpoint_due() {
+            self.apply(committed);
+        }
     }
 
     /// Applies the entries up to `upto`. The caller must know that they are committed.
@@ -310,6 +334,9 @@ impl Context<'_> {
             let at = entry.position();
             self.state.applied = at;
             self.state.applied_bytes += entry.size();
+            if entry.txid > self.state.durable_txid {
+                self.state.applied_unflushed_bytes += entry.size();
+            }
             self.state.checkpointer.on_applied(entry.size());
             self.out.upcall(Upcall::Deliver { at, body: entry.body.clone(), ticket: request_id });
         }
@@ -323,12 +350,18 @@ impl Context<'_> {
         }
     }
 
-    pub(crate) fn begin_checkpoint(&mut self) {
+    fn begin_checkpoint(&mut self) {
         // While a snapshot is being installed, a checkpoint of the old state is useless.
         if self.state.snapshot.pending_install.is_some() {
             return;
         }
         let at = self.state.applied;
+        // A node cannot start from a state whose last entry a power cut has taken from its journal.
+        let is_ahead_of_journal = at.txid > self.state.durable_txid;
+        mutant!(CheckpointBeforeFlush: is_ahead_of_journal = false);
+        if is_ahead_of_journal {
+            return;
+        }
         let base = LogBase { at, membership: self.state.log.membership_at(at.txid) };
         self.state.checkpointer.begin(base, self.now.at, self.state.identity.incarnation);
         self.out.upcall(Upcall::Checkpoint(at));

@@ -42,8 +42,9 @@ impl NodeState {
     /// The size in bytes of the new entries that this node can accept now. The size depends on the
     /// backlogs of the node's journal, application and state store.
     pub(crate) fn write_budget_bytes(&self) -> usize {
-        let budget = self.apply_budget_bytes().min(self.max_unsaved_bytes() / 4);
-        budget.saturating_sub(self.unapplied_bytes())
+        let unflushed_bytes = mutant!(BudgetIgnoresUnflushed, self.applied_unflushed_bytes => 0);
+        let journal_budget = (self.max_unsaved_bytes() / 4).saturating_sub(unflushed_bytes);
+        self.apply_budget_bytes().min(journal_budget).saturating_sub(self.unapplied_bytes())
     }
 
     /// True if the node should receive no more history for now, because too many applied entries
@@ -180,8 +181,10 @@ impl Context<'_> {
         let max_hold_bytes = self.state.max_memory_log_bytes();
         mutant!(FollowerPinsLog: max_hold_bytes = usize::MAX);
         let hold = if bytes <= max_hold_bytes { hold() } else { None };
-        let applied = self.state.applied.txid;
-        let limit = hold.map_or(applied, |hold| hold.after).min(applied);
+        // Followers get the removed entries from the disk, so these must be there.
+        let removable = self.state.applied.txid.min(self.state.durable_txid);
+        mutant!(EvictUnflushed: removable = self.state.applied.txid);
+        let limit = hold.map_or(removable, |hold| hold.after).min(removable);
         let mut to = self.state.log.base().at;
         for entry in self.state.log.iter() {
             let is_within_limits = bytes <= limits.retain_bytes && entries <= limits.retain_entries;

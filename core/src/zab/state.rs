@@ -43,6 +43,8 @@ pub(crate) struct NodeState {
     /// The size in bytes of the applied entries in memory. They are kept only to synchronise other
     /// nodes.
     pub(crate) applied_bytes: usize,
+    /// The part of `applied_bytes` that is not on this node's disk yet, and so cannot leave memory.
+    pub(crate) applied_unflushed_bytes: usize,
     /// True while the node's role allows it to serve clients.
     pub(crate) is_serving: bool,
     /// True once the leader has sent its commit index to this node during synchronisation. From
@@ -218,6 +220,7 @@ impl NodeState {
             },
             applied,
             applied_bytes,
+            applied_unflushed_bytes: 0,
             is_serving: false,
             is_catching_up: false,
             requests: PendingRequests::new(rng.split(1).next_u64()),

@@ -2261,6 +2261,9 @@ pub struct Status {
     /// The bytes that an embedded node has dropped of the last state that it has received.
     #[prost(uint64, tag = "47")]
     pub dropped_state_bytes: u64,
+    /// The duration of the journal's last flush if the disk stays slow. Otherwise 0.
+    #[prost(uint64, tag = "48")]
+    pub slow_flush_millis: u64,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

@@ -53,6 +53,13 @@ impl ClusterStatus {
         if !details.checkpoint_error.is_empty() {
             warnings.push(details.checkpoint_error.clone());
         }
+        if details.slow_flush_millis > 0 {
+            warnings.push(format!(
+                "slow disk: a flush takes {} ms. Writes wait for it if the other nodes are no fast \
+                 majority",
+                details.slow_flush_millis
+            ));
+        }
         warnings.extend(self.response_warning(status));
         warnings.extend(describe_dropped_state(details.dropped_state_bytes));
         if details.access_mode == AccessMode::LogOnly {

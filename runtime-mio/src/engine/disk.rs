@@ -76,6 +76,16 @@ impl DiskQueue {
         }
     }
 
+    /// See [`StorageHandle::submit_barrier`].
+    pub(super) fn submit_barrier(&mut self, cx: &Context) {
+        self.submit_pending(cx);
+        self.storage.submit_barrier();
+    }
+
+    pub(super) fn slow_flush_millis(&self) -> u64 {
+        self.storage.slow_flush_millis()
+    }
+
     /// Number of bytes that were submitted to the storage threads, but are not stored yet.
     pub(super) fn queued_bytes(&self) -> usize {
         self.storage.queued_bytes()

@@ -498,6 +498,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
     }
 
     fn process_completions(&mut self) {
+        self.cx.diagnostics.slow_flush_millis = self.disk.slow_flush_millis();
         for completion in self.disk.take_completions(&self.cx) {
             match completion {
                 Ok(event) => self.handle_event(event),

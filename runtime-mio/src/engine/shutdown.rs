@@ -73,10 +73,12 @@ impl ClientDrain {
 
 /// Saves the state of a user's application, whose next version may apply commands differently. The
 /// event loop and all jobs must have ended.
-pub(super) fn enqueue_final_checkpoint<A: Application>(
+pub(super) fn enqueue_final_checkpoint<A: Application + 'static>(
     cx: &mut AppContext<A>,
     disk: &mut DiskQueue,
 ) {
+    // The state can be ahead of the journal, which another thread writes.
+    disk.submit_barrier(cx);
     for action in cx.replica.final_checkpoint(cx.now) {
         match action {
             Action::CheckpointPart { at, changes } => {

@@ -11,13 +11,16 @@ use crate::server::handle::Handle;
 use crate::server::state_copy::StateCopy;
 use crate::storage::LogReader;
 use crate::storage::fs::DirFs;
-use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use std::{io, thread};
 use zabkeeper_core::types::{Digest, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, Status};
 
 /// Small enough that a batch fits into the smallest `History.Bytes` beside a full pair.
 const MAX_BATCH_BYTES: usize = 256 << 10;
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Old files must still expire while the journal's disk hangs.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A state of the node, up to which the log is copied next.
 struct Target {
@@ -47,7 +50,9 @@ impl Recording {
         dir: &mut Directory,
         status: &Status,
     ) -> Result<Self, RecordError> {
-        let (log, base) = begin_pair(dir, copy_state(&node)?, WallTime::default(), status)?;
+        let copy = copy_state(&node)?;
+        wait_until_durable(&node, copy.position().txid)?;
+        let (log, base) = begin_pair(dir, copy, WallTime::default(), status)?;
         Ok(Self { node, log, base: Some(base), target: None })
     }
 
@@ -56,7 +61,7 @@ impl Recording {
     }
 
     /// Copies entries until `deadline`. `status` has all that was committed before `time`. Returns
-    /// true if more entries wait.
+    /// true if more entries may wait.
     pub(super) fn copy_entries(
         &mut self,
         dir: &mut Directory,
@@ -65,19 +70,20 @@ impl Recording {
         time: WallTime,
         deadline: Instant,
     ) -> Result<bool, RecordError> {
+        let has_old_target = self.target.is_some();
         let target = match self.target.take() {
             Some(target) => target,
             None => self.next_target(dir, status, time)?,
         };
         while self.end().position.txid < target.txid {
             // A node can apply an entry before its own disk has it.
-            let is_durable = target.txid <= status.durable;
+            let upto = target.txid.min(status.durable);
+            let is_durable = self.end().position.txid < upto;
             if !is_durable || Instant::now() >= deadline {
                 self.target = Some(target);
                 return Ok(is_durable);
             }
-            let entries =
-                read_committed(journal, self.end().position, target.txid, MAX_BATCH_BYTES)?;
+            let entries = read_committed(journal, self.end().position, upto, MAX_BATCH_BYTES)?;
             self.append(dir, entries, &target)?;
         }
         // The time also follows a clock that was set back.
@@ -89,7 +95,7 @@ impl Recording {
             let (log, base) = begin_pair(dir, copy, self.end().time, status)?;
             (self.log, self.base) = (log, Some(base));
         }
-        Ok(false)
+        Ok(has_old_target)
     }
 
     fn next_target(
@@ -154,6 +160,18 @@ impl Recording {
 
 fn copy_state(node: &Handle) -> Result<StateCopy, RecordError> {
     node.copy_state_for_history().map_err(|_| RecordError::BaseInterrupted)
+}
+
+/// A node can apply an entry before its own disk has it, but no file may get ahead of the journal.
+fn wait_until_durable(node: &Handle, txid: Txid) -> Result<(), RecordError> {
+    let started_at = Instant::now();
+    while node.status().map_err(|_| RecordError::NodeStopped)?.durable < txid {
+        if started_at.elapsed() > FLUSH_TIMEOUT {
+            return Err(RecordError::BaseInterrupted);
+        }
+        thread::sleep(FLUSH_POLL_INTERVAL);
+    }
+    Ok(())
 }
 
 fn begin_pair(

@@ -7,6 +7,7 @@ use super::journal::fs::JournalFs;
 use super::journal::prealloc::Preallocator;
 use super::journal::writer::Journal;
 use super::shared::StorageShared;
+use super::slow_flush::{SLOW_FLUSH_THRESHOLD, SlowFlushDetector};
 use super::state_worker::StateJob;
 use std::io;
 use std::sync::Arc;
@@ -22,7 +23,6 @@ const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Like [`MAX_BATCH_BYTES`], but applies after a flush that took longer than
 /// [`SLOW_FLUSH_THRESHOLD`]. If flushes take long, fewer and larger ones increase the throughput.
 const MAX_SLOW_BATCH_BYTES: usize = 16 << 20;
-const SLOW_FLUSH_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// If no job arrives for this time after a flush, the thread writes a `FlushMark` record, which
 /// confirms that flush. Usually, the core writes a commit record earlier, which confirms the flush
@@ -37,6 +37,8 @@ pub(super) enum JournalJob {
     SetRetention(Retention),
     /// Delete archived segments, because disk space is short.
     PurgeArchive(ArchivePurge),
+    /// Send a message once all earlier records are durable.
+    ConfirmFlush(Sender<()>),
 }
 
 pub(super) struct JournalWorker<F: JournalFs> {
@@ -45,6 +47,7 @@ pub(super) struct JournalWorker<F: JournalFs> {
     state_jobs: Sender<StateJob>,
     shared: Arc<StorageShared>,
     max_batch_bytes: usize,
+    slow_flushes: SlowFlushDetector,
 }
 
 impl<F: JournalFs> JournalWorker<F> {
@@ -54,7 +57,14 @@ impl<F: JournalFs> JournalWorker<F> {
         state_jobs: Sender<StateJob>,
         shared: Arc<StorageShared>,
     ) -> Self {
-        Self { journal, preallocator, state_jobs, shared, max_batch_bytes: MAX_BATCH_BYTES }
+        Self {
+            journal,
+            preallocator,
+            state_jobs,
+            shared,
+            max_batch_bytes: MAX_BATCH_BYTES,
+            slow_flushes: SlowFlushDetector::default(),
+        }
     }
 
     pub(super) fn run(mut self, jobs: &Receiver<JournalJob>) -> io::Result<()> {
@@ -95,6 +105,11 @@ impl<F: JournalFs> JournalWorker<F> {
                     }
                     self.shared.is_purge_pending.store(false, Ordering::Relaxed);
                 }
+                JournalJob::ConfirmFlush(confirmation) => {
+                    self.journal.flush()?;
+                    // If the receiver has ended, it has already reported the reason.
+                    let _ = confirmation.send(());
+                }
                 JournalJob::Persist { id, record, bytes } => {
                     self.journal.append(&record)?;
                     batch_bytes += bytes;
@@ -111,13 +126,13 @@ impl<F: JournalFs> JournalWorker<F> {
         }
         let started_at = Instant::now();
         self.journal.flush()?;
-        self.max_batch_bytes = if started_at.elapsed() > SLOW_FLUSH_THRESHOLD {
-            MAX_SLOW_BATCH_BYTES
-        } else {
-            MAX_BATCH_BYTES
-        };
+        let flush_time = started_at.elapsed();
+        self.max_batch_bytes =
+            if flush_time > SLOW_FLUSH_THRESHOLD { MAX_SLOW_BATCH_BYTES } else { MAX_BATCH_BYTES };
         self.shared.on_command_stored(batch_bytes);
         if let Some(last_write_id) = last_write_id {
+            let slow_millis = self.slow_flushes.record(flush_time, batch_bytes);
+            self.shared.slow_flush_millis.store(slow_millis, Ordering::Relaxed);
             self.shared.push_completion(StorageCompletion::Persisted(last_write_id));
         }
         if let Some(generation) = installed_generation {

@@ -31,6 +31,7 @@ mod error;
 mod journal;
 mod journal_worker;
 mod shared;
+mod slow_flush;
 mod state;
 mod state_worker;
 mod thread;

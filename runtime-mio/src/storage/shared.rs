@@ -28,6 +28,8 @@ pub(super) struct StorageShared {
     /// True while a job to delete archived segments is waiting or running. Prevents a second such
     /// job.
     pub(super) is_purge_pending: AtomicBool,
+    /// The duration of the journal's last flush if the disk stays slow, and otherwise 0.
+    pub(super) slow_flush_millis: AtomicU64,
     /// The last snapshot that was made durable.
     sealed_snapshot: Mutex<Option<SealedGeneration>>,
     notify: Box<dyn Fn() + Send + Sync>,
@@ -53,6 +55,7 @@ impl StorageShared {
             wanted_snapshot_id: AtomicU64::new(NO_SNAPSHOT),
             writing_snapshot_id: AtomicU64::new(NO_SNAPSHOT),
             is_purge_pending: AtomicBool::new(false),
+            slow_flush_millis: AtomicU64::new(0),
             sealed_snapshot: Mutex::new(None),
             notify,
             dir,

@@ -5,6 +5,7 @@ use super::command::StorageCompletion;
 use super::error::StorageFailure;
 use super::shared::StorageShared;
 use super::state::generations::Generations;
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -24,6 +25,7 @@ pub(super) enum StateJob {
     SealSnapshot { snapshot_id: u64, at: Position, digest: Digest },
     AdoptSnapshot { snapshot_id: u64 },
     RemoveOlderThan { generation: u64 },
+    AwaitJournal(Receiver<()>),
 }
 
 /// Runs the jobs of the state thread, and merges tables between the jobs.
@@ -46,7 +48,11 @@ pub(super) fn run_state_worker(
             Some(timeout) => jobs.recv_timeout(timeout),
         };
         match job {
-            Ok(job) => run_state_job(&mut generations, job, shared)?,
+            Ok(job) => {
+                if run_state_job(&mut generations, job, shared)?.is_break() {
+                    return Ok(());
+                }
+            }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
@@ -66,7 +72,7 @@ fn run_state_job(
     generations: &mut Generations,
     job: StateJob,
     shared: &StorageShared,
-) -> Result<(), StorageFailure> {
+) -> Result<ControlFlow<()>, StorageFailure> {
     match job {
         // The snapshot was discarded after this job was submitted, so there is nothing to begin.
         StateJob::BeginSnapshot { snapshot_id } if !shared.wants_snapshot(snapshot_id) => {}
@@ -95,6 +101,12 @@ fn run_state_job(
         }
         StateJob::AdoptSnapshot { snapshot_id } => _ = generations.adopt_snapshot(snapshot_id)?,
         StateJob::RemoveOlderThan { generation } => generations.remove_older_than(generation),
+        StateJob::AwaitJournal(confirmation) => {
+            // The journal's thread reports why it has ended without the flush.
+            if confirmation.recv().is_err() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
         StateJob::CheckpointPart { at, changes, bytes } => {
             generations.write_checkpoint_part(at, &changes)?;
             shared.on_checkpoint_part_stored(bytes);
@@ -105,7 +117,7 @@ fn run_state_job(
             shared.push_completion(StorageCompletion::Checkpointed(checkpoint.at.txid));
         }
     }
-    Ok(())
+    Ok(ControlFlow::Continue(()))
 }
 
 /// Makes a received snapshot durable. Does nothing if the snapshot was discarded, because some of

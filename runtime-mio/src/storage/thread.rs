@@ -136,6 +136,20 @@ impl StorageHandle {
         self.shared.has_checkpoint_backlog()
     }
 
+    /// The duration of the journal's last flush if the disk stays slow, and otherwise 0.
+    pub(crate) fn slow_flush_millis(&self) -> u64 {
+        self.shared.slow_flush_millis.load(Ordering::Relaxed)
+    }
+
+    /// Makes later checkpoints wait until all records submitted so far are durable. If the journal
+    /// cannot store these, the checkpoints are dropped.
+    pub(crate) fn submit_barrier(&self) {
+        let (sender, receiver) = channel();
+        // Ignore a failed send, because a thread that has ended has already reported the reason.
+        let _ = self.journal_jobs.send(JournalJob::ConfirmFlush(sender));
+        let _ = self.state_jobs.send(StateJob::AwaitJournal(receiver));
+    }
+
     /// Stores all submitted data, closes the directory and ends the threads. If the disk is full,
     /// discards the data that waits for space. Returns the remaining reports, including any
     /// failure.

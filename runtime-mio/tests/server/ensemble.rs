@@ -47,7 +47,11 @@ fn server_handle_exposes_live_metrics() {
     ensemble.set(0, "warm", b"up");
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     let metrics = ensemble.servers[0].handle().metrics();
-    let before = metrics.count(Counter::DiskFlushes);
+    let flush_count = || -> u64 {
+        let servers = ensemble.servers.iter();
+        servers.map(|server| server.handle().metrics().count(Counter::DiskFlushes)).sum()
+    };
+    let before = flush_count();
     let mut bytes = 0;
     for id in 0..30 {
         let write = set_op("k", b"v");
@@ -58,10 +62,7 @@ fn server_handle_exposes_live_metrics() {
     }
     assert_eq!(metrics.count(Counter::ClientRequests), 60);
     assert_eq!(metrics.count(Counter::ClientBytesReceived), bytes as u64);
-    assert!(
-        metrics.count(Counter::DiskFlushes) >= before + 30,
-        "one flush for each write at least"
-    );
+    assert!(flush_count() >= before + 60, "two nodes flush each write before the next");
     let [write, read] = [Timer::ClientWrite, Timer::ClientRead].map(|span| metrics.histogram(span));
     assert_eq!((write.count(), read.count()), (30, 30));
     assert!(write.sum() > read.sum(), "a write waits for disks: {write:?}, {read:?}");

@@ -9,7 +9,7 @@ use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use zabkeeper_core::types::NodeId;
-use zabkeeper_core::zab::Status;
+use zabkeeper_core::zab::{Action, Entry, Record, Status};
 
 /// Checks that a process holds no more requests than its limits allow.
 pub fn check_request_limits(host: &Host, status: &Status) -> CheckResult {
@@ -32,6 +32,25 @@ pub fn check_request_limits(host: &Host, status: &Status) -> CheckResult {
         limits.pending_requests
     );
     Ok(())
+}
+
+/// Checks that a leader proposes writes of clients only while the backlog of its journal is within
+/// its limit. `host.issued_journal` must not include the records of `actions` yet.
+pub(crate) fn check_journal_backlog(host: &Host, actions: &[Action]) -> CheckResult {
+    let appends_write = |action: &Action| match action {
+        Action::Persist { record: Record::Append { entries, .. }, .. } => {
+            entries.iter().any(|entry| entry.origin.is_some())
+        }
+        _ => false,
+    };
+    let leads = host.process.as_ref().is_some_and(|process| process.node().is_established());
+    if !leads || !actions.iter().any(appends_write) {
+        return Ok(());
+    }
+    let flushed = host.disk.journal_state.log.last().txid;
+    let bytes: usize = host.issued_journal.log.entries_after(flushed).map(Entry::size).sum();
+    let limit = host.config.limits.retain_bytes.max(host.config.limits.checkpoint_bytes);
+    check_queue_size(host.id, "unflushed bytes before a proposal", bytes as u64, limit as u64)
 }
 
 /// Maximum sizes of the queues of a node in bytes, derived from its configured limits.

@@ -1,4 +1,5 @@
-//! Monotone progress: CommitMonotone and AppliedMonotone (18), TruncSafe (19).
+//! Monotone progress: CommitMonotone and AppliedMonotone (18), TruncSafe (19),
+//! JournalFirst (44).
 
 use super::global_log::GlobalLog;
 use crate::model::host::Host;
@@ -49,15 +50,18 @@ impl ProgressChecker {
             host.id,
             status.applied
         );
-        let disk = &host.disk.journal_state.log;
+        // Another check ensures that a quorum has flushed what a node considers committed.
         ensure!(
-            status.applied <= disk.last().txid,
+            status.applied <= status.committed,
             "AppliedMonotone (18)",
-            "{} has applied {} but its disk ends at {}",
+            "{} has applied {} but only {} is committed",
             host.id,
             status.applied,
-            disk.last().txid
+            status.committed
         );
+        let disk = &host.disk.journal_state.log;
+        // While a snapshot is being installed, the log begins after the applied state.
+        check_journal_has(host, status.base.min(status.applied), "drops from its memory")?;
         ensure!(
             status.durable <= disk.last().txid,
             "DurableBeforeAck (14)",
@@ -105,6 +109,18 @@ impl ProgressChecker {
         );
         Ok(())
     }
+}
+
+/// Checks that a node relies only on entries that its own journal has flushed.
+pub(crate) fn check_journal_has(host: &Host, upto: Txid, action: &str) -> CheckResult {
+    let flushed = host.disk.journal_state.log.last().txid;
+    ensure!(
+        upto <= flushed,
+        "JournalFirst (44)",
+        "{} {action} the entries up to {upto} but its journal ends at {flushed}",
+        host.id
+    );
+    Ok(())
 }
 
 /// Checks that a truncation removes no committed entry, and that a snapshot replaces a log only if

@@ -220,10 +220,11 @@ impl Machine {
             status.committed
         );
         ensure!(
-            status.applied >= applied && status.applied <= end,
+            status.applied >= applied && status.applied <= status.committed,
             "AppliedMonotone (18)",
-            "{id}'s state goes from {applied} to {}, its disk ends at {end}",
-            status.applied
+            "{id}'s state goes from {applied} to {}, and {} is committed",
+            status.applied,
+            status.committed
         );
         ensure!(
             status.durable <= end,

@@ -95,7 +95,7 @@ fn mutants_are_found_with_shortest_traces() {
         (Mutant::VoteUnflushed, one_crash, 4, "DurableBeforeAck (14)"),
         (Mutant::HalfIsQuorum, two_nodes, 4, "EpochBeforeEntries (11)"),
         (Mutant::KeepDuties, one_crash, 7, "DurableBeforeAck (14)"),
-        (Mutant::ApplyBeforeDurable, one_crash, 7, "the core's own assertions"),
+        (Mutant::ApplyBeforeDurable, one_crash, 2, "the core's own assertions"),
         (Mutant::LeaderInfoUnflushed, one_crash, 6, "DurableBeforeAck (14)"),
         (Mutant::PromiseInMemory, one_crash, 8, "DurableBeforeAck (14)"),
         (Mutant::AckHistoryUnflushed, one_crash, 10, "no peer breaks the protocol"),

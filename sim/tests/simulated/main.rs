@@ -6,3 +6,4 @@ mod explore_sessions;
 mod machine_depth;
 mod machines;
 mod schedules;
+mod slow_disk;

@@ -121,6 +121,7 @@ impl Node {
             space_issues.into_iter().filter_map(|(reached, issue)| reached.then_some(issue));
         let unflushed = state.io.oldest_write_started_at().map(|at| self.latest_time.since(at));
         let disk_issue = unflushed.filter(|span| *span >= SLOW_WRITE_THRESHOLD);
+        mutant!(HideSlowDisk: disk_issue = disk_issue.filter(|_| state.applied.txid < state.commit.index));
         let disk_issue = disk_issue.map(|unflushed| HealthIssue::Disk { unflushed });
         role_issue.into_iter().chain(disk_issue).chain(space_issues).collect()
     }
@@ -384,7 +385,12 @@ impl Node {
             state.commit.index
         );
         if !state.is_installing_snapshot() {
-            assert!(applied <= state.durable_txid, "applied {applied} is not durable");
+            assert!(state.checkpointed_upto() <= state.durable_txid, "saved before it was flushed");
+            assert_eq!(
+                state.applied_unflushed_bytes > 0,
+                applied > state.durable_txid,
+                "the unflushed bytes are miscounted"
+            );
             assert_eq!(state.log.position_at(applied), Some(state.applied), "not in the log");
             assert!(state.checkpointed_upto() <= applied, "a checkpoint ahead of what is applied");
             assert!(
@@ -394,7 +400,8 @@ impl Node {
             assert!(state.log.base().at.txid <= applied, "pruned before it was applied");
         }
         assert!(
-            state.applied_bytes == 0 || state.log.bytes() <= state.max_memory_log_bytes(),
+            state.applied_bytes == state.applied_unflushed_bytes
+                || state.log.bytes() <= state.max_memory_log_bytes(),
             "applied entries fill the memory"
         );
         state.log.assert_ends_chained();

@@ -19,10 +19,12 @@ impl Node {
         self.handle(now, Event::StateProgress(0), out);
     }
 
-    /// Begins a checkpoint, unless one is running or nothing was applied since the last attempt.
+    /// Begins a checkpoint as soon as the journal has reached the state, unless one is running or
+    /// nothing was applied since the last attempt.
     pub(crate) fn begin_checkpoint_early(&mut self, now: Now, out: &mut Actions) {
-        if !self.is_halted() && self.state.checkpointer.can_begin() {
-            Context { state: &mut self.state, out, now }.begin_checkpoint();
+        if !self.is_halted() {
+            self.state.checkpointer.request();
+            Context { state: &mut self.state, out, now }.checkpoint_if_due();
         }
     }
 

@@ -44,6 +44,8 @@ pub(crate) struct Diagnostics {
     change_gate: Option<MembershipChangeGate>,
     pub(super) udp_monitor: UdpMonitor,
     pub(super) old_copy_monitor: OldCopyMonitor,
+    /// The duration of the journal's last flush if the disk stays slow, and otherwise 0.
+    pub(super) slow_flush_millis: u64,
 }
 
 struct ProbeTask {
@@ -73,6 +75,7 @@ impl Diagnostics {
             change_gate: None,
             udp_monitor: UdpMonitor::default(),
             old_copy_monitor: OldCopyMonitor::default(),
+            slow_flush_millis: 0,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Carries out the actions of a process.
 
 use crate::check::bounds::RateLimitedAction;
+use crate::check::progress::check_journal_has;
 use crate::model::codec;
 use crate::model::disk::op::DiskOp;
 use crate::model::event::{LogReadRequest, WorldEvent};
@@ -60,6 +61,7 @@ impl World {
             }
             Action::StageDrop(stage) => host.disk.push(DiskOp::StageDrop(stage)),
             Action::CheckpointPart { at, changes } => {
+                check_journal_has(host, at, "begins to save")?;
                 if let Some(process) = &mut host.process {
                     process.checkpoint_parts.push((at, changes));
                 }
@@ -215,6 +217,7 @@ impl World {
         self.trace
             .record_event(now, node.get(), || TraceEventKind::Action(format!("checkpoint {at}")));
         let host = self.host_mut(node);
+        check_journal_has(host, at, "saves")?;
         let Some(process) = &mut host.process else { return Ok(()) };
         if process.last_checkpoint == Some(at) {
             let detail = format!("{node} stores its state at {at} again");

@@ -89,6 +89,7 @@ impl World {
 
     pub(super) fn check_step(&mut self, node: NodeId, out: &Outputs<Store>) -> CheckResult {
         self.check_broadcast_vote(node, &out.actions)?;
+        bounds::check_journal_backlog(self.host(node), &out.actions)?;
         let mut halted = false;
         for action in &out.actions {
             if halted && !matches!(action, Action::Note(_)) {

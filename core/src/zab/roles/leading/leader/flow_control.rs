@@ -8,7 +8,7 @@
 //! leader queues forwarded writes, and refuses those that have waited too long.
 
 use super::{Leading, MessageResult};
-use crate::types::{ConnId, NodeId, RefuseReason};
+use crate::types::{ConnId, Micros, NodeId, RefuseReason};
 use crate::zab::context::{Context, Transition};
 use crate::zab::history::entry::{EntryBody, RequestOrigin};
 use crate::zab::message::{ForwardedWrite, Message};
@@ -17,6 +17,9 @@ use crate::zab::roles::leading::forward_queue::QueuedWrite;
 use crate::zab::state::NodeState;
 use alloc::vec::Vec;
 
+/// A healthy disk is often a little slower than those of a quorum, but rarely takes this long.
+const LAGGING_WRITE_THRESHOLD: Micros = Micros::millis(20);
+
 impl Leading {
     /// True while the leader should collect more writes before it proposes them together: until its
     /// disk or a quorum has stored the writes proposed earlier, or the new writes reach the limit
@@ -24,7 +27,7 @@ impl Leading {
     fn is_batching(&self, cx: &Context<'_>) -> bool {
         let is_stored = cx.state.durable_txid.max(cx.state.commit.index) >= self.last_client_write;
         let bytes = self.forward_queue.queued_bytes() + cx.state.requests.unsent_bytes();
-        !is_stored && bytes < cx.state.cfg.limits.batch_bytes
+        !is_stored && bytes < cx.state.cfg.limits.batch_bytes && !is_disk_lagging(cx)
     }
 
     /// The number of bytes that the leader can propose now. It is limited by the budget of this
@@ -162,6 +165,14 @@ impl Leading {
             cx.send(conn, Message::ForwardRefused { seqs: origins, why: RefuseReason::Busy });
         }
     }
+}
+
+/// True if a quorum has overtaken the leader's disk by far. That disk then ends no batch, so each
+/// write would wait for the whole round trip of the previous one.
+fn is_disk_lagging(cx: &Context<'_>) -> bool {
+    let is_old = |started_at| cx.now.at.since(started_at) >= LAGGING_WRITE_THRESHOLD;
+    cx.state.durable_txid < cx.state.commit.index
+        && cx.state.io.oldest_write_started_at().is_some_and(is_old)
 }
 
 /// Tells a follower that these writes were not executed and never will be.
