@@ -1,18 +1,21 @@
 //! Limits the size and the age of the files in a history directory.
 
 use super::error::RecordError;
-use super::files::{Pair, UNFINISHED_BASE, list_pairs, unless_missing};
+use super::files::{Pair, UNFINISHED_BASE, list_pairs, parse_segments_dir, unless_missing};
 use super::owner::Owner;
 use crate::storage::{create_private_dir, query_free_space, sync_dir};
 use std::collections::VecDeque;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Subdirectories with this prefix have the history of an earlier ensemble, until it expires.
 const EARLIER_PREFIX: &str = "earlier-";
 const OWNER_FILE_BYTES: u64 = 4 << 10;
+/// A segment counts with its full size from the start, which is too coarse for a smaller history.
+const MIN_BYTES_FOR_LINKS: u64 = 200 << 20;
 
 /// A base may have this fraction of the size, and a log this fraction of the size and of the age.
 pub(super) const PAIR_DIVISOR: u32 = 4;
@@ -30,6 +33,8 @@ pub(super) struct Directory {
     pub(super) retention: Retention,
     /// The pair that is being written, which is never deleted to make room.
     pub(super) current_revision: Option<u64>,
+    /// True if the journal is on another mount, or the file system has no hard links.
+    pub(super) has_link_failed: bool,
     /// As of the last scan, in the order in which they are deleted.
     pairs: VecDeque<Pair>,
     used_bytes: u64,
@@ -54,6 +59,7 @@ impl Directory {
             path: path.to_owned(),
             retention,
             current_revision: None,
+            has_link_failed: false,
             pairs: VecDeque::new(),
             used_bytes: 0,
             allowed_bytes: 0,
@@ -64,6 +70,16 @@ impl Directory {
 
     pub(super) const fn used_bytes(&self) -> u64 {
         self.used_bytes
+    }
+
+    /// The space that deleting the history would free. The journal may still have some segments.
+    pub(super) fn exclusive_bytes(&self) -> u64 {
+        let shared = self.pairs.iter().flat_map(Pair::segments).filter(|file| file.nlink() > 1);
+        self.used_bytes - shared.map(fs::Metadata::len).sum::<u64>()
+    }
+
+    pub(super) const fn can_link_segments(&self) -> bool {
+        !self.has_link_failed && self.allowed_bytes >= MIN_BYTES_FOR_LINKS
     }
 
     pub(super) const fn allowed_bytes(&self) -> u64 {
@@ -92,7 +108,8 @@ impl Directory {
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             let has_prefix = entry.file_name().to_string_lossy().starts_with(EARLIER_PREFIX);
-            if has_prefix && entry.file_type()?.is_dir() {
+            let has_segments = parse_segments_dir(&entry.path()).is_some();
+            if has_prefix && !has_segments && entry.file_type()?.is_dir() {
                 dirs.push(entry.path());
             }
         }
@@ -151,8 +168,10 @@ impl Directory {
     fn remove_oldest_if(&mut self, condition: impl Fn(&Pair) -> bool) -> io::Result<bool> {
         let index = self.pairs.iter().position(|pair| !self.is_current(pair) && condition(pair));
         let Some(pair) = index.and_then(|index| self.pairs.remove(index)) else { return Ok(false) };
-        for file in pair.paths() {
-            unless_missing(fs::remove_file(file))?;
+        for path in pair.paths() {
+            let result =
+                if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+            unless_missing(result)?;
         }
         if pair.dir != self.path {
             // This succeeds with the last pair.

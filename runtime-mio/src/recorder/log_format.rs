@@ -1,8 +1,10 @@
 //! The format of a log: [`LOG_MAGIC`], and then blocks as in a [backup](crate::backup). The first
 //! has the id of the ensemble, and the second is the [`Mark`] of the base. Each later write adds a
-//! *batch*: at most one block with a `Record::Append`, and a mark.
+//! *batch*: at most one block with a `Record::Append` or a [`SegmentReference`], and a mark.
 
 use super::error::HistoryError;
+use super::files::{log_path, segments_dir};
+use super::segment_reader::{SegmentReader, SegmentReference};
 use crate::backup::{BLOCK_HEADER_BYTES, BackupError, encode_block, try_read_block};
 use crate::storage::{position_from_numbers, position_to_numbers};
 use std::fmt;
@@ -10,7 +12,7 @@ use std::fs::File;
 use std::io::{BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use zabkeeper_core::types::{Digest, WallTime};
+use zabkeeper_core::types::{Digest, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, Position, Record};
 use zabkeeper_proto::record;
 
@@ -19,9 +21,13 @@ const LOG_MAGIC: &[u8] = b"zabkeeper history 1\n";
 const ENSEMBLE_BLOCK: u8 = 1;
 const ENTRIES_BLOCK: u8 = 2;
 const MARK_BLOCK: u8 = 3;
+const REFERENCE_BLOCK: u8 = 4;
 
 /// The size is fixed, so that the end of a log is known without reading all of it.
 const MARK_BLOCK_BYTES: usize = BLOCK_HEADER_BYTES + 8 * 8;
+const REFERENCE_BLOCK_BYTES: usize = BLOCK_HEADER_BYTES + SegmentReference::ENCODED_BYTES;
+/// An idle node adds a mark each second, and copying a history rarely takes this many seconds.
+const MAX_PEEKED_MARKS: usize = 300;
 const MAX_ENSEMBLE_ID_BYTES: usize = 64;
 
 /// Says how far a log reaches.
@@ -89,6 +95,14 @@ impl LogEncoder {
         out
     }
 
+    /// The entries must all have the epoch of `end`, which tells them from truncated ones.
+    pub(super) fn encode_reference(&mut self, reference: &SegmentReference, end: &Mark) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.encode_block(REFERENCE_BLOCK, &reference.encode(), &mut out);
+        self.encode_block(MARK_BLOCK, &end.encode(), &mut out);
+        out
+    }
+
     /// Appends any block to `out`.
     pub fn encode_block(&mut self, kind: u8, content: &[u8], out: &mut Vec<u8>) {
         encode_block(kind, content, &mut self.offset, out);
@@ -100,6 +114,7 @@ pub(super) struct LogDecoder {
     path: PathBuf,
     input: BufReader<File>,
     offset: u64,
+    pub(super) segments: SegmentReader,
     pub(super) ensemble: String,
     /// The end of the last complete batch, and its offset.
     pub(super) mark: Mark,
@@ -128,22 +143,52 @@ impl LogDecoder {
         let mark = Mark::decode(&mark).filter(|mark| is_valid && mark.revision() == revision);
         let mark = mark.ok_or_else(|| damaged("the file does not begin at this revision"))?;
         let ensemble = String::from_utf8_lossy(&ensemble).into_owned();
-        Ok(Some(Self { path: path.to_owned(), input, offset, ensemble, mark, mark_offset: offset }))
+        let segments = SegmentReader::new(segments_dir(path.parent().unwrap_or(path), revision));
+        Ok(Some(Self {
+            path: path.to_owned(),
+            input,
+            offset,
+            segments,
+            ensemble,
+            mark,
+            mark_offset: offset,
+        }))
     }
 
-    /// The mark in the last bytes of the file, unless the last write is incomplete.
+    /// The mark in the last bytes of the file, unless the last write is incomplete. In a copy from a
+    /// running node, that includes a reference to records which the copied segments lack.
     pub(super) fn peek_last_mark(&self) -> Option<Mark> {
-        let file = self.input.get_ref();
-        let mut offset = file.metadata().ok()?.len().checked_sub(MARK_BLOCK_BYTES as u64)?;
-        let mut block = [0; MARK_BLOCK_BYTES];
-        file.read_exact_at(&mut block, offset).ok()?;
-        let (kind, content) = try_read_block(&mut block.as_slice(), &mut offset).ok()??;
-        Mark::decode(&content).filter(|_| kind == MARK_BLOCK)
+        let mut end = self.input.get_ref().metadata().ok()?.len();
+        let mark = Mark::decode(&self.peek_block(MARK_BLOCK, MARK_BLOCK_BYTES, end)?)?;
+        for _ in 0..MAX_PEEKED_MARKS {
+            if self.peek_block(MARK_BLOCK, MARK_BLOCK_BYTES, end).is_none() {
+                break;
+            }
+            end -= MARK_BLOCK_BYTES as u64;
+        }
+        if let Some(reference) = self.peek_block(REFERENCE_BLOCK, REFERENCE_BLOCK_BYTES, end) {
+            self.segments.read(&SegmentReference::decode(&reference)?).ok()??;
+        }
+        Some(mark)
+    }
+
+    /// The content of the block that ends at the offset `end`, if it has this kind and size.
+    fn peek_block(&self, kind: u8, bytes: usize, end: u64) -> Option<Vec<u8>> {
+        let mut offset = end.checked_sub(bytes as u64)?;
+        let mut block = vec![0; bytes];
+        self.input.get_ref().read_exact_at(&mut block, offset).ok()?;
+        let (found_kind, content) = try_read_block(&mut block.as_slice(), &mut offset).ok()??;
+        (found_kind == kind).then_some(content)
     }
 
     /// Advances to the last complete batch, or to the first damage.
     pub(super) fn skip_to_end(&mut self) -> Result<(), HistoryError> {
-        while let Some((_, mark)) = self.read_batch()? {
+        while let Some((content, mark)) = self.read_batch()? {
+            if let Some(BatchContent::Reference(reference)) = content
+                && self.segments.read(&reference)?.is_none()
+            {
+                break;
+            }
             (self.mark, self.mark_offset) = (mark, self.offset);
         }
         Ok(())
@@ -152,11 +197,16 @@ impl LogDecoder {
     /// The entries of the next complete batch. They continue the earlier ones.
     pub(super) fn next_entries(&mut self) -> Result<Option<Vec<Entry>>, HistoryError> {
         let Some((content, mark)) = self.read_batch()? else { return Ok(None) };
-        let entries = match content.as_deref().map(record::decode) {
+        let entries = match content {
             None => Vec::new(),
-            Some(Ok(Record::Append { entries, .. })) => entries,
-            Some(Ok(_)) => return Err(self.damaged("a block has no entries")),
-            Some(Err(error)) => return Err(self.damaged(error)),
+            Some(BatchContent::Reference(reference)) => {
+                self.resolve(&reference, mark.position.txid)?
+            }
+            Some(BatchContent::Record(bytes)) => match record::decode(&bytes) {
+                Ok(Record::Append { entries, .. }) => entries,
+                Ok(_) => return Err(self.damaged("a block has no entries")),
+                Err(error) => return Err(self.damaged(error)),
+            },
         };
         let mut position = self.mark.position;
         for entry in &entries {
@@ -170,13 +220,47 @@ impl LogDecoder {
         Ok(Some(entries))
     }
 
+    /// Selects the entries up to `upto`. The records can also have those of neighbouring batches,
+    /// and entries that were truncated, or truncated and appended again.
+    fn resolve(
+        &self,
+        reference: &SegmentReference,
+        upto: Txid,
+    ) -> Result<Vec<Entry>, HistoryError> {
+        let Some(candidates) = self.segments.read(reference)? else {
+            let file = log_path(&self.segments.dir, reference.revision);
+            return Err(HistoryError::damaged(
+                &file,
+                self.mark.revision(),
+                "it is missing or damaged",
+            ));
+        };
+        let mut last = self.mark.position.txid;
+        let mut entries = Vec::new();
+        for entry in candidates {
+            if entry.txid.epoch() == upto.epoch() && last < entry.txid && entry.txid <= upto {
+                last = entry.txid;
+                entries.push(entry);
+            }
+        }
+        Ok(entries)
+    }
+
     fn read_batch(&mut self) -> Result<Option<EncodedBatch>, HistoryError> {
         let mut entries = None;
         loop {
             let block = try_read_block(&mut self.input, &mut self.offset);
             match block.map_err(|error| block_error(&self.path, self.mark.revision(), error))? {
                 None => return Ok(None),
-                Some((ENTRIES_BLOCK, content)) if entries.is_none() => entries = Some(content),
+                Some((ENTRIES_BLOCK, content)) if entries.is_none() => {
+                    entries = Some(BatchContent::Record(content));
+                }
+                Some((REFERENCE_BLOCK, content)) if entries.is_none() => {
+                    let reference = SegmentReference::decode(&content);
+                    let reference =
+                        reference.ok_or_else(|| self.damaged("a reference is invalid"))?;
+                    entries = Some(BatchContent::Reference(reference));
+                }
                 Some((kind, content)) => {
                     let mark = Mark::decode(&content).filter(|_| kind == MARK_BLOCK);
                     let mark = mark.ok_or_else(|| self.damaged("a block is not understood"))?;
@@ -195,7 +279,12 @@ impl LogDecoder {
     }
 }
 
-type EncodedBatch = (Option<Vec<u8>>, Mark);
+enum BatchContent {
+    Record(Vec<u8>),
+    Reference(SegmentReference),
+}
+
+type EncodedBatch = (Option<BatchContent>, Mark);
 
 fn block_error(path: &Path, revision: u64, error: BackupError) -> HistoryError {
     match error {

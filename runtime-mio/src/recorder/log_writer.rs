@@ -2,17 +2,19 @@
 
 use super::directory::Directory;
 use super::error::RecordError;
-use super::files::{log_path, unless_missing};
+use super::files::{log_path, segments_dir, unless_missing};
 use super::log_format::{LogDecoder, LogEncoder, Mark};
-use crate::storage::{private_open_options, sync_dir};
+use super::segment_linker::SegmentLinker;
+use crate::storage::fs::DirFs;
+use crate::storage::{LogReadResult, LogReader, private_open_options, sync_dir};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use zabkeeper_core::zab::Entry;
 
 pub(super) struct LogWriter {
     file: File,
     encoder: LogEncoder,
+    segments: SegmentLinker,
     end: Mark,
     has_unflushed_entries: bool,
 }
@@ -34,7 +36,9 @@ impl LogWriter {
         file.write_all(&start)?;
         file.sync_data()?;
         sync_dir(&dir.path)?;
-        Ok(Self { file, encoder, end: base, has_unflushed_entries: false })
+        let segments =
+            SegmentLinker::open(segments_dir(&dir.path, base.revision()), base.position)?;
+        Ok(Self { file, encoder, segments, end: base, has_unflushed_entries: false })
     }
 
     /// Continues after what `log` has read, and cuts off the rest.
@@ -44,7 +48,8 @@ impl LogWriter {
             file.set_len(log.mark_offset)?;
         }
         let encoder = LogEncoder { offset: log.mark_offset };
-        Ok(Self { file, encoder, end: log.mark, has_unflushed_entries: true })
+        let segments = SegmentLinker::open(log.segments.dir.clone(), log.mark.position)?;
+        Ok(Self { file, encoder, segments, end: log.mark, has_unflushed_entries: true })
     }
 
     pub(super) const fn end(&self) -> Mark {
@@ -52,18 +57,31 @@ impl LogWriter {
     }
 
     pub(super) const fn bytes(&self) -> u64 {
-        self.encoder.offset
+        self.encoder.offset + self.segments.bytes()
     }
 
     /// After an error, the writer must be dropped.
     pub(super) fn append(
         &mut self,
         dir: &mut Directory,
-        entries: Vec<Entry>,
+        journal: &LogReader<DirFs>,
+        read: LogReadResult,
         end: Mark,
     ) -> Result<(), RecordError> {
+        let LogReadResult { entries, span, .. } = read;
         self.has_unflushed_entries |= !entries.is_empty();
-        let batch = self.encoder.encode_batch(entries, &end);
+        let has_one_epoch =
+            entries.first().is_some_and(|first| first.txid.epoch() == end.position.txid.epoch());
+        let reference = match span {
+            Some(span) if has_one_epoch => {
+                self.segments.link(dir, journal, span, self.end.revision())?
+            }
+            _ => None,
+        };
+        let batch = match reference {
+            Some(reference) => self.encoder.encode_reference(&reference, &end),
+            None => self.encoder.encode_batch(entries, &end),
+        };
         dir.reserve(batch.len())?;
         self.file.write_all(&batch)?;
         self.end = end;

@@ -2,7 +2,8 @@
 //!
 //! The history consists of pairs of files. `REVISION.zkb`, the *base*, is an ordinary backup.
 //! `REVISION.zkl`, the *log*, has the committed entries that follow. A log whose base was never
-//! finished is replayed from an earlier base.
+//! finished is replayed from an earlier base. For large values, a log only refers to segments of
+//! the journal, which the pair keeps through hard links.
 //!
 //! The recorder is a thread that reads the journal. The node never waits for it.
 
@@ -18,6 +19,8 @@ mod log_writer;
 pub(crate) mod owner;
 mod recording;
 mod replay;
+mod segment_linker;
+mod segment_reader;
 pub(crate) mod thread;
 
 pub use error::HistoryError;

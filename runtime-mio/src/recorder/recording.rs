@@ -9,8 +9,8 @@ use super::log_format::Mark;
 use super::log_writer::LogWriter;
 use crate::server::handle::Handle;
 use crate::server::state_copy::StateCopy;
-use crate::storage::LogReader;
 use crate::storage::fs::DirFs;
+use crate::storage::{LogReadResult, LogReader};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 use zabkeeper_core::types::{Digest, Txid, WallTime};
@@ -83,12 +83,12 @@ impl Recording {
                 self.target = Some(target);
                 return Ok(is_durable);
             }
-            let entries = read_committed(journal, self.end().position, upto, MAX_BATCH_BYTES)?;
-            self.append(dir, entries, &target)?;
+            let read = read_committed(journal, self.end().position, upto, MAX_BATCH_BYTES)?;
+            self.append(dir, journal, read, &target)?;
         }
         // The time also follows a clock that was set back.
         if target.time > self.end().position.time && target.time != self.end().time {
-            self.append(dir, Vec::new(), &target)?;
+            self.append(dir, journal, LogReadResult::default(), &target)?;
         }
         if let Some(copy) = target.copy {
             self.log.flush()?;
@@ -123,16 +123,17 @@ impl Recording {
     fn append(
         &mut self,
         dir: &mut Directory,
-        entries: Vec<Entry>,
+        journal: &LogReader<DirFs>,
+        read: LogReadResult,
         target: &Target,
     ) -> Result<(), RecordError> {
-        let position = entries.last().map_or(self.end().position, Entry::position);
+        let position = read.entries.last().map_or(self.end().position, Entry::position);
         let mut mark = Mark { position, time: position.time, digest: None };
         if position.txid == target.txid {
             mark.time = mark.time.max(target.time);
             mark.digest = Some(target.digest);
         }
-        self.log.append(dir, entries, mark)
+        self.log.append(dir, journal, read, mark)
     }
 
     /// Continues an unfinished base until `deadline`. Returns true if it is still unfinished.

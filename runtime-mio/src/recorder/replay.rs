@@ -120,7 +120,10 @@ impl<'a> Replay<'a> {
         let entries = self.decoder.next_entries()?;
         self.entries = entries.ok_or_else(|| self.decoder.damaged("a block is damaged"))?.into();
         self.state.store.forget_dirty_keys();
-        (self.progress)(self.decoder.mark_offset - offset, self.state.header.revision)?;
+        // A batch that refers to a segment takes only a few bytes of the log.
+        let entry_bytes = self.entries.iter().map(Entry::size).sum::<usize>() as u64;
+        let bytes = entry_bytes.max(self.decoder.mark_offset - offset);
+        (self.progress)(bytes, self.state.header.revision)?;
         Ok(true)
     }
 
@@ -154,8 +157,11 @@ impl<'a> Replay<'a> {
 fn open_log(log: &LogInfo) -> Result<LogDecoder, HistoryError> {
     let decoder = LogDecoder::open(&log.path, log.start.revision())?;
     let decoder = decoder.filter(|decoder| decoder.mark.position == log.start.position);
-    decoder
-        .ok_or_else(|| HistoryError::unreadable(&log.path, "it has changed meanwhile; try again"))
+    let mut decoder = decoder.ok_or_else(|| {
+        HistoryError::unreadable(&log.path, "it has changed meanwhile; try again")
+    })?;
+    decoder.segments.keep_open();
+    Ok(decoder)
 }
 
 fn load_base(log: &LogInfo, progress: Progress<'_>) -> Result<PastState, HistoryError> {

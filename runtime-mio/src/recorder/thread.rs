@@ -114,6 +114,7 @@ impl Recorder {
             if !matches!(error, RecordError::Gap(_)) {
                 self.node.extend_checkpoint_interval(0);
             }
+            self.journal.request_single_use(false);
             self.gauges.is_recording = false;
             self.node.set_history_gauges(self.gauges);
             self.on_error(&error);
@@ -133,6 +134,7 @@ impl Recorder {
     fn record_until_error(&mut self) -> Result<Infallible, RecordError> {
         let mut dir = Directory::open(&self.path, self.retention, &self.owner)?;
         let mut recording = self.wait_to_begin(&mut dir)?;
+        self.prune(&mut dir)?;
         let mut maintained_at = Instant::now();
         loop {
             let mut time = WallTime::default();
@@ -222,8 +224,10 @@ impl Recorder {
         if dir.current_revision.is_some() && dir.current_pair().is_none_or(|it| it.log.is_none()) {
             return Err(io::Error::other("another program has deleted the newest file").into());
         }
+        let is_recording = dir.current_revision.is_some();
+        self.journal.request_single_use(is_recording && shares_disk && dir.can_link_segments());
         let headroom = Headroom {
-            history_bytes: if shares_disk { dir.used_bytes() } else { 0 },
+            history_bytes: if shares_disk { dir.exclusive_bytes() } else { 0 },
             disk_bytes: dir.surplus_bytes(),
             memory_bytes: self.tree_memory_bytes.saturating_sub(self.state_bytes),
         };

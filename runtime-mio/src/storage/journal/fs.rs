@@ -6,7 +6,7 @@ use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::io_error::{is_unsupported, with_path};
 use crate::storage::dir::permissions::private_open_options;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
-use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::fd::AsRawFd;
@@ -40,6 +40,11 @@ pub trait JournalFs: Clone + Send + 'static {
     /// Creates a file that contains `size` zero bytes and whose blocks are allocated. Replaces a
     /// file of the same name.
     fn create(&self, name: &str, size: u64) -> io::Result<Self::File>;
+
+    /// Like [`Self::create`], but may only reserve the blocks instead of writing zeros to them.
+    fn create_unwritten(&self, name: &str, size: u64) -> io::Result<Self::File> {
+        self.create(name, size)
+    }
 
     /// Opens a file for writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
@@ -75,6 +80,16 @@ impl DirFs {
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.to_path_buf() }
     }
+
+    pub(super) fn link(&self, name: &str, link: &Path) -> io::Result<()> {
+        std::fs::hard_link(self.dir.join(name), link)
+    }
+}
+
+fn create_empty_file(path: &Path) -> io::Result<File> {
+    let mut options = private_open_options();
+    options.read(true).write(true).create(true).truncate(true);
+    retry_on_fd_limit(|| options.open(path))
 }
 
 impl JournalFs for DirFs {
@@ -121,9 +136,7 @@ impl JournalFs for DirFs {
         const ZERO_CHUNK_BYTES: usize = 64 << 10;
         let path = self.dir.join(name);
         let create_file = || -> io::Result<File> {
-            let mut options = private_open_options();
-            options.read(true).write(true).create(true).truncate(true);
-            let file = retry_on_fd_limit(|| options.open(&path))?;
+            let file = create_empty_file(&path)?;
             // Write real zeros instead of leaving a hole or reserving space. Later flushes then
             // have no metadata to write.
             let zeros =
@@ -139,6 +152,16 @@ impl JournalFs for DirFs {
         };
         let file = create_file().map_err(with_path(&path))?;
         DirFile::new(file, path)
+    }
+
+    fn create_unwritten(&self, name: &str, size: u64) -> io::Result<DirFile> {
+        let path = self.dir.join(name);
+        let file = create_empty_file(&path).map_err(with_path(&path))?;
+        // Some file systems cannot reserve blocks. Any other problem recurs with the zeros.
+        match fallocate(&file, FallocateFlags::empty(), 0, size) {
+            Ok(()) => DirFile::new(file, path),
+            Err(_) => self.create(name, size),
+        }
     }
 
     fn open(&self, name: &str) -> io::Result<DirFile> {

@@ -8,14 +8,17 @@
 //! journal (LSN), and its checksum depends on a secret of the journal. So the reader finds either
 //! the right record or none.
 
-use super::codec;
 use super::file_names::{archive_name, segment_name};
-use super::fs::JournalFs;
-use super::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
+use super::fs::{DirFs, JournalFs};
+use super::segment::{self, HEADER_BYTES, SegmentHeader};
 use super::segment_map::{SegmentInfo, SegmentMap, SharedSegmentMap};
+use super::span::SegmentPart;
 use super::truncations::Truncations;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
 use zabkeeper_core::types::Txid;
-use zabkeeper_core::zab::{Entry, Position, Record};
+use zabkeeper_core::zab::{Entry, Position};
 
 /// Segments are read in parts, so that following the end of the journal is cheap.
 const PART_BYTES: usize = 128 << 10;
@@ -39,6 +42,14 @@ pub(crate) struct LogReadResult {
     pub from: Option<Position>,
     /// The entries that follow `from`.
     pub entries: Vec<Entry>,
+    /// Where the entries are, if their segment is never recycled.
+    pub span: Option<SegmentSpan>,
+}
+
+/// Consecutive records of one segment.
+pub(crate) struct SegmentSpan {
+    pub segment: SegmentInfo,
+    pub offsets: Range<usize>,
 }
 
 /// The entries that were found for a request so far.
@@ -46,8 +57,9 @@ struct EntryBatch {
     prev_position: Position,
     entries: Vec<Entry>,
     bytes: usize,
-    /// The record that contains the last entry.
+    /// The record at which the next request resumes.
     last_cursor: Option<LogCursor>,
+    span: Option<SegmentSpan>,
 }
 
 impl EntryBatch {
@@ -70,29 +82,6 @@ impl EntryBatch {
         self.entries.push(entry);
         self.last_cursor = Some(cursor);
         true
-    }
-}
-
-/// The bytes of a segment from the beginning of a record on.
-struct SegmentPart {
-    header: SegmentHeader,
-    offset: usize,
-    bytes: Vec<u8>,
-}
-
-impl SegmentPart {
-    /// The size of the record at `offset` of the segment, and its entries.
-    fn entries_at(&self, offset: usize) -> Option<(usize, Vec<Entry>)> {
-        let start_lsn = self.header.start_lsn + self.offset as u64;
-        let header = SegmentHeader { start_lsn, ..self.header };
-        let frame = segment::record_at(&self.bytes, offset.checked_sub(self.offset)?, &header)?;
-        let record =
-            (frame.kind == RecordKind::Record).then(|| codec::decode_record(frame.payload));
-        let entries = match record {
-            Some(Ok(Record::Append { entries, .. })) => entries,
-            _ => Vec::new(),
-        };
-        Some((frame.framed_bytes, entries))
     }
 }
 
@@ -149,7 +138,13 @@ impl<F: JournalFs> LogReader<F> {
             // No new entries were found, so the follower's next request starts at the same record.
             self.save_cursor(request.after, cursor);
         }
-        LogReadResult { from: Some(batch.prev_position), entries: batch.entries }
+        let span = batch.span.filter(|span| span.segment.file_bytes > map.segment_bytes);
+        LogReadResult { from: Some(batch.prev_position), entries: batch.entries, span }
+    }
+
+    /// Tells the writer whether to put large values into [single-use segments](super::single_use).
+    pub(crate) fn request_single_use(&self, is_wanted: bool) {
+        self.segment_map.request_single_use(is_wanted);
     }
 
     fn save_cursor(&mut self, last_read: Txid, cursor: LogCursor) {
@@ -158,7 +153,7 @@ impl<F: JournalFs> LogReader<F> {
         self.cursors.drain(..self.cursors.len().saturating_sub(MAX_CURSORS));
     }
 
-    /// Reads entries, beginning at `cursor`.
+    /// Reads entries of one segment, beginning the search at `cursor`.
     fn read_entries(
         &mut self,
         map: &SegmentMap,
@@ -170,6 +165,7 @@ impl<F: JournalFs> LogReader<F> {
             entries: Vec::new(),
             bytes: 0,
             last_cursor: None,
+            span: None,
         };
         let mut offset = cursor.offset;
         let segments = map.segments.iter().skip_while(|it| it.number != cursor.segment_number);
@@ -184,14 +180,28 @@ impl<F: JournalFs> LogReader<F> {
                 };
                 let cursor =
                     LogCursor { segment_number: info.number, offset, log_end: batch.log_end() };
-                for entry in entries {
-                    if map.truncations.entry_survives(lsn, entry.txid)
-                        && !batch.try_add_entry(entry, cursor, request)
-                    {
-                        return batch;
+                let previous_count = batch.entries.len();
+                let has_whole_record = entries
+                    .into_iter()
+                    .filter(|entry| map.truncations.entry_survives(lsn, entry.txid))
+                    .all(|entry| batch.try_add_entry(entry, cursor, request));
+                offset += framed_bytes;
+                if batch.entries.len() > previous_count {
+                    let start =
+                        batch.span.as_ref().map_or(cursor.offset, |span| span.offsets.start);
+                    batch.span =
+                        Some(SegmentSpan { segment: info.clone(), offsets: start..offset });
+                    if has_whole_record {
+                        batch.last_cursor =
+                            Some(LogCursor { offset, log_end: batch.log_end(), ..cursor });
                     }
                 }
-                offset += framed_bytes;
+                if !has_whole_record || batch.bytes > request.max_bytes {
+                    return batch;
+                }
+            }
+            if !batch.entries.is_empty() {
+                break;
             }
             offset = HEADER_BYTES;
         }
@@ -231,6 +241,18 @@ impl<F: JournalFs> LogReader<F> {
         // In this order, a file is found even if the writer archives it between the attempts.
         let names = [segment_name(info.number), archive_name(info.number)];
         names.iter().find_map(|name| self.fs.read_part(name, offset as u64, max_bytes).ok())
+    }
+}
+
+impl LogReader<DirFs> {
+    /// Creates a hard link to a segment.
+    pub(crate) fn link_segment(&self, number: u64, link: &Path) -> io::Result<()> {
+        match self.fs.link(&segment_name(number), link) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.fs.link(&archive_name(number), link)
+            }
+            result => result,
+        }
     }
 }
 

@@ -11,5 +11,7 @@ pub(crate) mod recovery;
 pub mod segment;
 pub(crate) mod segment_head;
 pub(crate) mod segment_map;
+pub(super) mod single_use;
+pub(super) mod span;
 pub(crate) mod truncations;
 pub(crate) mod writer;

@@ -17,6 +17,7 @@ use super::segment::{
 };
 use super::segment_head::{HeadRecord, HeadTracker};
 use super::segment_map::{SegmentInfo, SharedSegmentMap, mark_truncated_segments};
+use super::single_use::SegmentUsage;
 use super::writer::{Journal, JournalOptions};
 use super::{archive, codec};
 use crate::storage::dir::retry::retry_on_disk_full;
@@ -193,6 +194,7 @@ impl JournalScan {
                 file,
                 durable_lsn: self.tail_header.start_lsn + self.end_offset as u64,
                 header: self.tail_header,
+                usage: SegmentUsage::default(),
                 buffer: Vec::new(),
                 has_records_to_ack: false,
                 has_unconfirmed_flush: false,

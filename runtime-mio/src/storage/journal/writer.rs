@@ -10,7 +10,8 @@
 //! record confirms the flushes before it. Without this confirmation, recovery would mistake damage
 //! to flushed records for an interrupted write.
 //!
-//! Segments that neither the log nor a follower needs are recycled.
+//! Segments that neither the log nor a follower needs are recycled, except for
+//! [single-use segments](super::single_use).
 //! [`SegmentInfo::can_start_recovery`] explains with which segments recovery can begin.
 
 use super::archive::{self, ArchivePurge};
@@ -20,6 +21,7 @@ use super::fs::{JournalFile, JournalFs};
 use super::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
 use super::segment_head::{HeadRecord, HeadTracker};
 use super::segment_map::{SegmentInfo, SegmentMap, SharedSegmentMap, mark_truncated_segments};
+use super::single_use::{SegmentUsage, single_use_bytes};
 use crate::storage::dir::io_error::is_disk_full;
 use crate::storage::dir::retry::retry_on_disk_full;
 use crate::storage::error::OpenError;
@@ -74,6 +76,7 @@ pub struct Journal<F: JournalFs> {
     pub(crate) spare_files: Vec<String>,
     pub(crate) file: F::File,
     pub(crate) header: SegmentHeader,
+    pub(crate) usage: SegmentUsage,
     /// The LSN up to which everything is durable.
     pub(crate) durable_lsn: u64,
     /// The bytes after `durable_lsn`, which are not flushed yet.
@@ -106,7 +109,14 @@ impl<F: JournalFs> Journal<F> {
             let error = io::Error::new(io::ErrorKind::InvalidInput, "no proper list of members");
             return Err(OpenError::io("initialise", dir)(error));
         }
-        let spec = SegmentSpec { number: 1, start_lsn: 0, head, secret, record_bytes: 0 };
+        let spec = SegmentSpec {
+            number: 1,
+            start_lsn: 0,
+            head,
+            secret,
+            record_bytes: 0,
+            is_single_use: false,
+        };
         create_segment(fs, options, &spec, None).map(drop).map_err(OpenError::io("initialise", dir))
     }
 
@@ -130,6 +140,7 @@ impl<F: JournalFs> Journal<F> {
         // `Commit` records are never acknowledged and may be lost, so their flush needs no
         // confirmation.
         self.has_records_to_ack |= !matches!(record, Record::Commit(_));
+        self.usage.on_record(record);
         self.buffer_record(RecordKind::Record, &payload);
         payload.shrink_to(RETAINED_BUFFER_BYTES);
         self.payload_buffer = payload;
@@ -142,13 +153,20 @@ impl<F: JournalFs> Journal<F> {
         if self.buffer.is_empty() {
             return Ok(());
         }
+        let end_lsn = self.end_lsn();
+        self.usage.on_flush(self.buffer.len());
+        let SegmentHeader { start_lsn, file_bytes, .. } = self.header;
+        if file_bytes > self.options.segment_bytes {
+            let zero_bytes = self.usage.take_zero_bytes(end_lsn - start_lsn, file_bytes);
+            self.buffer.resize(self.buffer.len() + zero_bytes, 0);
+        }
         self.retry_with_archive_purge(|journal| {
             journal
                 .file
                 .write_at(&journal.buffer, journal.durable_lsn - journal.header.start_lsn)?;
             journal.file.sync()
         })?;
-        self.durable_lsn = self.end_lsn();
+        self.durable_lsn = end_lsn;
         self.durable_log_base = self.log_base;
         self.has_unconfirmed_flush = mem::take(&mut self.has_records_to_ack);
         self.buffer.clear();
@@ -273,7 +291,8 @@ impl<F: JournalFs> Journal<F> {
         let segments = self.archived.iter().chain(&self.segments).cloned().collect();
         let truncations = self.head_tracker.head().truncations.clone();
         let journal_id = self.header.journal_id();
-        self.segment_map.publish(SegmentMap { segments, truncations, journal_id });
+        let segment_bytes = self.options.segment_bytes;
+        self.segment_map.publish(SegmentMap { segments, truncations, journal_id, segment_bytes });
     }
 
     /// Name and size of the spare file to create now, or `None`. No spare is created until half of
@@ -337,11 +356,20 @@ impl<F: JournalFs> Journal<F> {
         // Flush first, because recovery takes the existence of a segment as proof that everything
         // before it is durable.
         self.flush()?;
-        let mut spare = self.spare_files.pop();
+        let used_bytes = self.durable_lsn - self.header.start_lsn;
+        let mut is_single_use =
+            self.segment_map.wants_single_use() && self.usage.is_mostly_large(used_bytes);
+        if is_single_use {
+            // The new file takes the space of a spare one. The last of these stays for small values.
+            self.trim_spare_files(self.spare_files.len().saturating_sub(1).max(1));
+        }
         let next = self.retry_with_archive_purge(|journal| {
-            let result = journal.create_next_segment(spare.clone(), record_bytes);
+            let spare = if is_single_use { None } else { journal.spare_files.pop() };
+            let result = journal.create_next_segment(spare.clone(), record_bytes, is_single_use);
+            // If the disk is full, the next attempt can still succeed with a spare file.
+            is_single_use = false;
             if result.is_err()
-                && let Some(spare) = spare.take()
+                && let Some(spare) = spare
             {
                 // Remove the spare file, because it may be partly overwritten.
                 let _ = journal.fs.remove(&spare);
@@ -369,6 +397,7 @@ impl<F: JournalFs> Journal<F> {
         })?;
         self.file = next.file;
         self.header = next.header;
+        self.usage = SegmentUsage::default();
         self.durable_lsn = next.end_lsn;
         Ok(())
     }
@@ -399,6 +428,7 @@ impl<F: JournalFs> Journal<F> {
         &mut self,
         spare: Option<String>,
         record_bytes: usize,
+        is_single_use: bool,
     ) -> io::Result<NewSegment<F::File>> {
         if let Some(oldest) = self.archived.first().or(self.segments.first()) {
             self.head_tracker.forget_truncations(oldest.start_lsn, oldest.log_start);
@@ -409,6 +439,7 @@ impl<F: JournalFs> Journal<F> {
             head: self.head_tracker.head(),
             secret: self.header.secret,
             record_bytes,
+            is_single_use,
         };
         create_segment(&self.fs, self.options, &spec, spare)
     }
@@ -430,6 +461,7 @@ struct SegmentSpec<'a> {
     secret: u64,
     /// The size of a record that must fit after the head.
     record_bytes: usize,
+    is_single_use: bool,
 }
 
 /// Creates a segment, from the file `spare` if that is large enough. The file is complete and
@@ -440,7 +472,7 @@ fn create_segment<F: JournalFs>(
     spec: &SegmentSpec<'_>,
     spare: Option<String>,
 ) -> io::Result<NewSegment<F::File>> {
-    let SegmentSpec { number, start_lsn, head, secret, record_bytes } = *spec;
+    let SegmentSpec { number, start_lsn, head, secret, record_bytes, is_single_use } = *spec;
     let incarnation = head.identity.incarnation.get();
     let payload = codec::encode_head(head);
     let needed_bytes =
@@ -456,11 +488,17 @@ fn create_segment<F: JournalFs>(
             if let Some(unused) = unused {
                 fs.remove(&unused)?;
             }
-            let file_bytes = needed_bytes.next_multiple_of(4096).max(options.segment_bytes);
+            let mut file_bytes = needed_bytes.next_multiple_of(4096).max(options.segment_bytes);
             let name = spare_segment_name(number);
+            let file = if is_single_use {
+                file_bytes = file_bytes.max(single_use_bytes(options.segment_bytes, record_bytes));
+                fs.create_unwritten(&name, file_bytes)
+            } else {
+                fs.create(&name, file_bytes)
+            };
             // After an error, remove the incomplete file. If the disk is full, a compaction
             // may need this space in order to free more.
-            let file = fs.create(&name, file_bytes).inspect_err(|_| drop(fs.remove(&name)))?;
+            let file = file.inspect_err(|_| drop(fs.remove(&name)))?;
             (name, file, file_bytes)
         }
     };

@@ -72,7 +72,7 @@ impl ArchiveFixture {
 
     /// Reads entries and checks them. Returns false if the reader cannot find them.
     fn read_and_check(&mut self, request: LogReadRequest) -> bool {
-        let LogReadResult { from, entries } = self.reader.read(request);
+        let LogReadResult { from, entries, .. } = self.reader.read(request);
         let Some(from) = from else {
             assert!(entries.is_empty());
             return false;
@@ -417,7 +417,7 @@ fn segment_of_another_journal_is_rejected() {
         let next = fixture.journal.archived[count - 2].log_start.txid;
         let after = log.iter().rfind(|entry| entry.txid < next).unwrap().txid;
         let request = LogReadRequest { after, upto: max_txid(), max_bytes: 9_999 };
-        let LogReadResult { from, entries } = fixture.reader.read(request);
+        let LogReadResult { from, entries, .. } = fixture.reader.read(request);
         assert_eq!((from, entries), (Some(swapped.log_start), Vec::new()));
         // The next start removes the foreign segment and all older segments.
         let mut fixture = ArchiveFixture::open(CrashFs::new(disk), start, log);

@@ -2,9 +2,11 @@
 //! with a model.
 
 mod archive;
+mod barrier;
 mod compaction;
 mod crash_fs;
 mod golden;
 mod journal;
 mod random;
+mod single_use;
 mod state;

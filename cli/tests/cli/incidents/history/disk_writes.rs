@@ -17,7 +17,7 @@ fn written_bytes(node: &TestNode) -> usize {
 
 #[test]
 #[ignore = "needs time"]
-fn large_values_are_written_little_more_than_twice_and_survive_a_crash() {
+fn large_values_are_written_little_more_than_once_and_survive_a_crash() {
     let mut ensemble = recording_ensemble();
     let mut client = ensemble.client();
     let node = &mut ensemble[0];
@@ -35,7 +35,7 @@ fn large_values_are_written_little_more_than_twice_and_survive_a_crash() {
     // The journal first grows to its full size. Then two intervals between checkpoints follow.
     let before = write(0..600);
     let bytes_per_write = (write(600..1200) - before) / 600;
-    assert!((2 * VALUE_BYTES..VALUE_BYTES * 5 / 2).contains(&bytes_per_write), "{bytes_per_write}");
+    assert!((VALUE_BYTES..VALUE_BYTES * 3 / 2).contains(&bytes_per_write), "{bytes_per_write}");
     node.kill();
     node.spawn();
     node.wait_until_serving();

@@ -1,0 +1,57 @@
+//! Reads entries from a segment file without the rest of its journal.
+
+use super::codec;
+use super::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use zabkeeper_core::zab::{Entry, Record};
+
+/// The bytes of a segment from the beginning of a record on.
+pub(super) struct SegmentPart {
+    pub(super) header: SegmentHeader,
+    pub(super) offset: usize,
+    pub(super) bytes: Vec<u8>,
+}
+
+impl SegmentPart {
+    /// The size of the record at `offset` of the segment, and its entries.
+    pub(super) fn entries_at(&self, offset: usize) -> Option<(usize, Vec<Entry>)> {
+        let start_lsn = self.header.start_lsn + self.offset as u64;
+        let header = SegmentHeader { start_lsn, ..self.header };
+        let frame = segment::record_at(&self.bytes, offset.checked_sub(self.offset)?, &header)?;
+        let record =
+            (frame.kind == RecordKind::Record).then(|| codec::decode_record(frame.payload));
+        let entries = match record {
+            Some(Ok(Record::Append { entries, .. })) => entries,
+            _ => Vec::new(),
+        };
+        Some((frame.framed_bytes, entries))
+    }
+}
+
+/// The entries of the records at these offsets, including any that were truncated later. `None` if
+/// the file does not have intact records there.
+pub(crate) fn read_span(file: &File, offsets: Range<usize>) -> io::Result<Option<Vec<Entry>>> {
+    if offsets.end.max(HEADER_BYTES) as u64 > file.metadata()?.len() || offsets.is_empty() {
+        return Ok(None);
+    }
+    let mut header = [0; HEADER_BYTES];
+    file.read_exact_at(&mut header, 0)?;
+    let has_valid_lsns =
+        |header: &SegmentHeader| header.start_lsn.checked_add(offsets.end as u64).is_some();
+    let Some(header) = SegmentHeader::decode(&header).ok().filter(has_valid_lsns) else {
+        return Ok(None);
+    };
+    let mut offset = offsets.start;
+    let mut part = SegmentPart { header, offset, bytes: vec![0; offsets.len()] };
+    file.read_exact_at(&mut part.bytes, offset as u64)?;
+    let mut entries = Vec::new();
+    while offset < offsets.end {
+        let Some((framed_bytes, record_entries)) = part.entries_at(offset) else { return Ok(None) };
+        entries.extend(record_entries);
+        offset += framed_bytes;
+    }
+    Ok(Some(entries))
+}
