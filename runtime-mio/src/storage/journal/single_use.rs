@@ -33,6 +33,9 @@ pub(crate) struct SegmentUsage {
     unflushed_large_bytes: usize,
     /// The bytes of the large entries in large flushes.
     large_bytes: u64,
+    large_flushes: usize,
+    /// The bytes of the flushes without a large entry.
+    small_write_bytes: usize,
     /// The bytes flushed since the last large flush.
     small_flush_bytes: usize,
     /// The offset up to which zeros were written ahead.
@@ -50,7 +53,11 @@ impl SegmentUsage {
 
     pub(super) fn on_flush(&mut self, bytes: usize) {
         let large_bytes = mem::take(&mut self.unflushed_large_bytes);
+        if large_bytes == 0 {
+            self.small_write_bytes += bytes;
+        }
         if bytes >= MIN_LARGE_FLUSH_BYTES {
+            self.large_flushes += 1;
             self.large_bytes += large_bytes as u64;
             self.small_flush_bytes = 0;
         } else {
@@ -58,9 +65,11 @@ impl SegmentUsage {
         }
     }
 
-    /// True if large values take three quarters of the used bytes.
+    /// True if large values take three quarters of the used bytes, and small writes between them have
+    /// rarely entered a new block.
     pub(super) fn is_mostly_large(&self, used_bytes: u64) -> bool {
-        self.large_bytes >= used_bytes / 4 * 3
+        let small_write_blocks = self.small_write_bytes / BLOCK_BYTES;
+        self.large_bytes >= used_bytes / 4 * 3 && small_write_blocks <= self.large_flushes / 4
     }
 
     /// The number of zeros to add to a flush that ends at `offset`. It grows with the series of small

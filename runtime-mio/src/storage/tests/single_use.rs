@@ -64,6 +64,20 @@ fn only_large_values_in_large_flushes_can_be_linked_and_only_on_request() {
 }
 
 #[test]
+fn frequent_small_writes_between_large_values_keep_their_recycled_segments() {
+    for (small_writes, expected) in [(1, true), (4, false)] {
+        let (mut journal, _) = new_journal(true);
+        while journal.header.number == 1 {
+            write(&mut journal, 1, LARGE_BYTES);
+            for _ in 0..small_writes {
+                write(&mut journal, 1, 1_000);
+            }
+        }
+        assert_eq!(is_single_use(&journal), expected);
+    }
+}
+
+#[test]
 fn a_single_use_segment_is_never_recycled_and_a_full_disk_uses_the_spare_file() {
     let (mut journal, _) = new_journal(true);
     journal.set_retention(Retention { after: None, most: 0, bytes: 0 });
