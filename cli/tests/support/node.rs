@@ -203,6 +203,12 @@ impl TestNode {
         });
     }
 
+    /// A node can answer before its own disk has a write, so a kill could lose that write there.
+    pub(crate) fn wait_until_flushed(&self) {
+        let applied = self.status().applied;
+        wait_until("the journal has the applied entries", || self.status().durable >= applied);
+    }
+
     pub(crate) fn is_running(&self) -> bool {
         self.process.is_some()
     }

@@ -101,3 +101,11 @@ fn writes_are_batched_unless_a_quorum_has_overtaken_the_disk_by_far() {
         assert_eq!(submit(&mut harness, 3, 1), !is_batched, "{is_overtaken}, {millis}");
     }
 }
+
+#[test]
+fn a_full_batch_waits_for_no_disk() {
+    let mut harness = leader_with_held_disk(Limits { batch_bytes: 100, ..Limits::default() });
+    assert!(submit(&mut harness, 1, 1));
+    assert!(!submit(&mut harness, 2, 99));
+    assert!(submit(&mut harness, 3, 1));
+}

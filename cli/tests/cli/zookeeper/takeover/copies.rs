@@ -46,6 +46,7 @@ fn roll(machines: &mut [Machine], lines: &[String]) {
 pub(super) fn assert_all_have(machines: &[Machine], key: &str) {
     for machine in machines {
         assert_eq!(machine.node.succeed(&["get", key]), "1\n");
+        machine.node.wait_until_flushed();
     }
 }
 

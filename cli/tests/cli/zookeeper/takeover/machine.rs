@@ -152,6 +152,7 @@ pub(crate) fn run_all(machines: &mut [Machine], voters: usize) {
             let is_final = status.membership.changes().running().is_none();
             status.role.is_serving() && is_final && status.membership.voters().count() == voters
         });
+        machine.node.wait_until_flushed();
         assert!(machine.has_fence());
     }
 }
