@@ -7,7 +7,7 @@ use serde_json::json;
 use std::fs;
 use std::path::Path;
 use zabkeeper_client::Operations;
-use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_runtime_mio::recorder::{History, log_path};
 
 #[test]
 #[ignore = "needs the older releases"]
@@ -110,4 +110,27 @@ fn large_values_and_their_history_survive_an_upgrade_and_a_rollback() {
     node.configure(json!({"History": {"Hours": 0}}));
     node.restart();
     wait_until("the release has deleted the segments", || !has_linked_segments(node));
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn a_rollback_after_a_power_cut_keeps_the_references_of_the_torn_log() {
+    let mut ensemble = TestEnsemble::builder().nodes(1).config(json!({"History": {}})).start();
+    let mut revisions = Vec::new();
+    wait_until("a segment is linked", || {
+        write_large_values(&ensemble, &mut revisions);
+        has_linked_segments(&ensemble[0])
+    });
+    let node = &mut ensemble[0];
+    node.kill();
+    let dir = node.data_dir().join("history");
+    let start = History::open(&dir).unwrap().ranges()[0].start.revision.get();
+    let log = fs::File::options().write(true).open(log_path(&dir, start)).unwrap();
+    log.set_len(log.metadata().unwrap().len() + 5).unwrap();
+    node.program = released("0.7.0");
+    node.restart();
+    node.wait_for_log(&["beginning a new file"]);
+    node.program = BUILT.into();
+    let last = revisions.len() - 1;
+    assert!(reads_past_value(node, last, revisions[last]));
 }

@@ -22,6 +22,7 @@ const ENSEMBLE_BLOCK: u8 = 1;
 const ENTRIES_BLOCK: u8 = 2;
 const MARK_BLOCK: u8 = 3;
 const REFERENCE_BLOCK: u8 = 4;
+pub(super) const FENCE_BLOCK: u8 = 5;
 
 /// The size is fixed, so that the end of a log is known without reading all of it.
 const MARK_BLOCK_BYTES: usize = BLOCK_HEADER_BYTES + 8 * 8;
@@ -112,6 +113,8 @@ impl LogEncoder {
 /// Reads a log, which the recorder may still append to.
 pub(super) struct LogDecoder {
     path: PathBuf,
+    /// The revision in the file's name.
+    pub(super) revision: u64,
     input: BufReader<File>,
     offset: u64,
     pub(super) segments: SegmentReader,
@@ -146,6 +149,7 @@ impl LogDecoder {
         let segments = SegmentReader::new(segments_dir(path.parent().unwrap_or(path), revision));
         Ok(Some(Self {
             path: path.to_owned(),
+            revision,
             input,
             offset,
             segments,

@@ -2,6 +2,7 @@
 
 use super::directory::Directory;
 use super::error::RecordError;
+use super::fence::Fence;
 use super::files::{log_path, segments_dir, unless_missing};
 use super::log_format::{LogDecoder, LogEncoder, Mark};
 use super::segment_linker::SegmentLinker;
@@ -15,6 +16,8 @@ pub(super) struct LogWriter {
     file: File,
     encoder: LogEncoder,
     segments: SegmentLinker,
+    /// Present until the first reference is written.
+    fence: Option<Fence>,
     end: Mark,
     has_unflushed_entries: bool,
 }
@@ -38,7 +41,8 @@ impl LogWriter {
         sync_dir(&dir.path)?;
         let segments =
             SegmentLinker::open(segments_dir(&dir.path, base.revision()), base.position)?;
-        Ok(Self { file, encoder, segments, end: base, has_unflushed_entries: false })
+        let fence = Some(Fence::new(ensemble, base.revision()));
+        Ok(Self { file, encoder, segments, fence, end: base, has_unflushed_entries: false })
     }
 
     /// Continues after what `log` has read, and cuts off the rest.
@@ -49,7 +53,8 @@ impl LogWriter {
         }
         let encoder = LogEncoder { offset: log.mark_offset };
         let segments = SegmentLinker::open(log.segments.dir.clone(), log.mark.position)?;
-        Ok(Self { file, encoder, segments, end: log.mark, has_unflushed_entries: true })
+        let fence = Some(Fence::new(&log.ensemble, log.revision));
+        Ok(Self { file, encoder, segments, fence, end: log.mark, has_unflushed_entries: true })
     }
 
     pub(super) const fn end(&self) -> Mark {
@@ -78,6 +83,9 @@ impl LogWriter {
             }
             _ => None,
         };
+        if let Some(fence) = self.fence.take_if(|_| reference.is_some()) {
+            fence.write(dir)?;
+        }
         let batch = match reference {
             Some(reference) => self.encoder.encode_reference(&reference, &end),
             None => self.encoder.encode_batch(entries, &end),

@@ -11,6 +11,7 @@ mod base_writer;
 mod checkpoint_interval;
 mod directory;
 mod error;
+mod fence;
 mod files;
 mod index;
 mod journal_tail;

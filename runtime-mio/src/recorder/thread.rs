@@ -3,6 +3,7 @@
 use super::checkpoint_interval::Headroom;
 use super::directory::{Directory, PAIR_DIVISOR, Retention};
 use super::error::{HistoryError, RecordError};
+use super::fence::is_fence;
 use super::files::{list_pairs, log_path};
 use super::log_format::LogDecoder;
 use super::log_writer::LogWriter;
@@ -289,6 +290,7 @@ impl Recorder {
 fn read_newest_log(dir: &Directory) -> io::Result<Option<(u64, LogDecoder)>> {
     for pair in dir.own_pairs().rev().filter(|pair| pair.log.is_some()) {
         match LogDecoder::open(&log_path(&dir.path, pair.revision), pair.revision) {
+            Ok(Some(log)) if is_fence(&log) => {}
             Ok(Some(mut log)) => {
                 return match log.skip_to_end() {
                     // A power cut can leave any bytes after the last flush.

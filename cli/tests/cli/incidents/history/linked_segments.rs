@@ -2,14 +2,16 @@
 
 use super::support::{
     begin_next_pair, files, history_dir, record, run_on, set_age, value_at, wait_until_recorded,
+    wait_until_recorded_in,
 };
 use crate::cli_support::wait_until;
-use crate::incidents::fixtures::ensemble;
-use crate::security::expect_failure;
-use crate::support::{TestEnsemble, TestNode};
+use crate::incidents::fixtures::{ensemble, secured_ensemble};
+use crate::security::{expect_failure, expect_success, path_str};
+use crate::support::{TestEnsemble, TestNode, key};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
+use zabkeeper_client::Operations;
 use zabkeeper_runtime_mio::recorder::History;
 
 const VALUE_BYTES: usize = 1_000_000;
@@ -63,7 +65,7 @@ fn a_power_cut_at_any_step_of_linking_a_segment_loses_nothing() {
             node.restart();
             wait_until_recorded(node);
             assert!(value_at(node, "app", &revision) == value('a'), "{length}, {durable_links}");
-            assert_eq!(files(&history_dir(node), ".zkl").len(), 1);
+            assert_eq!(files(&history_dir(node), ".zkl").len(), 2, "the log and its fence");
             assert_eq!(segments(node).len(), 2);
             node.kill();
         }
@@ -121,4 +123,31 @@ fn segments_count_towards_the_size_and_expire_with_their_own_pair() {
     node.restart();
     assert!(value_at(node, "app", &revision) == value('b'));
     assert!(node.succeed(&["get", "app", "--no-newline"]) == value('b'));
+}
+
+#[test]
+#[ignore = "needs time"]
+fn segments_in_another_directory_outlast_the_journal_and_a_restore_with_tls_and_roles() {
+    let mut ensemble = secured_ensemble(1, json!({"History": {"Dir": "elsewhere"}}));
+    let mut client = ensemble.client();
+    let node = &mut ensemble[0];
+    let dir = node.path("elsewhere");
+    let subdirectory = || files(&dir, "").into_iter().find(|path| path.is_dir());
+    let mut revision = wait_until_recorded_in(node, &dir);
+    wait_until("a segment is linked", || {
+        client.set(&key("app"), value('a').as_bytes().into()).unwrap();
+        revision = wait_until_recorded_in(node, &dir);
+        subdirectory().is_some()
+    });
+    node.stop();
+    fs::remove_dir_all(node.data_dir()).unwrap();
+    let backup = node.path("past.zkb");
+    expect_success(run_on(node, &["backup", path_str(&backup), "--at", &revision]));
+    node.restore(backup);
+    node.restart();
+    node.wait_for_log(&["moved the history of an earlier ensemble"]);
+    let earlier = subdirectory().unwrap();
+    let past = ["get", "app", "--no-newline", "--at", &revision, "--from", path_str(&earlier)];
+    assert!(node.succeed(&past) == value('a'));
+    assert!(node.succeed(&["get", "app", "--no-newline"]) == value('a'));
 }
