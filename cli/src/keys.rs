@@ -55,6 +55,17 @@ pub(super) fn key_failure(path: &Path, error: ClientError) -> Failure {
     }
 }
 
+/// Like [`key_failure`], but for a write that creates missing parents.
+pub(super) fn create_failure(path: &Path, error: ClientError) -> Failure {
+    let lacks_parent = error == ClientError::Rejected(RejectReason::NoParent);
+    let mut failure = key_failure(path, error);
+    if lacks_parent {
+        failure.message +=
+            "; a write creates at most 32 missing parents, so create one of them first";
+    }
+    failure
+}
+
 /// Like [`key_failure`], but for a read. If it was refused, asks whether an ACL is the reason.
 pub(super) fn read_failure(
     client: &mut Client,
@@ -106,7 +117,7 @@ pub(super) fn partial_failure_code(keys_written: usize, code: u8) -> u8 {
     }
 }
 
-/// Like [`key_failure`], but also explains errors that only occur when a time to live is set.
+/// Like [`create_failure`], but also explains errors that only occur when a time to live is set.
 pub(super) fn ttl_failure(path: &Path, error: ClientError) -> Failure {
     match error {
         ClientError::Rejected(RejectReason::HasChildren) => {
@@ -117,7 +128,7 @@ pub(super) fn ttl_failure(path: &Path, error: ClientError) -> Failure {
         ClientError::Rejected(RejectReason::Root) => {
             Failure::new(REFUSED, "/: the root has no time to live; leave out --ttl")
         }
-        error => key_failure(path, error),
+        error => create_failure(path, error),
     }
 }
 

@@ -75,12 +75,11 @@ fn all_is_well(cluster: &ClusterStatus) -> Option<String> {
         return None;
     }
     let voters = members.voters().count();
-    let tolerated = match voters.saturating_sub(members.quorum_size()) {
-        0 => "none".to_owned(),
-        count => count.to_string(),
+    let tolerance = match voters.saturating_sub(members.quorum_size()) {
+        0 => "the ensemble tolerates no failure".to_owned(),
+        count => format!("{count} of {voters} voters may fail"),
     };
-    let voters = output::pluralize(voters, "voter");
-    Some(format!("all is well: {} leads, and {tolerated} of {voters} may fail", leader.node))
+    Some(format!("all is well: {} leads, and {tolerance}", leader.node))
 }
 
 /// Prints the status as a table or as a JSON object.

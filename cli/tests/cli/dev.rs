@@ -79,6 +79,28 @@ fn status_on_terminal(dev: &DevEnsemble) -> (String, String) {
 }
 
 #[test]
+fn status_says_that_a_single_node_tolerates_no_failure() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    wait_until("a table without warnings gets the verdict", || {
+        let (table, terminal) = status_on_terminal(&dev);
+        let has_warnings = table.lines().count() > 2;
+        has_warnings || terminal.contains("n1 leads, and the ensemble tolerates no failure")
+    });
+}
+
+#[test]
+fn set_and_add_name_the_limit_of_missing_parents() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let key_below = |parents| format!("{}key", "a/".repeat(parents));
+    for command in [&["set"][..], &["set", "--ttl", "1h"], &["add"], &["add", "--numbered"]] {
+        let output = dev.run(&[command, &[&key_below(33), "value"]].concat());
+        assert_eq!(output.exit_code, 1, "{output:#?}");
+        assert!(output.stderr.contains("at most 32 missing parents"), "{command:?}: {output:#?}");
+    }
+    assert_eq!(dev.run(&["set", &key_below(32), "value"]).exit_code, 0);
+}
+
+#[test]
 fn status_finds_all_nodes_from_one_and_names_missing_ones() {
     // A pause that is long enough to cause an election then also causes a warning.
     let dev = DevEnsemble::start(&["--set", "Timeouts.SyncMs=2500"]);

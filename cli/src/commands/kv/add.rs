@@ -3,13 +3,15 @@
 use super::write_args::{WriteArgs, missing_value, read_value};
 use crate::duration;
 use crate::exit::Failure;
-use crate::keys::{key_failure, parse_path, printable_path, report_write, unknown_outcome_failure};
+use crate::keys::{
+    create_failure, parse_path, printable_path, report_write, unknown_outcome_failure,
+};
 use crate::output::OutputFormat;
 use clap::Args;
 use std::io::{self, Write};
 use std::time::Duration;
 use zabkeeper_core::api::CreateMode;
-use zabkeeper_runtime_mio::client::Operations;
+use zabkeeper_runtime_mio::client::{ClientError, Operations};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -53,10 +55,14 @@ pub(crate) fn run(args: &AddArgs) -> Result<(), Failure> {
     let mut client = write.connect.client()?;
     if *numbered {
         let parent = path.parent().unwrap_or_default();
-        let (path, written) =
-            client.create_sequential(&parent, path.name(), value, mode).map_err(|error| {
-                unknown_outcome_failure(&path, error, "list the keys with this prefix")
-            })?;
+        let (path, written) = client.create_sequential(&parent, path.name(), value, mode).map_err(
+            |error| match error {
+                ClientError::Unknown => {
+                    unknown_outcome_failure(&path, error, "list the keys with this prefix")
+                }
+                error => create_failure(&path, error),
+            },
+        )?;
         if write.connect.output == OutputFormat::Text {
             writeln!(io::stdout().lock(), "{}", printable_path(&path))?;
         }
@@ -66,5 +72,5 @@ pub(crate) fn run(args: &AddArgs) -> Result<(), Failure> {
         CreateMode::Persistent => client.add(&path, value),
         mode => client.create_with_mode(&path, value, mode),
     };
-    report_write(&write.connect, &path, &added.map_err(|error| key_failure(&path, error))?)
+    report_write(&write.connect, &path, &added.map_err(|error| create_failure(&path, error))?)
 }

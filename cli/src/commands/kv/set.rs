@@ -3,7 +3,7 @@
 use super::write_args::{WriteArgs, missing_value, read_value};
 use crate::duration;
 use crate::exit::Failure;
-use crate::keys::{key_failure, parse_path, report_write, ttl_failure};
+use crate::keys::{create_failure, parse_path, report_write, ttl_failure};
 use clap::Args;
 use std::time::Duration;
 use zabkeeper_runtime_mio::client::Operations;
@@ -35,7 +35,7 @@ pub(crate) fn run(args: &SetArgs) -> Result<(), Failure> {
     let value = read_value(write)?.ok_or_else(missing_value)?.into();
     let mut client = write.connect.client()?;
     let result = match ttl {
-        None => client.set(&path, value).map_err(|error| key_failure(&path, error)),
+        None => client.set(&path, value).map_err(|error| create_failure(&path, error)),
         Some(ttl) => {
             client.set_with_ttl(&path, value, *ttl).map_err(|error| ttl_failure(&path, error))
         }
