@@ -23,6 +23,8 @@ fn token_in_the_data_directory_is_private_and_valid_only_locally_until_a_restart
 
     let owner = node.http().with_token(&read_token(node));
     let proxied = owner.with("X-Forwarded-For", "192.0.2.1");
+    let refusal = proxied.get("/v1/backup").expect(403).json().to_string();
+    assert!(refusal.contains("only over loopback, so AdminAddr"), "{refusal}");
     for http in [node.http(), node.http().with_token(&earlier_token), proxied] {
         post_undelete(&http).expect(403);
     }
