@@ -2,6 +2,7 @@
 
 use super::diagnostic::Diagnostic;
 use super::properties::Properties;
+use super::server::Server;
 
 /// The beginnings of keys, and what differs without them.
 const DIFFERENCES: [(&[&str], &str); 15] = [
@@ -56,6 +57,20 @@ const OPT_OUTS: [(&str, &str); 2] = [
     ("forceSync", "every write is flushed to disk before its reply, which can take longer"),
     ("leaderServes", "the leader serves clients too"),
 ];
+
+/// Curator follows the client addresses in `/zookeeper/config` even without `reconfigEnabled`.
+pub(super) fn curator_remark(main: &Properties, servers: &[Server]) -> Option<Diagnostic> {
+    // The remark on that key says the same.
+    let has_reconfig = main.get("reconfigEnabled").is_some_and(|property| !property.is_off());
+    if has_reconfig || servers.len() < 2 {
+        return None;
+    }
+    let server = servers.iter().find(|server| server.client_port.is_some())?;
+    Some(server.location.note(
+        "/zookeeper/config is empty, so Curator does not learn of new servers from these lines; \
+         list all servers in its connect string",
+    ))
+}
 
 /// Replaces these keys with remarks, one for each topic.
 pub(super) fn take_differences(main: &mut Properties) -> Vec<Diagnostic> {

@@ -2,7 +2,7 @@
 
 use super::autocreate::AutocreateSettings;
 use super::diagnostic::{Diagnostic, Location};
-use super::differences::take_differences;
+use super::differences::{curator_remark, take_differences};
 use super::encoding::decode_text;
 use super::http::HttpSettings;
 use super::logins::LoginSettings;
@@ -212,6 +212,7 @@ impl ZooConfig {
             it.location.diagnostic(text)
         }));
         drop_keys(&mut main, &refused_keys);
+        config.remarks.extend(curator_remark(&main, &config.servers));
         config.remarks.extend(take_differences(&mut main));
         config.remarks.extend(ignored_keys_remark(&main));
         Ok(config)

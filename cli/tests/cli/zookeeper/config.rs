@@ -92,6 +92,20 @@ fn absent_and_unlimited_settings_are_kept_or_remarked() {
 }
 
 #[test]
+fn client_ports_in_the_lines_cause_one_remark_about_curator() {
+    let with_ports = "dataDir=/d\nserver.1=a:2888:3888;2181\nserver.2=b:2888:3888;2181\n";
+    for (lines, setting, count) in [
+        (with_ports, "", 1),
+        (with_ports, "reconfigEnabled=false", 1),
+        (with_ports, "reconfigEnabled=true", 1),
+        (ENSEMBLE, "", 0),
+    ] {
+        let (_, remarks) = ConfigDir::new(format!("{lines}{setting}")).convert(&["--id", "1"]);
+        assert_eq!(remarks.matches("Curator does not learn").count(), count, "{remarks}");
+    }
+}
+
+#[test]
 fn file_from_windows_gives_the_same_configuration() {
     let text = format!("\u{feff}# Zürich\n{}", ENSEMBLE.replace('=', " = ")).replace('\n', " \r\n");
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
