@@ -453,7 +453,8 @@ pub(crate) fn describe_waiting(own: &Answer, survey: &Survey, paths: &ServerPath
                 .unwrap_or_else(|| describe_missing_leader(own, paths)),
             None if has_data => format!("it has no leader, see {status}"),
             None if survey.answers.len() < servers.lines.len() => format!(
-                "no member answers. Start the other servers, with {} in their lines",
+                "no member answers. Start the other servers, with {} in their lines. If they run \
+                 and log refused connections, add the servers' network to their RequestHosts",
                 server_name(servers.own_id)
             ),
             None if servers.voter(servers.own_id).is_none() => {

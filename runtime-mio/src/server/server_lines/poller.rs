@@ -216,7 +216,8 @@ impl PollResult {
                 .contains(&error.kind());
         self.failures.push(if is_closed {
             format!(
-                "TCP {addr}: it closes the connection; its log may name an address for RequestHosts"
+                "TCP {addr}: it closes the connection; if its log names a refused address, add the \
+                 servers' network to RequestHosts"
             )
         } else {
             format!("TCP {addr}: {error}")
