@@ -19,6 +19,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
+use zabkeeper_core::types::ConnId;
 use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
 use zabkeeper_runtime_mio::server::ClientLimits;
 use zabkeeper_runtime_mio::server::takeover::{
@@ -32,6 +34,8 @@ const MAX_READ_ATTEMPTS: usize = 5;
 const STOP_PER_CONVERSION_TIME: u32 = 3;
 /// For the agreement among the nodes, and the clients' pauses between their attempts.
 const MIN_STOP: Duration = Duration::from_secs(2);
+/// A whole snapshot would need memory beyond the budget of the conversion.
+const SNAPSHOT_PART_BYTES: usize = 64 << 10;
 
 /// The arguments of `zookeeper check`.
 #[derive(Args, Debug)]
@@ -71,6 +75,8 @@ struct CheckReport {
     conversion_skipped: bool,
     expected_stop_ms: Option<u128>,
     shortest_session_ms: Option<u128>,
+    /// What each server receives from the one that converts the data. `None` for a single server.
+    copy_bytes: Option<usize>,
     #[serde(skip)]
     unreadable: Option<String>,
 }
@@ -247,7 +253,7 @@ impl CheckReport {
             return Ok(data);
         }
         let budget = MemoryBudget::beside_server();
-        let Some(conversion) = files.read_tree_within(&budget)? else {
+        let Some(mut conversion) = files.read_tree_within(&budget)? else {
             self.conversion_skipped = true;
             self.remarks.push(format!(
                 "the conversion was skipped, because it may need more than half of the {} MiB of free \
@@ -270,7 +276,8 @@ impl CheckReport {
         self.data = Some(conversion.description);
         self.expected_stop_ms = Some(stop.as_millis());
         self.shortest_session_ms = conversion.shortest_session.map(|timeout| timeout.as_millis());
-        let store = &conversion.tree.store;
+        let store = &mut conversion.tree.store;
+        self.copy_bytes = (server.servers.lines.len() > 1).then(|| snapshot_bytes(store));
         let (memory_bytes, keys) = (store.memory_bytes() as u64, store.element_count() as u64);
         let size = DataSize { disk_bytes: 0, memory_bytes, keys };
         self.obstacles.extend(check_room(server.servers.own_id, options.node(), size).err());
@@ -310,6 +317,12 @@ impl CheckReport {
             });
         let stop =
             self.expected_stop_ms.map(|millis| format!("about {}; {session}", seconds(millis)));
+        let copy = self.copy_bytes.map(|bytes| {
+            format!(
+                "about {:.1} MB; its transfer adds to the stop, once for each server behind a link",
+                (bytes as f64 / 1e6).max(0.1)
+            )
+        });
         let result = match self.obstacles.len() {
             0 if self.conversion_skipped => {
                 "no obstacles on this server, but its data was not verified".to_owned()
@@ -324,6 +337,7 @@ impl CheckReport {
             ("flags", flags.as_slice()),
             ("data", self.data.as_slice()),
             ("stop", stop.as_slice()),
+            ("copy", copy.as_slice()),
             ("remark", &self.remarks),
             ("result", &[result]),
         ] {
@@ -332,6 +346,20 @@ impl CheckReport {
                 .try_for_each(|text| writeln!(out, "{label:<9} {}", escape_controls(text)))?;
         }
         Ok(())
+    }
+}
+
+/// The size in memory is no substitute: it overstates the copy of small znodes.
+fn snapshot_bytes(store: &mut Store) -> usize {
+    let snapshot = ConnId::default();
+    store.open_snapshot(snapshot);
+    let mut bytes = 0;
+    loop {
+        let (items, is_last) = store.read_snapshot(snapshot, SNAPSHOT_PART_BYTES);
+        bytes += items.iter().map(|item| item.key.len() + item.value.len()).sum::<usize>();
+        if is_last {
+            return bytes;
+        }
     }
 }
 

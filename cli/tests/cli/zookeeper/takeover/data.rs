@@ -27,6 +27,21 @@ fn check_all(machines: &[Machine]) -> Vec<RunOutput> {
 }
 
 #[test]
+fn check_names_the_size_of_the_copy_unless_the_server_is_alone() {
+    let check = |machine: &Machine, format| {
+        machine.run(&["zookeeper", "check", "--wait", "1ms", "--output", format]).stdout
+    };
+    let [machine, ..] = with_data::<3>();
+    let text = check(&machine, "text");
+    assert!(text.contains(" MB; its transfer adds to the stop"), "{text}");
+    let report: serde_json::Value = serde_json::from_str(&check(&machine, "json")).unwrap();
+    assert!(report["copy_bytes"].as_u64() > Some(0), "{report:#}");
+
+    let [single] = with_data();
+    assert!(check(&single, "json").contains(r#""copy_bytes":null"#));
+}
+
+#[test]
 #[ignore = "needs time"]
 fn newest_server_wins_once_all_voters_run_and_an_observer_follows() {
     let mut machines = with_data::<4>();
