@@ -117,7 +117,7 @@ class Machines:
 
     def systemctl(self, command: Command, nodes: list[int]) -> None:
         match command.text.split()[1:]:
-            case ["daemon-reload"] | ["enable" | "disable", "zookeeper"]:
+            case ["daemon-reload"] | ["enable" | "disable", "zookeeper"] | ["show", *_]:
                 pass
             case ["enable", "--now", "zabkeeper"]:
                 self.start_zabkeeper(nodes)
@@ -182,6 +182,7 @@ def expect_nothing_lost(machines: Machines, *titles: str) -> None:
 
 def follow_page(machines: Machines) -> None:
     deployment = machines.deployment
+    machines.follow("Dependent units")
     expect_nothing_lost(machines, "Rehearsing with your data", "1. Check", "2. Switch")
     expect_nothing_lost(machines, "3. Go back, or stay")
     for node in VOTERS:

@@ -2,10 +2,13 @@
 
 import re
 import shutil
+import subprocess
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 
-from harness import LAB_DIR, REPOSITORY, Shell, Writer, page
+from harness import LAB, LAB_DIR, REPOSITORY, Shell, Writer, page
 
 SHELLS = {f"zk{id}": Shell("systemd", f"zk{id}", "cd /root") for id in (1, 2, 3)}
 FORM_ENSEMBLE = """systemctl stop zookeeper
@@ -17,6 +20,31 @@ systemctl start zookeeper"""
 PREPARE_INSTALLATION = """mkdir -p .cargo/bin && ln -s /lab/checkout/contrib .
 cp /lab/checkout/target/dist/zabkeeper .cargo/bin
 cp contrib/debian/zabkeeper.json ."""
+# Many guides put the unit there, where it cannot be masked.
+MOVE_UNIT_TO_ETC = """unit=$(systemctl cat zookeeper)
+printf '%s\\n' "$unit" [Install] WantedBy=multi-user.target >/etc/systemd/system/zookeeper.service
+systemctl enable zookeeper"""
+# The dependencies that the guide says to remove, and how systemd lists them.
+HARMFUL_DEPENDENCIES = {
+    "Requires": "RequiredBy",
+    "Requisite": "RequisiteOf",
+    "BindsTo": "BoundBy",
+    "PartOf": "ConsistsOf",
+    "StopPropagatedFrom": "PropagatesStopTo",
+    "Upholds": "UpheldBy",
+}
+DEPENDENCIES = [*HARMFUL_DEPENDENCIES, "Wants", "After"]
+APPLICATIONS = " ".join(f"app-{kind}.service" for kind in DEPENDENCIES)
+START_APPLICATIONS = f"""for kind in {" ".join(DEPENDENCIES)}; do
+    printf '%s\\n' [Unit] $kind=zookeeper.service After=zookeeper.service \\
+        [Service] 'ExecStart=sleep infinity' [Install] WantedBy=multi-user.target \\
+        >/etc/systemd/system/app-$kind.service
+done
+systemctl enable --now {APPLICATIONS}"""
+# What the guide's table tells the operator to do in an editor.
+EDIT_APPLICATIONS = f"""cd /etc/systemd/system
+sed -Ei '/^({"|".join(HARMFUL_DEPENDENCIES)})=/s/zookeeper.service//' {APPLICATIONS}
+sed -i '/^After=/s/$/ zabkeeper.service/' {APPLICATIONS}"""
 
 
 def execute(command: page.Command, machine: str) -> None:
@@ -43,6 +71,50 @@ def expect_program(name: str) -> None:
     follow([page.Command(0, "ss -Hltnp sport = :2181", [f'...(("{name}",...'])])
 
 
+def start_times(shell: Shell, units: str) -> list[int]:
+    """Fails unless all these units are active."""
+    show = f"systemctl show {units} --value -p"
+    states = shell.run(f"{show} ActiveState").split()
+    assert set(states) == {"active"}, f"{shell.machine}: {units}: {states}"
+    return list(map(int, shell.run(f"{show} ActiveEnterTimestampMonotonic").split()))
+
+
+@contextmanager
+def applications_keep_running() -> Iterator[None]:
+    before = [start_times(shell, APPLICATIONS) for shell in SHELLS.values()]
+    yield
+    after = [start_times(shell, APPLICATIONS) for shell in SHELLS.values()]
+    assert after == before, "an application has restarted"
+
+
+def prepare_dependent_units(commands: list[page.Command]) -> None:
+    listing, *others = commands
+    before = SHELLS["zk1"].run(listing.text).splitlines()
+    follow([page.Command(0, EDIT_APPLICATIONS), *others])
+    after = SHELLS["zk1"].run(listing.text).splitlines()
+    for kind, name in HARMFUL_DEPENDENCIES.items():
+        assert f"{name}=app-{kind}.service" in before, before
+        assert f"{name}=" in after, after
+
+
+def expect_boot(starts: str, skips: str) -> None:
+    """Cuts the power of all machines, and checks which of two units they then start."""
+    hub = Shell("systemd", "hub")
+    for machine in SHELLS:
+        # The kernel would free this name only some time after the machine has ended.
+        hub.run(f"ip link delete to-{machine}")
+        subprocess.run([LAB, "off", machine], check=True)
+    subprocess.run([LAB, "up", "systemd"], check=True)
+    # The machines have new hardware addresses.
+    hub.run("ip neighbour flush all")
+    for shell in SHELLS.values():
+        [ready_at] = start_times(shell, starts)
+        assert ready_at <= min(start_times(shell, APPLICATIONS)), f"{starts} came late"
+        show = f"systemctl show {skips} --value -p InactiveExitTimestampMonotonic"
+        assert int(shell.run(show)) == 0, f"{shell.machine} has started {skips}"
+        shell.wait_for_log("echo srvr | nc -w 5 localhost 2181", "Mode")
+
+
 def systemd() -> None:
     guide = REPOSITORY / "docs/moving-from-zookeeper.md"
     reference = REPOSITORY / "docs/reference/zookeeper-tools.md"
@@ -57,21 +129,32 @@ def systemd() -> None:
             page.Command(0, FORM_ENSEMBLE),
             page.Command(0, PREPARE_INSTALLATION),
             *install,
+            page.Command(0, MOVE_UNIT_TO_ETC, machine="zk3"),
+            page.Command(0, START_APPLICATIONS),
         ]
     )
     writer = Writer(Shell("systemd", "hub"), "hub", "zk1,zk2,zk3")
     follow(sections["1. Check"])
-    with writer.step("the switch"):
+    with applications_keep_running():
+        prepare_dependent_units(sections["Dependent units"])
+    with applications_keep_running(), writer.step("the switch"):
         follow(sections["2. Switch"])
     expect_program("zabkeeper")
-    with writer.step("the way back"):
+    with writer.step("a boot after the switch", keeps_session=False):
+        expect_boot(starts="zabkeeper", skips="zookeeper")
+    with applications_keep_running(), writer.step("the way back"):
         follow(sections["3. Go back, or stay"])
     expect_program("java")
+    with writer.step("a boot after the way back", keeps_session=False):
+        expect_boot(starts="zookeeper", skips="zabkeeper")
     override = "/etc/systemd/system/zabkeeper.service.d"
     follow([page.Command(0, f"rm -r {override} && systemctl daemon-reload")])
     # For the switch, systemd gave this unused directory to ZooKeeper's user.
     follow([page.Command(0, "chown zabkeeper: /var/lib/zabkeeper")])
-    with writer.step("the move to JSON", keeps_session=False):
+    with (
+        applications_keep_running(),
+        writer.step("the move to JSON", keeps_session=False),
+    ):
         follow(sections["Moving to other machines"])
     expect_program("zabkeeper")
     writer.stop()
