@@ -54,7 +54,6 @@ fn guide_shows_these_blocks() {
     let without_indentation = |code: &str| code.lines().map(str::trim).collect::<String>();
     let guide = include_str!("../../../../../docs/embedding.md");
     let (_, sections) = guide.split_once("\n## Calls\n").unwrap();
-    let (sections, _) = sections.split_once("\n## Changing the machine\n").unwrap();
     let blocks: Vec<&str> = sections.split("```rust\n").skip(1).collect();
     assert_eq!(blocks.len(), 2);
     for block in blocks {
