@@ -314,6 +314,10 @@ impl Context<'_> {
             return;
         }
         mutant!(WaitForOwnDisk => return);
+        // Beside a sole voter, as while an ensemble grows, this disk has the only other copy.
+        if self.state.ensemble.committed().quorum_size() == 1 {
+            return;
+        }
         // A due checkpoint waits until the journal has reached the state. Under steady writes, that
         // happens only if the state stands still.
         if self.state.is_serving && !self.state.is_checkpoint_due() {

@@ -214,6 +214,11 @@ impl Scenario {
         }
         self.await_writes(1)?;
         self.check_writes()?;
+        // A server applies a write before its own disk has it, and the split needs it on that disk.
+        let applied = self.world.machines[&intact].replica().unwrap().applied_revision();
+        while self.world.machines[&intact].disk.last().revision < applied {
+            self.world.tick()?;
+        }
         ids.iter().for_each(|id| self.world.stop(*id));
         for (id, snapshot) in snapshots {
             self.world.machine(id).disk = snapshot;
