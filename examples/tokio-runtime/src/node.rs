@@ -256,7 +256,7 @@ impl Node {
     }
 }
 
-/// The core's timers use monotonic time, which may begin anew at each start.
+/// The core's timers use monotonic time, which may begin at zero with each start.
 struct Clock {
     start: tokio::time::Instant,
 }
