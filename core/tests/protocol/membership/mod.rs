@@ -106,8 +106,7 @@ impl TestCluster {
         self.membership().voters().map(NodeId::get).collect()
     }
 
-    fn assert_commits_write(&mut self) {
-        let before = self.net.nodes[&self.leader()].status().committed;
+    fn submit_write(&mut self) {
         let write = Submission {
             ticket: RequestId::new(1),
             body: b"a".as_slice().into(),
@@ -115,6 +114,11 @@ impl TestCluster {
             grows: false,
         };
         self.net.handle_event(self.leader(), Event::Submit(vec![write]));
+    }
+
+    fn assert_commits_write(&mut self) {
+        let before = self.net.nodes[&self.leader()].status().committed;
+        self.submit_write();
         self.net.advance(MICROS_PER_SECOND);
         assert!(self.net.nodes[&self.leader()].status().committed > before, "it is committed");
     }
@@ -139,6 +143,29 @@ fn a_new_node_votes_once_it_has_the_log() {
     cluster.await_change();
     assert_eq!(cluster.voters(), [1, 2, 3, 4]);
     cluster.assert_commits_write();
+}
+
+#[test]
+fn a_learner_waits_for_its_own_disk_only_beside_a_sole_voter() {
+    for (voters, waits) in [(1, true), (2, false), (3, false)] {
+        let mut cluster = TestCluster::new(voters);
+        let learner = voters as u32 + 1;
+        cluster.begin_change(vec![add_step(learner, MemberKind::Learner)]);
+        cluster.net.advance(MICROS_PER_SECOND);
+        cluster.start_node(learner);
+        cluster.net.advance(2 * MICROS_PER_SECOND);
+
+        cluster.submit_write();
+        let written = cluster.net.nodes[&cluster.leader()].status().last;
+        let net = &mut cluster.net;
+        let until = net.now_micros + MICROS_PER_SECOND;
+        while net.nodes[&learner].status().committed < written {
+            net.packets
+                .retain(|_, packet| !matches!(packet, Packet::Persisted(id, _) if *id == learner));
+            assert!(net.step(until), "the learner gets no commit");
+        }
+        assert_eq!(net.nodes[&learner].applied().txid < written, waits, "{voters} voters");
+    }
 }
 
 #[test]
