@@ -24,7 +24,7 @@ cp contrib/debian/zabkeeper.json ."""
 MOVE_UNIT_TO_ETC = """unit=$(systemctl cat zookeeper)
 printf '%s\\n' "$unit" [Install] WantedBy=multi-user.target >/etc/systemd/system/zookeeper.service
 systemctl enable zookeeper"""
-# The dependencies that the guide says to remove, and how systemd lists them.
+# The dependencies that the guide says to change, and how systemd lists them.
 HARMFUL_DEPENDENCIES = {
     "Requires": "RequiredBy",
     "Requisite": "RequisiteOf",
@@ -43,6 +43,7 @@ done
 systemctl enable --now {APPLICATIONS}"""
 # What the guide's table tells the operator to do in an editor.
 EDIT_APPLICATIONS = f"""cd /etc/systemd/system
+sed -Ei 's/^(Requires|BindsTo|Upholds)=/Wants=/' {APPLICATIONS}
 sed -Ei '/^({"|".join(HARMFUL_DEPENDENCIES)})=/s/zookeeper.service//' {APPLICATIONS}
 sed -i '/^After=/s/$/ zabkeeper.service/' {APPLICATIONS}"""
 
@@ -95,6 +96,10 @@ def prepare_dependent_units(commands: list[page.Command]) -> None:
     for kind, name in HARMFUL_DEPENDENCIES.items():
         assert f"{name}=app-{kind}.service" in before, before
         assert f"{name}=" in after, after
+    # These applications must still start a disabled ZooKeeper at a boot before the switch.
+    wanted_by = SHELLS["zk1"].run("systemctl show zookeeper --value -p WantedBy")
+    for kind in ("Requires", "BindsTo", "Upholds"):
+        assert f"app-{kind}.service" in wanted_by.split(), wanted_by
 
 
 def expect_boot(starts: str, skips: str) -> None:
