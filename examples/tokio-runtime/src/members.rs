@@ -28,7 +28,8 @@ pub fn peer_address(address: SocketAddr) -> Result<SocketAddr> {
 fn member(address: SocketAddr) -> Result<Member> {
     let peer_address = peer_address(address)?.to_string();
     let mut member = Member::initial(&peer_address, &peer_address);
-    // With this name, a new node gets a snapshot instead of commands that an older version applied.
+    // With this name, a leader that has a checkpoint gives a new node a snapshot, instead of
+    // commands that an older version applied.
     member.addresses.set(Addresses::APPLICATION, Dictionary::NAME);
     Ok(member)
 }
