@@ -187,9 +187,10 @@ fn a_command_at_a_terminal_gets_each_signal_once() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let start_revision = set_three_keys(&dev, "jobs");
     // Each signal interrupts only one `wait`. This test sends three signals, so the command needs
-    // three `wait`s.
-    let command = "sleep 60 & trap 'echo INT' INT; trap 'kill $!; echo end; exit' TERM; \
-                   echo ready; wait; wait; wait";
+    // three `wait`s. `sleep` must inherit the ignored SIGINT, because Ctrl-C can arrive before the
+    // new process has run for the first time.
+    let command = "trap '' INT; sleep 60 & trap 'echo INT' INT; \
+                   trap 'kill $!; echo end; exit' TERM; echo ready; wait; wait; wait";
     let args = ["watch", "jobs", "--only", "--from", &start_revision, "--exec", command];
     let (mut pty_master, pty_slave) = open_pty();
     let mut watch = wrap_command(&["setsid", "--ctty"], &zabkeeper_command(&args));
