@@ -77,8 +77,8 @@ impl HostFilter {
         }
         Err(format!(
             "audit: refused a connection from {from} to the native port; if that is a node or an \
-             operator, add the address to RequestHosts. For a node, add the servers' network \
-             instead, since a replacement may connect from another address"
+             operator, add the address to RequestHosts. If only the servers use their network, add \
+             that network, which also admits their replacements"
         ))
     }
 

@@ -227,8 +227,8 @@ impl Policy {
                 "this request needs a token. For a backup, `top` or `undelete` on the node's \
                  machine, run the command as the node's user with --config, which finds the file \
                  undelete-token in the data directory. That token works only over loopback, so \
-                 AdminAddr must have a host such as 127.0.0.1 or 0.0.0.0. Otherwise, set \
-                 AdminTokenFile in the configuration of this node",
+                 AdminAddr must have a host such as 127.0.0.1. Otherwise, set AdminTokenFile in \
+                 the configuration of this node",
             ),
         }
     }
