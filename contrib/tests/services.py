@@ -145,6 +145,10 @@ def systemd() -> None:
     with applications_keep_running(), writer.step("the switch"):
         follow(sections["2. Switch"])
     expect_program("zabkeeper")
+    # The guide warns that this command succeeds, but starts nothing.
+    for shell in SHELLS.values():
+        shell.run("systemctl start zookeeper")
+        assert shell.run("systemctl is-active zookeeper || true").strip() != "active"
     with writer.step("a boot after the switch", keeps_session=False):
         expect_boot(starts="zabkeeper", skips="zookeeper")
     with applications_keep_running(), writer.step("the way back"):
