@@ -148,7 +148,8 @@ def systemd() -> None:
     # The guide warns that this command succeeds, but starts nothing.
     for shell in SHELLS.values():
         shell.run("systemctl start zookeeper")
-        assert shell.run("systemctl is-active zookeeper || true").strip() != "active"
+        result = shell.run("systemctl show zookeeper --value -p ConditionResult")
+        assert result.strip() == "no", f"{shell.machine} has started ZooKeeper"
     with writer.step("a boot after the switch", keeps_session=False):
         expect_boot(starts="zabkeeper", skips="zookeeper")
     with applications_keep_running(), writer.step("the way back"):
