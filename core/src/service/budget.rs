@@ -72,42 +72,27 @@ impl MemoryBudget {
     /// Updates the totals after the memory usage of a connection has changed from `old` to
     /// `new`.
     pub(super) fn replace_charge(&mut self, old: ResourceCharge, new: ResourceCharge) {
-        // Each total contains the old charge, so nothing wraps. This runs twice for each request,
-        // so a release build omits the checks for that.
-        let replace = |total: &mut usize, old: usize, new: usize| {
-            debug_assert!(*total >= old);
-            *total = total.wrapping_sub(old).wrapping_add(new);
-        };
         let total = &mut self.total;
-        replace(&mut total.used_bytes, old.used_bytes, new.used_bytes);
-        replace(&mut total.reserved_bytes, old.reserved_bytes, new.reserved_bytes);
-        replace(&mut total.unsent_bytes, old.unsent_bytes, new.unsent_bytes);
-        replace(&mut total.watch_bytes, old.watch_bytes, new.watch_bytes);
-        replace(
-            &mut total.unencoded_reply_bytes,
-            old.unencoded_reply_bytes,
-            new.unencoded_reply_bytes,
-        );
-        replace(&mut total.txn_steps, old.txn_steps, new.txn_steps);
-        replace(
-            &mut total.costly_write_key_count,
-            old.costly_write_key_count,
-            new.costly_write_key_count,
-        );
-        replace(&mut total.bulk_write_bytes, old.bulk_write_bytes, new.bulk_write_bytes);
-        replace(&mut total.list_count, old.list_count, new.list_count);
-        replace(&mut total.list_growth_bytes, old.list_growth_bytes, new.list_growth_bytes);
-        replace(
-            &mut total.pipelined_list_bytes,
-            old.pipelined_list_bytes,
-            new.pipelined_list_bytes,
-        );
-        replace(
-            &mut total.expected_reply_bytes,
-            old.expected_reply_bytes,
-            new.expected_reply_bytes,
-        );
-        replace(&mut total.known_reply_bytes, old.known_reply_bytes, new.known_reply_bytes);
+        total.used_bytes = total.used_bytes - old.used_bytes + new.used_bytes;
+        total.reserved_bytes = total.reserved_bytes - old.reserved_bytes + new.reserved_bytes;
+        total.unsent_bytes = total.unsent_bytes - old.unsent_bytes + new.unsent_bytes;
+        total.watch_bytes = total.watch_bytes - old.watch_bytes + new.watch_bytes;
+        total.unencoded_reply_bytes =
+            total.unencoded_reply_bytes - old.unencoded_reply_bytes + new.unencoded_reply_bytes;
+        total.txn_steps = total.txn_steps - old.txn_steps + new.txn_steps;
+        total.costly_write_key_count =
+            total.costly_write_key_count - old.costly_write_key_count + new.costly_write_key_count;
+        total.bulk_write_bytes =
+            total.bulk_write_bytes - old.bulk_write_bytes + new.bulk_write_bytes;
+        total.list_count = total.list_count - old.list_count + new.list_count;
+        total.list_growth_bytes =
+            total.list_growth_bytes - old.list_growth_bytes + new.list_growth_bytes;
+        total.pipelined_list_bytes =
+            total.pipelined_list_bytes - old.pipelined_list_bytes + new.pipelined_list_bytes;
+        total.expected_reply_bytes =
+            total.expected_reply_bytes - old.expected_reply_bytes + new.expected_reply_bytes;
+        total.known_reply_bytes =
+            total.known_reply_bytes - old.known_reply_bytes + new.known_reply_bytes;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small
