@@ -33,7 +33,7 @@ impl Point {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct LogInfo {
     pub(super) path: PathBuf,
     pub(super) base: Option<PathBuf>,
@@ -49,6 +49,16 @@ pub struct RecordedRange {
     pub start: EntryMeta,
     /// The last state, and the time until which it is known to have lasted.
     pub end: EntryMeta,
+}
+
+impl RecordedRange {
+    /// The part from the next base on, if a replay of this range has failed because of damage.
+    pub fn after_damage(&self, error: &HistoryError) -> Option<Self> {
+        let HistoryError::Damaged { revision, .. } = error else { return None };
+        let has_later_base = |log: &LogInfo| log.base.is_some() && log.start.revision() > *revision;
+        let logs = &self.logs[self.logs.iter().position(has_later_base)?..];
+        Some(Self { logs: logs.to_vec(), start: logs[0].start.position.meta(), end: self.end })
+    }
 }
 
 /// The contents of a history directory.

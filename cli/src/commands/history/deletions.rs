@@ -6,7 +6,7 @@ use super::point::{earlier_by, format_time, now};
 use super::progress::monitor_replay;
 use super::source::open_history;
 use crate::exit::Failure;
-use crate::output::pluralize;
+use crate::output::{pluralize, print_stderr};
 use std::collections::HashSet;
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{EntryMeta, Revision, SessionId};
 use zabkeeper_core::zab::{Entry, EntryBody};
 use zabkeeper_runtime_mio::backup::{get_key, keys_below};
-use zabkeeper_runtime_mio::recorder::{Point, RecordedRange, Replay};
+use zabkeeper_runtime_mio::recorder::{HistoryError, Point, RecordedRange, Replay};
 
 /// The longest pause within a run, if one session deletes before and after it.
 const MAX_PAUSE_OF_SESSION_MILLIS: u64 = 60_000;
@@ -119,7 +119,12 @@ pub(crate) fn find_run(
         let mut seconds = FIRST_SEARCH_SECONDS;
         loop {
             let since = earlier(point.unwrap_or(Point::Time(range.end.time)), seconds);
-            let (run, is_certain) = scan(range, subtree, since, point)?;
+            let (run, is_certain) = match scan(range, subtree, since, point) {
+                Ok(result) => result,
+                Err(error) => {
+                    return Ok(Some(find_run_after_damage(range, error, subtree, point)?));
+                }
+            };
             let is_whole_range = !since.is_after(range.start);
             match run {
                 Some(_) if is_certain || is_whole_range => return Ok(run),
@@ -130,6 +135,29 @@ pub(crate) fn find_run(
         }
     }
     Ok(None)
+}
+
+/// Fails with `error` unless a later pair has a run, because the damage may hide the latest one.
+fn find_run_after_damage(
+    range: &RecordedRange,
+    error: HistoryError,
+    subtree: &Path,
+    point: Option<Point>,
+) -> Result<DeletionRun, HistoryError> {
+    let is_wanted = |rest: &RecordedRange| point.is_none_or(|point| !point.is_before(rest.start));
+    let Some(rest) = range.after_damage(&error).filter(is_wanted) else { return Err(error) };
+    match scan(&rest, subtree, Point::Revision(rest.start.revision), point) {
+        Ok((Some(run), is_certain)) => {
+            if !is_certain {
+                print_stderr(format_args!(
+                    "zabkeeper: the deletion may have begun earlier, in a damaged file: {error}"
+                ));
+            }
+            Ok(run)
+        }
+        Ok((None, _)) => Err(error),
+        Err(error) => find_run_after_damage(&rest, error, subtree, point),
+    }
 }
 
 fn earlier(point: Point, seconds: u64) -> Point {
@@ -147,7 +175,7 @@ fn scan(
     subtree: &Path,
     since: Point,
     point: Option<Point>,
-) -> Result<(Option<DeletionRun>, bool), Failure> {
+) -> Result<(Option<DeletionRun>, bool), HistoryError> {
     let mut progress = monitor_replay();
     let mut replay = Replay::start(range, since, &mut progress)?;
     let keys =
@@ -187,7 +215,7 @@ fn apply(
     at: Moment,
     subtree: &Path,
     ephemeral: &mut HashSet<Path>,
-) -> Result<Option<Step>, Failure> {
+) -> Result<Option<Step>, HistoryError> {
     replay.apply(entry)?;
     let effects: Vec<_> =
         replay.drain_effects().filter(|it| it.path().starts_with(subtree)).collect();

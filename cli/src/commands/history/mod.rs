@@ -23,7 +23,7 @@ use std::time::Duration;
 use zabkeeper_core::api::Path;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::backup::get_key;
-use zabkeeper_runtime_mio::recorder::{Point, RecordedRange, Replay};
+use zabkeeper_runtime_mio::recorder::{HistoryError, Point, RecordedRange, Replay};
 
 const DEFAULT_PERIOD: Duration = Duration::from_secs(3600);
 
@@ -147,31 +147,65 @@ impl Selection {
         Ok(Self { subtree, since, until, with_values: args.values })
     }
 
-    /// Returns true if the key existed at the beginning of one of the replays.
+    /// Returns true if the key existed at the beginning of one of the replays. Damage is reported
+    /// last, so that it does not hide the changes in later files.
     fn print_changes(
         &self,
         ranges: &[&RecordedRange],
         printer: &mut ChangePrinter,
     ) -> Result<bool, Failure> {
-        let mut progress = progress::monitor_replay();
         let mut has_existed = false;
+        let mut first_damage = None;
         for range in ranges {
-            let changed = self.with_values.then(|| self.changed_keys(range)).transpose()?;
-            let mut replay = Replay::start(range, just_before(self.since), &mut progress)?;
-            has_existed |= get_key(replay.store(), &self.subtree).is_some();
-            let mut tracker = ChangeTracker::new(&self.subtree, replay.store(), changed)?;
-            while let Some(entry) = replay.next_entry(self.until)? {
-                if let Some((author, changes)) = tracker.apply(&mut replay, &entry)? {
-                    changes.iter().try_for_each(|change| printer.print(&entry, &author, change))?;
+            let mut rest = None;
+            while let range = rest.as_ref().unwrap_or(*range)
+                && let Some(error) = self.print_range(range, printer, &mut has_existed)?
+            {
+                if !matches!(error, HistoryError::Damaged { .. }) {
+                    return Err(error.into());
+                }
+                rest = range.after_damage(&error).filter(|rest| !self.until.is_before(rest.start));
+                first_damage.get_or_insert(error);
+                if rest.is_none() {
+                    break;
                 }
             }
         }
-        Ok(has_existed)
+        first_damage.map_or(Ok(has_existed), |damage| Err(damage.into()))
+    }
+
+    /// Returns the reason if the files cannot be read up to the end of the range.
+    fn print_range(
+        &self,
+        range: &RecordedRange,
+        printer: &mut ChangePrinter,
+        has_existed: &mut bool,
+    ) -> Result<Option<HistoryError>, Failure> {
+        let changed = match self.with_values.then(|| self.changed_keys(range)).transpose() {
+            Ok(changed) => changed,
+            Err(error) => return Ok(Some(error)),
+        };
+        let mut progress = progress::monitor_replay();
+        let mut replay = match Replay::start(range, just_before(self.since), &mut progress) {
+            Ok(replay) => replay,
+            Err(error) => return Ok(Some(error)),
+        };
+        *has_existed |= get_key(replay.store(), &self.subtree).is_some();
+        let mut tracker = ChangeTracker::new(&self.subtree, replay.store(), changed)?;
+        loop {
+            let entry = match replay.next_entry(self.until) {
+                Ok(Some(entry)) => entry,
+                end => return Ok(end.err()),
+            };
+            if let Some((author, changes)) = tracker.apply(&mut replay, &entry)? {
+                changes.iter().try_for_each(|change| printer.print(&entry, &author, change))?;
+            }
+        }
     }
 
     /// The existing keys that change or disappear. A replay of its own finds them, because a copy of
     /// all old values could need more memory than the state.
-    fn changed_keys(&self, range: &RecordedRange) -> Result<HashSet<Path>, Failure> {
+    fn changed_keys(&self, range: &RecordedRange) -> Result<HashSet<Path>, HistoryError> {
         let mut progress = progress::monitor_replay();
         let mut replay = Replay::start(range, just_before(self.since), &mut progress)?;
         let mut keys = HashSet::new();
