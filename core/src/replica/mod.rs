@@ -308,6 +308,12 @@ impl<A: Application> Replica<A> {
         self.node.extend_checkpoint_interval(max_bytes);
     }
 
+    /// Reports that the disk has finished a part of the journal's work, so that it does not count
+    /// as hung. A runtime needs this only if one [`Event::Persisted`] can take several flushes.
+    pub fn on_journal_progress(&mut self, now: Instant) {
+        self.node.on_journal_progress(now);
+    }
+
     /// The time at which the replica needs the next [`Event::Tick`].
     ///
     /// The tick is due immediately if the last step has left work: parts of a checkpoint, reads, or

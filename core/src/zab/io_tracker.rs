@@ -81,10 +81,14 @@ impl IoTracker {
         );
         if upto > self.last_durable {
             self.last_durable = upto;
-            self.last_write_done_at = self.last_write_done_at.max(now);
-            self.last_io_done_at = self.last_io_done_at.max(now);
+            self.on_write_progress(now);
         }
         while self.writes_in_flight.pop_front_if(|(id, _)| *id <= upto).is_some() {}
+    }
+
+    pub(crate) fn on_write_progress(&mut self, now: Instant) {
+        self.last_write_done_at = self.last_write_done_at.max(now);
+        self.last_io_done_at = self.last_io_done_at.max(now);
     }
 
     /// Removes and returns the next task whose write is durable.
@@ -215,6 +219,17 @@ mod tests {
         tracker.start_read(at(60));
         tracker.complete_writes(write, at(90));
         assert_eq!(tracker.stalled_since(), Some(at(90)));
+    }
+
+    #[test]
+    fn progress_postpones_a_stall_but_completes_no_write() {
+        let at = Instant::from_micros;
+        let mut tracker = IoTracker::default();
+        tracker.start_write(at(1));
+        tracker.schedule_after_flush(AfterFlush::EpochPromised);
+        tracker.on_write_progress(at(50));
+        assert_eq!(tracker.stalled_since(), Some(at(50)));
+        assert_eq!(tracker.pop_ready_task(), None);
     }
 
     #[test]

@@ -263,6 +263,10 @@ impl Node {
         self.state.checkpointer.on_store_progress(0, now);
     }
 
+    pub(crate) fn on_journal_progress(&mut self, now: Instant) {
+        self.state.io.on_write_progress(now);
+    }
+
     /// Records the size of the application's state, in bytes.
     pub fn set_state_bytes(&mut self, bytes: usize) {
         self.state.state_bytes = Some(bytes);
