@@ -29,12 +29,21 @@ pub(super) fn block_checksum(kind: u8, length: [u8; 4], offset: u64, content: &[
     crc32c::crc32c_append(crc32c::crc32c(&prefix), content)
 }
 
-/// Appends the block at `offset` of a file to `out`, and advances `offset`.
-pub(crate) fn encode_block(kind: u8, content: &[u8], offset: &mut u64, out: &mut Vec<u8>) {
+/// Appends the block at `offset` of a file to `out`, and advances `offset`. `encode_content` appends
+/// the content, which saves a copy.
+pub(crate) fn encode_block(
+    kind: u8,
+    offset: &mut u64,
+    out: &mut Vec<u8>,
+    encode_content: impl FnOnce(&mut Vec<u8>),
+) {
+    let start = out.len();
+    out.resize(start + BLOCK_HEADER_BYTES, 0);
+    encode_content(out);
+    let (header, content) = out[start..].split_at_mut(BLOCK_HEADER_BYTES);
     let length = (content.len() as u32).to_le_bytes();
-    out.push(kind);
-    out.extend(length);
-    out.extend(block_checksum(kind, length, *offset, content).to_le_bytes());
-    out.extend_from_slice(content);
+    header[0] = kind;
+    header[1..5].copy_from_slice(&length);
+    header[5..].copy_from_slice(&block_checksum(kind, length, *offset, content).to_le_bytes());
     *offset += (BLOCK_HEADER_BYTES + content.len()) as u64;
 }

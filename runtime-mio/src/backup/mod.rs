@@ -37,7 +37,7 @@ pub use keys::StoredKeys;
 #[doc(hidden)]
 pub use keys::{get_key, keys_below};
 pub use reader::BackupReader;
-pub(crate) use reader::try_read_block;
+pub(crate) use reader::{ends_with_trailer, try_read_block};
 pub use recover::{EnsembleRecovery, RecoveryError};
 pub(crate) use replay::apply_entry;
 pub(crate) use restore::{finish_tree, load_part};

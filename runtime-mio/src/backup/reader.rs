@@ -6,7 +6,9 @@ use super::format::{
     TRAILER_BLOCK, block_checksum,
 };
 use super::header::BackupHeader;
-use std::io::{ErrorKind, Read};
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::FileExt;
 use zabkeeper_core::types::Payload;
 use zabkeeper_core::zab::SnapshotItem;
 
@@ -126,6 +128,24 @@ impl<R: Read> BackupReader<R> {
         self.decoded_bytes = self.block.len() - rest.len();
         items
     }
+}
+
+/// Tells a complete backup from a truncated one, without reading its elements.
+pub(crate) fn ends_with_trailer(file: &File) -> io::Result<bool> {
+    const MAX_TRAILER_BYTES: usize = 64;
+    let end = file.metadata()?.len();
+    let Some(start) = end.checked_sub(MAX_TRAILER_BYTES as u64) else { return Ok(false) };
+    let mut tail = [0; MAX_TRAILER_BYTES];
+    file.read_exact_at(&mut tail, start)?;
+    for index in 0..tail.len() - BLOCK_HEADER_BYTES {
+        let length = (tail.len() - index - BLOCK_HEADER_BYTES) as u8;
+        if tail[index..].starts_with(&[TRAILER_BLOCK, length, 0, 0, 0])
+            && read_block(&mut &tail[index..], &mut (start + index as u64)).is_ok()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The error for a file that begins with `prefix` instead of [`FILE_MAGIC`].

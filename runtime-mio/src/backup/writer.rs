@@ -59,15 +59,15 @@ impl BackupWriter {
     /// block of the file.
     pub fn encode_elements(&mut self, items: &[SnapshotItem]) -> Vec<u8> {
         let mut out = Vec::new();
-        let mut content = Vec::new();
-        for item in items {
-            for part in [&item.key, &item.value] {
-                content.extend((part.len() as u32).to_le_bytes());
-                content.extend_from_slice(part);
+        encode_block(ELEMENTS_BLOCK, &mut self.offset, &mut out, |content| {
+            for item in items {
+                for part in [&item.key, &item.value] {
+                    content.extend((part.len() as u32).to_le_bytes());
+                    content.extend_from_slice(part);
+                }
             }
-        }
+        });
         self.element_count += items.len() as u64;
-        self.encode_block(ELEMENTS_BLOCK, &content, &mut out);
         out
     }
 
@@ -84,7 +84,7 @@ impl BackupWriter {
     }
 
     fn encode_block(&mut self, kind: u8, content: &[u8], out: &mut Vec<u8>) {
-        encode_block(kind, content, &mut self.offset, out);
+        encode_block(kind, &mut self.offset, out, |out| out.extend_from_slice(content));
     }
 }
 

@@ -82,6 +82,11 @@ impl DiskQueue {
         self.storage.submit_barrier();
     }
 
+    /// See [`StorageHandle::take_journal_progress`].
+    pub(super) fn take_journal_progress(&self) -> bool {
+        self.storage.take_journal_progress()
+    }
+
     pub(super) fn slow_flush_millis(&self) -> u64 {
         self.storage.slow_flush_millis()
     }

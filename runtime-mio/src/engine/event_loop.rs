@@ -499,6 +499,9 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
 
     fn process_completions(&mut self) {
         self.cx.diagnostics.slow_flush_millis = self.disk.slow_flush_millis();
+        if self.disk.take_journal_progress() {
+            self.cx.replica.on_journal_progress(self.cx.now.at);
+        }
         for completion in self.disk.take_completions(&self.cx) {
             match completion {
                 Ok(event) => self.handle_event(event),

@@ -135,7 +135,8 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
     let handshakes = start_tls(&handle, &tls, has_plain_zookeeper_port)?;
     let free_space = store.space_monitor.latest_free_space();
-    let journal = LogReader::new(store.journal.fs.clone(), store.journal.segment_map.clone());
+    let journal = LogReader::new(store.journal.fs.clone(), store.journal.segment_map.clone())
+        .with_cache(store.journal.record_cache.clone());
     let incarnation = replica.node().status().incarnation;
     let jobs = F::RUNS_USER_CODE.then(|| JobThread::spawn(notify.clone())).transpose();
     let jobs = jobs.map_err(StartError::spawn_failed)?;

@@ -2,7 +2,7 @@
 
 use super::directory::{Directory, PAIR_DIVISOR};
 use super::error::RecordError;
-use super::files::{UNFINISHED_BASE, base_path};
+use super::files::{UNFINISHED_BASE, base_path, unless_missing};
 use crate::backup::{BackupHeader, BackupWriter};
 use crate::server::state_copy::StateCopy;
 use crate::storage::{private_open_options, sync_dir};
@@ -27,7 +27,10 @@ impl BaseWriter {
     ) -> Result<Self, RecordError> {
         let header = BackupHeader::for_running_node(&copy, status);
         let path = dir.path.join(UNFINISHED_BASE);
-        let file = private_open_options().write(true).create_new(true).open(path)?;
+        unless_missing(fs::remove_file(&path))?;
+        // If another program truncates the file, appending leaves the trailer at a wrong offset,
+        // where it is noticed.
+        let file = private_open_options().append(true).create_new(true).open(path)?;
         let mut base = Self { copy, encoder: BackupWriter::default(), file, bytes: 0 };
         let block = base.encoder.encode_header(&header);
         base.write(dir, &block)?;
@@ -55,7 +58,9 @@ impl BaseWriter {
         }
         self.flush()?;
         let target = base_path(&dir.path, self.copy.position().revision.get());
-        fs::rename(dir.path.join(UNFINISHED_BASE), target)?;
+        let unfinished = dir.path.join(UNFINISHED_BASE);
+        unless_missing(fs::rename(&unfinished, target))?
+            .ok_or(RecordError::FileChanged(unfinished))?;
         sync_dir(&dir.path)?;
         Ok(dir.scan()?)
     }

@@ -1,5 +1,5 @@
-//! Decides how far large values may extend the interval between checkpoints, so that a value which
-//! is soon replaced is not written again.
+//! Decides how far large values may extend the interval between checkpoints. The history writes
+//! each value a second time, and rarer checkpoints make up for that.
 
 /// A restart must read and apply this much more of the log. A disk with 125 MB/s reads it within a
 /// second.
@@ -7,9 +7,8 @@ const MAX_EXTRA_BYTES: u64 = 112 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) struct Headroom {
-    /// The space that only the history takes on the journal's file system. The free space does not
-    /// show a quota. If the node hits one, deleting the history must free all that the longer journal
-    /// has taken.
+    /// The size of the history on the journal's file system. The free space does not show a quota.
+    /// If the node hits one, deleting the history must free all that the longer journal has taken.
     pub(super) history_bytes: u64,
     /// The free disk space that nothing else needs.
     pub(super) disk_bytes: u64,

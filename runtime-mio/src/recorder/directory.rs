@@ -7,15 +7,12 @@ use crate::storage::{create_private_dir, query_free_space, sync_dir};
 use std::collections::VecDeque;
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Subdirectories with this prefix have the history of an earlier ensemble, until it expires.
 const EARLIER_PREFIX: &str = "earlier-";
 const OWNER_FILE_BYTES: u64 = 4 << 10;
-/// A segment counts with its full size from the start, which is too coarse for a smaller history.
-const MIN_BYTES_FOR_LINKS: u64 = 200 << 20;
 
 /// A base may have this fraction of the size, and a log this fraction of the size and of the age.
 pub(super) const PAIR_DIVISOR: u32 = 4;
@@ -33,8 +30,6 @@ pub(super) struct Directory {
     pub(super) retention: Retention,
     /// The pair that is being written, which is never deleted to make room.
     pub(super) current_revision: Option<u64>,
-    /// True if the journal is on another mount, or the file system has no hard links.
-    pub(super) has_link_failed: bool,
     /// As of the last scan, in the order in which they are deleted.
     pairs: VecDeque<Pair>,
     used_bytes: u64,
@@ -59,7 +54,6 @@ impl Directory {
             path: path.to_owned(),
             retention,
             current_revision: None,
-            has_link_failed: false,
             pairs: VecDeque::new(),
             used_bytes: 0,
             allowed_bytes: 0,
@@ -70,16 +64,6 @@ impl Directory {
 
     pub(super) const fn used_bytes(&self) -> u64 {
         self.used_bytes
-    }
-
-    /// The space that deleting the history would free. The journal may still have some segments.
-    pub(super) fn exclusive_bytes(&self) -> u64 {
-        let shared = self.pairs.iter().flat_map(Pair::segments).filter(|file| file.nlink() > 1);
-        self.used_bytes - shared.map(fs::Metadata::len).sum::<u64>()
-    }
-
-    pub(super) const fn can_link_segments(&self) -> bool {
-        !self.has_link_failed && self.allowed_bytes >= MIN_BYTES_FOR_LINKS
     }
 
     pub(super) const fn allowed_bytes(&self) -> u64 {
@@ -181,13 +165,14 @@ impl Directory {
         Ok(true)
     }
 
-    /// Moves all pairs into a subdirectory, and returns it. They are not deleted, because whoever
-    /// has restored the wrong backup needs them most.
-    pub(super) fn set_aside(&mut self) -> io::Result<PathBuf> {
+    /// Moves all pairs except those of `kept_revisions` into a subdirectory, and returns it. They are
+    /// not deleted, because whoever has restored the wrong backup needs them most.
+    pub(super) fn set_aside(&mut self, kept_revisions: &[u64]) -> io::Result<PathBuf> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         let target = self.path.join(format!("{EARLIER_PREFIX}{}", now.as_millis()));
         create_private_dir(&target)?;
-        for file in self.own_pairs().flat_map(Pair::paths) {
+        let moved = self.own_pairs().filter(|pair| !kept_revisions.contains(&pair.revision));
+        for file in moved.flat_map(Pair::paths) {
             fs::rename(&file, target.join(file.file_name().unwrap_or_default()))?;
         }
         sync_dir(&target)?;

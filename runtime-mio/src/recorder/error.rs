@@ -63,6 +63,8 @@ pub(super) enum RecordError {
         min_history_bytes: u64,
     },
     BaseInterrupted,
+    /// Another program has deleted, changed or added this file.
+    FileChanged(PathBuf),
     NodeStopped,
 }
 
@@ -92,6 +94,9 @@ impl fmt::Display for RecordError {
                 "the data is too large; raise History.Bytes to more than {min_history_bytes}"
             ),
             Self::BaseInterrupted => write!(f, "the copy of the node's state was interrupted"),
+            Self::FileChanged(file) => {
+                write!(f, "another program has deleted or written {}", file.display())
+            }
             Self::NodeStopped => write!(f, "the node does not run any more"),
         }
     }

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 const BASE_EXTENSION: &str = "zkb";
 const LOG_EXTENSION: &str = "zkl";
-/// A directory with this prefix has the journal's segments to which one log refers. Releases up to
-/// 0.7.0 take them for the logs of an earlier ensemble, so they count and delete them after a
-/// rollback, but never read them.
+/// A directory with this prefix has the journal's segments to which a log of release 0.8.0 refers.
 const SEGMENTS_PREFIX: &str = "earlier-journal-";
 /// A base has this name until it is complete.
 pub(super) const UNFINISHED_BASE: &str = "base.unfinished";
@@ -62,7 +60,7 @@ impl Pair {
         Self { dir: dir.to_owned(), revision, base: None, log: None, segments: None }
     }
 
-    pub(super) fn segments(&self) -> impl Iterator<Item = &Metadata> {
+    fn segments(&self) -> impl Iterator<Item = &Metadata> {
         self.segments.iter().flat_map(BTreeMap::values)
     }
 

@@ -2,9 +2,9 @@
 
 use super::error::RecordError;
 use crate::storage::fs::JournalFs;
-use crate::storage::{LogReadRequest, LogReadResult, LogReader};
+use crate::storage::{LogReadRequest, LogReader};
 use zabkeeper_core::types::Txid;
-use zabkeeper_core::zab::Position;
+use zabkeeper_core::zab::{Entry, Position};
 
 /// Reads at least one entry after `after`. The node must have applied and flushed `upto`.
 pub(super) fn read_committed(
@@ -12,7 +12,7 @@ pub(super) fn read_committed(
     after: Position,
     upto: Txid,
     max_bytes: usize,
-) -> Result<LogReadResult, RecordError> {
+) -> Result<Vec<Entry>, RecordError> {
     let gap = RecordError::Gap(after.revision.get());
     // Entries of an earlier epoch may never have been committed. The reader knows of the truncation
     // or snapshot that removes them only once the journal has reached `upto`.
@@ -23,5 +23,5 @@ pub(super) fn read_committed(
         }
     }
     let read = journal.read(LogReadRequest { after: after.txid, upto, max_bytes });
-    if read.from == Some(after) && !read.entries.is_empty() { Ok(read) } else { Err(gap) }
+    if read.from == Some(after) && !read.entries.is_empty() { Ok(read.entries) } else { Err(gap) }
 }

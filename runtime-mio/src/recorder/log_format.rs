@@ -21,8 +21,8 @@ const LOG_MAGIC: &[u8] = b"zabkeeper history 1\n";
 const ENSEMBLE_BLOCK: u8 = 1;
 const ENTRIES_BLOCK: u8 = 2;
 const MARK_BLOCK: u8 = 3;
+/// Only release 0.8.0 writes this kind, and kind 5 in its [fences](LogDecoder::is_fence).
 const REFERENCE_BLOCK: u8 = 4;
-pub(super) const FENCE_BLOCK: u8 = 5;
 
 /// The size is fixed, so that the end of a log is known without reading all of it.
 const MARK_BLOCK_BYTES: usize = BLOCK_HEADER_BYTES + 8 * 8;
@@ -86,38 +86,34 @@ impl LogEncoder {
 
     /// Encodes entries, and the mark at their end.
     pub fn encode_batch(&mut self, entries: Vec<Entry>, end: &Mark) -> Vec<u8> {
-        let mut out = Vec::new();
+        let entry_bytes: usize = entries.iter().map(Entry::size).sum();
+        let mut out = Vec::with_capacity(BLOCK_HEADER_BYTES + entry_bytes + MARK_BLOCK_BYTES);
         if !entries.is_empty() {
-            let mut content = Vec::new();
-            record::encode(&Record::append(entries), &mut content);
-            self.encode_block(ENTRIES_BLOCK, &content, &mut out);
+            let record = Record::append(entries);
+            encode_block(ENTRIES_BLOCK, &mut self.offset, &mut out, |out| {
+                record::encode(&record, out)
+            });
         }
-        self.encode_block(MARK_BLOCK, &end.encode(), &mut out);
-        out
-    }
-
-    /// The entries must all have the epoch of `end`, which tells them from truncated ones.
-    pub(super) fn encode_reference(&mut self, reference: &SegmentReference, end: &Mark) -> Vec<u8> {
-        let mut out = Vec::new();
-        self.encode_block(REFERENCE_BLOCK, &reference.encode(), &mut out);
         self.encode_block(MARK_BLOCK, &end.encode(), &mut out);
         out
     }
 
     /// Appends any block to `out`.
     pub fn encode_block(&mut self, kind: u8, content: &[u8], out: &mut Vec<u8>) {
-        encode_block(kind, content, &mut self.offset, out);
+        encode_block(kind, &mut self.offset, out, |out| out.extend_from_slice(content));
     }
 }
 
 /// Reads a log, which the recorder may still append to.
 pub(super) struct LogDecoder {
     path: PathBuf,
-    /// The revision in the file's name.
-    pub(super) revision: u64,
+    /// The mark of the base.
+    pub(super) start: Mark,
     input: BufReader<File>,
     offset: u64,
     pub(super) segments: SegmentReader,
+    /// True once a reference has been read.
+    pub(super) has_references: bool,
     pub(super) ensemble: String,
     /// The end of the last complete batch, and its offset.
     pub(super) mark: Mark,
@@ -149,14 +145,21 @@ impl LogDecoder {
         let segments = SegmentReader::new(segments_dir(path.parent().unwrap_or(path), revision));
         Ok(Some(Self {
             path: path.to_owned(),
-            revision,
+            start: mark,
             input,
             offset,
             segments,
+            has_references: false,
             ensemble,
             mark,
             mark_offset: offset,
         }))
+    }
+
+    /// Release 0.8.0 puts a *fence*, a log without entries, after each log with references, so that
+    /// older releases do not resume that one.
+    pub(super) fn is_fence(&self) -> bool {
+        self.start.position.txid == Txid::ZERO && self.start.digest.is_none()
     }
 
     /// The mark in the last bytes of the file, unless the last write is incomplete. In a copy from a
@@ -263,6 +266,7 @@ impl LogDecoder {
                     let reference = SegmentReference::decode(&content);
                     let reference =
                         reference.ok_or_else(|| self.damaged("a reference is invalid"))?;
+                    self.has_references = true;
                     entries = Some(BatchContent::Reference(reference));
                 }
                 Some((kind, content)) => {

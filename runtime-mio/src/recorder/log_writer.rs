@@ -2,24 +2,27 @@
 
 use super::directory::Directory;
 use super::error::RecordError;
-use super::fence::Fence;
-use super::files::{log_path, segments_dir, unless_missing};
+use super::files::{log_path, unless_missing};
+use super::integrity::check_log;
 use super::log_format::{LogDecoder, LogEncoder, Mark};
-use super::segment_linker::SegmentLinker;
-use crate::storage::fs::DirFs;
-use crate::storage::{LogReadResult, LogReader, private_open_options, sync_dir};
+use crate::storage::{private_open_options, sync_dir};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use zabkeeper_core::zab::Entry;
+
+/// A larger flush would hold up those of the journal, and the journal's cache would overflow meanwhile.
+const MAX_UNFLUSHED_BYTES: usize = 2 << 20;
 
 pub(super) struct LogWriter {
+    path: PathBuf,
     file: File,
     encoder: LogEncoder,
-    segments: SegmentLinker,
-    /// Present until the first reference is written.
-    fence: Option<Fence>,
+    start: Mark,
     end: Mark,
-    has_unflushed_entries: bool,
+    /// The marks of an idle node do not count, because they are not worth a flush.
+    unflushed_bytes: usize,
 }
 
 impl LogWriter {
@@ -35,26 +38,27 @@ impl LogWriter {
         dir.reserve(start.len())?;
         let path = log_path(&dir.path, base.revision());
         unless_missing(fs::remove_file(&path))?;
-        let mut file = private_open_options().write(true).create_new(true).open(path)?;
+        let mut file = private_open_options().append(true).create_new(true).open(&path)?;
         file.write_all(&start)?;
         file.sync_data()?;
         sync_dir(&dir.path)?;
-        let segments =
-            SegmentLinker::open(segments_dir(&dir.path, base.revision()), base.position)?;
-        let fence = Some(Fence::new(ensemble, base.revision()));
-        Ok(Self { file, encoder, segments, fence, end: base, has_unflushed_entries: false })
+        Ok(Self { path, file, encoder, start: base, end: base, unflushed_bytes: 0 })
     }
 
     /// Continues after what `log` has read, and cuts off the rest.
     pub(super) fn resume(log: &LogDecoder) -> io::Result<Self> {
-        let file = File::options().append(true).custom_flags(libc::O_NOFOLLOW).open(log.path())?;
+        let path = log.path().to_owned();
+        let file = File::options().append(true).custom_flags(libc::O_NOFOLLOW).open(&path)?;
         if file.metadata()?.len() != log.mark_offset {
             file.set_len(log.mark_offset)?;
         }
+        file.sync_data()?;
         let encoder = LogEncoder { offset: log.mark_offset };
-        let segments = SegmentLinker::open(log.segments.dir.clone(), log.mark.position)?;
-        let fence = Some(Fence::new(&log.ensemble, log.revision));
-        Ok(Self { file, encoder, segments, fence, end: log.mark, has_unflushed_entries: true })
+        Ok(Self { path, file, encoder, start: log.start, end: log.mark, unflushed_bytes: 0 })
+    }
+
+    pub(super) const fn start(&self) -> Mark {
+        self.start
     }
 
     pub(super) const fn end(&self) -> Mark {
@@ -62,42 +66,34 @@ impl LogWriter {
     }
 
     pub(super) const fn bytes(&self) -> u64 {
-        self.encoder.offset + self.segments.bytes()
+        self.encoder.offset
+    }
+
+    /// Fails if another program has changed the file. After a truncation, later batches have wrong
+    /// offsets, so they cannot hide it.
+    pub(super) fn check(&self) -> Result<(), RecordError> {
+        check_log(&self.path, self.start, self.end)
     }
 
     /// After an error, the writer must be dropped.
     pub(super) fn append(
         &mut self,
         dir: &mut Directory,
-        journal: &LogReader<DirFs>,
-        read: LogReadResult,
+        entries: Vec<Entry>,
         end: Mark,
     ) -> Result<(), RecordError> {
-        let LogReadResult { entries, span, .. } = read;
-        self.has_unflushed_entries |= !entries.is_empty();
-        let has_one_epoch =
-            entries.first().is_some_and(|first| first.txid.epoch() == end.position.txid.epoch());
-        let reference = match span {
-            Some(span) if has_one_epoch => {
-                self.segments.link(dir, journal, span, self.end.revision())?
-            }
-            _ => None,
-        };
-        if let Some(fence) = self.fence.take_if(|_| reference.is_some()) {
-            fence.write(dir)?;
-        }
-        let batch = match reference {
-            Some(reference) => self.encoder.encode_reference(&reference, &end),
-            None => self.encoder.encode_batch(entries, &end),
-        };
+        self.unflushed_bytes += entries.iter().map(Entry::size).sum::<usize>();
+        let batch = self.encoder.encode_batch(entries, &end);
         dir.reserve(batch.len())?;
         self.file.write_all(&batch)?;
         self.end = end;
+        if self.unflushed_bytes >= MAX_UNFLUSHED_BYTES {
+            self.flush()?;
+        }
         Ok(())
     }
 
-    /// The marks of an idle node are not worth a flush.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.has_unflushed_entries) { self.file.sync_data() } else { Ok(()) }
+        if std::mem::take(&mut self.unflushed_bytes) > 0 { self.file.sync_data() } else { Ok(()) }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The history consists of pairs of files. `REVISION.zkb`, the *base*, is an ordinary backup.
 //! `REVISION.zkl`, the *log*, has the committed entries that follow. A log whose base was never
-//! finished is replayed from an earlier base. For large values, a log only refers to segments of
-//! the journal, which the pair keeps through hard links.
+//! finished is replayed from an earlier base. A log of release 0.8.0 can also refer to segments of
+//! the journal, which then belong to its pair.
 //!
 //! The recorder is a thread that reads the journal. The node never waits for it.
 
@@ -11,16 +11,16 @@ mod base_writer;
 mod checkpoint_interval;
 mod directory;
 mod error;
-mod fence;
 mod files;
 mod index;
+mod integrity;
 mod journal_tail;
 mod log_format;
 mod log_writer;
 pub(crate) mod owner;
 mod recording;
 mod replay;
-mod segment_linker;
+mod resume;
 mod segment_reader;
 pub(crate) mod thread;
 

@@ -52,7 +52,11 @@ impl Owner {
         if !self.has_default_dir {
             check_permissions(dir)?;
         }
-        let stored = unless_missing(fs::read_to_string(dir.join(OWNER_FILE)))?.unwrap_or_default();
+        let stored = match fs::read(dir.join(OWNER_FILE)) {
+            Err(_) if self.has_default_dir => Vec::new(),
+            result => unless_missing(result)?.unwrap_or_default(),
+        };
+        let stored = String::from_utf8(stored).unwrap_or_default();
         self.check(dir, &stored).map_err(io::Error::other)?;
         let own = format!("{} {}\n", self.address, self.incarnation);
         if stored == own {
@@ -64,7 +68,7 @@ impl Owner {
     }
 
     fn check(&self, dir: &Path, stored: &str) -> Result<(), String> {
-        let Some((address, incarnation)) = stored.trim().split_once(' ') else { return Ok(()) };
+        let Some((address, incarnation)) = parse_owner(stored) else { return Ok(()) };
         if self.has_default_dir || address == self.address || incarnation == self.incarnation {
             return Ok(());
         }
@@ -74,6 +78,13 @@ impl Owner {
             dir.display()
         ))
     }
+}
+
+/// The address and the incarnation. `None` for a text that no node has written.
+fn parse_owner(text: &str) -> Option<(&str, &str)> {
+    let (address, incarnation) = text.trim().split_once(' ')?;
+    incarnation.strip_prefix('i')?.parse::<u64>().ok()?;
+    Some((address, incarnation))
 }
 
 /// Whoever can write to the directory can plant the values that `undelete` brings back.

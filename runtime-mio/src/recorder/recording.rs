@@ -3,14 +3,15 @@
 use super::base_writer::BaseWriter;
 use super::directory::{Directory, PAIR_DIVISOR};
 use super::error::RecordError;
-use super::files::file_age;
+use super::files::{base_path, file_age};
+use super::integrity::{FinishedLogs, is_base_intact};
 use super::journal_tail::read_committed;
-use super::log_format::Mark;
+use super::log_format::{LogDecoder, Mark};
 use super::log_writer::LogWriter;
 use crate::server::handle::Handle;
 use crate::server::state_copy::StateCopy;
+use crate::storage::LogReader;
 use crate::storage::fs::DirFs;
-use crate::storage::{LogReadResult, LogReader};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 use zabkeeper_core::types::{Digest, Txid, WallTime};
@@ -37,11 +38,22 @@ pub(super) struct Recording {
     log: LogWriter,
     base: Option<BaseWriter>,
     target: Option<Target>,
+    finished_logs: FinishedLogs,
+    /// True if later entries must not depend on the current pair.
+    needs_new_pair: bool,
 }
 
 impl Recording {
-    pub(super) const fn resume(node: Handle, log: LogWriter) -> Self {
-        Self { node, log, base: None, target: None }
+    /// Continues `log`. If it depends on further files, or an unusable log follows it, it only gets
+    /// the entries up to a new pair, so that there is no gap.
+    pub(super) fn resume(node: Handle, dir: &mut Directory, log: &LogDecoder) -> io::Result<Self> {
+        let revision = log.start.revision();
+        let needs_new_pair =
+            log.has_references || dir.own_pairs().any(|pair| pair.revision > revision);
+        let log = LogWriter::resume(log)?;
+        dir.current_revision = Some(revision);
+        let finished_logs = FinishedLogs::list(dir);
+        Ok(Self { node, log, base: None, target: None, finished_logs, needs_new_pair })
     }
 
     /// Begins a pair with the node's current state.
@@ -52,8 +64,45 @@ impl Recording {
     ) -> Result<Self, RecordError> {
         let copy = copy_state(&node)?;
         wait_until_durable(&node, copy.position().txid)?;
-        let (log, base) = begin_pair(dir, copy, WallTime::default(), status)?;
-        Ok(Self { node, log, base: Some(base), target: None })
+        Self::begin_pair(node, dir, copy, WallTime::default(), status)
+    }
+
+    fn begin_pair(
+        node: Handle,
+        dir: &mut Directory,
+        copy: StateCopy,
+        time: WallTime,
+        status: &Status,
+    ) -> Result<Self, RecordError> {
+        let position = copy.position();
+        let mark = Mark { position, time: time.max(position.time), digest: Some(copy.digest()) };
+        let log = LogWriter::create(dir, &ensemble_id(status), mark)?;
+        let base = Some(BaseWriter::create(dir, copy, status)?);
+        dir.scan()?;
+        let finished_logs = FinishedLogs::list(dir);
+        Ok(Self { node, log, base, target: None, finished_logs, needs_new_pair: false })
+    }
+
+    /// Fails if another program has changed a log. Without its base, a new pair begins.
+    pub(super) fn check_files(&mut self, dir: &Directory) -> Result<(), RecordError> {
+        self.log.check()?;
+        self.finished_logs.check(dir)?;
+        let has_base = dir.current_pair().is_some_and(|pair| pair.base.is_some());
+        if has_base && self.base.is_none() && !self.needs_new_pair {
+            let path = base_path(&dir.path, self.log.start().revision());
+            if !is_base_intact(&path, self.log.start())? {
+                self.needs_new_pair = true;
+                self.node.warn_about_history(format!(
+                    "{} is damaged; beginning a new file",
+                    path.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) const fn log_bytes(&self) -> u64 {
+        self.log.bytes()
     }
 
     pub(super) const fn end(&self) -> Mark {
@@ -83,17 +132,17 @@ impl Recording {
                 self.target = Some(target);
                 return Ok(is_durable);
             }
-            let read = read_committed(journal, self.end().position, upto, MAX_BATCH_BYTES)?;
-            self.append(dir, journal, read, &target)?;
+            let entries = read_committed(journal, self.end().position, upto, MAX_BATCH_BYTES)?;
+            self.append(dir, entries, &target)?;
         }
         // The time also follows a clock that was set back.
         if target.time > self.end().position.time && target.time != self.end().time {
-            self.append(dir, journal, LogReadResult::default(), &target)?;
+            self.append(dir, Vec::new(), &target)?;
         }
         if let Some(copy) = target.copy {
             self.log.flush()?;
-            let (log, base) = begin_pair(dir, copy, self.end().time, status)?;
-            (self.log, self.base) = (log, Some(base));
+            self.log.check()?;
+            *self = Self::begin_pair(self.node.clone(), dir, copy, self.end().time, status)?;
         }
         Ok(has_old_target)
     }
@@ -116,24 +165,24 @@ impl Recording {
             return true;
         };
         let has_entries = dir.current_revision != Some(self.end().revision());
-        self.log.bytes() >= dir.allowed_bytes() / u64::from(PAIR_DIVISOR)
-            || has_entries && file_age(base) >= dir.retention.max_age / PAIR_DIVISOR
+        self.needs_new_pair
+            || self.log.bytes() >= dir.allowed_bytes() / u64::from(PAIR_DIVISOR)
+            || (has_entries && file_age(base) >= dir.retention.max_age / PAIR_DIVISOR)
     }
 
     fn append(
         &mut self,
         dir: &mut Directory,
-        journal: &LogReader<DirFs>,
-        read: LogReadResult,
+        entries: Vec<Entry>,
         target: &Target,
     ) -> Result<(), RecordError> {
-        let position = read.entries.last().map_or(self.end().position, Entry::position);
+        let position = entries.last().map_or(self.end().position, Entry::position);
         let mut mark = Mark { position, time: position.time, digest: None };
         if position.txid == target.txid {
             mark.time = mark.time.max(target.time);
             mark.digest = Some(target.digest);
         }
-        self.log.append(dir, journal, read, mark)
+        self.log.append(dir, entries, mark)
     }
 
     /// Continues an unfinished base until `deadline`. Returns true if it is still unfinished.
@@ -173,18 +222,6 @@ fn wait_until_durable(node: &Handle, txid: Txid) -> Result<(), RecordError> {
         thread::sleep(FLUSH_POLL_INTERVAL);
     }
     Ok(())
-}
-
-fn begin_pair(
-    dir: &mut Directory,
-    copy: StateCopy,
-    time: WallTime,
-    status: &Status,
-) -> Result<(LogWriter, BaseWriter), RecordError> {
-    let position = copy.position();
-    let mark = Mark { position, time: time.max(position.time), digest: Some(copy.digest()) };
-    let log = LogWriter::create(dir, &ensemble_id(status), mark)?;
-    Ok((log, BaseWriter::create(dir, copy, status)?))
 }
 
 pub(super) fn ensemble_id(status: &Status) -> String {

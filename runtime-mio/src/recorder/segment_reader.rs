@@ -1,4 +1,4 @@
-//! Reads the entries to which a log refers.
+//! Reads the entries to which a log of release 0.8.0 refers.
 
 use super::error::HistoryError;
 use super::files::{list_segments, log_path, unless_missing};
@@ -21,11 +21,6 @@ pub(super) struct SegmentReference {
 
 impl SegmentReference {
     pub(super) const ENCODED_BYTES: usize = 3 * 8;
-
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let numbers = [self.revision, self.offsets.start as u64, self.offsets.end as u64];
-        numbers.into_iter().flat_map(u64::to_le_bytes).collect()
-    }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (numbers, []) = bytes.as_chunks::<8>() else { return None };

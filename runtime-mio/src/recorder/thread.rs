@@ -2,13 +2,11 @@
 
 use super::checkpoint_interval::Headroom;
 use super::directory::{Directory, PAIR_DIVISOR, Retention};
-use super::error::{HistoryError, RecordError};
-use super::fence::is_fence;
-use super::files::{list_pairs, log_path};
-use super::log_format::LogDecoder;
-use super::log_writer::LogWriter;
+use super::error::RecordError;
+use super::files::list_pairs;
 use super::owner::Owner;
 use super::recording::{Recording, ensemble_id};
+use super::resume::{read_newest_log, set_aside_other_ensembles};
 use crate::config::{DEFAULT_HISTORY_DIR, ServerOptions};
 use crate::engine::resources::default_tree_bytes;
 use crate::metrics::Counter;
@@ -27,7 +25,13 @@ use zabkeeper_core::types::{ReadLevel, WallTime};
 use zabkeeper_core::zab::{HealthIssue, Status};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often files are flushed and pruned, and an idle node notes the time.
+/// After a round with this many bytes, the next one begins sooner, so that the cache stays small.
+const BUSY_ROUND_BYTES: u64 = 256 << 10;
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The journal keeps this much for the recorder, but at most a fraction of the tree's memory.
+const MAX_CACHE_BYTES: usize = 16 << 20;
+const CACHE_DIVISOR: usize = 16;
+/// How often files are flushed, checked and pruned, and an idle node notes the time.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Each attempt may copy the whole state, which an overloaded node should rarely do.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -115,7 +119,7 @@ impl Recorder {
             if !matches!(error, RecordError::Gap(_)) {
                 self.node.extend_checkpoint_interval(0);
             }
-            self.journal.request_single_use(false);
+            self.journal.reset_cache(0);
             self.gauges.is_recording = false;
             self.node.set_history_gauges(self.gauges);
             self.on_error(&error);
@@ -135,7 +139,10 @@ impl Recorder {
     fn record_until_error(&mut self) -> Result<Infallible, RecordError> {
         let mut dir = Directory::open(&self.path, self.retention, &self.owner)?;
         let mut recording = self.wait_to_begin(&mut dir)?;
+        let cache_bytes = default_tree_bytes().unwrap_or(usize::MAX) / CACHE_DIVISOR;
+        self.journal.reset_cache(cache_bytes.min(MAX_CACHE_BYTES));
         self.prune(&mut dir)?;
+        recording.check_files(&dir)?;
         let mut maintained_at = Instant::now();
         loop {
             let mut time = WallTime::default();
@@ -143,12 +150,15 @@ impl Recorder {
                 maintained_at = Instant::now();
                 recording.flush()?;
                 self.prune(&mut dir)?;
+                recording.check_files(&dir)?;
                 time = self.catch_up()?.unwrap_or_default();
             }
             self.node.unpark_on_change();
             let status = self.status()?;
             let has_news = recording.end().revision() != status.revision.get();
-            let deadline = Instant::now() + POLL_INTERVAL;
+            let started_at = Instant::now();
+            let deadline = started_at + POLL_INTERVAL;
+            let previous_bytes = recording.log_bytes();
             let lags =
                 recording.copy_entries(&mut dir, &mut self.journal, &status, time, deadline)?;
             let writes_base = recording.write_base(&mut dir, Instant::now() + POLL_INTERVAL)?;
@@ -156,7 +166,9 @@ impl Recorder {
             self.gauges.is_recording |= !writes_base;
             self.publish_gauges(&dir);
             if !lags && (has_news || writes_base) {
-                thread::sleep(deadline.saturating_duration_since(Instant::now()));
+                let is_busy = recording.log_bytes() >= previous_bytes + BUSY_ROUND_BYTES;
+                let interval = if is_busy { BUSY_POLL_INTERVAL } else { POLL_INTERVAL };
+                thread::sleep(interval.saturating_sub(started_at.elapsed()));
             } else if !lags {
                 thread::park_timeout(MAINTENANCE_INTERVAL.saturating_sub(maintained_at.elapsed()));
             }
@@ -189,15 +201,14 @@ impl Recorder {
         let status = self.status()?;
         let may_resume = std::mem::replace(&mut self.may_resume, true);
         self.last_warning.clear();
-        if let Some((revision, log)) = read_newest_log(dir)? {
+        if let Some(earlier) = set_aside_other_ensembles(dir, &ensemble_id(&status))? {
+            self.warn_of_earlier_history(&earlier);
+        }
+        if let Some(log) = read_newest_log(dir)? {
             let end = log.peek_last_mark().unwrap_or(log.mark);
             // A log is ahead if the disks of all nodes were rolled back.
             if log.ensemble != ensemble_id(&status) || end.position.revision > status.revision {
-                let earlier = dir.set_aside()?;
-                self.warn(format!(
-                    "moved the history of an earlier ensemble to {}",
-                    earlier.display()
-                ));
+                self.warn_of_earlier_history(&dir.set_aside(&[])?);
             } else if end.position != log.mark.position {
                 // Intact entries follow the damage, so it is no torn write that may be cut off.
                 let (file, revision) = (log.path().display(), log.mark.revision());
@@ -205,11 +216,22 @@ impl Recorder {
                     "{file} is damaged after revision {revision}; beginning a new file"
                 ));
             } else if may_resume {
-                dir.current_revision = Some(revision);
-                return Ok(Recording::resume(self.node.clone(), LogWriter::resume(&log)?));
+                match Recording::resume(self.node.clone(), dir, &log) {
+                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                        self.warn(format!(
+                            "{}: {error}; beginning a new file",
+                            log.path().display()
+                        ));
+                    }
+                    result => return Ok(result?),
+                }
             }
         }
         Recording::begin(self.node.clone(), dir, &status)
+    }
+
+    fn warn_of_earlier_history(&mut self, dir: &Path) {
+        self.warn(format!("moved the history of an earlier ensemble to {}", dir.display()));
     }
 
     fn prune(&mut self, dir: &mut Directory) -> Result<(), RecordError> {
@@ -222,13 +244,8 @@ impl Recorder {
             dir.remove_oldest()?;
             return Err(RecordError::DiskShort);
         }
-        if dir.current_revision.is_some() && dir.current_pair().is_none_or(|it| it.log.is_none()) {
-            return Err(io::Error::other("another program has deleted the newest file").into());
-        }
-        let is_recording = dir.current_revision.is_some();
-        self.journal.request_single_use(is_recording && shares_disk && dir.can_link_segments());
         let headroom = Headroom {
-            history_bytes: if shares_disk { dir.exclusive_bytes() } else { 0 },
+            history_bytes: if shares_disk { dir.used_bytes() } else { 0 },
             disk_bytes: dir.surplus_bytes(),
             memory_bytes: self.tree_memory_bytes.saturating_sub(self.state_bytes),
         };
@@ -268,6 +285,11 @@ impl Recorder {
                 self.may_resume = false;
                 self.node.metrics().increment(Counter::HistoryGaps);
             }
+            // These errors are no sign of an overload, so the next attempt need not wait.
+            RecordError::FileChanged(_) => self.next_attempt_at = None,
+            RecordError::Io(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.next_attempt_at = None
+            }
             RecordError::BaseTooLarge { min_history_bytes } => {
                 let share = self.retention.max_bytes as f64 / *min_history_bytes as f64;
                 let state_bytes = self.node.state_bytes().unwrap_or_default().max(self.state_bytes);
@@ -284,23 +306,4 @@ impl Recorder {
             self.node.warn_about_history(text);
         }
     }
-}
-
-/// The revision of the newest log with an intact beginning, and the end of its intact part.
-fn read_newest_log(dir: &Directory) -> io::Result<Option<(u64, LogDecoder)>> {
-    for pair in dir.own_pairs().rev().filter(|pair| pair.log.is_some()) {
-        match LogDecoder::open(&log_path(&dir.path, pair.revision), pair.revision) {
-            Ok(Some(log)) if is_fence(&log) => {}
-            Ok(Some(mut log)) => {
-                return match log.skip_to_end() {
-                    // A power cut can leave any bytes after the last flush.
-                    Ok(()) | Err(HistoryError::Damaged { .. }) => Ok(Some((pair.revision, log))),
-                    Err(error) => Err(io::Error::other(error)),
-                };
-            }
-            Ok(None) | Err(HistoryError::Damaged { .. }) => {}
-            Err(error) => return Err(io::Error::other(error)),
-        }
-    }
-    Ok(None)
 }

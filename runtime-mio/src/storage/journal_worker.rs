@@ -9,11 +9,11 @@ use super::journal::writer::Journal;
 use super::shared::StorageShared;
 use super::slow_flush::{SLOW_FLUSH_THRESHOLD, SlowFlushDetector};
 use super::state_worker::StateJob;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
+use std::{io, mem};
 use zabkeeper_core::types::WriteId;
 use zabkeeper_core::zab::{Record, Retention};
 
@@ -29,6 +29,10 @@ const MAX_SLOW_BATCH_BYTES: usize = 16 << 20;
 /// as well.
 const FLUSH_CONFIRM_DELAY: Duration = Duration::from_millis(100);
 
+/// Archiving a segment takes a flush, for which writes wait. A batch begins at most one segment, so
+/// with this number old segments still go faster than new ones come.
+const MAX_ARCHIVED_SEGMENTS_PER_BATCH: usize = 2;
+
 /// A job for the journal thread.
 pub(super) enum JournalJob {
     /// Write a record of `bytes` bytes.
@@ -39,6 +43,14 @@ pub(super) enum JournalJob {
     PurgeArchive(ArchivePurge),
     /// Send a message once all earlier records are durable.
     ConfirmFlush(Sender<()>),
+}
+
+/// Records that are appended, but not yet reported as durable.
+#[derive(Default)]
+struct Batch {
+    bytes: usize,
+    last_write_id: Option<WriteId>,
+    installed_generation: Option<u64>,
 }
 
 pub(super) struct JournalWorker<F: JournalFs> {
@@ -74,9 +86,15 @@ impl<F: JournalFs> JournalWorker<F> {
         self.journal.close()
     }
 
-    /// Waits for the next job. If none arrives within [`FLUSH_CONFIRM_DELAY`], writes a `FlushMark`
-    /// record that confirms the last flush.
+    /// Waits for the next job, and archives old segments meanwhile. If none arrives within
+    /// [`FLUSH_CONFIRM_DELAY`], writes a `FlushMark` record that confirms the last flush.
     fn next_job(&mut self, jobs: &Receiver<JournalJob>) -> io::Result<Option<JournalJob>> {
+        while self.journal.obsolete_segment_count() > 0 {
+            if let Ok(job) = jobs.try_recv() {
+                return Ok(Some(job));
+            }
+            self.journal.archive_segments(1)?;
+        }
         if self.journal.has_unconfirmed_flush() {
             match jobs.recv_timeout(FLUSH_CONFIRM_DELAY) {
                 Ok(job) => return Ok(Some(job)),
@@ -91,9 +109,7 @@ impl<F: JournalFs> JournalWorker<F> {
 
     /// Writes all waiting records, flushes them together, and reports that they are durable.
     fn write_batch(&mut self, first: JournalJob, jobs: &Receiver<JournalJob>) -> io::Result<()> {
-        let mut batch_bytes = 0;
-        let mut installed_generation = None;
-        let mut last_write_id = None;
+        let mut batch = Batch::default();
         let mut next = Some(first);
         self.preallocate_segment();
         while let Some(job) = next {
@@ -111,12 +127,17 @@ impl<F: JournalFs> JournalWorker<F> {
                     let _ = confirmation.send(());
                 }
                 JournalJob::Persist { id, record, bytes } => {
+                    let segment_number = self.journal.header.number;
                     self.journal.append(&record)?;
-                    batch_bytes += bytes;
-                    if let Record::Install { stage: generation, .. } = record {
-                        installed_generation = Some(generation);
+                    // A new segment begins only after all earlier records are flushed.
+                    if self.journal.header.number != segment_number {
+                        self.complete_batch(mem::take(&mut batch))?;
                     }
-                    last_write_id = Some(id);
+                    batch.bytes += bytes;
+                    if let Record::Install { stage: generation, .. } = record {
+                        batch.installed_generation = Some(generation);
+                    }
+                    batch.last_write_id = Some(id);
                 }
             }
             if self.journal.unflushed_bytes() >= self.max_batch_bytes {
@@ -129,18 +150,25 @@ impl<F: JournalFs> JournalWorker<F> {
         let flush_time = started_at.elapsed();
         self.max_batch_bytes =
             if flush_time > SLOW_FLUSH_THRESHOLD { MAX_SLOW_BATCH_BYTES } else { MAX_BATCH_BYTES };
-        self.shared.on_command_stored(batch_bytes);
-        if let Some(last_write_id) = last_write_id {
-            let slow_millis = self.slow_flushes.record(flush_time, batch_bytes);
+        if batch.last_write_id.is_some() {
+            let slow_millis = self.slow_flushes.record(flush_time, batch.bytes);
             self.shared.slow_flush_millis.store(slow_millis, Ordering::Relaxed);
+        }
+        self.complete_batch(batch)
+    }
+
+    /// Reports a batch that is flushed.
+    fn complete_batch(&mut self, batch: Batch) -> io::Result<()> {
+        self.shared.on_command_stored(batch.bytes);
+        if let Some(last_write_id) = batch.last_write_id {
             self.shared.push_completion(StorageCompletion::Persisted(last_write_id));
         }
-        if let Some(generation) = installed_generation {
+        if let Some(generation) = batch.installed_generation {
             // If sending fails, the state thread has already ended and reported the reason. So
             // ignore the error.
             let _ = self.state_jobs.send(StateJob::RemoveOlderThan { generation });
         }
-        self.journal.archive_old_segments()
+        self.journal.archive_segments(MAX_ARCHIVED_SEGMENTS_PER_BATCH)
     }
 
     /// Prepares the next segment before the current one is full.

@@ -61,7 +61,7 @@ pub(crate) use dir::zookeeper::find_zookeeper_data;
 pub(crate) use error::describe_application;
 pub use error::{Corruption, OpenError, StorageFailure};
 pub(crate) use journal::codec::{position_from_numbers, position_to_numbers};
-pub(crate) use journal::log_reader::{LogReadRequest, LogReadResult, LogReader, SegmentSpan};
+pub(crate) use journal::log_reader::{LogReadRequest, LogReader};
 pub use journal::recovery::inspect_journal;
 pub(crate) use journal::span::read_span;
 pub use journal::writer::{Journal, JournalOptions};

@@ -41,6 +41,7 @@ pub struct StorageHandle {
     log_reads: Sender<(ConnId, LogReadRequest)>,
     shutdown: ShutdownGuard,
     shared: Arc<StorageShared>,
+    has_journal_progress: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -84,6 +85,7 @@ impl StorageThread {
         let (log_reads, read_receiver) = channel();
         let (preallocator, prealloc_worker) = preallocator_pair(journal.fs.clone());
         let reader = LogReader::new(journal.fs.clone(), journal.segment_map.clone());
+        let has_journal_progress = Arc::clone(&journal.has_progress);
         let journal_worker =
             JournalWorker::new(journal, preallocator, state_jobs.clone(), shared.clone());
         let purge_jobs = journal_jobs.clone();
@@ -107,7 +109,15 @@ impl StorageThread {
                 Ok(())
             })?,
         ];
-        Ok(StorageHandle { journal_jobs, state_jobs, log_reads, shutdown, shared, threads })
+        Ok(StorageHandle {
+            journal_jobs,
+            state_jobs,
+            log_reads,
+            shutdown,
+            shared,
+            has_journal_progress,
+            threads,
+        })
     }
 }
 
@@ -141,6 +151,11 @@ impl StorageHandle {
         self.shared.slow_flush_millis.load(Ordering::Relaxed)
     }
 
+    /// True if the journal has finished a step of a long task since the last call.
+    pub(crate) fn take_journal_progress(&self) -> bool {
+        self.has_journal_progress.swap(false, Ordering::Relaxed)
+    }
+
     /// Makes later checkpoints wait until all records submitted so far are durable. If the journal
     /// cannot store these, the checkpoints are dropped.
     pub(crate) fn submit_barrier(&self) {
@@ -154,7 +169,7 @@ impl StorageHandle {
     /// discards the data that waits for space. Returns the remaining reports, including any
     /// failure.
     pub fn stop(self) -> Vec<StorageCompletion> {
-        let Self { journal_jobs, state_jobs, log_reads, shutdown, shared, threads } = self;
+        let Self { journal_jobs, state_jobs, log_reads, shutdown, shared, threads, .. } = self;
         drop((journal_jobs, state_jobs, log_reads, shutdown));
         for thread in threads {
             // Ignore a panic of the thread, because it was already reported as a failure.
@@ -289,7 +304,7 @@ fn run_log_reader<F: JournalFs>(
     shared: &StorageShared,
 ) {
     for (conn, request) in requests {
-        let LogReadResult { from, entries, .. } = reader.read(request);
+        let LogReadResult { from, entries } = reader.read(request);
         shared.push_completion(StorageCompletion::LogRead { conn, from, entries });
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod disk_storage;
 pub(crate) mod files;
 pub(crate) mod free_space;
+mod hard_links;
 pub(crate) mod identity;
 pub(crate) mod io_error;
 pub(crate) mod lock;

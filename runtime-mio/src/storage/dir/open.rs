@@ -2,6 +2,7 @@
 
 use super::disk_storage::DiskStorage;
 use super::files::{create_private_dir, drop_page_cache, sync_dir};
+use super::hard_links::copy_linked_segments;
 use super::identity::{self, BootstrapConfig};
 use super::lock::DirLock;
 use super::markers::{
@@ -191,6 +192,8 @@ fn open_locked<F: JournalFs>(
     let mut state = open_store(dir, generation)?;
     let StateMeta { applied, digest, .. } = state.meta();
     check_state_is_in_log(applied, generation, &scan.state)?;
+    copy_linked_segments(dir, &names, options.free_bytes)
+        .map_err(OpenError::io("write the journal in", dir))?;
     // Make the journal durable before removing old states. Otherwise, a power cut could undo the
     // installation of the current state, and the next start would need the old one.
     let (journal, journal_state) =

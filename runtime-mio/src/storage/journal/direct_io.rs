@@ -11,8 +11,12 @@ use std::io;
 /// the page cache.
 pub(crate) const BLOCK_BYTES: usize = 4 << 10;
 
-/// Maximum bytes in one write.
-const MAX_WRITE_BYTES: usize = 256 << 10;
+/// Maximum bytes in one write. Each write waits for the device, so a large value should need one.
+pub(super) const MAX_WRITE_BYTES: usize = 2 << 20;
+
+/// A small write shrinks a buffer that has grown beyond this size. Large writes keep it, because new
+/// memory costs more than the copy into it.
+pub(super) const RETAINED_BUFFER_BYTES: usize = 256 << 10;
 
 /// A file that is read and written in whole blocks, using buffers that are aligned to
 /// [`BLOCK_BYTES`].
@@ -46,6 +50,9 @@ impl AlignedWriter {
         // Forget the last block until the write succeeds. After an error, the copy in the buffer
         // may differ from the file.
         let last_block_offset = self.last_block_offset.take();
+        if bytes.len() < BLOCK_BYTES {
+            self.buffer.shrink();
+        }
         while !bytes.is_empty() {
             let count = bytes.len().min(MAX_WRITE_BYTES - offset_in_block);
             let (part, rest) = bytes.split_at(count);
@@ -79,14 +86,25 @@ impl AlignedBuffer {
     fn blocks_mut(&mut self, count: usize) -> &mut [u8] {
         let size = count * BLOCK_BYTES;
         if self.0.len() < size + BLOCK_BYTES {
-            let mut larger = Self(vec![0; size + BLOCK_BYTES]);
-            if !self.0.is_empty() {
-                larger.blocks_mut(1).copy_from_slice(self.blocks_mut(1));
-            }
-            *self = larger;
+            self.reallocate(size.next_power_of_two());
         }
         let start = self.0.as_ptr().align_offset(BLOCK_BYTES);
         &mut self.0[start..start + size]
+    }
+
+    fn shrink(&mut self) {
+        if self.0.len() > RETAINED_BUFFER_BYTES + BLOCK_BYTES {
+            self.reallocate(BLOCK_BYTES);
+        }
+    }
+
+    /// Keeps the first block.
+    fn reallocate(&mut self, size: usize) {
+        let mut buffer = Self(vec![0; size + BLOCK_BYTES]);
+        if !self.0.is_empty() {
+            buffer.blocks_mut(1).copy_from_slice(self.blocks_mut(1));
+        }
+        *self = buffer;
     }
 }
 
@@ -136,6 +154,7 @@ mod tests {
             offset += size as u64;
         }
         assert_eq!(file.read_count, 1);
+        assert!(writer.buffer.0.len() < RETAINED_BUFFER_BYTES);
         let end = usize::try_from(offset).unwrap();
         assert!(file.bytes[..100].iter().all(|byte| *byte == 0xa5));
         assert!(file.bytes[100..end].iter().all(|byte| *byte == 7));

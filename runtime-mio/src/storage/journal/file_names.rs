@@ -12,7 +12,7 @@ pub(crate) fn parse_segment_name(name: &str) -> Option<u64> {
 }
 
 /// The name of a recycled segment, or the temporary name of a new one.
-pub(super) fn spare_segment_name(number: u64) -> String {
+pub(crate) fn spare_segment_name(number: u64) -> String {
     format!("spare-{number:010}.zkj")
 }
 

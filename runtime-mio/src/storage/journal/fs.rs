@@ -6,7 +6,7 @@ use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::io_error::{is_unsupported, with_path};
 use crate::storage::dir::permissions::private_open_options;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
-use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::fd::AsRawFd;
@@ -41,7 +41,8 @@ pub trait JournalFs: Clone + Send + 'static {
     /// file of the same name.
     fn create(&self, name: &str, size: u64) -> io::Result<Self::File>;
 
-    /// Like [`Self::create`], but may only reserve the blocks instead of writing zeros to them.
+    /// Like [`Self::create`], but may only reserve the blocks instead of writing zeros to them. The
+    /// journal does not call it, because a flush into such blocks must also write metadata.
     fn create_unwritten(&self, name: &str, size: u64) -> io::Result<Self::File> {
         self.create(name, size)
     }
@@ -79,10 +80,6 @@ impl DirFs {
     /// Uses the existing directory `dir`.
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.to_path_buf() }
-    }
-
-    pub(super) fn link(&self, name: &str, link: &Path) -> io::Result<()> {
-        std::fs::hard_link(self.dir.join(name), link)
     }
 }
 
@@ -152,16 +149,6 @@ impl JournalFs for DirFs {
         };
         let file = create_file().map_err(with_path(&path))?;
         DirFile::new(file, path)
-    }
-
-    fn create_unwritten(&self, name: &str, size: u64) -> io::Result<DirFile> {
-        let path = self.dir.join(name);
-        let file = create_empty_file(&path).map_err(with_path(&path))?;
-        // Some file systems cannot reserve blocks. Any other problem recurs with the zeros.
-        match fallocate(&file, FallocateFlags::empty(), 0, size) {
-            Ok(()) => DirFile::new(file, path),
-            Err(_) => self.create(name, size),
-        }
     }
 
     fn open(&self, name: &str) -> io::Result<DirFile> {

@@ -9,14 +9,12 @@
 //! the right record or none.
 
 use super::file_names::{archive_name, segment_name};
-use super::fs::{DirFs, JournalFs};
+use super::fs::JournalFs;
+use super::record_cache::RecordCache;
 use super::segment::{self, HEADER_BYTES, SegmentHeader};
 use super::segment_map::{SegmentInfo, SegmentMap, SharedSegmentMap};
 use super::span::SegmentPart;
 use super::truncations::Truncations;
-use std::io;
-use std::ops::Range;
-use std::path::Path;
 use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Entry, Position};
 
@@ -42,14 +40,6 @@ pub(crate) struct LogReadResult {
     pub from: Option<Position>,
     /// The entries that follow `from`.
     pub entries: Vec<Entry>,
-    /// Where the entries are, if their segment is never recycled.
-    pub span: Option<SegmentSpan>,
-}
-
-/// Consecutive records of one segment.
-pub(crate) struct SegmentSpan {
-    pub segment: SegmentInfo,
-    pub offsets: Range<usize>,
 }
 
 /// The entries that were found for a request so far.
@@ -59,7 +49,6 @@ struct EntryBatch {
     bytes: usize,
     /// The record at which the next request resumes.
     last_cursor: Option<LogCursor>,
-    span: Option<SegmentSpan>,
 }
 
 impl EntryBatch {
@@ -89,6 +78,7 @@ impl EntryBatch {
 pub(crate) struct LogReader<F> {
     fs: F,
     segment_map: SharedSegmentMap,
+    record_cache: RecordCache,
     cached_part: Option<SegmentPart>,
     /// Cursors at which the next requests of followers resume, least recently used first. Each is
     /// stored with the last entry that was read for the follower. A truncation clears the list.
@@ -110,10 +100,21 @@ impl<F: JournalFs> LogReader<F> {
         Self {
             fs,
             segment_map,
+            record_cache: RecordCache::default(),
             cached_part: None,
             cursors: Vec::new(),
             truncations: Truncations::default(),
         }
+    }
+
+    /// Only one reader can use the writer's cache, because it evicts what it has read.
+    pub(crate) fn with_cache(self, record_cache: RecordCache) -> Self {
+        Self { record_cache, ..self }
+    }
+
+    /// Lets the writer keep up to `max_bytes` of the following records for this reader.
+    pub(crate) fn reset_cache(&self, max_bytes: usize) {
+        self.record_cache.reset(max_bytes);
     }
 
     /// Reads the wanted entries, and remembers where the next request of the same follower can
@@ -134,17 +135,16 @@ impl<F: JournalFs> LogReader<F> {
         let batch = self.read_entries(&map, request, cursor);
         if let (Some(last_entry), Some(cursor)) = (batch.entries.last(), batch.last_cursor) {
             self.save_cursor(last_entry.txid, cursor);
+            let segment =
+                map.segments.iter().rfind(|segment| segment.number == cursor.segment_number);
+            if let Some(segment) = segment {
+                self.record_cache.evict_before(segment.start_lsn + cursor.offset as u64);
+            }
         } else if let Some(cursor) = saved {
             // No new entries were found, so the follower's next request starts at the same record.
             self.save_cursor(request.after, cursor);
         }
-        let span = batch.span.filter(|span| span.segment.file_bytes > map.segment_bytes);
-        LogReadResult { from: Some(batch.prev_position), entries: batch.entries, span }
-    }
-
-    /// Tells the writer whether to put large values into [single-use segments](super::single_use).
-    pub(crate) fn request_single_use(&self, is_wanted: bool) {
-        self.segment_map.request_single_use(is_wanted);
+        LogReadResult { from: Some(batch.prev_position), entries: batch.entries }
     }
 
     fn save_cursor(&mut self, last_read: Txid, cursor: LogCursor) {
@@ -153,7 +153,7 @@ impl<F: JournalFs> LogReader<F> {
         self.cursors.drain(..self.cursors.len().saturating_sub(MAX_CURSORS));
     }
 
-    /// Reads entries of one segment, beginning the search at `cursor`.
+    /// Reads entries, beginning the search at `cursor`.
     fn read_entries(
         &mut self,
         map: &SegmentMap,
@@ -165,7 +165,6 @@ impl<F: JournalFs> LogReader<F> {
             entries: Vec::new(),
             bytes: 0,
             last_cursor: None,
-            span: None,
         };
         let mut offset = cursor.offset;
         let segments = map.segments.iter().skip_while(|it| it.number != cursor.segment_number);
@@ -186,22 +185,17 @@ impl<F: JournalFs> LogReader<F> {
                     .filter(|entry| map.truncations.entry_survives(lsn, entry.txid))
                     .all(|entry| batch.try_add_entry(entry, cursor, request));
                 offset += framed_bytes;
-                if batch.entries.len() > previous_count {
-                    let start =
-                        batch.span.as_ref().map_or(cursor.offset, |span| span.offsets.start);
-                    batch.span =
-                        Some(SegmentSpan { segment: info.clone(), offsets: start..offset });
-                    if has_whole_record {
-                        batch.last_cursor =
-                            Some(LogCursor { offset, log_end: batch.log_end(), ..cursor });
-                    }
-                }
-                if !has_whole_record || batch.bytes > request.max_bytes {
+                if !has_whole_record {
                     return batch;
                 }
-            }
-            if !batch.entries.is_empty() {
-                break;
+                if batch.entries.len() > previous_count {
+                    let log_end = batch.log_end();
+                    batch.last_cursor = Some(LogCursor { offset, log_end, ..cursor });
+                    // A look at the next record could cost a read from the device.
+                    if log_end.txid == request.upto || batch.bytes > request.max_bytes {
+                        return batch;
+                    }
+                }
             }
             offset = HEADER_BYTES;
         }
@@ -215,6 +209,10 @@ impl<F: JournalFs> LogReader<F> {
         info: &SegmentInfo,
         offset: usize,
     ) -> Option<(usize, Vec<Entry>)> {
+        if let Some(record) = self.record_cache.get(info.start_lsn + offset as u64) {
+            self.cached_part = None;
+            return Some(record);
+        }
         let cached = self.cached_part.as_ref().filter(|part| part.header.number == info.number);
         if let Some(record) = cached.and_then(|part| part.entries_at(offset)) {
             return Some(record);
@@ -241,18 +239,6 @@ impl<F: JournalFs> LogReader<F> {
         // In this order, a file is found even if the writer archives it between the attempts.
         let names = [segment_name(info.number), archive_name(info.number)];
         names.iter().find_map(|name| self.fs.read_part(name, offset as u64, max_bytes).ok())
-    }
-}
-
-impl LogReader<DirFs> {
-    /// Creates a hard link to a segment.
-    pub(crate) fn link_segment(&self, number: u64, link: &Path) -> io::Result<()> {
-        match self.fs.link(&segment_name(number), link) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.fs.link(&archive_name(number), link)
-            }
-            result => result,
-        }
     }
 }
 

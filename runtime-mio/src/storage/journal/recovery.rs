@@ -12,18 +12,19 @@
 
 use super::file_names::{is_spare_segment_name, parse_segment_name, segment_name};
 use super::fs::{JournalFile, JournalFs};
+use super::record_cache::RecordCache;
 use super::segment::{
     self, HEADER_BYTES, HeaderError, RECORD_ALIGN_BYTES, RecordKind, SegmentHeader,
 };
 use super::segment_head::{HeadRecord, HeadTracker};
 use super::segment_map::{SegmentInfo, SharedSegmentMap, mark_truncated_segments};
-use super::single_use::SegmentUsage;
 use super::writer::{Journal, JournalOptions};
 use super::{archive, codec};
 use crate::storage::dir::retry::retry_on_disk_full;
 use crate::storage::error::{Corruption, OpenError};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use zabkeeper_core::types::{BootToken, Txid};
 use zabkeeper_core::zab::{JournalState, Record, ReplayError};
 
@@ -194,11 +195,12 @@ impl JournalScan {
                 file,
                 durable_lsn: self.tail_header.start_lsn + self.end_offset as u64,
                 header: self.tail_header,
-                usage: SegmentUsage::default(),
+                record_cache: RecordCache::default(),
+                has_progress: Arc::default(),
                 buffer: Vec::new(),
                 has_records_to_ack: false,
                 has_unconfirmed_flush: false,
-                payload_buffer: Vec::new(),
+                pruned_segment_count: 0,
                 log_base: base,
                 durable_log_base: base,
             };

@@ -167,8 +167,30 @@ pub(crate) fn write_frame(
     payload: &[u8],
     out: &mut Vec<u8>,
 ) {
+    let start = begin_frame(out);
+    out.extend_from_slice(payload);
+    finish_frame(seed, kind, lsn, flushed_lsn, start, out);
+}
+
+/// Leaves room for a frame, so that the caller can encode the payload in place. Returns the offset
+/// for [`finish_frame`].
+pub(super) fn begin_frame(out: &mut Vec<u8>) -> usize {
     let start = out.len();
-    let length = u32::try_from(payload.len()).expect("records are far below 4 GiB");
+    out.resize(start + FRAME_HEADER_BYTES, 0);
+    start
+}
+
+/// Completes the record at `start`, whose payload is the rest of `out`.
+pub(super) fn finish_frame(
+    seed: u32,
+    kind: RecordKind,
+    lsn: u64,
+    flushed_lsn: u64,
+    start: usize,
+    out: &mut Vec<u8>,
+) {
+    let payload_bytes = out.len() - start - FRAME_HEADER_BYTES;
+    let length = u32::try_from(payload_bytes).expect("records are far below 4 GiB");
     let kind: u32 = match kind {
         RecordKind::Head => 1,
         RecordKind::Record => 2,
@@ -176,15 +198,13 @@ pub(crate) fn write_frame(
         RecordKind::Seal => 4,
         RecordKind::Unknown(kind) => kind,
     };
-    out.extend_from_slice(&RECORD_MAGIC);
-    out.extend_from_slice(&length.to_le_bytes());
-    out.extend_from_slice(&lsn.to_le_bytes());
-    out.extend_from_slice(&flushed_lsn.to_le_bytes());
-    out.extend_from_slice(&kind.to_le_bytes());
-    out.extend_from_slice(&[0; 4]);
-    out.extend_from_slice(payload);
-    out.resize(start + framed_size(payload.len()), 0);
+    out.resize(start + framed_size(payload_bytes), 0);
     let record = &mut out[start..];
+    record[..4].copy_from_slice(&RECORD_MAGIC);
+    record[LENGTH_OFFSET..][..4].copy_from_slice(&length.to_le_bytes());
+    record[LSN_OFFSET..][..8].copy_from_slice(&lsn.to_le_bytes());
+    record[FLUSHED_LSN_OFFSET..][..8].copy_from_slice(&flushed_lsn.to_le_bytes());
+    record[KIND_OFFSET..][..4].copy_from_slice(&kind.to_le_bytes());
     let crc = checksum(seed, record);
     record[CRC_OFFSET..FRAME_HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
 }

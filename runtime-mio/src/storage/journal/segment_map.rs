@@ -2,7 +2,6 @@
 
 use super::segment::JournalId;
 use super::truncations::Truncations;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use zabkeeper_core::zab::{Position, Record};
 
@@ -39,31 +38,18 @@ pub(crate) struct SegmentMap {
     pub truncations: Truncations,
     /// The journal to which the segments belong.
     pub journal_id: JournalId,
-    /// The size of the segments that are recycled.
-    pub segment_bytes: u64,
 }
 
 /// The list of segments, shared by the writer and the reader.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SharedSegmentMap {
-    map: Arc<Mutex<SegmentMap>>,
-    wants_single_use: Arc<AtomicBool>,
-}
+pub(crate) struct SharedSegmentMap(Arc<Mutex<SegmentMap>>);
 
 impl SharedSegmentMap {
     pub(crate) fn publish(&self, map: SegmentMap) {
-        *self.map.lock().unwrap_or_else(PoisonError::into_inner) = map;
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = map;
     }
 
     pub(crate) fn get(&self) -> SegmentMap {
-        self.map.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub(super) fn request_single_use(&self, is_wanted: bool) {
-        self.wants_single_use.store(is_wanted, Ordering::Relaxed);
-    }
-
-    pub(super) fn wants_single_use(&self) -> bool {
-        self.wants_single_use.load(Ordering::Relaxed)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

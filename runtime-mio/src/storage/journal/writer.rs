@@ -10,25 +10,28 @@
 //! record confirms the flushes before it. Without this confirmation, recovery would mistake damage
 //! to flushed records for an interrupted write.
 //!
-//! Segments that neither the log nor a follower needs are recycled, except for
-//! [single-use segments](super::single_use).
+//! Segments that neither the log nor a follower needs are recycled.
 //! [`SegmentInfo::can_start_recovery`] explains with which segments recovery can begin.
 
 use super::archive::{self, ArchivePurge};
 use super::codec;
+use super::direct_io::{BLOCK_BYTES, MAX_WRITE_BYTES, RETAINED_BUFFER_BYTES};
 use super::file_names::{archive_name, preallocated_name, segment_name, spare_segment_name};
 use super::fs::{JournalFile, JournalFs};
-use super::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
+use super::new_segment::{NewSegment, SegmentSpec, prepare_segment};
+use super::record_cache::RecordCache;
+use super::segment::{self, FRAME_HEADER_BYTES, HEADER_BYTES, RecordKind, SegmentHeader};
 use super::segment_head::{HeadRecord, HeadTracker};
 use super::segment_map::{SegmentInfo, SegmentMap, SharedSegmentMap, mark_truncated_segments};
-use super::single_use::{SegmentUsage, single_use_bytes};
 use crate::storage::dir::io_error::is_disk_full;
 use crate::storage::dir::retry::retry_on_disk_full;
 use crate::storage::error::OpenError;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{io, mem};
 use zabkeeper_core::types::Txid;
-use zabkeeper_core::zab::{Record, Retention};
+use zabkeeper_core::zab::{Entry, Record, Retention};
 
 /// This many recycled segments may always be kept for reuse. They hold the log of the shortest
 /// default interval between two checkpoints.
@@ -76,7 +79,10 @@ pub struct Journal<F: JournalFs> {
     pub(crate) spare_files: Vec<String>,
     pub(crate) file: F::File,
     pub(crate) header: SegmentHeader,
-    pub(crate) usage: SegmentUsage,
+    pub(crate) record_cache: RecordCache,
+    /// Set after each step of a task that needs the disk several times, so that a slow disk does not
+    /// count as hung.
+    pub(crate) has_progress: Arc<AtomicBool>,
     /// The LSN up to which everything is durable.
     pub(crate) durable_lsn: u64,
     /// The bytes after `durable_lsn`, which are not flushed yet.
@@ -85,8 +91,8 @@ pub struct Journal<F: JournalFs> {
     /// True if the last flush contained records that were acknowledged, and no record on disk
     /// confirms that flush yet.
     pub(crate) has_unconfirmed_flush: bool,
-    /// Reusable buffer for the payload of a record.
-    pub(crate) payload_buffer: Vec<u8>,
+    /// While segments are being archived, the number of those that the checkpoint has made obsolete.
+    pub(crate) pruned_segment_count: usize,
     /// The start of the log according to all appended records, flushed or not.
     pub(crate) log_base: Txid,
     /// The start of the log according to the flushed records.
@@ -109,27 +115,21 @@ impl<F: JournalFs> Journal<F> {
             let error = io::Error::new(io::ErrorKind::InvalidInput, "no proper list of members");
             return Err(OpenError::io("initialise", dir)(error));
         }
-        let spec = SegmentSpec {
-            number: 1,
-            start_lsn: 0,
-            head,
-            secret,
-            record_bytes: 0,
-            is_single_use: false,
-        };
-        create_segment(fs, options, &spec, None).map(drop).map_err(OpenError::io("initialise", dir))
+        let spec = SegmentSpec { number: 1, start_lsn: 0, head, secret, record_bytes: 0 };
+        prepare_segment(fs, options.segment_bytes, &spec, None)
+            .and_then(|segment| fs.rename(&segment.temporary_name, &segment_name(spec.number)))
+            .and_then(|()| fs.sync_names())
+            .map_err(OpenError::io("initialise", dir))
     }
 
     /// Buffers a record for the next flush. Writes and flushes only if the segment is full.
     pub fn append(&mut self, record: &Record) -> io::Result<()> {
-        let mut payload = mem::take(&mut self.payload_buffer);
-        payload.clear();
-        codec::encode_record(record, &mut payload);
-        debug_assert_eq!(codec::decode_record(&payload).as_ref(), Ok(record));
-        self.roll_segment_if_full(segment::framed_size(payload.len()))?;
-        self.head_tracker
-            .apply(record, self.end_lsn())
-            .map_err(|error| io::Error::other(format!("a record cannot be written: {error}")))?;
+        let start = self.encode_record(record)?;
+        let lsn = self.durable_lsn + start as u64;
+        if let Err(error) = self.head_tracker.apply(record, lsn) {
+            self.buffer.truncate(start);
+            return Err(io::Error::other(format!("a record cannot be written: {error}")));
+        }
         if let Record::Truncate(_) | Record::Install { .. } = record {
             mark_truncated_segments(&mut self.segments, record);
             self.publish_segment_map();
@@ -140,37 +140,74 @@ impl<F: JournalFs> Journal<F> {
         // `Commit` records are never acknowledged and may be lost, so their flush needs no
         // confirmation.
         self.has_records_to_ack |= !matches!(record, Record::Commit(_));
-        self.usage.on_record(record);
-        self.buffer_record(RecordKind::Record, &payload);
-        payload.shrink_to(RETAINED_BUFFER_BYTES);
-        self.payload_buffer = payload;
+        let entries = match record {
+            Record::Append { entries, .. } => entries.as_slice(),
+            _ => &[],
+        };
+        self.finish_record(RecordKind::Record, start, entries);
         Ok(())
     }
 
-    /// Writes all buffered records with one write and one flush. Does nothing if the buffer is
-    /// empty.
+    /// Encodes a record at the end of the buffer, and returns the offset of its unfinished frame.
+    /// Starts a new segment if the record does not fit into the current one.
+    fn encode_record(&mut self, record: &Record) -> io::Result<usize> {
+        let remaining_bytes = self.remaining_bytes();
+        let start = segment::begin_frame(&mut self.buffer);
+        codec::encode_record(record, &mut self.buffer);
+        let payload = &self.buffer[start + FRAME_HEADER_BYTES..];
+        debug_assert_eq!(codec::decode_record(payload).as_ref(), Ok(record));
+        let record_bytes = segment::framed_size(payload.len());
+        if record_bytes as u64 <= remaining_bytes {
+            return Ok(start);
+        }
+        self.buffer.truncate(start);
+        self.roll_segment(record_bytes)?;
+        self.encode_record(record)
+    }
+
+    /// Writes all buffered records with one flush. Does nothing if the buffer is empty.
     pub fn flush(&mut self) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let end_lsn = self.end_lsn();
-        self.usage.on_flush(self.buffer.len());
-        let SegmentHeader { start_lsn, file_bytes, .. } = self.header;
-        if file_bytes > self.options.segment_bytes {
-            let zero_bytes = self.usage.take_zero_bytes(end_lsn - start_lsn, file_bytes);
-            self.buffer.resize(self.buffer.len() + zero_bytes, 0);
-        }
+        // Repeated attempts on a full disk are no progress.
+        let mut is_first_attempt = true;
         self.retry_with_archive_purge(|journal| {
-            journal
-                .file
-                .write_at(&journal.buffer, journal.durable_lsn - journal.header.start_lsn)?;
-            journal.file.sync()
+            journal.write_buffer(mem::take(&mut is_first_attempt))
         })?;
-        self.durable_lsn = end_lsn;
+        self.durable_lsn = self.end_lsn();
         self.durable_log_base = self.log_base;
         self.has_unconfirmed_flush = mem::take(&mut self.has_records_to_ack);
+        // The last flush before a pause is small, because it only confirms the one before it.
+        if self.buffer.len() < BLOCK_BYTES {
+            self.buffer.shrink_to(RETAINED_BUFFER_BYTES);
+        }
         self.buffer.clear();
-        self.buffer.shrink_to(RETAINED_BUFFER_BYTES);
+        Ok(())
+    }
+
+    fn write_buffer(&mut self, reports_progress: bool) -> io::Result<()> {
+        let mut offset = self.durable_lsn - self.header.start_lsn;
+        // A write also repeats the beginning of its first block.
+        for part in self.buffer.chunks(MAX_WRITE_BYTES - BLOCK_BYTES) {
+            self.file.write_at(part, offset)?;
+            offset += part.len() as u64;
+            if reports_progress {
+                self.report_progress();
+            }
+        }
+        self.file.sync()?;
+        self.report_progress();
+        Ok(())
+    }
+
+    fn report_progress(&self) {
+        self.has_progress.store(true, Ordering::Relaxed);
+    }
+
+    fn sync_names(&self) -> io::Result<()> {
+        self.fs.sync_names()?;
+        self.report_progress();
         Ok(())
     }
 
@@ -190,15 +227,27 @@ impl<F: JournalFs> Journal<F> {
     /// followers may need, and recycles the others. Begins with the oldest segment, so that a crash
     /// leaves no gap in the segment numbers.
     pub fn archive_old_segments(&mut self) -> io::Result<()> {
+        self.archive_segments(usize::MAX)
+    }
+
+    /// The number of segments that wait to be archived.
+    pub(crate) fn obsolete_segment_count(&self) -> usize {
         let is_recovery_start = |segment: &SegmentInfo| {
             segment.can_start_recovery && segment.log_start.txid <= self.durable_log_base
         };
-        let obsolete_count = self.segments.iter().rposition(is_recovery_start).unwrap_or(0);
+        self.segments.iter().rposition(is_recovery_start).unwrap_or(0)
+    }
+
+    /// Like [`Self::archive_old_segments`], but for at most `max_count` segments.
+    pub(crate) fn archive_segments(&mut self, max_count: usize) -> io::Result<()> {
+        let obsolete_count = self.obsolete_segment_count();
         if obsolete_count == 0 {
             return Ok(());
         }
+        let pruned_count = self.pruned_segment_count.max(obsolete_count);
+        self.pruned_segment_count = if obsolete_count > max_count { pruned_count } else { 0 };
         let already_archived = self.archived.len();
-        self.archived.extend(self.segments.drain(..obsolete_count));
+        self.archived.extend(self.segments.drain(..obsolete_count.min(max_count)));
         let Some(next) = self.segments.first() else { return Ok(()) };
         let expired_count = archive::count_expired_segments(
             &self.archived,
@@ -211,14 +260,14 @@ impl<F: JournalFs> Journal<F> {
         // The next interval is probably about as long as the last. Each segment that it lacks is
         // written twice, because a new file is first filled with zeros.
         let max_spares =
-            (obsolete_count + obsolete_count / 4).clamp(USUAL_SPARE_FILES, MAX_SPARE_FILES);
+            (pruned_count + pruned_count / 4).clamp(USUAL_SPARE_FILES, MAX_SPARE_FILES);
         self.trim_spare_files(max_spares);
         for (index, segment) in expired.iter().enumerate() {
             self.recycle_segment(segment, index < already_archived, max_spares)?;
         }
         for segment in self.archived.iter().skip(already_archived.saturating_sub(expired.len())) {
             self.fs.rename(&segment_name(segment.number), &archive_name(segment.number))?;
-            self.fs.sync_names()?;
+            self.sync_names()?;
         }
         Ok(())
     }
@@ -283,7 +332,7 @@ impl<F: JournalFs> Journal<F> {
         } else {
             self.fs.remove(&name)?;
         }
-        if is_archived { Ok(()) } else { self.fs.sync_names() }
+        if is_archived { Ok(()) } else { self.sync_names() }
     }
 
     /// Publishes the list of segments to the reader of the log.
@@ -291,8 +340,7 @@ impl<F: JournalFs> Journal<F> {
         let segments = self.archived.iter().chain(&self.segments).cloned().collect();
         let truncations = self.head_tracker.head().truncations.clone();
         let journal_id = self.header.journal_id();
-        let segment_bytes = self.options.segment_bytes;
-        self.segment_map.publish(SegmentMap { segments, truncations, journal_id, segment_bytes });
+        self.segment_map.publish(SegmentMap { segments, truncations, journal_id });
     }
 
     /// Name and size of the spare file to create now, or `None`. No spare is created until half of
@@ -325,15 +373,18 @@ impl<F: JournalFs> Journal<F> {
         self.flush()?;
         self.has_unconfirmed_flush = false;
         if self.remaining_bytes() >= segment::framed_size(0) as u64 {
-            self.buffer_record(RecordKind::FlushMark, &[]);
+            let start = segment::begin_frame(&mut self.buffer);
+            self.finish_record(RecordKind::FlushMark, start, &[]);
         }
         self.flush()
     }
 
-    fn buffer_record(&mut self, kind: RecordKind, payload: &[u8]) {
+    /// Completes the last record of the buffer, which begins at `start` and has these entries.
+    fn finish_record(&mut self, kind: RecordKind, start: usize, entries: &[Entry]) {
         let seed = self.header.checksum_seed();
-        let lsn = self.end_lsn();
-        segment::write_frame(seed, kind, lsn, self.durable_lsn, payload, &mut self.buffer);
+        let lsn = self.durable_lsn + start as u64;
+        segment::finish_frame(seed, kind, lsn, self.durable_lsn, start, &mut self.buffer);
+        self.record_cache.insert(lsn, self.buffer.len() - start, entries);
     }
 
     fn end_lsn(&self) -> u64 {
@@ -348,26 +399,14 @@ impl<F: JournalFs> Journal<F> {
         limit_lsn.saturating_sub(self.end_lsn())
     }
 
-    /// Starts a new segment if a record of `record_bytes` bytes does not fit into the current one.
-    fn roll_segment_if_full(&mut self, record_bytes: usize) -> io::Result<()> {
-        if self.remaining_bytes() >= record_bytes as u64 {
-            return Ok(());
-        }
+    /// Starts a new segment with room for a record of `record_bytes` bytes.
+    fn roll_segment(&mut self, record_bytes: usize) -> io::Result<()> {
         // Flush first, because recovery takes the existence of a segment as proof that everything
         // before it is durable.
         self.flush()?;
-        let used_bytes = self.durable_lsn - self.header.start_lsn;
-        let mut is_single_use =
-            self.segment_map.wants_single_use() && self.usage.is_mostly_large(used_bytes);
-        if is_single_use {
-            // The new file takes the space of a spare one. The last of these stays for small values.
-            self.trim_spare_files(self.spare_files.len().saturating_sub(1).max(1));
-        }
         let next = self.retry_with_archive_purge(|journal| {
-            let spare = if is_single_use { None } else { journal.spare_files.pop() };
-            let result = journal.create_next_segment(spare.clone(), record_bytes, is_single_use);
-            // If the disk is full, the next attempt can still succeed with a spare file.
-            is_single_use = false;
+            let spare = journal.spare_files.pop();
+            let result = journal.prepare_next_segment(spare.clone(), record_bytes);
             if result.is_err()
                 && let Some(spare) = spare
             {
@@ -376,6 +415,10 @@ impl<F: JournalFs> Journal<F> {
             }
             result
         })?;
+        self.report_progress();
+        let name = segment_name(next.header.number);
+        self.retry_with_archive_purge(|journal| journal.fs.rename(&next.temporary_name, &name))?;
+        self.retry_with_archive_purge(|journal| journal.sync_names())?;
         self.segments.push(SegmentInfo {
             number: next.header.number,
             file_bytes: next.header.file_bytes,
@@ -395,10 +438,12 @@ impl<F: JournalFs> Journal<F> {
             journal.file.write_at(&seal, end_lsn - old_header.start_lsn)?;
             journal.file.sync()
         })?;
+        self.report_progress();
         self.file = next.file;
         self.header = next.header;
-        self.usage = SegmentUsage::default();
-        self.durable_lsn = next.end_lsn;
+        let head_lsn = next.header.start_lsn + HEADER_BYTES as u64;
+        self.record_cache.insert(head_lsn, next.head_bytes, &[]);
+        self.durable_lsn = head_lsn + next.head_bytes as u64;
         Ok(())
     }
 
@@ -423,12 +468,11 @@ impl<F: JournalFs> Journal<F> {
         }
     }
 
-    /// Creates the segment that follows the current one.
-    fn create_next_segment(
+    /// Prepares the segment that follows the current one.
+    fn prepare_next_segment(
         &mut self,
         spare: Option<String>,
         record_bytes: usize,
-        is_single_use: bool,
     ) -> io::Result<NewSegment<F::File>> {
         if let Some(oldest) = self.archived.first().or(self.segments.first()) {
             self.head_tracker.forget_truncations(oldest.start_lsn, oldest.log_start);
@@ -439,86 +483,7 @@ impl<F: JournalFs> Journal<F> {
             head: self.head_tracker.head(),
             secret: self.header.secret,
             record_bytes,
-            is_single_use,
         };
-        create_segment(&self.fs, self.options, &spec, spare)
+        prepare_segment(&self.fs, self.options.segment_bytes, &spec, spare)
     }
 }
-
-/// A new segment, open for writing.
-struct NewSegment<T> {
-    file: T,
-    header: SegmentHeader,
-    /// The LSN after the segment's head.
-    end_lsn: u64,
-}
-
-/// Describes a segment that is to be created.
-struct SegmentSpec<'a> {
-    number: u64,
-    start_lsn: u64,
-    head: &'a HeadRecord,
-    secret: u64,
-    /// The size of a record that must fit after the head.
-    record_bytes: usize,
-    is_single_use: bool,
-}
-
-/// Creates a segment, from the file `spare` if that is large enough. The file is complete and
-/// durable before it gets its final name.
-fn create_segment<F: JournalFs>(
-    fs: &F,
-    options: JournalOptions,
-    spec: &SegmentSpec<'_>,
-    spare: Option<String>,
-) -> io::Result<NewSegment<F::File>> {
-    let SegmentSpec { number, start_lsn, head, secret, record_bytes, is_single_use } = *spec;
-    let incarnation = head.identity.incarnation.get();
-    let payload = codec::encode_head(head);
-    let needed_bytes =
-        HEADER_BYTES + segment::framed_size(payload.len()) + record_bytes + segment::framed_size(0);
-    let needed_bytes = needed_bytes as u64;
-    let fits = needed_bytes <= options.segment_bytes;
-    let (name, mut file, file_bytes) = match spare {
-        Some(spare) if fits => {
-            let file = fs.open(&spare)?;
-            (spare, file, options.segment_bytes)
-        }
-        unused => {
-            if let Some(unused) = unused {
-                fs.remove(&unused)?;
-            }
-            let mut file_bytes = needed_bytes.next_multiple_of(4096).max(options.segment_bytes);
-            let name = spare_segment_name(number);
-            let file = if is_single_use {
-                file_bytes = file_bytes.max(single_use_bytes(options.segment_bytes, record_bytes));
-                fs.create_unwritten(&name, file_bytes)
-            } else {
-                fs.create(&name, file_bytes)
-            };
-            // After an error, remove the incomplete file. If the disk is full, a compaction
-            // may need this space in order to free more.
-            let file = file.inspect_err(|_| drop(fs.remove(&name)))?;
-            (name, file, file_bytes)
-        }
-    };
-    let header = SegmentHeader { number, start_lsn, incarnation, secret, file_bytes };
-    let mut prefix = header.encode().to_vec();
-    let lsn = start_lsn + HEADER_BYTES as u64;
-    segment::write_frame(
-        header.checksum_seed(),
-        RecordKind::Head,
-        lsn,
-        start_lsn,
-        &payload,
-        &mut prefix,
-    );
-    file.write_at(&prefix, 0)?;
-    file.sync()?;
-    fs.rename(&name, &segment_name(number))?;
-    fs.sync_names()?;
-    Ok(NewSegment { file, header, end_lsn: start_lsn + prefix.len() as u64 })
-}
-
-/// Capacity in bytes to which a buffer shrinks after a large batch.
-const RETAINED_BUFFER_BYTES: usize = 256 << 10;

@@ -3,6 +3,7 @@
 
 use super::crash_fs::CrashFs;
 use super::random;
+use super::record_cache::{new_journal, write_entry};
 use crate::storage::journal::archive::{self, ArchivePurge};
 use crate::storage::journal::file_names::{archive_name, segment_name};
 use crate::storage::journal::fs::JournalFs;
@@ -11,7 +12,7 @@ use crate::storage::journal::recovery;
 use crate::storage::journal::writer::{Journal, JournalOptions};
 use std::path::Path;
 use zabkeeper_core::types::{BootToken, Rng, Txid};
-use zabkeeper_core::zab::{Entry, JournalState, Position, Record, Retention};
+use zabkeeper_core::zab::{Entry, JournalState, LogBase, Position, Record, Retention};
 
 const JOURNAL_OPTIONS: JournalOptions = JournalOptions { segment_bytes: 4 << 10 };
 
@@ -72,7 +73,7 @@ impl ArchiveFixture {
 
     /// Reads entries and checks them. Returns false if the reader cannot find them.
     fn read_and_check(&mut self, request: LogReadRequest) -> bool {
-        let LogReadResult { from, entries, .. } = self.reader.read(request);
+        let LogReadResult { from, entries } = self.reader.read(request);
         let Some(from) = from else {
             assert!(entries.is_empty());
             return false;
@@ -118,6 +119,9 @@ fn old_entries_are_read_back_after_truncations_and_removals() {
         let mut rng = Rng::new(seed);
         let mut fixture = ArchiveFixture::new();
         for boot in 0..5 {
+            let cache = fixture.journal.record_cache.clone();
+            fixture.reader = fixture.reader.with_cache(cache);
+            fixture.reader.reset_cache([0, 5_000, 1 << 20][seed as usize % 3]);
             for _batch in 0..20 {
                 let bytes = rng.below(8) * 8_000;
                 let pinned = fixture.random_request(&mut rng).after;
@@ -165,7 +169,7 @@ fn long_journal() -> ArchiveFixture {
 fn prune_whole_log(fixture: &mut ArchiveFixture) {
     let at = fixture.state.log.last();
     let membership = fixture.state.log.membership_at(at.txid);
-    fixture.append(&Record::Prune(zabkeeper_core::zab::LogBase { at, membership }));
+    fixture.append(&Record::Prune(LogBase { at, membership }));
     fixture.flush();
 }
 
@@ -463,4 +467,32 @@ fn a_long_interval_keeps_its_segments_for_reuse_until_space_is_short() {
     assert!(file_count(&fixture) >= before.min(26));
     fixture.journal.purge_archive(ArchivePurge::Unpinned).unwrap();
     assert_eq!(file_count(&fixture), fixture.journal.segments.len() + 3);
+}
+
+#[test]
+fn archiving_in_steps_leaves_the_same_files_and_survives_a_power_cut_at_any_step() {
+    let mut rng = Rng::new(1);
+    let [in_steps, at_once] = [2, usize::MAX].map(|max_count| {
+        let mut journal = new_journal();
+        journal.set_retention(Retention { after: None, most: 0, bytes: 8 << 10 });
+        for _ in 0..30 {
+            write_entry(&mut journal);
+        }
+        let at = journal.head_tracker.last_position();
+        let membership = random::membership(Txid::ZERO);
+        journal.append(&Record::Prune(LogBase { at, membership })).unwrap();
+        journal.flush().unwrap();
+        journal.fs.take_history();
+        assert!(journal.obsolete_segment_count() > 8);
+        while let count @ 1.. = journal.obsolete_segment_count() {
+            journal.archive_segments(max_count).unwrap();
+            assert_eq!(journal.obsolete_segment_count(), count.saturating_sub(max_count));
+        }
+        for disk in journal.fs.take_history() {
+            let fs = CrashFs::new(disk.after_power_cut(&mut rng));
+            assert_eq!(recovery::scan_journal(&fs, Path::new("d")).unwrap().state.log.last(), at);
+        }
+        journal.fs.names().unwrap()
+    });
+    assert_eq!(in_steps, at_once);
 }

@@ -8,5 +8,5 @@ mod crash_fs;
 mod golden;
 mod journal;
 mod random;
-mod single_use;
+mod record_cache;
 mod state;

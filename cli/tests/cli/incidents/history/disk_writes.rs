@@ -1,7 +1,7 @@
-//! How many bytes a node with a history writes. The test needs 2 GiB of memory and 4 GiB of free
-//! disk space, because a node with less writes checkpoints more often.
+//! How many bytes a node with a history writes and reads. The first test needs 2 GiB of memory and
+//! 4 GiB of free disk space, because a node with less writes checkpoints more often.
 
-use super::support::recording_ensemble;
+use super::support::{record, recording_ensemble};
 use crate::cli_support::wait_until;
 use crate::support::{TestNode, key};
 use std::ops::Range;
@@ -10,14 +10,14 @@ use zabkeeper_client::Operations;
 const VALUE_BYTES: usize = 500_000;
 const KEY_COUNT: usize = 40;
 
-fn written_bytes(node: &TestNode) -> usize {
+fn io_counter(node: &TestNode, prefix: &str) -> usize {
     let text = std::fs::read_to_string(format!("/proc/{}/io", node.process().child.id())).unwrap();
-    text.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse().unwrap()
+    text.lines().find_map(|line| line.strip_prefix(prefix)).unwrap().parse().unwrap()
 }
 
 #[test]
 #[ignore = "needs time"]
-fn large_values_are_written_little_more_than_once_and_survive_a_crash() {
+fn large_values_are_written_little_more_than_twice_and_survive_a_crash() {
     let mut ensemble = recording_ensemble();
     let mut client = ensemble.client();
     let node = &mut ensemble[0];
@@ -30,14 +30,29 @@ fn large_values_are_written_little_more_than_once_and_survive_a_crash() {
                 wait_until("nothing lags", || node.metric("history_lag_entries") == 0);
             }
         }
-        written_bytes(node)
+        io_counter(node, "wchar: ")
     };
     // The journal first grows to its full size. Then two intervals between checkpoints follow.
     let before = write(0..600);
     let bytes_per_write = (write(600..1200) - before) / 600;
-    assert!((VALUE_BYTES..VALUE_BYTES * 3 / 2).contains(&bytes_per_write), "{bytes_per_write}");
+    assert!((2 * VALUE_BYTES..VALUE_BYTES * 5 / 2).contains(&bytes_per_write), "{bytes_per_write}");
     node.kill();
     node.spawn();
     node.wait_until_serving();
     assert!(node.succeed(&["get", "key39", "--no-newline"]) == value(1199));
+}
+
+#[test]
+#[ignore = "needs time"]
+fn a_history_that_keeps_up_does_not_read_the_journal_back() {
+    let ensemble = recording_ensemble();
+    let node = &ensemble[0];
+    record(node, "app", "small");
+    let before = io_counter(node, "rchar: ");
+    let value = "x".repeat(VALUE_BYTES);
+    for _ in 0..20 {
+        record(node, "app", &value);
+    }
+    let bytes_per_write = (io_counter(node, "rchar: ") - before) / 20;
+    assert!(bytes_per_write < VALUE_BYTES / 4, "{bytes_per_write}");
 }

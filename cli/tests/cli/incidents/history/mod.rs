@@ -1,10 +1,10 @@
 //! The recorder, `history` and `--at`.
 
 mod bad_input;
+mod changed_files;
 mod changes;
 mod disk_writes;
 mod faults;
-mod linked_segments;
 mod past;
 mod retention;
 mod slow_disk;

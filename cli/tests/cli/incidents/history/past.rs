@@ -80,16 +80,21 @@ fn the_history_before_a_restore_is_set_aside_and_never_mixed() {
     node.restore(backup);
     node.restart();
     node.wait_for_log(&["moved the history of an earlier ensemble"]);
-    wait_until_recorded_in(node, &dir);
+    let restored = wait_until_recorded_in(node, &dir);
     expect_failure(&run_on(node, &["get", "lost", "--at", &lost]), 1, "was not recorded");
     let earlier = files(&dir, "").into_iter().find(|path| path.is_dir()).unwrap();
     assert_eq!(node.succeed(&["get", "lost", "--at", &lost, "--from", path_str(&earlier)]), "1\n");
 
     // `rsync` without `--delete` leaves the files of both in one directory.
+    node.pause();
     for file in files(&earlier, "") {
         fs::copy(&file, dir.join(file.file_name().unwrap())).unwrap();
     }
     expect_failure(&run_on(node, &["history", "lost"]), 2, "belongs to another ensemble");
+    node.resume();
+    wait_until("the node has separated them again", || {
+        run_on(node, &["get", "started", "--at", &restored]).exit_code == 0
+    });
     node.configure(json!({"History": {"Hours": 0}}));
     node.restart();
     wait_until("both histories are deleted", || files(&dir, "") == [dir.join("owner")]);

@@ -1,17 +1,19 @@
 //! A node that serves ahead of its journal.
 
 use super::support::{files, history_dir, record, value_at, wait_until_recorded};
-use crate::cli_support::wait_until;
+use crate::cli_support::{TestProcess, wait_until};
 use crate::incidents::fixtures::ensemble;
-use crate::support::TestEnsemble;
+use crate::support::{TestEnsemble, key};
 use serde_json::json;
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
+use zabkeeper_client::Operations;
 
 /// The first node obeys the files of `slow_journal.c`.
-fn ensemble_with_slow_journal() -> TestEnsemble {
-    let mut ensemble = ensemble(3, json!({"History": {}, "Timeouts": {"DiskMs": 60_000}}));
+fn ensemble_with_slow_journal(node_count: usize, disk_millis: u64) -> TestEnsemble {
+    let mut ensemble =
+        ensemble(node_count, json!({"History": {}, "Timeouts": {"DiskMs": disk_millis}}));
     let node = &mut ensemble[0];
     node.write("slow_journal.c", include_str!("slow_journal.c"));
     let mut compiler = Command::new("cc");
@@ -28,7 +30,7 @@ fn ensemble_with_slow_journal() -> TestEnsemble {
 #[test]
 #[ignore = "needs time"]
 fn status_shows_a_slow_disk_until_it_recovers_and_the_history_keeps_up() {
-    let ensemble = ensemble_with_slow_journal();
+    let ensemble = ensemble_with_slow_journal(3, 60_000);
     let node = &ensemble[0];
     let has_warning = || {
         let revision = record(node, "app", "1");
@@ -45,7 +47,7 @@ fn status_shows_a_slow_disk_until_it_recovers_and_the_history_keeps_up() {
 #[test]
 #[ignore = "needs time"]
 fn a_node_answers_without_its_journal_but_begins_no_history_ahead_of_it() {
-    let mut ensemble = ensemble_with_slow_journal();
+    let mut ensemble = ensemble_with_slow_journal(3, 60_000);
     let node = &mut ensemble[0];
     node.write("held", "");
     node.succeed(&["set", "app", "1"]);
@@ -61,4 +63,25 @@ fn a_node_answers_without_its_journal_but_begins_no_history_ahead_of_it() {
     node.restart();
     node.wait_until_serving();
     assert_eq!(node.succeed(&["get", "app"]), "1\n");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn a_new_segment_may_take_longer_than_the_disk_timeout_but_a_single_write_may_not() {
+    let ensemble = ensemble_with_slow_journal(1, 3_900);
+    let node = &ensemble[0];
+    let mut client = ensemble.client_with_timeout(&[0], Duration::from_secs(60));
+    let mut write = || client.set(&key("large"), vec![7; 1_000_000].into()).unwrap();
+    for _ in 0..8 {
+        write();
+    }
+    let first_segment = node.newest_segment();
+    node.write("slow-flushes", "");
+    write();
+    assert_ne!(node.newest_segment(), first_segment);
+    assert!(!node.log().contains("too slow"), "{}", node.log());
+
+    node.write("held", "");
+    let _writer = TestProcess::start(&mut node.command(&["set", "app", "1"]));
+    node.wait_for_log(&["too slow"]);
 }
