@@ -1,0 +1,123 @@
+//! Says how to choose between servers that have different writes.
+
+use super::paths::ServerPaths;
+use crate::server::server_lines::inventory::{Inventory, NodeState};
+use crate::server::server_lines::report::{ServerList, server_name};
+use crate::server::server_lines::survey::Survey;
+use crate::server::server_lines::verdict::{Holder, Holders};
+use zabkeeper_core::types::ClusterId;
+
+/// Why a node does not follow the leader of its ensemble, if old copies of directories serve it.
+pub(in crate::server::server_lines) fn describe_reset_ensemble(
+    own: &NodeState,
+    survey: &Survey,
+    paths: &ServerPaths,
+) -> Option<String> {
+    let members = &own.status.membership;
+    let mut outdated = own.outdated_members.clone();
+    outdated.retain(|node| {
+        let answer = members.members().get(node).and_then(|member| survey.of_member(member));
+        answer.is_some_and(|answer| answer.status.role.is_serving())
+    });
+    if outdated.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the ensemble serves from old copies of the directories of {}, so this server may have \
+         writes that it lacks. To join without them, stop this node, run {}, and start it again. \
+         To keep them instead of the ensemble's later writes, stop all nodes, use {} as that \
+         command, and start this node first",
+        members.format_nodes(&outdated),
+        paths.move_command(),
+        paths.recover_command()
+    ))
+}
+
+/// Why a node does not run with the data of an ensemble that the server `id` has replaced.
+pub(crate) fn describe_replacement(id: u32, paths: &ServerPaths) -> String {
+    let name = server_name(id);
+    format!(
+        "{name} has the newest data: `recover` or `restore` has replaced this server's ensemble. \
+         This server may have writes that the new one lacks. To join without them, stop this node, \
+         run {}, and start it again. To undo the replacement, do that on {name} instead",
+        paths.move_command()
+    )
+}
+
+/// Why a restored node does not serve alone.
+pub(crate) fn describe_suspension(
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+    paths: &ServerPaths,
+) -> String {
+    let count = servers.voters().count();
+    let cause = list_ensembles(own, servers, survey)
+        .unwrap_or_else(|| "another ensemble may run on the listed servers".to_owned());
+    format!(
+        "{cause}. So this server's restored data stays unused until {} of the {count} voters run in \
+         its ensemble. To join the other ensemble, stop this node, run {}, and start it again. To \
+         replace that ensemble and give up its writes, stop all its servers, and start them without \
+         their data. To serve with fewer voters, stop all servers, move this directory away, and \
+         repeat `restore` or `recover`",
+        count / 2 + 1,
+        paths.move_command()
+    )
+}
+
+/// What to do with a running node whose listed voters have moved on to another ensemble.
+pub(in crate::server::server_lines) fn describe_minority(
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+    paths: &ServerPaths,
+) -> Option<String> {
+    let others = Holders::find(own, servers, survey).other_ensembles.into_iter();
+    servers.is_majority(others.filter(Holder::is_serving).map(|holder| holder.id)).then(|| {
+        format!(
+            "a majority of the listed voters serves another ensemble. To join it without this \
+             server's data, stop this node, run {}, and start it again",
+            paths.move_command()
+        )
+    })
+}
+
+/// `None` unless a listed voter has the data of another ensemble.
+pub(in crate::server::server_lines) fn describe_other_ensembles(
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+) -> Option<String> {
+    Some(format!(
+        "{}. Data with writes stays as it is. Correct the lines, give each server its own directory \
+         back, or stop the servers whose data you do not need, and start them without it",
+        list_ensembles(own, servers, survey)?
+    ))
+}
+
+fn list_ensembles(own: &Inventory, servers: &ServerList, survey: &Survey) -> Option<String> {
+    let mut texts = Vec::new();
+    for holder in Holders::find(own, servers, survey).other_ensembles {
+        texts.push(format!("{} has {}", server_name(holder.id), describe_data(&holder.inventory)));
+    }
+    (!texts.is_empty()).then(|| {
+        format!(
+            "the listed servers have the data of different ensembles, or copies with different \
+             writes: this one has {}, and {}",
+            describe_data(own),
+            texts.join(", and ")
+        )
+    })
+}
+
+fn describe_data(inventory: &Inventory) -> String {
+    let size = match inventory.keys {
+        _ if !inventory.has_writes => "no client has written to it".to_owned(),
+        None => "of unknown size".to_owned(),
+        Some(1) => "1 key".to_owned(),
+        Some(keys @ 0..100) => format!("{keys} keys"),
+        // An exact number would turn each write into a new line of the log.
+        Some(keys) => format!("about {} keys", keys - keys % 10_u64.pow(keys.ilog10() - 1)),
+    };
+    format!("ensemble {} ({size})", ClusterId::new(inventory.cluster))
+}

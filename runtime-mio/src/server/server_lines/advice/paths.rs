@@ -1,0 +1,44 @@
+//! Builds the commands that messages print for one server.
+
+use std::path::{Path, PathBuf};
+
+/// The files of a server, for commands that work as they are printed.
+#[derive(Clone, Debug, Default)]
+#[allow(missing_docs, reason = "the names describe the fields")]
+pub struct ServerPaths {
+    pub zoo_cfg: PathBuf,
+    pub node_dir: PathBuf,
+    pub fences: Vec<PathBuf>,
+    /// Tells the servers of one machine apart.
+    pub origin: String,
+    /// The value of `zabkeeper.requestPort`.
+    pub first_request_port: u16,
+}
+
+impl ServerPaths {
+    /// A command of `zabkeeper` for this server.
+    pub fn command(&self, arguments: &str) -> String {
+        format!("`zabkeeper {arguments} --config {}`", quote(&self.zoo_cfg))
+    }
+
+    /// The command after which the server joins like an empty one.
+    pub fn move_command(&self) -> String {
+        let dir = quote(&self.node_dir);
+        format!("`mv {dir} {dir}.old`")
+    }
+
+    /// The command that creates a new ensemble from the data of this server.
+    pub fn recover_command(&self) -> String {
+        self.command(&format!("recover --data-dir {} --yes", quote(&self.node_dir)))
+    }
+
+    pub(super) fn remove_fences(&self) -> String {
+        format!("rm -f {}", self.fences.iter().map(|it| quote(it)).collect::<Vec<_>>().join(" "))
+    }
+}
+
+pub(super) fn quote(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = text.chars().all(|it| it.is_alphanumeric() || "/._-+:@".contains(it));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
