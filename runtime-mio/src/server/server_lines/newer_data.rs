@@ -2,7 +2,7 @@
 
 use super::inventory::{LogSummary, to_txid};
 use super::poller::PollResults;
-use super::report::{Report, ServerList};
+use super::report::{Report, ServerLine, ServerList};
 use super::survey::{Answer, Survey};
 use super::verdict::lists_server;
 use crate::backup::{EpochSummary, RestorePoint};
@@ -22,11 +22,32 @@ impl ListedLog<'_> {
     fn is_up(&self) -> bool {
         self.answer.status.role.is_serving() || (self.log.is_voter && self.answer.report.has_served)
     }
+
+    /// True if a majority of this server's lines serves its ensemble, and the line of the server
+    /// `id` is still vacant. A complete ensemble for tests has no such line, even with the same host
+    /// names. One without writes gives way itself, so both would stop.
+    pub(crate) fn serves_with_majority_without(&self, id: u32) -> bool {
+        let Answer { status, report } = self.answer;
+        let members = &status.membership;
+        let has_joined = |line: &ServerLine| {
+            let mut voters = members.members().iter().filter(|(node, _)| members.is_voter(**node));
+            voters.any(|(_, member)| line.has_quorum_addr_of(member))
+        };
+        let joined = report.servers.lines.iter().filter(|(_, line)| has_joined(line));
+        let joined_ids: Vec<u32> = joined.map(|(id, _)| *id).collect();
+        status.role.is_serving()
+            && self.answer.inventory().is_some_and(|data| data.has_writes)
+            && joined_ids.len() > 1
+            && report.servers.voter(id).is_some()
+            && !joined_ids.contains(&id)
+            && report.servers.is_majority(joined_ids.into_iter())
+    }
 }
 
 /// The answers of the listed servers, compared with the node's own log.
 pub(crate) struct ListedLogs<'a> {
     own: LogSummary,
+    own_id: u32,
     own_restore: Option<RestorePoint>,
     has_served: bool,
     is_complete: bool,
@@ -53,6 +74,7 @@ impl<'a> ListedLogs<'a> {
         }
         Self {
             own,
+            own_id: servers.own_id,
             own_restore: report.restore,
             has_served: own.is_voter && report.has_served,
             is_complete: survey.is_complete,
@@ -85,10 +107,11 @@ impl<'a> ListedLogs<'a> {
         others.chain([self.own]).all(|log| to_txid(log.last) < txid)
     }
 
-    /// `recover` always replaces its source. A backup does only if that is down, since somebody
-    /// may have restored it in order to repair one server.
-    pub(crate) fn gives_way_to(&self, point: &RestorePoint) -> bool {
-        point.source_cluster == Some(self.own.cluster) && !(point.is_from_backup() && self.is_up())
+    /// `recover` always replaces its source. A backup does only if that is down, or if a majority has
+    /// joined the backup, since somebody may have restored it in order to repair one server.
+    pub(crate) fn gives_way_to(&self, point: &RestorePoint, has_majority: bool) -> bool {
+        point.source_cluster == Some(self.own.cluster)
+            && (!point.is_from_backup() || has_majority || !self.is_up())
     }
 
     pub(crate) fn is_up(&self) -> bool {
@@ -102,15 +125,21 @@ impl<'a> ListedLogs<'a> {
             // A learner does not know whether its voter has been suspended.
             let has_taken_over = report.is_restore_active && server.log.is_voter;
             report.restore.as_ref().is_some_and(|point| {
-                self.gives_way_to(point) && (has_taken_over || !point.is_from_backup())
+                self.gives_way_to(point, server.serves_with_majority_without(self.own_id))
+                    && (has_taken_over || !point.is_from_backup())
             })
         });
         successors.max_by_key(|server| (server.answer.report.is_restore_active, server.log.last))
     }
 
+    /// True if a running node must give way to a successor.
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.successor().is_some_and(|server| self.final_restore(&server.answer.report).is_some())
+    }
+
     /// The restore point in the `report` of a successor, if that has run, and no outstanding answer
     /// can overrule it.
-    pub(crate) fn final_restore<'r>(&self, report: &'r Report) -> Option<&'r RestorePoint> {
+    fn final_restore<'r>(&self, report: &'r Report) -> Option<&'r RestorePoint> {
         let point = report.restore.as_ref().filter(|_| report.is_restore_active)?;
         (self.is_complete || !point.is_from_backup()).then_some(point)
     }

@@ -1,7 +1,7 @@
 //! The state machine with which a running node lets the members follow the lines `server.N`.
 //!
 //! It asks the other servers while the node leads, has no leader, or is starting. Each such node
-//! plans and reports, but only the leader makes the changes.
+//! plans and reports, but only the leader makes the changes. Other voters only look for a successor.
 
 use super::advice::{
     ServerPaths, describe_differences, describe_lost_quorum, describe_minority,
@@ -117,10 +117,7 @@ impl Reconciler {
             Inventory::of_running_node(status, self.start.first_members.as_deref(), usage);
         self.log = self.inventory.map(|own| LogSummary::of_running_node(status, own.cluster));
         self.observe(status);
-        let is_settled = status.role.is_serving()
-            && self.readiness == Readiness::Ready
-            && !self.start.is_taking_over
-            && !self.start.awaits_majority;
+        let is_settled = self.is_settled(status);
         let mut addresses = BTreeSet::new();
         if self.leading_since.is_some() || !is_settled {
             let own = self.servers.own_line().map(ServerLine::request_addr).unwrap_or_default();
@@ -136,6 +133,10 @@ impl Reconciler {
         } else {
             self.due_since.clear();
             self.publish(status, Vec::new());
+            if status.membership.is_voter(status.node) {
+                addresses = self.other_followers(status);
+                self.look_for_successor(status.node, results);
+            }
         }
         if !self.located.is_empty() {
             self.actions.push(Action::Locate(self.located.clone()));
@@ -144,6 +145,27 @@ impl Reconciler {
         let timeout = if is_idle { IDLE_STEP_INTERVAL } else { STEP_INTERVAL };
         self.actions.push(Action::Poll(addresses, timeout));
         mem::take(&mut self.actions)
+    }
+
+    pub(super) fn is_settled(&self, status: &Status) -> bool {
+        status.role.is_serving()
+            && self.readiness == Readiness::Ready
+            && !self.start.is_taking_over
+            && !self.start.awaits_majority
+    }
+
+    fn other_followers(&self, status: &Status) -> BTreeSet<String> {
+        let addresses = self.servers.other_voters().map(|(_, line)| line.request_addr());
+        addresses.filter(|addr| *addr != status.leader_addr).collect()
+    }
+
+    /// A follower cannot leave this to its leader, whose line the successor may have given to a new
+    /// machine.
+    fn look_for_successor(&mut self, node: NodeId, results: &PollResults) {
+        let Some(log) = self.log else { return };
+        if ListedLogs::find(log, self.report(Vec::new()), &results.survey()).is_replaced() {
+            self.step_back(node);
+        }
     }
 
     /// For a node that has stepped back or was refused. The `results` must be newer than its exit.
@@ -293,11 +315,8 @@ impl Reconciler {
         let is_suspended =
             restore.is_some_and(|point| must_suspend(point, true, &self.servers, results));
         let logs = ListedLogs::find(self.log?, report, survey);
-        let is_replaced = logs
-            .successor()
-            .is_some_and(|server| logs.final_restore(&server.answer.report).is_some());
         let has_rival = !logs.prevails() && must_step_back(&own, &self.servers, survey);
-        if !self.has_stepped_back && (is_suspended || is_replaced || has_rival) {
+        if !self.has_stepped_back && (is_suspended || logs.is_replaced() || has_rival) {
             self.step_back(node);
         }
         if self.has_served {

@@ -5,7 +5,7 @@ use super::line;
 use super::machine::{Disk, Process};
 use super::restores::{SIZES, start_ensemble};
 use super::simulation::{Scenario, seeds, simulate_all};
-use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
+use super::world::{Checked, Excuse, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
 use crate::backup::{RESTORE_POINT_FILE, RestorePoint};
 use crate::server::server_lines::survey::Answer;
 use rand::RngExt;
@@ -13,7 +13,7 @@ use rand::seq::IndexedRandom;
 use std::collections::BTreeSet;
 use std::mem;
 use zabkeeper_core::Action;
-use zabkeeper_core::types::{ClusterId, Micros};
+use zabkeeper_core::types::{ClusterId, Micros, Revision};
 use zabkeeper_core::zab::{Record, RoleStatus};
 
 const MAX_OUTAGE_TICKS: u32 = 10 * TICKS_PER_SECOND;
@@ -34,9 +34,10 @@ struct Run {
     active_restores: BTreeSet<u32>,
     /// True if the majority was down while there was such a backup, and has not served since.
     may_be_replaced: bool,
-    /// True if an old copy could vote while the only intact disk with some entry was down. Nobody
-    /// can recognise the copy then, so the manual admits the loss of that entry.
-    has_undetectable_copy: bool,
+    /// Set if an old copy could vote while the only intact disk with some entry was down. Nobody can
+    /// recognise the copy then, so the manual admits the loss of the entries up to this revision.
+    /// That excuse ends once the majority's running servers serve with these entries.
+    revision_at_risk: Option<Revision>,
 }
 
 impl World {
@@ -64,7 +65,7 @@ impl World {
         serves && point.source_cluster.map(ClusterId::new) == cluster
     }
 
-    fn serves(&self, id: u32) -> bool {
+    pub(super) fn serves(&self, id: u32) -> bool {
         self.machines[&id].process.as_ref().is_some_and(|process| {
             let replica = process.replica.as_ref();
             !process.awaits_majority && replica.is_some_and(|replica| replica.node().is_serving())
@@ -94,7 +95,7 @@ impl Run {
     fn tick(&mut self) -> Checked {
         self.world().tick()?;
         self.check_restores()?;
-        self.has_undetectable_copy |= self.can_old_copy_elect_a_shorter_log();
+        self.update_revision_at_risk();
         let world = &self.scenario.world;
         let running: Vec<_> = self.majority.iter().filter_map(|id| world.running(*id)).collect();
         let is_down = !running.iter().any(|process| process.has_served);
@@ -123,6 +124,23 @@ impl Run {
         } else {
             world.log_machines();
             Err(NO_SERVICE.into())
+        }
+    }
+
+    fn update_revision_at_risk(&mut self) {
+        let world = &self.scenario.world;
+        if self.can_old_copy_elect_a_shorter_log() {
+            self.revision_at_risk = world.history.keys().next_back().copied();
+        } else if let Some(revision) = self.revision_at_risk {
+            let has_entries = |id: &u32| {
+                world.serves(*id)
+                    && world.machines[id].replica().unwrap().applied_revision() >= revision
+            };
+            let mut running =
+                self.majority.iter().filter(|id| world.running(**id).is_some()).peekable();
+            if running.peek().is_some() && running.all(has_entries) {
+                self.revision_at_risk = None;
+            }
         }
     }
 
@@ -167,7 +185,7 @@ impl Run {
     /// To the nodes, a backup has taken over while they were down. They print this way back.
     fn undo_restores(&mut self) -> Checked {
         log::debug!("the operator undoes the restores");
-        self.world().accepted_changes.insert("undoing".into());
+        self.world().excuses.insert(Excuse::RestoreWhileDown);
         self.world().isolate(BTreeSet::new());
         for id in self.others.clone() {
             if !self.world().is_in_production(id) {
@@ -334,14 +352,16 @@ fn start(seed: u64, bug: Option<PlantedBug>) -> Checked<Run> {
         outage_ticks: 0,
         active_restores,
         may_be_replaced: false,
-        has_undetectable_copy: false,
+        revision_at_risk: None,
     })
 }
 
 fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
     let mut run = start(seed, bug)?;
     match run_events(&mut run) {
-        Err(error) if error == "two histories" && run.has_undetectable_copy => {}
+        Err(error) if error == "two histories" && run.revision_at_risk.is_some() => {
+            run.world().excuses.insert(Excuse::UndetectableCopy);
+        }
         result => result?,
     }
     Ok(run.scenario.world)

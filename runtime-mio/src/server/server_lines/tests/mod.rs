@@ -1,3 +1,4 @@
+mod lost_site;
 mod machine;
 mod majority;
 mod newer_data;

@@ -1,18 +1,18 @@
 //! Decisions about a listed server on which `recover` or `restore` has run.
 
-use super::lines;
 use super::verdict::Other::{Elects, Empty, Serves, Silent};
 use super::verdict::{OTHER, survey};
+use super::{initial_config, line, lines};
 use crate::backup::{EpochSummary, RestorePoint};
 use crate::server::server_lines::inventory::{Inventory, LogSummary};
 use crate::server::server_lines::newer_data::{ListedLogs, must_suspend};
 use crate::server::server_lines::poller::{PollResult, PollResults};
 use crate::server::server_lines::report::{Report, ServerList, Stage};
-use crate::server::server_lines::survey::Survey;
+use crate::server::server_lines::survey::{Answer, Survey};
 use crate::server::server_lines::verdict::must_step_back;
 use std::sync::Arc;
 use zabkeeper_core::types::{Epoch, Txid, WallTime};
-use zabkeeper_core::zab::{Entry, EntryBody, Log, LogBase, Membership, Position};
+use zabkeeper_core::zab::{Entry, EntryBody, Log, LogBase, Membership, Position, RoleStatus};
 
 pub(super) const OWN_LOG: LogSummary = LogSummary {
     cluster: 7,
@@ -146,7 +146,7 @@ fn only_recover_replaces_a_source_that_has_served_and_nothing_replaces_another_e
     for (has_served, expected) in [(false, [true, true, false]), (true, [false, true, false])] {
         let report = Report { has_served, ..Report::new(&servers, Stage::Member) };
         let logs = ListedLogs::find(OWN_LOG, report, &survey);
-        assert_eq!(points.each_ref().map(|point| logs.gives_way_to(point)), expected);
+        assert_eq!(points.each_ref().map(|point| logs.gives_way_to(point, false)), expected);
     }
 }
 
@@ -160,4 +160,44 @@ fn member_without_writes_yet_does_not_yield_to_a_suspended_backup_of_its_ensembl
         survey.answers.get_mut("zk2:5003").unwrap().report.suspended_restore = Some(point);
         assert_eq!(must_step_back(&own, &servers, &survey), expected);
     }
+}
+
+/// Whether `server.1`, which has served, gives way to its backup on `server.2`. There, the servers
+/// `joined` of `line_count` have become voters, and `change` alters the answer.
+fn gives_way(line_count: u32, joined: &[u32], change: impl Fn(&mut Answer)) -> bool {
+    let mut survey = survey([Serves(OTHER), Silent]);
+    let answer = survey.answers.get_mut("zk2:5003").unwrap();
+    answer.report.servers.lines = lines(1..=line_count);
+    let directories = joined.iter().map(|id| (*id, u64::from(*id))).collect();
+    answer.status.membership = initial_config(&answer.report.servers, &directories).membership;
+    answer.report.restore = Some(restore_point());
+    answer.report.is_restore_active = true;
+    change(answer);
+    let servers = ServerList { own_id: 1, lines: lines(1..=line_count) };
+    let report = Report { has_served: true, ..Report::new(&servers, Stage::Member) };
+    ListedLogs::find(OWN_LOG, report, &survey).is_replaced()
+}
+
+#[test]
+fn running_source_gives_way_to_a_backup_that_a_majority_serves() {
+    assert!(gives_way(3, &[3], |_| {}));
+    assert!(gives_way(5, &[3, 4], |_| {}));
+}
+
+#[test]
+fn running_source_ignores_every_other_backup() {
+    assert!(!gives_way(3, &[], |_| {}), "a sole voter");
+    assert!(!gives_way(5, &[3], |_| {}), "a minority");
+    assert!(!gives_way(3, &[1, 3], |_| {}), "a complete ensemble with the same names");
+    assert!(!gives_way(3, &[3], |answer| answer.status.role = RoleStatus::Looking));
+    assert!(!gives_way(3, &[3], |answer| answer.report.is_restore_active = false));
+    assert!(!gives_way(3, &[3], |answer| {
+        answer.report.servers.lines.insert(1, line("test1"));
+    }));
+    assert!(!gives_way(3, &[3], |answer| {
+        answer.report.inventory.as_mut().unwrap().has_writes = false;
+    }));
+    assert!(!gives_way(3, &[3], |answer| {
+        answer.report.restore.as_mut().unwrap().source_cluster = Some(8);
+    }));
 }

@@ -1,7 +1,7 @@
 //! Performs the actions of the real start and the real reconciler on a simulated machine.
 
 use super::machine::{Disk, Machine, NodeData, Process, usage_of};
-use super::world::{Checked, PlantedBug::*, STRANGER, TICKS_PER_SECOND, World};
+use super::world::{Checked, Excuse, PlantedBug::*, STRANGER, TICKS_PER_SECOND, World};
 use super::{initial_config, line};
 use crate::engine::diagnostics::gate::ready_future_voters;
 use crate::server::server_lines::advice::ServerPaths;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::mem;
 use zabkeeper_core::Event;
 use zabkeeper_core::types::{ChangeId, Incarnation};
-use zabkeeper_core::zab::{Addresses, AdminRequest, ChangeRequest, HaltReason, Probe};
+use zabkeeper_core::zab::{Addresses, AdminRequest, ChangeRequest, HaltReason, Probe, RoleStatus};
 
 impl World {
     /// Does nothing if the machine runs, or if its file lacks its own line.
@@ -216,8 +216,11 @@ impl World {
         // A new member that has received nothing yet may join a backup that has taken over.
         let may_leave =
             self.allows_other_ensembles && self.machines[&id].disk.last().txid.is_zero();
-        if self.has_original(id) && !may_leave {
-            return Err("an original has given way".into());
+        if self.has_original(id) {
+            if !may_leave {
+                return Err("an original has given way".into());
+            }
+            self.excuses.insert(Excuse::EmptyMemberLeaves);
         }
         self.accepted_changes.insert(kind.into());
         let machine = self.machine(id);
@@ -243,6 +246,13 @@ impl World {
                 if let Some(peer) = result.answer.take_if(is_refused).filter(Answer::is_member) {
                     let replies = probes.iter().map(|probe| probe.reply(&peer.status));
                     result.probe_replies = replies.collect();
+                }
+                if self.bug == Some(IgnoresCompleteRestore)
+                    && self.is_in_production(id)
+                    && let Some(answer) = &mut result.answer
+                    && answer.report.restore.is_some()
+                {
+                    answer.status.role = RoleStatus::Looking;
                 }
                 let stage = result.answer.as_mut().map(|answer| &mut answer.report.stage);
                 if let (Some(CommitAlone), Some(Stage::Offering(offer))) = (self.bug, stage) {
@@ -276,10 +286,13 @@ impl World {
         self.poll(id, &addresses, &[]);
         let has_submitted =
             self.premature_request(id).is_some_and(|request| self.submit(id, request));
+        let mut may_ask = self.do_followers_ask;
         let Process { replica, reconciler, results, age, has_served, .. } = self.process(id);
         let actions = match replica {
             Some(replica) => {
                 let status = replica.status();
+                may_ask |= status.role == RoleStatus::Leading { established: true }
+                    || !reconciler.is_settled(&status);
                 *has_served |= status.role.is_serving();
                 let voters = ready_future_voters(&status).into_iter().filter(|_| !are_ports_closed);
                 replica.report_reachable(status.membership.version(), voters);
@@ -315,6 +328,7 @@ impl World {
                         reconciler.on_refused(*age, change, String::new());
                     }
                 }
+                (Action::Poll(..), Some(_)) if !may_ask => {}
                 (Action::Poll(addresses, _), _) => self.process(id).polled = addresses,
                 (Action::Exit { .. }, Some(_)) => {
                     self.accepted_changes.insert("stepping".into());

@@ -2,12 +2,13 @@
 //! begins with a takeover, and ends with a rollout that replaces every machine.
 
 use super::machine::{Disk, Machine, Process};
-use super::world::{Checked, PlantedBug, STRANGER, TEST_OFFSET, TICKS_PER_SECOND, World};
+use super::world::{Checked, Excuse, PlantedBug, STRANGER, TEST_OFFSET, TICKS_PER_SECOND, World};
 use super::{line, lines};
 use crate::server::server_lines::record::Record;
 use crate::server::server_lines::report::{Lines, ServerLine};
 use rand::RngExt;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
 use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
@@ -400,6 +401,7 @@ impl Scenario {
         let failure = "the members differ from the lines";
         self.run_until(failure, |it| it.is_settled() || it.find_displaced_original().is_some())?;
         if let Some((original, copy)) = self.find_displaced_original() {
+            self.world.excuses.insert(Excuse::DisplacedOriginal);
             // The operator follows the warning, and starts the server without its data.
             self.world.stop(original);
             self.world.machine(original).disk = Disk::empty(self.world.next_id());
@@ -491,7 +493,10 @@ impl Scenario {
 }
 
 fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
-    let mut world = World::new(seed, bug);
+    simulate_in(World::new(seed, bug), seed)
+}
+
+fn simulate_in(mut world: World, seed: u64) -> Checked<World> {
     world.choose_disk_delays();
     let count = if world.rng.random_bool(0.2) { 1 } else { 3 };
     world.machine(1).file = lines(1..=count);
@@ -521,17 +526,33 @@ pub(super) fn simulate_all(
     // `RUST_LOG=debug` shows what the machines do.
     let _ = env_logger::builder().is_test(true).try_init();
     let (mut changes, mut failures, mut writes) = (BTreeSet::new(), Vec::new(), 0);
-    for seed in seeds {
+    let mut excused_seeds = BTreeMap::new();
+    for seed in seeds.clone() {
         match simulate(seed, None) {
             Ok(world) => {
                 writes += world.acknowledged.len();
                 changes.extend(world.accepted_changes);
+                for excuse in world.excuses {
+                    *excused_seeds.entry(excuse).or_insert(0) += 1;
+                }
             }
             Err(failure) => failures.push(format!("seed {seed}: {failure}")),
         }
     }
+    print_excuses(&seeds, &format!("{excused_seeds:?}"));
     assert!(failures.is_empty() && writes > 0, "{writes} writes, {failures:#?}");
     changes
+}
+
+/// Says how many seeds of a sweep each excuse has covered. Unlike `eprintln!`, this also shows if the
+/// test passes.
+pub(super) fn print_excuses(seeds: &Range<u64>, counts: &str) {
+    if seeds.end - seeds.start >= SEEDS {
+        let thread = std::thread::current();
+        let test = thread.name().and_then(|name| name.rsplit("::").next()).unwrap_or_default();
+        let line = format!("{test}: excused among the seeds {seeds:?}: {counts}\n");
+        io::stderr().write_all(line.as_bytes()).unwrap();
+    }
 }
 
 #[test]
@@ -580,6 +601,12 @@ fn simulation_finds_planted_bugs() {
 #[test]
 #[ignore = "needs time"]
 fn rare_orders_of_edits_and_faults_end_well() {
+    // These seeds need followers that ask nobody, because each answer takes random numbers.
+    let simulate = |seed, bug| {
+        let mut world = World::new(seed, bug);
+        world.do_followers_ask = false;
+        simulate_in(world, seed)
+    };
     // A server with `0.0.0.0` has stored a host that another server had mistyped.
     assert_eq!(simulate(2_002_427, None).err(), None);
     // A sole voter loses its proposal of a promotion, which the clone of a learner has.

@@ -3,6 +3,7 @@
 
 use super::lines;
 use super::machine::Disk;
+use super::simulation::print_excuses;
 use super::world::{Checked, PlantedBug, World};
 use rand::RngExt;
 
@@ -34,7 +35,8 @@ fn run_zookeeper(world: &mut World, count: u32, epoch: i64, acked: &mut Vec<i64>
     Ok(())
 }
 
-fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked {
+/// Returns false if the takeover waits for a lost volume.
+fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<bool> {
     let (mut world, mut acked, mut has_lost_volume) = (World::new(seed, bug), Vec::new(), false);
     let count = [1, 2, 3, 3, 3, 5][world.rng.random_range(0..6)];
     (1..=count).for_each(|id| world.machine(id).file = lines(1..=count));
@@ -57,11 +59,11 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked {
     for id in (1..=count).cycle().take(50 * count as usize) {
         if (1..=count).all(|id| is_member(&world.machines[&id].disk)) {
             let has_all = world.converted_log.starts_with(&acked);
-            return if has_all { Ok(()) } else { Err("a lost write".into()) };
+            return if has_all { Ok(true) } else { Err("a lost write".into()) };
         }
         world.step(id)?;
     }
-    if has_lost_volume { Ok(()) } else { Err("the takeover is stuck".into()) }
+    if has_lost_volume { Ok(false) } else { Err("the takeover is stuck".into()) }
 }
 
 #[test]
@@ -69,9 +71,11 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked {
 fn crashes_at_any_step_cause_neither_two_ensembles_nor_a_lost_write() {
     let seeds = std::env::var("TAKEOVER_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
     let first = std::env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
-    for seed in first..first + seeds {
-        assert_eq!(simulate(seed, None), Ok(()), "seed {seed}");
-    }
+    let seeds = first..first + seeds;
+    let is_complete =
+        |seed| simulate(seed, None).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    let waiting_count = seeds.clone().filter(|seed| !is_complete(*seed)).count();
+    print_excuses(&seeds, &format!("{{LostVolume: {waiting_count}}}"));
 }
 
 #[test]

@@ -64,6 +64,19 @@ pub(super) enum PlantedBug {
     ForgetsSuspension,
     /// A node that lacks a required entry keeps its rank in the elections of the others.
     LaggingNodeWins,
+    /// An ensemble that is up never gives way to a backup, even if a majority serves that.
+    IgnoresCompleteRestore,
+    /// Of the nodes that serve, only the leader looks for a successor.
+    OnlyLeaderAsks,
+}
+
+/// A situation in which the manual admits that an invariant does not hold.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Excuse {
+    UndetectableCopy,
+    EmptyMemberLeaves,
+    RestoreWhileDown,
+    DisplacedOriginal,
 }
 
 struct Delivery {
@@ -90,6 +103,8 @@ pub(super) struct World {
     pub(super) has_prompt_answers: bool,
     /// If true, a member reports its status only to the hosts in its lines and in its log.
     pub(super) filters_hosts: bool,
+    /// If false, a follower that has settled asks no other server.
+    pub(super) do_followers_ask: bool,
     /// If true, the scenario itself checks when a second ensemble may serve.
     pub(super) allows_other_ensembles: bool,
     /// The writes that every node must have before it acknowledges another one.
@@ -109,6 +124,8 @@ pub(super) struct World {
     pub(super) history: BTreeMap<Revision, Digest>,
     /// The first word of each change that a leader has accepted.
     pub(super) accepted_changes: BTreeSet<String>,
+    /// Those without which this run would have failed.
+    pub(super) excuses: BTreeSet<Excuse>,
 }
 
 impl World {
@@ -131,6 +148,7 @@ impl World {
             crash_odds: 0.01,
             has_prompt_answers: false,
             filters_hosts: false,
+            do_followers_ask: bug != Some(PlantedBug::OnlyLeaderAsks),
             allows_other_ensembles: false,
             required: BTreeSet::new(),
             is_recovering: false,
@@ -146,6 +164,7 @@ impl World {
             acknowledged: BTreeSet::new(),
             history: BTreeMap::new(),
             accepted_changes: BTreeSet::new(),
+            excuses: BTreeSet::new(),
         }
     }
 

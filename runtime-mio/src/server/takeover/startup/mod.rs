@@ -117,6 +117,13 @@ enum Content {
     Outdated,
 }
 
+struct Successor {
+    id: u32,
+    point: RestorePoint,
+    /// True if it has been seen to serve with a majority of its lines.
+    has_majority: bool,
+}
+
 /// All times count from the start of the process.
 #[derive(Default)]
 pub(crate) struct Startup {
@@ -125,7 +132,7 @@ pub(crate) struct Startup {
     pub(crate) inputs: ActionResults,
     result: StartupResult,
     /// The server that has replaced this one's ensemble. Its silence does not undo that.
-    successor: Option<(u32, RestorePoint)>,
+    successor: Option<Successor>,
     paths: ServerPaths,
     phase: Phase,
     content: Content,

@@ -1,6 +1,6 @@
 //! Compares the data of a member with that of the listed servers, before its node starts.
 
-use super::{Action, Phase, Startup};
+use super::{Action, Phase, Startup, Successor};
 use crate::server::server_lines::advice;
 use crate::server::server_lines::effect::Effect;
 use crate::server::server_lines::inventory::{Inventory, LogSummary, Standing, to_txid};
@@ -46,21 +46,23 @@ impl Startup {
         let logs = ListedLogs::find(member.log?, self.report(Stage::Starting), survey);
         logs.update(member.node, &mut self.result.required_log);
         // Neither a restart of the successor nor an edit of its lines undoes the replacement.
-        let earlier = self.successor.take().filter(|(id, point)| {
+        let earlier = self.successor.take().filter(|Successor { id, point, has_majority }| {
             let has_data =
                 |answer: &Answer| answer.log().is_some_and(|log| log.cluster == point.cluster);
             let answer = self.servers.lines.get(id).and_then(|line| survey.at_line(line));
-            answer.is_none_or(has_data) && (logs.gives_way_to(point) || !logs.is_up())
+            answer.is_none_or(has_data)
+                && (logs.gives_way_to(point, *has_majority) || !logs.is_up())
         });
         // A rival may have been restored from another source. `judge` decides for a sole voter.
         let own_source = self.dir.restore.as_ref().and_then(|point| point.source_cluster);
         let rival = logs
             .serving_rival(&self.servers)
             .filter(|rival| !member.is_sole_voter() && own_source != Some(rival.log.cluster));
-        let current = logs
-            .successor()
-            .or(rival)
-            .and_then(|server| Some((server.id, server.answer.report.restore.clone()?)));
+        let current = logs.successor().or(rival).and_then(|server| {
+            let point = server.answer.report.restore.clone()?;
+            let has_majority = server.serves_with_majority_without(self.servers.own_id);
+            Some(Successor { id: server.id, point, has_majority })
+        });
         self.successor = current.or(earlier);
         Some(logs)
     }
@@ -129,7 +131,7 @@ impl Startup {
         };
         let reason = match (verdict, &self.successor) {
             (Verdict::Join, _) => return self.ask_for_admission(survey),
-            (_, Some((id, _))) => advice::describe_replacement(*id, &self.paths),
+            (_, Some(successor)) => advice::describe_replacement(successor.id, &self.paths),
             _ if self.is_suspended_without_majority(&own, survey) => {
                 advice::describe_suspension(&own, &self.servers, survey, &self.paths)
             }
