@@ -24,7 +24,7 @@ case " ${JAVA_TOOL_OPTIONS:-} ${JDK_JAVA_OPTIONS:-} ${_JAVA_OPTIONS:-}" in
 *[[:space:]\"\']@* | *-XX:VMOptionsFile=* | *-XX:Flags=*) ;;
 *) SERVER_JVMFLAGS=${SERVER_JVMFLAGS:-} ;;
 esac
-export SERVER_JVMFLAGS JVMFLAGS=${JVMFLAGS:-}
+export SERVER_JVMFLAGS JVMFLAGS=${JVMFLAGS:-} ZOO_DATADIR_AUTOCREATE_DISABLE
 # Kerberos needs a replay cache, but the root file system may be read-only.
 [ -w /var/tmp ] || export KRB5RCACHEDIR=${KRB5RCACHEDIR:-$ZOO_DATA_DIR}
 

@@ -1,8 +1,11 @@
 //! ZooKeeper's settings against an empty start.
 
 use super::machine::{Machine, machines, run_all};
-use crate::cli_support::{run_with_input, to_run_output, zabkeeper_command};
-use std::fs;
+use crate::cli_support::{
+    BUILT, program_command, run_with_input, to_run_output, zabkeeper_command,
+};
+use std::path::Path;
+use std::{env, fs};
 
 const NO_DIRECTORY: &str = "-Dzookeeper.datadir.autocreate=false";
 const NO_DATABASE: &str = "-Dzookeeper.db.autocreate=false";
@@ -175,4 +178,18 @@ fn conversion_to_json_says_that_the_settings_are_lost() {
     let [machine] = guarded();
     let output = machine.run(&["zookeeper", "config"]);
     assert!(output.stderr.contains("JSON has no setting against an empty start"), "{output:#?}");
+}
+
+#[test]
+fn script_of_the_image_passes_on_a_variable_that_is_not_exported() {
+    let [machine] = machines();
+    machine.node.write("zookeeper-env.sh", &format!("{VARIABLE}=1\n"));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../contrib/zookeeper-image/zkServer.sh");
+    let programs = Path::new(BUILT).parent().unwrap().display();
+    let mut command = program_command(Path::new("bash"), &[script, "start-foreground"]);
+    command.env("PATH", format!("{programs}:{}", env::var("PATH").unwrap()));
+    command.env("ZOOCFGDIR", machine.node.path("")).env("ZOO_DATA_DIR", machine.node.path(""));
+    let output = to_run_output(&run_with_input(command.env_remove(VARIABLE), b""));
+    assert_eq!(output.exit_code, 2, "{output:#?}");
+    assert!(output.stderr.contains(REFUSAL), "{output:#?}");
 }
