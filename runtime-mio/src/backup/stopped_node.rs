@@ -58,7 +58,7 @@ impl fmt::Display for StoppedNodeError {
                 f,
                 "{}: the store is damaged: {corruption}. Nothing was changed. A copy of a running \
                  node is often incomplete. If the node has a history, `zabkeeper backup \
-                 rescued.zkb --at TIME --from {}` can make a backup from that",
+                 NEW_FILE --at TIME --from {}` can make a backup from that",
                 dir.display(),
                 dir.join(crate::config::DEFAULT_HISTORY_DIR).display()
             ),

@@ -218,7 +218,8 @@ impl fmt::Display for OpenError {
             Self::Partial(dir) => write!(
                 f,
                 "{} is incomplete, because `zabkeeper restore` or `zabkeeper recover` was \
-                 interrupted: run that command again",
+                 interrupted: run that command again. If `recover` has moved the old data into a \
+                 subdirectory replaced-TIME, pass the newest of these as --data-dir",
                 dir.display()
             ),
             Self::NoFlush => write!(

@@ -51,14 +51,19 @@ fn describe_repair(paths: &ServerPaths) -> String {
     let mut text = format!(
         "Check the disk, unless this is a copy of a running node, which is often incomplete. If \
          other servers have the data, run {}, keep myid, and start the node again. Otherwise, \
-         restore a backup",
+         restore a backup after that command, which gives up the writes since the backup",
         paths.move_command()
     );
     let history = load_history_dir(&paths.zoo_cfg).ok().and_then(|dir| History::open(&dir).ok());
     if let Some(range) = history.as_ref().and_then(|history| history.ranges().last()) {
-        let command =
-            paths.command(&format!("backup rescued.zkb --at {}", range.end.revision.get()));
-        text += &format!(", which {command} can make from this node's history");
+        // `backup` would overwrite the file of an earlier incident that has the same name.
+        let revision = range.end.revision.get();
+        let backup = paths.command(&format!("backup rescued-{revision}.zkb --at {revision}"));
+        let restore = paths.command(&format!("restore rescued-{revision}.zkb"));
+        text += &format!(
+            ". This node's history may be newer than your backups: to use it, run {backup} before \
+             you move the data, and {restore} afterwards"
+        );
     }
     text
 }

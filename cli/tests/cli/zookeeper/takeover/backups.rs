@@ -1,13 +1,14 @@
 //! A backup that is restored on one server, while the others keep their data.
 
 use super::copies::assert_all_have;
-use super::lines::erase;
+use super::lines::{ensemble, erase};
 use super::machine::{Machine, run_all};
 use super::restores::{
     follow_advice_to_join, run_printed, three_servers, three_servers_with_roles,
 };
 use crate::cli_support::wait_until;
 use crate::security::certificates::Certificates;
+use zabkeeper_runtime_mio::server::takeover::ServerPaths;
 
 const SUSPENDED: &str = "restored data stays unused";
 
@@ -78,7 +79,7 @@ fn suspended_backup_takes_over_once_a_majority_has_joined_it() {
     run_all(&mut machines[..2], 2);
     machines[0].node.succeed(&["add", "today", "1"]);
     assert!(machines[1].node.path("zabkeeper/restored-from").exists());
-    machines[2].node.wait_for_log(&["a majority of the listed voters serves another ensemble"]);
+    machines[2].node.wait_for_log(&["has replaced"]);
 }
 
 #[test]
@@ -94,4 +95,103 @@ fn old_servers_that_start_give_way_to_a_backup_that_has_taken_over() {
     follow_advice_to_join(&mut machines[1]);
     run_all(&mut machines[1..2], 2);
     assert_all_have(&machines[..2], "meanwhile");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn printed_move_works_in_a_second_incident_and_keeps_the_data_of_the_first() {
+    let mut machines = three_servers();
+    for incident in ["spring", "autumn"] {
+        restore_on_first(&mut machines);
+        machines[0].node.write(&format!("zabkeeper/{incident}"), "");
+        machines[0].node.write("log", "");
+        machines[0].spawn();
+        machines[0].node.wait_for_log(&[SUSPENDED]);
+        rejoin_first(&mut machines);
+    }
+    assert!(machines[0].node.path("zabkeeper.old/autumn").exists());
+    assert!(machines[0].node.path("zabkeeper.old.~1~/spring").exists());
+}
+
+#[test]
+#[ignore = "needs time"]
+fn move_for_a_mount_point_makes_room_for_a_restore_each_time() {
+    let mut machines = ensemble::<1>();
+    let backup = machines[0].node.path("backup.zkb").display().to_string();
+    machines[0].succeed(&["backup", &backup, "--config"]);
+    let node_dir = machines[0].node.path("zabkeeper");
+    let paths = ServerPaths { node_dir, is_node_dir_mount_point: true, ..ServerPaths::default() };
+    for _ in 0..2 {
+        machines[0].node.stop();
+        run_printed(&machines[0], &paths.move_command(), "find ");
+        machines[0].succeed(&["restore", &backup, "--config"]);
+        run_all(&mut machines, 1);
+        assert_all_have(&machines, "a");
+    }
+    let names = paths.node_dir.read_dir().unwrap().map(|entry| entry.unwrap().file_name());
+    assert_eq!(names.filter(|name| name.to_string_lossy().starts_with("replaced-")).count(), 2);
+}
+
+/// The other two servers return, suspend the first one, and fail for good. It follows its advice.
+fn end_suspension_of_first(machines: &mut [Machine; 3]) {
+    run_all(&mut machines[1..], 3);
+    machines[0].spawn();
+    machines[0].node.wait_for_log(&[SUSPENDED, "gives up any writes"]);
+    machines[1..].iter_mut().for_each(|machine| machine.node.kill());
+    let log = machines[0].node.log();
+    machines[0].node.stop();
+    run_printed(&machines[0], &log, "rm ");
+    run_all(&mut machines[..1], 1);
+    machines[0].node.succeed(&["set", "afterwards", "1"]);
+}
+
+#[test]
+#[ignore = "needs time"]
+fn printed_command_ends_the_suspension_after_recover() {
+    let mut machines = three_servers();
+    assert_all_have(&machines, "a");
+    machines.iter_mut().for_each(|machine| machine.node.kill());
+    let dir = machines[0].node.path("zabkeeper").display().to_string();
+    machines[0].succeed(&["recover", "--data-dir", &dir, "--yes", "--config"]);
+    end_suspension_of_first(&mut machines);
+    assert_all_have(&machines[..1], "a");
+
+    machines[1..].iter_mut().for_each(follow_advice_to_join);
+    run_all(&mut machines, 3);
+    assert_all_have(&machines, "afterwards");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn printed_command_ends_the_suspension_of_a_backup_and_keeps_its_writes() {
+    let mut machines = three_servers();
+    restore_on_first(&mut machines);
+    machines[1..].iter_mut().for_each(|machine| machine.node.kill());
+    run_all(&mut machines[..1], 1);
+    machines[0].node.succeed(&["set", "meanwhile", "1"]);
+    machines[0].node.stop();
+    end_suspension_of_first(&mut machines);
+    assert_all_have(&machines[..1], "meanwhile");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn intact_server_prints_how_to_keep_its_writes_after_a_backup_has_taken_over() {
+    let mut machines = three_servers();
+    restore_on_first(&mut machines);
+    machines[0].spawn();
+    machines[0].node.wait_for_log(&[SUSPENDED]);
+    erase(&mut machines[1]);
+    wait_until("the quorum is lost", || !machines[2].node.status().role.is_serving());
+    run_all(&mut machines[..2], 2);
+    machines[2].node.wait_for_log(&["has replaced", "`zabkeeper recover"]);
+
+    let log = machines[2].node.log();
+    machines[2].node.stop();
+    machines[..2].iter_mut().for_each(erase);
+    run_printed(&machines[2], &log, "zabkeeper recover");
+    machines[2].spawn();
+    assert_all_have(&machines[2..], "today");
+    run_all(&mut machines, 3);
+    assert_all_have(&machines, "today");
 }

@@ -231,7 +231,7 @@ fn incomplete_directory_is_rescued_from_its_history() {
     assert!(output.exit_code == 3 && !output.stderr.contains("new id"), "{output:#?}");
     run_printed(machine, &output.stderr, "zabkeeper backup");
     run_printed(machine, &output.stderr, "mv ");
-    machine.succeed(&["restore", machine.node.path("rescued.zkb").to_str().unwrap(), "--config"]);
+    run_printed(machine, &output.stderr, "zabkeeper restore");
     machine.spawn();
     assert_all_have(&machines, "a");
 }

@@ -39,7 +39,9 @@ pub(crate) fn describe_replacement(id: u32, paths: &ServerPaths) -> String {
     format!(
         "{name} has the newest data: `recover` or `restore` has replaced this server's ensemble. \
          This server may have writes that the new one lacks. To join without them, stop this node, \
-         run {}, and start it again. To undo the replacement, do that on {name} instead",
+         run {}, and start it again. To undo the replacement, and give up the new ensemble's writes \
+         instead, stop {name} and all servers that have joined it, move their data directories \
+         away, and start them again",
         paths.move_command()
     )
 }
@@ -56,12 +58,15 @@ pub(crate) fn describe_suspension(
         .unwrap_or_else(|| "another ensemble may run on the listed servers".to_owned());
     format!(
         "{cause}. So this server's restored data stays unused until {} of the {count} voters run in \
-         its ensemble. To join the other ensemble, stop this node, run {}, and start it again. To \
-         replace that ensemble and give up its writes, stop all its servers, and start them without \
-         their data. To serve with fewer voters, stop all servers, move this directory away, and \
-         repeat `restore` or `recover`",
+         its ensemble. To join the other ensemble, stop this node, run {}, and start it again. That \
+         loses nothing of the other ensemble, but gives up any writes that this server has accepted \
+         since `restore` or `recover`. To replace that ensemble and give up its newer writes, stop \
+         all its servers, move their data directories away, and start them again. If they are lost \
+         for good, this server can serve alone, also without these writes: stop all servers, run \
+         {}, and start this one",
         count / 2 + 1,
-        paths.move_command()
+        paths.move_command(),
+        paths.end_suspension_command()
     )
 }
 
@@ -72,12 +77,29 @@ pub(in crate::server::server_lines) fn describe_minority(
     survey: &Survey,
     paths: &ServerPaths,
 ) -> Option<String> {
+    Some(format!(
+        "a majority of the listed voters serves another ensemble{}. To join that ensemble without \
+         this server's writes, stop this node, run {}, and start it again",
+        describe_minority_recovery(own, servers, survey, paths)?,
+        paths.move_command()
+    ))
+}
+
+/// Further sentences, if most listed voters serve another ensemble. Only `recover` can then bring
+/// this server's data back into use.
+pub(crate) fn describe_minority_recovery(
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+    paths: &ServerPaths,
+) -> Option<String> {
     let others = Holders::find(own, servers, survey).other_ensembles.into_iter();
     servers.is_majority(others.filter(Holder::is_serving).map(|holder| holder.id)).then(|| {
         format!(
-            "a majority of the listed voters serves another ensemble. To join it without this \
-             server's data, stop this node, run {}, and start it again",
-            paths.move_command()
+            ". This server may have newer writes, for example than a backup, but has no quorum. To \
+             keep them, and give up the other ensemble's writes, stop all nodes, and move that \
+             ensemble's data directories away. Then use {} here, and start this node first",
+            paths.recover_command()
         )
     })
 }

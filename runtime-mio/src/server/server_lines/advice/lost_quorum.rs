@@ -1,6 +1,6 @@
 //! Says why the voters cannot elect a leader, and which server can recover the ensemble.
 
-use super::paths::{ServerPaths, quote};
+use super::paths::ServerPaths;
 use crate::server::server_lines::planner::is_released;
 use crate::server::server_lines::report::{ServerLine, ServerList, Stage, server_name};
 use crate::server::server_lines::survey::{Answer, Survey};
@@ -25,11 +25,11 @@ pub(in crate::server::server_lines) fn describe_lost_quorum(
     if members.voters().filter(|node| has_no_log(*node)).count() > members.voters().count() / 2
         && members.voters().all(|node| has_no_log(node) || answer_of(node).is_none())
     {
-        let dir = quote(&paths.node_dir);
         return Some(format!(
             "the server that has converted ZooKeeper's data does not answer, and no node has \
-             served yet. Start it. If it is lost for good, stop all nodes, and run `mv {dir} \
-             {dir}.old && {}` on each. Then start ZooKeeper, or the nodes",
+             served yet. Start it. If it is lost for good, stop all nodes, and run `{} && {}` on \
+             each. Then start ZooKeeper, or the nodes",
+            paths.move_data(),
             paths.remove_fences()
         ));
     }

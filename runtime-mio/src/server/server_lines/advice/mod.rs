@@ -3,12 +3,13 @@
 mod differences;
 mod ensembles;
 mod lost_quorum;
+mod mounts;
 mod paths;
 mod waiting;
 
 pub(super) use differences::describe_differences;
 pub(super) use ensembles::{describe_minority, describe_other_ensembles, describe_reset_ensemble};
-pub(crate) use ensembles::{describe_replacement, describe_suspension};
+pub(crate) use ensembles::{describe_minority_recovery, describe_replacement, describe_suspension};
 pub(super) use lost_quorum::describe_lost_quorum;
 pub use paths::ServerPaths;
 pub(super) use waiting::describe_missing_majority;

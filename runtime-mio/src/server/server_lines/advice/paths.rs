@@ -1,5 +1,7 @@
 //! Builds the commands that messages print for one server.
 
+use super::mounts::is_mount_point;
+use crate::server::server_lines::stored::UNCONFIRMED_FILE;
 use std::path::{Path, PathBuf};
 
 /// The files of a server, for commands that work as they are printed.
@@ -23,8 +25,26 @@ impl ServerPaths {
 
     /// The command after which the server joins like an empty one.
     pub fn move_command(&self) -> String {
+        format!("`{}`", self.move_data())
+    }
+
+    /// Keeps the data of earlier incidents, and never mixes it with the present data.
+    pub(super) fn move_data(&self) -> String {
         let dir = quote(&self.node_dir);
-        format!("`mv {dir} {dir}.old`")
+        if is_mount_point(&self.node_dir) {
+            // A mount point cannot be renamed.
+            format!(
+                "find {dir}/ -mindepth 1 -maxdepth 1 ! -name 'replaced-*' ! -name lost+found \
+                 -exec mv -t \"$(mktemp -d {dir}/replaced-XXXXXX)\" {{}} +"
+            )
+        } else {
+            format!("mv -T --backup=numbered {dir} {dir}.old")
+        }
+    }
+
+    /// The command after which a suspended server may serve alone.
+    pub(super) fn end_suspension_command(&self) -> String {
+        format!("`rm {}`", quote(&self.node_dir.join(UNCONFIRMED_FILE)))
     }
 
     /// The command that creates a new ensemble from the data of this server.
@@ -37,7 +57,7 @@ impl ServerPaths {
     }
 }
 
-pub(super) fn quote(path: &Path) -> String {
+fn quote(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|it| it.is_alphanumeric() || "/._-+:@".contains(it));
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }

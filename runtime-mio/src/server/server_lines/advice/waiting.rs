@@ -21,7 +21,8 @@ pub(crate) fn describe_lost_data(paths: &ServerPaths) -> String {
 pub(crate) fn describe_missing_writes(id: u32) -> String {
     format!(
         "{} has the newest data, with acknowledged writes that this server lacks. Start it if it \
-         is down, and see its log. If it is lost for good, restart this node",
+         is down, and see its log. If it is lost for good, restart this node, which gives up these \
+         writes",
         server_name(id)
     )
 }
@@ -51,8 +52,10 @@ pub(crate) fn describe_waiting(own: &Answer, survey: &Survey, paths: &ServerPath
             }
             None => format!(
                 "no server has its data, and the fence shows that ZooKeeper's files are outdated. \
-                 Restore a backup. To begin with these files instead, or empty if there are none, \
-                 stop all nodes, run `{}` on each, and start them",
+                 Bring the data directories back if you can. Restore a backup otherwise, which gives \
+                 up the writes since then. To begin with these files instead, or empty if there are \
+                 none, stop all nodes, run `{}` on each, and start them. That gives up all writes \
+                 since the takeover",
                 paths.remove_fences()
             ),
         };
@@ -154,7 +157,8 @@ pub(crate) fn describe_obstacle(
         Obstacle::EarlierData(id) => format!(
             "no client has written to this server's data, but {} has or has had other data. Start \
              the servers that have it, with these lines. If it is ZooKeeper's, empty this server's \
-             dataDir except for myid, and restart all. To begin empty, do that on all servers",
+             dataDir except for myid, and restart all. To begin empty, and give up that data, do that \
+             on all servers",
             server_name(*id)
         ),
     }

@@ -289,7 +289,8 @@ impl Startup {
         } else if survey.is_complete {
             self.actions.push_back(Action::Fail(format!(
                 "{}. Bring the directory back, finish `zabkeeper zookeeper revert`, or restore a \
-                 backup. If you have run `recover` or `restore` on an observer, start that first",
+                 backup, which gives up the writes since then. If you have run `recover` or `restore` \
+                 on an observer, start that first",
                 advice::describe_lost_data(&self.paths)
             )));
         } else {

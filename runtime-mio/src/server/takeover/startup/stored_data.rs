@@ -131,7 +131,16 @@ impl Startup {
         };
         let reason = match (verdict, &self.successor) {
             (Verdict::Join, _) => return self.ask_for_admission(survey),
-            (_, Some(successor)) => advice::describe_replacement(successor.id, &self.paths),
+            (_, Some(successor)) => {
+                let mut text = advice::describe_replacement(successor.id, &self.paths);
+                text.extend(advice::describe_minority_recovery(
+                    &own,
+                    &self.servers,
+                    survey,
+                    &self.paths,
+                ));
+                text
+            }
             _ if self.is_suspended_without_majority(&own, survey) => {
                 advice::describe_suspension(&own, &self.servers, survey, &self.paths)
             }
