@@ -160,14 +160,15 @@ impl fmt::Display for HaltReason {
                  address: this data directory is empty, restored or foreign, and would form a \
                  second ensemble. To take the member's place, move the directory away, start the \
                  node with Join, and run `zabkeeper member replace`. If the other ensemble is \
-                 obsolete, stop its nodes, or remove this address from its members"
+                 obsolete, stop its nodes, or remove this address from its members. This node then \
+                 serves without that ensemble's writes, such as all those since a backup"
             ),
             Self::ForeignPeer { peer } => write!(
                 f,
                 "the node at {peer}, which Peer, Join or the members name, serves another ensemble. \
                  To join that ensemble, move this data directory away, start the node with Join, \
                  and run `zabkeeper member add`; a backup is restored on one node only. To keep this \
-                 node's data, correct Peer or Join, or stop the other ensemble"
+                 node's data, correct Peer or Join, or stop the other ensemble and give up its writes"
             ),
             Self::NotMember => write!(
                 f,

@@ -15,6 +15,9 @@ use zabkeeper_runtime_mio::config::ConfigOverrides;
 Example:
   zabkeeper restore today.zkb --config zabkeeper.json
 
+A restore gives up all writes since the backup. If the ensemble still serves, replace the lost node
+instead. If some nodes still have their data, see `zabkeeper recover --help`.
+
 First stop all nodes of the old ensemble, and move their data directories away. The restored node
 becomes the only member of a new ensemble. Start it with the same --config and --data-dir, and let
 the other nodes join it, with empty data directories.")]

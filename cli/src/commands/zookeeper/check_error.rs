@@ -28,7 +28,12 @@ impl fmt::Display for CheckError {
                 "a node has taken over here already; `zabkeeper zookeeper revert` undoes that",
             ),
             Self::EarlierData(dir) => {
-                write!(formatter, "{} has the data of an earlier node; move it away", dir.display())
+                write!(
+                    formatter,
+                    "{} has the data of an earlier node; move it away, which gives up the writes that \
+                     only that node has",
+                    dir.display()
+                )
             }
             // The whole report is about the takeover, so the error's introduction is left out.
             Self::Start(StartError::Takeover(reason)) => formatter.write_str(reason),

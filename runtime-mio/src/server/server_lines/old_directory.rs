@@ -43,7 +43,8 @@ pub(crate) fn finish_if_begun(dir: &Path) -> Result<(), OpenError> {
     if dir.join(TEMPORARY_DIR).exists() {
         let target = move_files(dir)?;
         log::warn!(
-            "moved data that this server no longer uses to {}; delete it once this server has joined again",
+            "moved data that this server no longer uses to {}. It may have writes that the ensemble \
+             lacks, so delete it only once this server has joined, and your applications miss nothing",
             target.display()
         );
     }

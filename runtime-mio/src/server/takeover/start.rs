@@ -217,7 +217,8 @@ fn read_data_dir(
         if member.as_ref().is_some_and(|member| member.last_addr.is_some()) {
             log::warn!(
                 "the fence in version-2 is missing, and is created again. The node's data is not \
-                 there, but in {}. To begin empty, stop all nodes, and remove both on each machine",
+                 there, but in {}. To begin empty, and give up all data, stop all nodes, and remove \
+                 both on each machine",
                 dir.display()
             );
         }

@@ -217,7 +217,7 @@ impl ZooKeeperFiles for LocalFiles {
         Err(StartError::Takeover(format!(
             "both ZooKeeper and {0} have data, and no fence shows which is newer. To keep \
              ZooKeeper's, move {0} away on all machines. To keep the node's, write any sentence \
-             into {1}",
+             into {1}. Either way gives up the writes that only the other system has",
             data_dir.display(),
             fence.display()
         )))
