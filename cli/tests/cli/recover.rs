@@ -2,15 +2,15 @@
 //! its majority.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, closed_pipe, is_alive, open_pty, run, send_signal, to_run_output,
-    wait_until, zabkeeper_command,
+    BUILT, DevEnsemble, TestProcess, closed_pipe, is_alive, open_pty, run, send_signal,
+    to_run_output, wait_until, zabkeeper_command,
 };
-use crate::support::TestNode;
+use crate::support::{TestEnsemble, TestNode};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::thread;
 
 /// Number of tests that run in parallel, each with a different combination of remaining nodes. This
@@ -198,4 +198,46 @@ fn unsuitable_directories_are_refused_with_the_reason() {
     assert_refused(&[&one, &two], "different ensembles");
     assert_refused(&[&one, &one], "both belong to");
     assert_refused(&[node.path("").to_str().unwrap()], "it has no journal");
+}
+
+/// Runs the manual's commands for a JSON configuration, with `node` as the only remaining one.
+fn recover_as_in_the_manual(node: &TestNode) {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/backup.md");
+    let page = fs::read_to_string(page).unwrap();
+    let (_, section) = page.split_once("### Recovering with a JSON").unwrap();
+    let (_, block) = section.split_once("```sh\n").unwrap();
+    let (commands, _) = block.split_once("chown").unwrap();
+    let script = commands
+        .replace(" /tmp/from-n2", "")
+        .replace("/etc/zabkeeper/zabkeeper.json", &node.config_file)
+        .replace("/var/lib/zabkeeper", node.data_dir().to_str().unwrap())
+        .replace("zabkeeper recover", &format!("'{BUILT}' recover --yes"));
+    let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn commands_of_the_manual_recover_the_newest_data_in_a_second_incident() {
+    let mut ensemble = TestEnsemble::start();
+    let lose_majority = |ensemble: &mut TestEnsemble, key: &str| {
+        ensemble[0].succeed(&["set", key, "1"]);
+        ensemble[0].wait_until_flushed();
+        ensemble.kill_all();
+        recover_as_in_the_manual(&ensemble[0]);
+        ensemble.restart(0);
+        assert_eq!(ensemble[0].succeed(&["get", key]), "1\n");
+    };
+    lose_majority(&mut ensemble, "spring");
+
+    let first = ensemble.endpoint(0);
+    for node in &mut ensemble.nodes_mut()[1..] {
+        fs::remove_dir_all(node.data_dir()).unwrap();
+        node.configure(json!({"Join": [&first]}));
+        node.spawn();
+        node.wait_for_log(&["waiting to be added"]);
+    }
+    ensemble[0].succeed(&["member", "add", &ensemble.endpoint(1), &ensemble.endpoint(2)]);
+    lose_majority(&mut ensemble, "autumn");
+    assert!(ensemble[0].path("data.old.~1~").exists());
 }

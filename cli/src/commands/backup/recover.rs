@@ -25,11 +25,12 @@ remaining nodes, copy their data directories to one machine, and compare them:
 This changes nothing. To create a new ensemble from the newest of them, move the old directory away,
 and add the configuration of the node that will have the data:
 
-  mv /var/lib/zabkeeper /var/lib/zabkeeper.old
-  zabkeeper recover --data-dir /var/lib/zabkeeper.old /tmp/from-n2 --config zabkeeper.json
+  mv -T --backup=numbered /var/lib/zabkeeper /var/lib/zabkeeper.old &&
+    zabkeeper recover --data-dir /var/lib/zabkeeper.old /tmp/from-n2 --config zabkeeper.json
 
 Then start this node, and let the others join it, with empty data directories. Nodes of the old
 ensemble are refused. With a zoo.cfg, the command moves the old directory's files away by itself.
+If the directory is a mount point, see \"Moving a data directory away\" in docs/backup.md.
 
 If all nodes have moved to new addresses at once, nothing is lost, but they cannot find each other.
 Create a new ensemble from all their directories in the same way:
