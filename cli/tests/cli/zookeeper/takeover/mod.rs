@@ -10,6 +10,7 @@ mod empty_start;
 mod limits;
 mod lines;
 mod local_users;
+mod lost_site;
 pub(crate) mod machine;
 mod quorum_stores;
 mod quorum_tls;
