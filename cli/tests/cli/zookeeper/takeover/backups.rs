@@ -120,15 +120,19 @@ fn move_for_a_mount_point_makes_room_for_a_restore_each_time() {
     let backup = machines[0].node.path("backup.zkb").display().to_string();
     machines[0].succeed(&["backup", &backup, "--config"]);
     let node_dir = machines[0].node.path("zabkeeper");
-    let paths = ServerPaths { node_dir, is_node_dir_mount_point: true, ..ServerPaths::default() };
+    let manual = include_str!("../../../../../docs/backup.md").replace("\\\n  ", "");
+    let command = manual.lines().find(|line| line.starts_with("find DIR/")).unwrap();
+    let command_for = |dir: &str| format!("`{}`", command.replace("DIR", dir));
+    let mount_point = ServerPaths { node_dir: "/proc".into(), ..ServerPaths::default() };
+    assert_eq!(mount_point.move_command(), command_for("/proc"));
     for _ in 0..2 {
         machines[0].node.stop();
-        run_printed(&machines[0], &paths.move_command(), "find ");
+        run_printed(&machines[0], &command_for(node_dir.to_str().unwrap()), "find ");
         machines[0].succeed(&["restore", &backup, "--config"]);
         run_all(&mut machines, 1);
         assert_all_have(&machines, "a");
     }
-    let names = paths.node_dir.read_dir().unwrap().map(|entry| entry.unwrap().file_name());
+    let names = node_dir.read_dir().unwrap().map(|entry| entry.unwrap().file_name());
     assert_eq!(names.filter(|name| name.to_string_lossy().starts_with("replaced-")).count(), 2);
 }
 
