@@ -5,8 +5,10 @@
 //! The concatenated bodies of these frames are the original frame, including its header.
 
 use crate::error::FrameError;
-use crate::frame::{self, Frame, HEADER_BYTES, Kind};
-use zabkeeper_core::types::Version;
+use crate::frame::{self, Frame, HEADER_BYTES, Kind, OwnedFrame};
+use std::sync::Arc;
+use std::{iter, mem};
+use zabkeeper_core::types::{Payload, Version};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::fragments::*;
@@ -18,6 +20,10 @@ pub const MAX_UNFRAGMENTED_BYTES: usize = 64 << 10;
 /// Number of bytes of the original frame in each fragment.
 pub const FRAGMENT_BYTES: usize = 32 << 10;
 
+/// The buffer for a frame is at most this many times as large as the part that has arrived, because
+/// the length in a header is only a claim. The first fragment suffices for a frame of 2 MiB.
+const MAX_PREALLOCATION_FACTOR: usize = 64;
+
 /// Appends a complete frame to `out`, split into fragments if it is long.
 pub fn write_fragmented(frame_bytes: &[u8], out: &mut Vec<u8>) {
     if frame_bytes.len() <= MAX_UNFRAGMENTED_BYTES {
@@ -25,10 +31,14 @@ pub fn write_fragmented(frame_bytes: &[u8], out: &mut Vec<u8>) {
         return;
     }
     for fragment in frame_bytes.chunks(FRAGMENT_BYTES) {
-        let frame_start = frame::begin(out, Kind::Fragment, Version::FIRST);
+        out.extend_from_slice(&fragment_header(fragment));
         out.extend_from_slice(fragment);
-        frame::finish(out, frame_start);
     }
+}
+
+/// The header that precedes a fragment. With it, a caller can send a long frame without copying it.
+pub fn fragment_header(fragment: &[u8]) -> [u8; HEADER_BYTES] {
+    frame::header(Kind::Fragment, Version::FIRST, fragment)
 }
 
 /// Size in bytes of the first frame in a buffer of complete frames.
@@ -46,7 +56,9 @@ pub fn is_fragment(bytes: &[u8]) -> bool {
 /// Assembles a frame from its fragments.
 #[derive(Clone, Debug, Default)]
 pub struct Reassembler {
-    bytes: Vec<u8>,
+    /// Space for the frame. Unlike a `Vec`, it becomes a [`Payload`] without being copied.
+    buffer: Arc<[u8]>,
+    received_bytes: usize,
 }
 
 impl Reassembler {
@@ -58,9 +70,9 @@ impl Reassembler {
         fragment: &[u8],
         limit: usize,
     ) -> Result<Option<Frame<'_>>, FrameError> {
-        self.bytes.extend_from_slice(fragment);
-        let len = self.bytes.len();
-        match frame::parse(&self.bytes, Kind::Peer, limit)? {
+        self.append(fragment, limit)?;
+        let len = self.received_bytes;
+        match frame::parse(self.received(), Kind::Peer, limit)? {
             Some(complete) if complete.encoded_len() < len => {
                 Err(FrameError::TooLong { len, limit: complete.encoded_len() })
             }
@@ -68,17 +80,65 @@ impl Reassembler {
         }
     }
 
+    /// Like [`Self::add_fragment`], but the complete frame takes over the buffer. So the caller
+    /// need not call [`Self::clear`].
+    pub fn add_fragment_and_take(
+        &mut self,
+        fragment: &[u8],
+        limit: usize,
+    ) -> Result<Option<OwnedFrame>, FrameError> {
+        let Some(complete) = self.add_fragment(fragment, limit)? else { return Ok(None) };
+        let version = complete.version();
+        let body_range = HEADER_BYTES..complete.encoded_len();
+        let buffer = Payload::from(mem::take(self).buffer);
+        let body = buffer.get(body_range).and_then(|body| buffer.subslice(body));
+        let Some(body) = body else { unreachable!("the frame is in the buffer") };
+        Ok(Some(OwnedFrame { version, kind: Kind::Peer, body }))
+    }
+
     /// Removes all fragments.
     pub fn clear(&mut self) {
-        self.bytes = Vec::new();
+        *self = Self::default();
     }
+
+    fn received(&self) -> &[u8] {
+        self.buffer.get(..self.received_bytes).unwrap_or_default()
+    }
+
+    fn append(&mut self, fragment: &[u8], limit: usize) -> Result<(), FrameError> {
+        let end = self.received_bytes + fragment.len();
+        if end > self.buffer.len() {
+            let prefix = if self.received_bytes == 0 { fragment } else { self.received() };
+            let claimed_len = prefix.len() + frame::missing_bytes(prefix, Kind::Peer, limit)?;
+            let capacity = claimed_len.clamp(end, end.saturating_mul(MAX_PREALLOCATION_FACTOR));
+            let mut buffer = zeroed_buffer(capacity);
+            write_at(&mut buffer, 0, self.received());
+            self.buffer = buffer;
+        }
+        write_at(&mut self.buffer, self.received_bytes, fragment);
+        self.received_bytes = end;
+        Ok(())
+    }
+}
+
+/// Allocates `len` zeros.
+fn zeroed_buffer(len: usize) -> Arc<[u8]> {
+    // The iterator saves a copy, but without optimisation it takes 30 ms per MiB, which would stall
+    // a node in tests.
+    if cfg!(debug_assertions) { vec![0; len].into() } else { iter::repeat_n(0, len).collect() }
+}
+
+fn write_at(buffer: &mut Arc<[u8]>, offset: usize, bytes: &[u8]) {
+    let space = Arc::make_mut(buffer).get_mut(offset..offset + bytes.len());
+    let Some(space) = space else { unreachable!("the buffer has grown to this length") };
+    space.copy_from_slice(bytes);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::peer;
-    use zabkeeper_core::zab::{Message, SUPPORTED_VERSIONS};
+    use zabkeeper_core::zab::{ForwardedWrite, Message, RequestOrigin, SUPPORTED_VERSIONS};
 
     fn long_frame() -> (Message, Vec<u8>) {
         let bytes: Vec<u8> = (0..300_000_u32).map(|byte| byte as u8).collect();
@@ -137,5 +197,46 @@ mod tests {
         ));
         frame_bytes.push(0);
         assert!(Reassembler::default().add_fragment(&frame_bytes, limit).is_err());
+    }
+
+    fn reassemble(reassembler: &mut Reassembler, bytes: &[u8], fragment_len: usize) -> OwnedFrame {
+        let add = |part| reassembler.add_fragment_and_take(part, frame::MAX_PEER_BODY).unwrap();
+        bytes.chunks(fragment_len).find_map(add).unwrap()
+    }
+
+    #[test]
+    fn fragments_of_any_size_are_reassembled() {
+        let (message, frame_bytes) = long_frame();
+        let mut reassembler = Reassembler::default();
+        for fragment_len in [3, HEADER_BYTES, 1000, FRAGMENT_BYTES, frame_bytes.len()] {
+            let complete = reassemble(&mut reassembler, &frame_bytes, fragment_len);
+            assert_eq!(peer::decode_owned(&complete, SUPPORTED_VERSIONS).unwrap(), message);
+            assert!(reassembler.buffer.is_empty());
+        }
+    }
+
+    #[test]
+    fn command_shares_the_memory_of_its_frame() {
+        let origin = RequestOrigin { boot: 1, seq: 2 };
+        let sent = vec![ForwardedWrite { origin, body: vec![7; 100_000].into() }];
+        let mut frame_bytes = Vec::new();
+        peer::encode(
+            &Message::Forward { requests: sent.clone() },
+            Version::FIRST,
+            &mut frame_bytes,
+        );
+        let complete = reassemble(&mut Reassembler::default(), &frame_bytes, FRAGMENT_BYTES);
+        let message = peer::decode_owned(&complete, SUPPORTED_VERSIONS).unwrap();
+        let Message::Forward { requests } = message else { panic!("another kind of message") };
+        assert_eq!(requests, sent);
+        assert!(complete.body.subslice(&requests[0].body).is_some());
+    }
+
+    #[test]
+    fn header_alone_allocates_little() {
+        let (_, frame_bytes) = long_frame();
+        let mut reassembler = Reassembler::default();
+        reassembler.add_fragment(&frame_bytes[..HEADER_BYTES], frame::MAX_PEER_BODY).unwrap();
+        assert!(reassembler.buffer.len() < 1000);
     }
 }

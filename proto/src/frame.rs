@@ -16,7 +16,7 @@
 use crate::error::{DecodeError, FrameError};
 use crate::wire;
 use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
-use zabkeeper_core::types::{Version, VersionRange};
+use zabkeeper_core::types::{Payload, Version, VersionRange};
 
 pub use crate::frame_kind::Kind;
 
@@ -83,6 +83,20 @@ impl<'a> Frame<'a> {
     }
 }
 
+/// A [`Frame`] that owns its body, so that a decoded message can share the body's memory.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OwnedFrame {
+    pub(crate) version: Version,
+    pub(crate) kind: Kind,
+    pub(crate) body: Payload,
+}
+
+impl OwnedFrame {
+    pub(crate) fn as_frame(&self) -> Frame<'_> {
+        Frame { version: self.version, kind: self.kind, body: &self.body }
+    }
+}
+
 /// Returns the frame at the start of `buf`, or `None` if it is incomplete. Returns an error if the
 /// frame has another kind, a body of more than `limit` bytes, or a wrong checksum.
 pub fn parse(buf: &[u8], kind: Kind, limit: usize) -> Result<Option<Frame<'_>>, FrameError> {
@@ -136,6 +150,14 @@ pub fn finish(out: &mut [u8], frame_start: FrameStart) {
     let [.., version, kind] = *header;
     let [c0, c1, c2, c3] = checksum.to_be_bytes();
     *header = [l0, l1, l2, l3, c0, c1, c2, c3, version, kind];
+}
+
+/// The header of a frame whose body is in another buffer.
+pub(crate) fn header(kind: Kind, version: Version, body: &[u8]) -> [u8; HEADER_BYTES] {
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&[version.get(), kind as u8]), body);
+    let [l0, l1, l2, l3] = u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes();
+    let [c0, c1, c2, c3] = checksum.to_be_bytes();
+    [l0, l1, l2, l3, c0, c1, c2, c3, version.get(), kind as u8]
 }
 
 /// Appends a frame that lists the supported versions. Its body contains the oldest and the newest

@@ -8,7 +8,7 @@ use crate::convert::{
 use crate::error::DecodeError;
 use crate::fast_path::entries::{EntriesField, encode_entries_message};
 use crate::fast_path::{batches, payloads};
-use crate::frame::{self, Frame, Kind};
+use crate::frame::{self, Frame, Kind, OwnedFrame};
 use crate::members::activated_version_to_wire;
 use crate::wire;
 use crate::wire::peer_message::Message as Wire;
@@ -40,14 +40,31 @@ pub fn encode(message: &Message, version: Version, out: &mut Vec<u8>) {
 
 /// Decodes the message in a frame. `supported` contains the versions that the node supports.
 pub fn decode(frame: &Frame<'_>, supported: VersionRange) -> Result<Message, DecodeError> {
+    check_version(frame, supported)?;
+    match batches::try_decode(frame.body()) {
+        Some(message) => Ok(message),
+        None => decode_with_prost(frame),
+    }
+}
+
+/// Like [`decode`], but proposed and forwarded commands share the frame's memory.
+pub fn decode_owned(frame: &OwnedFrame, supported: VersionRange) -> Result<Message, DecodeError> {
+    check_version(&frame.as_frame(), supported)?;
+    match batches::try_decode_shared(&frame.body) {
+        Some(message) => Ok(message),
+        None => decode_with_prost(&frame.as_frame()),
+    }
+}
+
+#[inline]
+fn check_version(frame: &Frame<'_>, supported: VersionRange) -> Result<(), DecodeError> {
     // Always accept the first version, because two nodes use it until they have agreed on a
     // version.
-    if frame.version() != Version::FIRST {
-        frame.check_version(supported)?;
-    }
-    if let Some(message) = batches::try_decode(frame.body()) {
-        return Ok(message);
-    }
+    if frame.version() == Version::FIRST { Ok(()) } else { frame.check_version(supported) }
+}
+
+#[inline]
+fn decode_with_prost(frame: &Frame<'_>) -> Result<Message, DecodeError> {
     let message = wire::PeerMessage::decode(frame.body())?;
     let message = message.message.ok_or(DecodeError::Missing("message"))?;
     message.try_into()

@@ -28,14 +28,19 @@ pub(crate) fn try_decode(body: &[u8]) -> Option<Message> {
     }
     // All commands of the message share this block, which is freed with the last of them. The log
     // drops the commands at about the same time, so sharing the block wastes hardly any memory.
-    let frame = Payload::from(body);
-    let mut fields = FieldReader(&frame);
+    try_decode_shared(&Payload::from(body))
+}
+
+/// Like [`try_decode`], but the commands share the memory of `frame`, which is a frame's body.
+#[inline]
+pub(crate) fn try_decode_shared(frame: &Payload) -> Option<Message> {
+    let mut fields = FieldReader(frame);
     let message = match fields.read_bytes(PROPOSE_TAG)? {
-        Some(propose) => decode_propose(&frame, propose)?,
+        Some(propose) => decode_propose(frame, propose)?,
         None => {
             let requests = FieldReader(fields.read_bytes(FORWARD_TAG)??);
             Message::Forward {
-                requests: decode_repeated(requests, 1, |bytes| decode_forwarded(&frame, bytes))?,
+                requests: decode_repeated(requests, 1, |bytes| decode_forwarded(frame, bytes))?,
             }
         }
     };

@@ -37,9 +37,8 @@ fn decode_fragment(
         return Ok(None);
     };
     let mut message = None;
-    if let Some(whole_frame) = reassembler.add_fragment(fragment.body(), limit)? {
-        message = Some(peer::decode(&whole_frame, SUPPORTED_VERSIONS)?);
-        reassembler.clear();
+    if let Some(whole_frame) = reassembler.add_fragment_and_take(fragment.body(), limit)? {
+        message = Some(peer::decode_owned(&whole_frame, SUPPORTED_VERSIONS)?);
     }
     Ok(Some(PeerFrame { message, encoded_len: fragment.encoded_len() }))
 }
