@@ -7,7 +7,7 @@ use super::tls::{failure::TlsFailure, layer::TlsLayer};
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -312,6 +312,22 @@ impl Conn {
         self.output.drain(|unsent| self.stream.write(unsent))
     }
 
+    /// Offers `parts` to the socket without copying them, and returns how many bytes it has taken.
+    /// That is zero with TLS, if the send buffer is not empty, or after an error. The caller then
+    /// continues with [`Self::output`] and [`Self::write`], which reports a broken connection.
+    pub fn write_unbuffered(&mut self, parts: &[IoSlice<'_>]) -> usize {
+        #[cfg(feature = "tls")]
+        if self.tls.is_some() {
+            return 0;
+        }
+        if self.output.unsent_len() > 0 {
+            return 0;
+        }
+        let count = self.stream.write_vectored(parts).unwrap_or(0);
+        self.output.total_written_bytes += count as u64;
+        count
+    }
+
     /// Makes dropping the connection reset it, which discards the data that is still in transit.
     pub fn reset_on_drop(&self) -> io::Result<()> {
         socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
@@ -430,5 +446,18 @@ mod tests {
         conn.free_empty_buffers();
         assert_eq!(conn.memory_bytes(), 0);
         drop(writer.join().unwrap().unwrap());
+    }
+
+    #[test]
+    fn unbuffered_write_does_not_overtake_the_send_buffer() {
+        let (mut conn, _poll, peer) = connection();
+        let parts = [IoSlice::new(b"b"), IoSlice::new(b"c")];
+        conn.output().push(b'a');
+        assert_eq!(conn.write_unbuffered(&parts), 0);
+        conn.write().unwrap();
+        assert_eq!(conn.write_unbuffered(&parts), 2);
+        assert_eq!(conn.total_written(), 3);
+        drop(conn);
+        assert_eq!(io::read_to_string(peer).unwrap(), "abc");
     }
 }

@@ -1,6 +1,6 @@
 //! One connection between nodes.
 
-use super::send_queue::{MAX_SOCKET_BACKLOG_BYTES, SendQueue};
+use super::send_queue::{LongFrame, MAX_SOCKET_BACKLOG_BYTES, SendQueue};
 use crate::engine::context::Context;
 use crate::engine::ports::Port;
 use crate::net::Conn;
@@ -100,9 +100,14 @@ impl PeerConn {
         self.conn.unsent_len() + self.send_queue.len()
     }
 
-    /// Queues a frame, ahead of others if `is_urgent` is true.
+    /// Queues a frame without fragmenting it, ahead of others if `is_urgent` is true.
     pub(super) fn enqueue(&mut self, frame: &[u8], is_urgent: bool) {
         self.send_queue.push(&mut self.conn, frame, is_urgent);
+    }
+
+    /// Queues the fragments of a long frame.
+    pub(super) fn enqueue_long(&mut self, frame: &LongFrame) {
+        self.send_queue.push_long(frame);
     }
 
     /// Writes as much as the socket accepts.

@@ -3,6 +3,7 @@
 
 use super::codec::{self, PeerFrame, SideRequest};
 use super::conn::{PeerConn, PeerStage};
+use super::send_queue::LongFrame;
 use super::tls::PeerTls;
 use super::unidentified::MAX_HANDSHAKE_BYTES;
 use crate::engine::context::Context;
@@ -24,6 +25,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Version};
 use zabkeeper_core::zab::{CloseReason, Event, Message, Probe};
+use zabkeeper_proto::fragments::MAX_UNFRAGMENTED_BYTES;
 use zabkeeper_proto::frame::MAX_PEER_BODY;
 use zabkeeper_proto::probe;
 
@@ -210,6 +212,8 @@ impl PeerHandler {
         let mut bytes = mem::take(&mut self.encode_buffer);
         let is_urgent = msg.is_urgent();
         let mut encoded_version = None;
+        let mut frame_len = 0;
+        let mut long_frame = None;
         for id in to {
             let Some(peer) = self.conns.get_mut(id) else { continue };
             // Encode once for all peers with the same version.
@@ -217,9 +221,15 @@ impl PeerHandler {
                 bytes.clear();
                 zabkeeper_proto::peer::encode(msg, peer.version, &mut bytes);
                 encoded_version = Some(peer.version);
+                frame_len = bytes.len();
+                let needs_fragments = frame_len > MAX_UNFRAGMENTED_BYTES && !is_urgent;
+                long_frame = needs_fragments.then(|| LongFrame::new(mem::take(&mut bytes)));
             }
-            if peer.backlog_bytes() + bytes.len() <= self.max_backlog_bytes {
-                peer.enqueue(&bytes, is_urgent);
+            if peer.backlog_bytes() + frame_len <= self.max_backlog_bytes {
+                match &long_frame {
+                    Some(frame) => peer.enqueue_long(frame),
+                    None => peer.enqueue(&bytes, is_urgent),
+                }
                 cx.telemetry.metrics().increment(Counter::PeerSent);
                 self.mark_dirty(*id);
                 continue;

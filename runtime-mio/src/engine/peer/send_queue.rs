@@ -1,52 +1,127 @@
 //! Messages that wait to be sent to a peer. They are sent in order, but heartbeats and reports of
 //! client keepalives overtake all messages that have not been passed to the socket. Only a little
 //! data is passed to the socket at a time, so that heartbeats need not wait for long messages.
+//!
+//! The queues of all peers share the buffer in which a long message was encoded. Without TLS, the
+//! socket takes the fragments directly from there.
 
 use crate::net::Conn;
-use std::io;
-use zabkeeper_proto::fragments;
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::sync::Arc;
+use zabkeeper_proto::fragments::{self, FRAGMENT_BYTES};
+use zabkeeper_proto::frame::HEADER_BYTES;
 
 /// Approximate maximum number of unsent bytes in the socket's buffer. No message can overtake these
 /// bytes.
 pub(super) const MAX_SOCKET_BACKLOG_BYTES: usize = 64 << 10;
-/// Capacity in bytes above which an empty buffer is freed.
-const MAX_IDLE_CAPACITY_BYTES: usize = 1 << 20;
+/// Maximum number of chunks that one system call offers to the socket.
+const MAX_CHUNKS_PER_WRITE: usize = 16;
+
+/// A frame that is sent in fragments.
+pub(super) struct LongFrame {
+    fragments: Vec<Fragment>,
+}
+
+#[derive(Clone, Debug)]
+struct Fragment {
+    header: [u8; HEADER_BYTES],
+    frame: Arc<Vec<u8>>,
+    /// The part of `frame` that follows the header.
+    body: Range<usize>,
+}
+
+impl LongFrame {
+    pub(super) fn new(mut frame: Vec<u8>) -> Self {
+        // The limit of a peer's backlog does not count spare capacity.
+        frame.shrink_to_fit();
+        let frame = Arc::new(frame);
+        let fragments = frame.chunks(FRAGMENT_BYTES).enumerate().map(|(index, body)| {
+            let start = index * FRAGMENT_BYTES;
+            Fragment {
+                header: fragments::fragment_header(body),
+                frame: Arc::clone(&frame),
+                body: start..start + body.len(),
+            }
+        });
+        Self { fragments: fragments.collect() }
+    }
+}
+
+/// Bytes that are sent without an urgent message between them.
+#[derive(Debug)]
+enum Chunk {
+    ShortFrames(Vec<u8>),
+    Fragment(Fragment),
+}
+
+impl Chunk {
+    fn parts(&self) -> [&[u8]; 2] {
+        match self {
+            Self::ShortFrames(frames) => [frames, &[]],
+            Self::Fragment(Fragment { header, frame, body }) => [header, &frame[body.clone()]],
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.parts().iter().map(|part| part.len()).sum()
+    }
+
+    /// Appends all but the first `offset` bytes to `out`.
+    fn copy_from_offset(&self, mut offset: usize, out: &mut Vec<u8>) {
+        for part in self.parts() {
+            out.extend_from_slice(part.get(offset..).unwrap_or_default());
+            offset = offset.saturating_sub(part.len());
+        }
+    }
+}
 
 /// Complete frames that wait to be sent.
 #[derive(Debug, Default)]
 pub(super) struct SendQueue {
-    frames: Vec<u8>,
-    sent_offset: usize,
+    chunks: VecDeque<Chunk>,
+    queued_bytes: usize,
 }
 
 impl SendQueue {
     /// Number of bytes that wait to be sent.
     pub(super) fn len(&self) -> usize {
-        self.frames.len() - self.sent_offset
+        self.queued_bytes
     }
 
-    /// Queues a frame.
+    /// Queues a frame without fragmenting it.
     pub(super) fn push(&mut self, conn: &mut Conn, frame: &[u8], is_urgent: bool) {
-        let can_bypass_queue = self.len() == 0
-            && conn.unsent_len() < MAX_SOCKET_BACKLOG_BYTES
-            && frame.len() <= fragments::MAX_UNFRAGMENTED_BYTES;
+        let can_bypass_queue = self.len() == 0 && conn.unsent_len() < MAX_SOCKET_BACKLOG_BYTES;
         if is_urgent || can_bypass_queue {
             conn.output().extend_from_slice(frame);
-        } else {
-            fragments::write_fragmented(frame, &mut self.frames);
+            return;
+        }
+        self.queued_bytes += frame.len();
+        match self.chunks.back_mut() {
+            Some(Chunk::ShortFrames(frames)) if frames.len() + frame.len() <= FRAGMENT_BYTES => {
+                frames.extend_from_slice(frame);
+            }
+            _ => self.chunks.push_back(Chunk::ShortFrames(frame.to_vec())),
+        }
+    }
+
+    /// Queues the fragments of a long frame.
+    pub(super) fn push_long(&mut self, frame: &LongFrame) {
+        for chunk in frame.fragments.iter().cloned().map(Chunk::Fragment) {
+            self.queued_bytes += chunk.len();
+            self.chunks.push_back(chunk);
         }
     }
 
     /// Writes as much as the socket accepts.
     pub(super) fn write(&mut self, conn: &mut Conn) -> io::Result<()> {
         loop {
-            while conn.unsent_len() < MAX_SOCKET_BACKLOG_BYTES && self.len() > 0 {
-                let unsent = self.frames.get(self.sent_offset..).unwrap_or_default();
-                let (next, _) = unsent.split_at(fragments::first_frame_len(unsent));
-                conn.output().extend_from_slice(next);
-                self.sent_offset += next.len();
+            if conn.tls().is_some() {
+                self.fill_send_buffer(conn);
+            } else if self.len() > 0 && conn.unsent_len() == 0 {
+                self.write_unbuffered(conn);
             }
-            self.compact();
             conn.write()?;
             if self.len() == 0 || conn.unsent_len() > 0 {
                 return Ok(());
@@ -54,18 +129,35 @@ impl SendQueue {
         }
     }
 
-    /// Frees the space of the sent frames once they make up most of the buffer.
-    fn compact(&mut self) {
-        if self.len() == 0 {
-            self.sent_offset = 0;
-            self.frames.clear();
-            if self.frames.capacity() > MAX_IDLE_CAPACITY_BYTES {
-                self.frames = Vec::new();
-            }
-        } else if self.sent_offset > self.frames.len() / 2 {
-            self.frames.drain(..self.sent_offset);
-            self.sent_offset = 0;
+    /// Moves the first chunks to the send buffer, from which TLS can make records of full size.
+    fn fill_send_buffer(&mut self, conn: &mut Conn) {
+        while conn.unsent_len() < MAX_SOCKET_BACKLOG_BYTES
+            && let Some(chunk) = self.pop()
+        {
+            chunk.copy_from_offset(0, conn.output());
         }
+    }
+
+    /// Offers the first chunks to the socket. If it stops in a chunk, the rest of that chunk moves
+    /// to the send buffer, so that an urgent message cannot land in the middle of a frame.
+    fn write_unbuffered(&mut self, conn: &mut Conn) {
+        let offered = self.chunks.iter().take(MAX_CHUNKS_PER_WRITE);
+        let parts: Vec<_> = offered.flat_map(Chunk::parts).map(IoSlice::new).collect();
+        let mut written_bytes = conn.write_unbuffered(&parts);
+        for _ in 0..MAX_CHUNKS_PER_WRITE {
+            let Some(chunk) = self.pop() else { return };
+            if written_bytes < chunk.len() {
+                chunk.copy_from_offset(written_bytes, conn.output());
+                return;
+            }
+            written_bytes -= chunk.len();
+        }
+    }
+
+    fn pop(&mut self) -> Option<Chunk> {
+        let chunk = self.chunks.pop_front()?;
+        self.queued_bytes -= chunk.len();
+        Some(chunk)
     }
 }
 
@@ -84,6 +176,26 @@ mod tests {
     use zabkeeper_core::types::{Epoch, Txid, Version};
     use zabkeeper_core::zab::Message;
     use zabkeeper_proto::peer;
+
+    #[test]
+    fn fragments_continue_wherever_a_write_ends() {
+        let frame: Vec<u8> = (0..100_000_u32).map(|index| (index % 251) as u8).collect();
+        let mut expected = Vec::new();
+        fragments::write_fragmented(&frame, &mut expected);
+        let frame = LongFrame::new(frame);
+        for offset in [0, 1, HEADER_BYTES, HEADER_BYTES + 1, HEADER_BYTES + FRAGMENT_BYTES - 1] {
+            let mut queue = SendQueue::default();
+            queue.push_long(&frame);
+            assert_eq!(queue.len(), expected.len());
+            let mut sent = Vec::new();
+            queue.pop().unwrap().copy_from_offset(offset, &mut sent);
+            while let Some(chunk) = queue.pop() {
+                chunk.copy_from_offset(0, &mut sent);
+            }
+            assert!(sent == expected[offset..], "{offset}");
+            assert_eq!(queue.len(), 0);
+        }
+    }
 
     #[test]
     fn urgent_messages_are_sent_between_fragments_of_long_message() {
@@ -188,6 +300,10 @@ mod tests {
     fn push_message(queue: &mut SendQueue, conn: &mut Conn, msg: &Message) {
         let mut frame = Vec::new();
         peer::encode(msg, Version::FIRST, &mut frame);
-        queue.push(conn, &frame, msg.is_urgent());
+        if frame.len() > fragments::MAX_UNFRAGMENTED_BYTES {
+            queue.push_long(&LongFrame::new(frame));
+        } else {
+            queue.push(conn, &frame, msg.is_urgent());
+        }
     }
 }
