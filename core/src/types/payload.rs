@@ -1,10 +1,12 @@
 //! Opaque bytes, such as commands and values.
 
 use alloc::sync::Arc;
+use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::fmt;
 use core::hash::{Hash, Hasher};
+use core::iter;
 use core::ops::Deref;
 
 /// Bytes that the core transports without interpreting them. A payload is smaller than 4 GiB.
@@ -19,6 +21,15 @@ pub struct Payload {
 }
 
 impl Payload {
+    /// Joins two slices. A `Vec` would copy them a second time when it becomes a payload.
+    pub(crate) fn concat(head: &[u8], tail: &[u8]) -> Self {
+        let mut bytes = zeroed_buffer(head.len() + tail.len());
+        let (head_space, tail_space) = Arc::make_mut(&mut bytes).split_at_mut(head.len());
+        head_space.copy_from_slice(head);
+        tail_space.copy_from_slice(tail);
+        bytes.into()
+    }
+
     /// The content of the payload.
     pub fn as_slice(&self) -> &[u8] {
         self.bytes.get(self.start as usize..self.end as usize).unwrap_or_default()
@@ -41,6 +52,13 @@ impl Payload {
     pub fn compacted(&self) -> Self {
         if self.bytes.len() > 2 * self.len() { self.as_slice().into() } else { self.clone() }
     }
+}
+
+/// Allocates `len` zeros.
+fn zeroed_buffer(len: usize) -> Arc<[u8]> {
+    // The iterator saves a copy, but without optimisation it takes 30 ms per MiB, which would stall
+    // a node in tests.
+    if cfg!(debug_assertions) { vec![0; len].into() } else { iter::repeat_n(0, len).collect() }
 }
 
 impl From<Arc<[u8]>> for Payload {
@@ -117,5 +135,13 @@ mod tests {
         assert_eq!(whole.subslice(b"long"), None, "the same bytes elsewhere");
         assert_eq!(slice.compacted().bytes.len(), slice.len());
         assert_eq!(whole.subslice(&whole[1..]).unwrap().compacted().bytes.len(), whole.len());
+    }
+
+    #[test]
+    fn concat_joins_slices_of_any_length() {
+        for (head, tail) in [("", ""), ("a", ""), ("", "b"), ("ab", "cde")] {
+            let joined = Payload::concat(head.as_bytes(), tail.as_bytes());
+            assert_eq!(joined.as_slice(), [head, tail].concat().as_bytes());
+        }
     }
 }

@@ -7,7 +7,7 @@
 //! time to read a checkpoint. This load is in
 //! `cargo bench -p zabkeeper-core --bench tree -- set_random_short`.
 
-use super::format::element_name;
+use super::format::{element_name, to_item};
 use crate::api::Key;
 use crate::store::tree::node::Node;
 use crate::types::Payload;
@@ -37,6 +37,10 @@ struct PendingChange {
 impl ChangeEncoder {
     /// Adds the new version of an element, or its deletion if `node` is `None`.
     pub(super) fn push(&mut self, key: &Key, node: Option<&Node>) {
+        if let Some(node) = node.filter(|node| node.value().len() >= SHARED_BUFFER_BYTES) {
+            self.push_large(key, node);
+            return;
+        }
         let start = self.buffer.len();
         self.buffer.extend(element_name(key));
         let name = start..self.buffer.len();
@@ -49,6 +53,14 @@ impl ChangeEncoder {
         if self.buffer.len() >= SHARED_BUFFER_BYTES {
             self.complete_buffer();
         }
+    }
+
+    /// Adds an element that would fill a shared buffer alone. A buffer of its own saves a copy.
+    fn push_large(&mut self, key: &Key, node: &Node) {
+        self.complete_buffer();
+        let item = to_item(key, node);
+        self.completed_bytes += item.key.len() + item.value.len();
+        self.changes.push(ItemChange { key: item.key, value: Some(item.value) });
     }
 
     /// Size of the changes so far, without the last few kilobytes.
@@ -80,7 +92,6 @@ impl ChangeEncoder {
 mod tests {
     use super::*;
     use crate::api::Stat;
-    use crate::store::snapshot::format::to_item;
     use alloc::{format, vec};
 
     #[test]

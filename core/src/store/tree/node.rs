@@ -19,6 +19,9 @@ const FORMAT_VERSION: u8 = 1;
 /// has a buffer of its own, so that responses can share the value instead of copying it.
 const MAX_INLINE_VALUE_BYTES: usize = 1 << 10;
 
+/// Typical size of an encoded node without its value, in bytes.
+const TYPICAL_HEAD_BYTES: usize = 48;
+
 /// A node, in a form that saves memory and cache misses.
 ///
 /// Most nodes are leaves with a small value. They are stored as [`Node::Compact`]: the stat and the
@@ -315,13 +318,25 @@ impl Node {
 
     /// Encodes the node: format, flags, stat, value.
     pub(crate) fn encode(&self) -> Payload {
-        let mut bytes = Vec::with_capacity(self.value().len() + 48);
+        if self.value().len() > MAX_INLINE_VALUE_BYTES {
+            let mut head = Vec::with_capacity(TYPICAL_HEAD_BYTES);
+            self.encode_head(&mut head);
+            return Payload::concat(&head, self.value());
+        }
+        let mut bytes = Vec::with_capacity(TYPICAL_HEAD_BYTES + self.value().len());
         self.encode_into(&mut bytes);
         bytes.into()
     }
 
     /// Like [`Node::encode`], but appends to `out`.
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+        self.encode_head(out);
+        out.extend_from_slice(self.value());
+    }
+
+    /// Appends the part of the encoding that precedes the value.
+    #[inline]
+    fn encode_head(&self, out: &mut Vec<u8>) {
         out.push(FORMAT_VERSION);
         let flags_index = out.len();
         put_stat(out, &self.stat());
@@ -332,7 +347,6 @@ impl Node {
         if private.acl_changed != Revision::ZERO {
             put_varint(out, private.acl_changed.get());
         }
-        out.extend_from_slice(self.value());
     }
 
     pub(crate) fn decode(key: &str, bytes: &[u8]) -> Result<Self, DecodeError> {
@@ -442,6 +456,14 @@ mod tests {
             alloc::format!("{} {}", node.digest(), stat_digest(b"a\0b", &stat)),
             "9245d2c83e5e7d3c 6027bffb36e30175"
         );
+    }
+
+    #[test]
+    fn both_encoders_agree_on_a_large_value() {
+        let node = Node::new("a", &[7; MAX_INLINE_VALUE_BYTES + 1], Stat::default());
+        let mut out = Vec::new();
+        node.encode_into(&mut out);
+        assert_eq!(node.encode().as_slice(), out);
     }
 
     #[test]

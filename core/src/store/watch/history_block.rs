@@ -233,11 +233,9 @@ impl HistoryBlock {
 
     /// Encodes the block as the value of an element in a checkpoint.
     pub(crate) fn encode(&self) -> Payload {
-        let mut value = Vec::with_capacity(self.bytes.len() + 11);
-        value.push(FORMAT_VERSION);
-        put_varint(&mut value, self.base_revision.get());
-        value.extend_from_slice(&self.bytes);
-        value.into()
+        let mut head = Vec::from([FORMAT_VERSION]);
+        put_varint(&mut head, self.base_revision.get());
+        Payload::concat(&head, &self.bytes)
     }
 
     /// Reverses [`HistoryBlock::encode`], and validates all changes.

@@ -8,7 +8,7 @@
 
 use super::flush_size::FlushPacer;
 use super::merge_iter::MergeIter;
-use super::table::{TableMeta, TableReader, TableWriter, table_name};
+use super::table::{TableMeta, TableReader, TableWriter, is_large, table_name};
 use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::retry::retry_with_disk_reserve;
 use crate::storage::error::{OpenError, StorageFailure};
@@ -246,7 +246,9 @@ impl Compaction {
                         empty_slot.insert(created)
                     }
                 };
-                if writer.push(record) {
+                if is_large(record) {
+                    retry_with_disk_reserve(|| writer.write_large(record))?;
+                } else if writer.push(record) {
                     retry_with_disk_reserve(|| writer.write())?;
                 }
             }

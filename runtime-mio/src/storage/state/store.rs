@@ -20,7 +20,7 @@ use super::manifest::{KEYS_DIR, Manifest, StateMeta, generation_name};
 use super::merge_iter::MergeIter;
 use super::schedule::{COMPACTION_RETRY_DELAY, CompactionSchedule};
 use super::sled_manifest::ManifestStore;
-use super::table::{TableMeta, TableWriter, remove_tables_except, table_name};
+use super::table::{TableMeta, TableWriter, is_large, remove_tables_except, table_name};
 use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::free_space::{FreeSpace, query_free_space};
 use crate::storage::dir::io_error::{is_disk_full, with_path};
@@ -169,7 +169,10 @@ impl StateStore {
             while writer.file_bytes() < max_bytes
                 && let Some((key, value)) = elements.next()
             {
-                if writer.push((key, value.map(Payload::as_slice))) {
+                let record = (key.as_slice(), value.map(Payload::as_slice));
+                if is_large(record) {
+                    self.retry_with_compaction(|| writer.write_large(record))?;
+                } else if writer.push(record) {
                     self.retry_with_compaction(|| writer.write())?;
                 }
                 last_key = key;

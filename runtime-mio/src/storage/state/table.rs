@@ -28,6 +28,8 @@ const HEADER_BYTES: usize = 16;
 /// Size in bytes at which a chunk of records ends, and the next one begins. A compaction holds one
 /// chunk of each table in memory.
 const CHUNK_BYTES: usize = 32 << 10;
+/// Size in bytes from which copying a value costs more than a system call of its own.
+const LARGE_VALUE_BYTES: usize = 64 << 10;
 const CHUNK_HEADER_BYTES: usize = 8;
 const RECORD_HEADER_BYTES: usize = 8;
 const TOMBSTONE_LENGTH: u32 = u32::MAX;
@@ -47,6 +49,11 @@ pub(crate) struct TableMeta {
 
 /// An element in a table: its key and its value. There is no value if the element is removed.
 pub(crate) type TableRecord<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// True if the element is worth a call of [`TableWriter::write_large`].
+pub(crate) fn is_large((_, value): TableRecord<'_>) -> bool {
+    value.is_some_and(|value| value.len() >= LARGE_VALUE_BYTES)
+}
 
 pub(crate) fn table_name(number: u64) -> String {
     format!("table-{number:010}.zkt")
@@ -107,19 +114,41 @@ impl TableWriter {
     /// Adds an element. Keys must be in strictly ascending order. Returns true if the chunk is
     /// full. The caller must then call [`Self::write`].
     pub(crate) fn push(&mut self, (key, value): TableRecord<'_>) -> bool {
-        let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("far below 4 GiB");
-        self.chunk.extend_from_slice(&length(key).to_le_bytes());
-        self.chunk.extend_from_slice(&value.map_or(TOMBSTONE_LENGTH, length).to_le_bytes());
-        self.chunk.extend_from_slice(key);
+        self.push_lengths_and_key((key, value));
         self.chunk.extend_from_slice(value.unwrap_or_default());
         self.table.record_count += 1;
         self.chunk.len() >= CHUNK_BYTES
     }
 
+    /// Like [`Self::push`] followed by [`Self::write`], but does not copy the value. If the disk is
+    /// full, the element is not added, so the call can be repeated.
+    pub(crate) fn write_large(&mut self, (key, value): TableRecord<'_>) -> io::Result<()> {
+        let previous_len = self.chunk.len();
+        self.push_lengths_and_key((key, value));
+        if let Err(error) = self.write_chunk(value.unwrap_or_default()) {
+            self.chunk.truncate(previous_len);
+            return Err(with_path(&self.path)(error));
+        }
+        self.table.record_count += 1;
+        self.flush_if_due()
+    }
+
+    #[inline]
+    fn push_lengths_and_key(&mut self, (key, value): TableRecord<'_>) {
+        let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("far below 4 GiB");
+        self.chunk.extend_from_slice(&length(key).to_le_bytes());
+        self.chunk.extend_from_slice(&value.map_or(TOMBSTONE_LENGTH, length).to_le_bytes());
+        self.chunk.extend_from_slice(key);
+    }
+
     /// Writes the current chunk. Flushes the file if it has at least [`FlushPacer::flush_bytes`]
     /// unflushed bytes.
     pub(crate) fn write(&mut self) -> io::Result<()> {
-        self.write_chunk().map_err(with_path(&self.path))?;
+        self.write_chunk(&[]).map_err(with_path(&self.path))?;
+        self.flush_if_due()
+    }
+
+    fn flush_if_due(&mut self) -> io::Result<()> {
         let unflushed = self.table.file_bytes - self.flushed_bytes;
         if unflushed >= self.pacer.flush_bytes() {
             let result = self.pacer.flush(&self.file, unflushed);
@@ -138,7 +167,8 @@ impl TableWriter {
         Ok(self.table)
     }
 
-    fn write_chunk(&mut self) -> io::Result<()> {
+    /// Writes the current chunk, with `tail` as its last bytes.
+    fn write_chunk(&mut self, tail: &[u8]) -> io::Result<()> {
         if self.table.file_bytes == HEADER_BYTES as u64 {
             self.file.write_all_at(&encode_header(), 0)?;
         }
@@ -146,13 +176,16 @@ impl TableWriter {
         if records.is_empty() {
             return Ok(());
         }
-        let length = u32::try_from(records.len()).expect("a chunk is far below 4 GiB");
+        let length = u32::try_from(records.len() + tail.len()).expect("a chunk is far below 4 GiB");
         let checksum = crc32c::crc32c_append(self.table.checksum, records);
+        let checksum = crc32c::crc32c_append(checksum, tail);
         let header = [length.to_le_bytes(), checksum.to_le_bytes()];
         self.chunk[..CHUNK_HEADER_BYTES].copy_from_slice(header.as_flattened());
         self.file.write_all_at(&self.chunk, self.table.file_bytes)?;
+        let tail_offset = self.table.file_bytes + self.chunk.len() as u64;
+        self.file.write_all_at(tail, tail_offset)?;
         self.table.checksum = checksum;
-        self.table.file_bytes += self.chunk.len() as u64;
+        self.table.file_bytes = tail_offset + tail.len() as u64;
         self.chunk.truncate(CHUNK_HEADER_BYTES);
         Ok(())
     }
@@ -383,5 +416,31 @@ mod tests {
         assert!(matches!(error, OpenError::Io { .. }), "{error}");
         // The disk has probably failed, so the compaction must not be retried.
         assert!(matches!(CompactionError::from(error), CompactionError::Fatal(_)));
+    }
+
+    #[test]
+    fn large_value_gives_the_same_file_even_after_a_failed_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let large: TableRecord<'_> = (b"b", Some(&[7; LARGE_VALUE_BYTES]));
+        let write_table = |add_large: &dyn Fn(&mut TableWriter)| {
+            let mut writer = TableWriter::create(dir.path(), 1, &FlushPacer::default()).unwrap();
+            writer.push((b"a", Some(b"1")));
+            add_large(&mut writer);
+            writer.push((b"c", None));
+            writer.write().unwrap();
+            (writer.finish().unwrap(), std::fs::read(dir.path().join(table_name(1))).unwrap())
+        };
+        let copied = write_table(&|writer| {
+            assert!(writer.push(large));
+            writer.write().unwrap();
+        });
+        let direct = write_table(&|writer| {
+            let read_only = File::open(&writer.path).unwrap();
+            let writable = std::mem::replace(&mut writer.file, read_only);
+            writer.write_large(large).unwrap_err();
+            writer.file = writable;
+            writer.write_large(large).unwrap();
+        });
+        assert!(direct == copied);
     }
 }
