@@ -13,11 +13,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use zabkeeper_client::parts::Connector;
+use zabkeeper_core::types::{Digest, Revision};
 use zabkeeper_machine::{EntryMeta, Machine};
+use zabkeeper_proto::StatusDetails;
 use zabkeeper_runtime_mio::Node;
 use zabkeeper_runtime_mio::config::ServerOptions;
 
-const RELEASES: [&str; 3] = ["0.5.0", "0.6.0", "0.7.0"];
+const RELEASES: [&str; 4] = ["0.5.0", "0.6.0", "0.7.0", "0.8.0"];
 
 const DATA: &str = "embedded-n1.data";
 const PROPOSALS: &str = "embedded.json";
@@ -57,11 +59,9 @@ impl Machine for SavedAccounts {
     }
 }
 
-#[test]
-fn embedded_node_of_0_7_0_keeps_its_digest_of_responses() {
-    const RECORDED_DIGEST: u64 = 0x67c9_18f8_4076_cb6b;
+fn status_after_start(release: &str) -> StatusDetails {
     let node = TestNode::new();
-    let packed = fs::read(fixtures().join("0.7.0").join(DATA)).expect("an archive");
+    let packed = fs::read(fixtures().join(release).join(DATA)).expect("an archive");
     archive::unpack(&packed, &node.data_dir());
     let options = ServerOptions::load(node.config_file.as_ref()).expect("valid options");
     let embedded = Node::<SavedAccounts>::start(options).expect("the node starts");
@@ -70,6 +70,25 @@ fn embedded_node_of_0_7_0_keeps_its_digest_of_responses() {
 
     let status = Connector::default().request_status(&node.endpoint, TEST_TIMEOUT);
     let (_, details) = status.expect("the node answers");
-    let digests: Vec<_> = details.response_digests.values().map(|digest| digest.get()).collect();
-    assert_eq!(digests, [RECORDED_DIGEST]);
+    details
+}
+
+fn numbers(digests: &BTreeMap<Revision, Digest>) -> Vec<u64> {
+    digests.values().map(|digest| digest.get()).collect()
+}
+
+#[test]
+fn embedded_node_of_0_7_0_keeps_its_digest_of_responses() {
+    const RECORDED_DIGEST: u64 = 0x67c9_18f8_4076_cb6b;
+    assert_eq!(numbers(&status_after_start("0.7.0").response_digests), [RECORDED_DIGEST]);
+}
+
+#[test]
+fn embedded_node_of_0_8_0_keeps_the_digests_of_its_ended_epochs() {
+    const RECORDED_DIGESTS: [u64; 3] =
+        [0x7b38_fe94_859f_89b7, 0x4a5e_0d91_de45_410b, 0xa1c5_324a_a5d7_1742];
+    let details = status_after_start("0.8.0");
+    assert_eq!(numbers(&details.response_digests), RECORDED_DIGESTS);
+    let [first, second, _] = RECORDED_DIGESTS;
+    assert_eq!(numbers(&details.response_digest_sums), [first, first.wrapping_add(second)]);
 }

@@ -66,6 +66,13 @@ mod v0_7_0 {
     mod seats;
 }
 
+#[rustfmt::skip]
+#[path = "0.8.0/examples"]
+mod v0_8_0 {
+    #[path = "three_nodes/main.rs"]
+    mod three_nodes;
+}
+
 #[test]
 fn every_recorded_example_is_a_module_here() {
     let source = include_str!("examples.rs");

@@ -1,13 +1,14 @@
 //! The history beside the programs of earlier releases.
 
 use crate::cli_support::{BUILT, wait_until};
-use crate::releases::released;
+use crate::linked_history::{linked_segments, wait_until_recorded};
+use crate::releases::{built_releases_since, parse_json_lines, released};
 use crate::support::{TestEnsemble, TestNode, key};
 use serde_json::json;
-use std::fs;
 use std::path::Path;
-use zabkeeper_client::Operations;
-use zabkeeper_runtime_mio::recorder::{History, log_path};
+use std::thread;
+use zabkeeper_client::{Client, Operations};
+use zabkeeper_core::types::ReadLevel;
 
 #[test]
 #[ignore = "needs the older releases"]
@@ -27,110 +28,136 @@ fn release_0_3_0_opens_a_data_directory_with_history() {
     assert_eq!(ensemble.succeed(&["get", "app"]), "1\n");
 }
 
+const VALUES_PER_SEGMENT: usize = 42;
+
 fn large_value(number: usize) -> String {
-    format!("{number:04}").repeat(250_000)
+    format!("{number:04}").repeat(50_000)
 }
 
-/// Fills a segment of the journal with new keys. `revisions` has an element for each key.
-fn write_large_values(ensemble: &TestEnsemble, revisions: &mut Vec<u64>) {
-    let mut client = ensemble.client();
-    for _ in 0..9 {
-        let number = revisions.len();
-        let written = client.set(&key(&number.to_string()), large_value(number).as_bytes().into());
-        revisions.push(written.unwrap().revision.get());
+fn large_key(number: usize) -> String {
+    format!("app/{number}")
+}
+
+/// Creates keys with large values.
+struct Writer {
+    client: Client,
+    /// The revision at which each key was written.
+    revisions: Vec<u64>,
+}
+
+impl Writer {
+    fn new(ensemble: &TestEnsemble) -> Self {
+        // A value that is already in the first base would not appear as a change.
+        for node in ensemble.members() {
+            wait_until_recorded(&ensemble[node]);
+        }
+        Self { client: ensemble.client(), revisions: Vec::new() }
     }
-    wait_until("the first node has recorded the values", || {
-        let history = History::open(&ensemble[0].data_dir().join("history")).unwrap();
-        history.ranges().last().map(|range| range.end.revision.get()) >= revisions.last().copied()
-    });
+
+    fn write(&mut self, count: usize) {
+        for _ in 0..count {
+            let number = self.revisions.len();
+            let value = large_value(number);
+            // A write can fail while a node stops, and repeating it does no harm.
+            wait_until("a write is acknowledged", || {
+                let result = self.client.set(&key(&large_key(number)), value.as_bytes().into());
+                let Ok(written) = result else { return false };
+                self.revisions.push(written.revision.get());
+                true
+            });
+        }
+    }
+
+    fn write_during(&mut self, step: impl FnOnce()) {
+        thread::scope(|scope| {
+            scope.spawn(|| self.write(6));
+            step();
+        });
+    }
+
+    /// Checks the present values, and that the program of each node finds all in its history.
+    fn check(&mut self, ensemble: &TestEnsemble) {
+        ensemble.wait_until_converged();
+        for number in 0..self.revisions.len() {
+            let read = self.client.get(&key(&large_key(number)), ReadLevel::Linearizable);
+            let found = read.expect("a read").answer.expect("the key exists");
+            assert!(found.value == Some(large_value(number).as_bytes().into()), "value {number}");
+        }
+        for node in ensemble.members() {
+            self.check_history(&ensemble[node]);
+        }
+    }
+
+    fn check_history(&self, node: &TestNode) {
+        let until = wait_until_recorded(node).to_string();
+        let command = ["history", "app", "--until", &until, "--values", "--output", "json"];
+        let output = node.succeed(&[&command[..], &["--config", &node.config_file]].concat());
+        let changes = parse_json_lines(&output);
+        for (number, revision) in self.revisions.iter().enumerate() {
+            let value = large_value(number);
+            let mut candidates = changes.iter().filter(|change| change["revision"] == *revision);
+            assert!(
+                candidates.any(|change| change["new"]["value"] == value),
+                "the history lacks value {number} at revision {revision}:\n{}",
+                node.log()
+            );
+        }
+    }
 }
 
-fn roll_to(program: &Path, ensemble: &mut TestEnsemble, revisions: &mut Vec<u64>) {
+fn start(node_count: usize, program: &Path) -> TestEnsemble {
+    // A released program is not optimised, and takes long for large values.
+    let settings =
+        json!({"History": {}, "Timeouts": {"SyncMs": 10_000, "InitMs": 20_000, "DiskMs": 30_000}});
+    TestEnsemble::builder().nodes(node_count).program(program).config(settings).start()
+}
+
+fn roll_to(program: &Path, ensemble: &mut TestEnsemble, writer: &mut Writer) {
     ensemble.change_program(program);
-    for node in 0..ensemble.count() {
-        ensemble.kill(node);
-        ensemble.restart(node);
+    for node in ensemble.members() {
+        writer.write_during(|| ensemble[node].stop());
+        writer.write(2);
+        writer.write_during(|| ensemble.restart(node));
         ensemble.wait_until_serving();
-        write_large_values(ensemble, revisions);
     }
-    ensemble.wait_until_converged();
-}
-
-fn has_linked_segments(node: &TestNode) -> bool {
-    fs::read_dir(node.data_dir().join("history"))
-        .unwrap()
-        .any(|entry| entry.unwrap().path().is_dir())
-}
-
-/// False if the program refuses to answer. Fails if the answer is wrong.
-fn reads_past_value(node: &TestNode, number: usize, revision: u64) -> bool {
-    let (name, at) = (number.to_string(), revision.to_string());
-    let output =
-        node.run(&["get", &name, "--at", &at, "--no-newline", "--config", &node.config_file]);
-    if output.exit_code == 2 && output.stderr.contains("a block is not understood") {
-        return false;
-    }
-    assert!(output.stdout == large_value(number), "{number}: {}", output.stderr);
-    true
 }
 
 #[test]
 #[ignore = "needs the previous release"]
 fn large_values_and_their_history_survive_an_upgrade_and_a_rollback() {
-    let old = released("0.7.0");
-    // The released program is not optimised, and takes long for large values.
-    let settings =
-        json!({"History": {}, "Timeouts": {"SyncMs": 10_000, "InitMs": 20_000, "DiskMs": 30_000}});
-    let mut ensemble = TestEnsemble::builder().program(&old).config(settings).start();
-    let mut revisions = Vec::new();
-    write_large_values(&ensemble, &mut revisions);
-    let before_upgrade = revisions.len() - 1;
-    roll_to(BUILT.as_ref(), &mut ensemble, &mut revisions);
-    wait_until("the first node links a segment", || {
-        write_large_values(&ensemble, &mut revisions);
-        has_linked_segments(&ensemble[0])
-    });
-    let before_rollback = revisions.len() - 1;
-    roll_to(&old, &mut ensemble, &mut revisions);
-    for number in 0..revisions.len() {
-        assert!(
-            ensemble.succeed(&["get", &number.to_string(), "--no-newline"]) == large_value(number)
-        );
+    for release in built_releases_since("0.7.0") {
+        let old = released(release);
+        let mut ensemble = start(3, &old);
+        let mut writer = Writer::new(&ensemble);
+        writer.write(VALUES_PER_SEGMENT);
+        if release == "0.8.0" {
+            for node in ensemble.members() {
+                wait_until("the node has linked a segment", || {
+                    writer.write(1);
+                    wait_until_recorded(&ensemble[node]);
+                    !linked_segments(&ensemble[node]).is_empty()
+                });
+            }
+        }
+        for program in [Path::new(BUILT), &old] {
+            roll_to(program, &mut ensemble, &mut writer);
+            writer.check(&ensemble);
+        }
     }
-
-    let node = &mut ensemble[0];
-    let samples = [before_upgrade, before_rollback, revisions.len() - 1];
-    assert_eq!(
-        samples.map(|number| reads_past_value(node, number, revisions[number])),
-        [true, false, true]
-    );
-    node.program = BUILT.into();
-    assert_eq!(samples.map(|number| reads_past_value(node, number, revisions[number])), [true; 3]);
-    node.program = old;
-    node.configure(json!({"History": {"Hours": 0}}));
-    node.restart();
-    wait_until("the release has deleted the segments", || !has_linked_segments(node));
 }
 
 #[test]
 #[ignore = "needs the previous release"]
-fn a_rollback_after_a_power_cut_keeps_the_references_of_the_torn_log() {
-    let mut ensemble = TestEnsemble::builder().nodes(1).config(json!({"History": {}})).start();
-    let mut revisions = Vec::new();
-    wait_until("a segment is linked", || {
-        write_large_values(&ensemble, &mut revisions);
-        has_linked_segments(&ensemble[0])
-    });
-    let node = &mut ensemble[0];
-    node.kill();
-    let dir = node.data_dir().join("history");
-    let start = History::open(&dir).unwrap().ranges()[0].start.revision.get();
-    let log = fs::File::options().write(true).open(log_path(&dir, start)).unwrap();
-    log.set_len(log.metadata().unwrap().len() + 5).unwrap();
-    node.program = released("0.7.0");
-    node.restart();
-    node.wait_for_log(&["beginning a new file"]);
-    node.program = BUILT.into();
-    let last = revisions.len() - 1;
-    assert!(reads_past_value(node, last, revisions[last]));
+fn releases_read_and_continue_a_history_of_large_values_after_a_crash() {
+    for release in built_releases_since("0.7.0") {
+        let mut ensemble = start(1, Path::new(BUILT));
+        let mut writer = Writer::new(&ensemble);
+        writer.write(VALUES_PER_SEGMENT + 10);
+        wait_until_recorded(&ensemble[0]);
+        ensemble.kill(0);
+        ensemble.change_program(released(release));
+        ensemble.restart(0);
+        writer.write(1);
+        writer.check(&ensemble);
+    }
 }

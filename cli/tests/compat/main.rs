@@ -11,6 +11,7 @@ mod history;
 mod large_values;
 mod layouts;
 mod level_5;
+mod linked_history;
 mod long_journal;
 mod programs;
 mod record;

@@ -7,8 +7,8 @@ use crate::releases::DAY_MILLIS;
 use crate::report::report;
 use crate::support::{Port, TestEnsemble};
 use crate::{
-    archive, embedded, level_5, long_journal, restore_points, secured, server_lines, ssl_quorum,
-    takeovers,
+    archive, embedded, level_5, linked_history, long_journal, restore_points, secured,
+    server_lines, ssl_quorum, takeovers,
 };
 use std::fs;
 use std::path::PathBuf;
@@ -79,6 +79,13 @@ fn record_restore_points() {
 fn record_long_journal() {
     let (program, to) = arguments();
     long_journal::record(&program, &to);
+}
+
+#[test]
+#[ignore = "writes files: run tests/compat/record"]
+fn record_linked_history() {
+    let (program, to) = arguments();
+    linked_history::record(&program, &to);
 }
 
 /// This uses the library that the test is built with, so it must run in the release's checkout.

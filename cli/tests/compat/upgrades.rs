@@ -135,6 +135,12 @@ fn sessions_of_zookeeper_clients_survive_an_upgrade_from_0_6_0_with_tls() {
 }
 
 #[test]
+#[ignore = "needs the older releases"]
+fn sessions_of_zookeeper_clients_survive_an_upgrade_from_0_7_0_with_tls() {
+    upgrade_with_tls(&released("0.7.0"), Path::new(BUILT));
+}
+
+#[test]
 #[ignore = "needs the previous release"]
 fn sessions_of_zookeeper_clients_survive_an_upgrade_from_the_previous_release_with_tls() {
     upgrade_with_tls(&released(PREVIOUS_RELEASE), Path::new(BUILT));
