@@ -58,6 +58,14 @@ pub(crate) struct EncodedChange<'a> {
     pub(crate) bytes: &'a [u8],
 }
 
+/// The approximate size of the encoded changes.
+fn estimated_bytes(effects: &[Effect]) -> usize {
+    let value_bytes = |effect: &Effect| effect.value.as_ref().map_or(0, |value| value.len());
+    let size =
+        |effect: &Effect| effect.key.as_bytes().len() + value_bytes(effect) + CHANGE_OVERHEAD_BYTES;
+    effects.iter().map(size).sum()
+}
+
 impl HistoryBlock {
     /// Creates an empty block, which begins after the revision `base_revision`.
     pub(super) const fn empty_after(base_revision: Revision) -> Self {
@@ -98,11 +106,7 @@ impl HistoryBlock {
 
     /// True if the block has space for these changes. An empty block accepts any changes.
     pub(super) fn has_space_for(&self, effects: &[Effect]) -> bool {
-        let value_bytes = |effect: &Effect| effect.value.as_ref().map_or(0, |value| value.len());
-        let size = |effect: &Effect| {
-            effect.key.as_bytes().len() + value_bytes(effect) + CHANGE_OVERHEAD_BYTES
-        };
-        self.is_empty() || self.len() + effects.iter().map(size).sum::<usize>() <= MAX_BLOCK_BYTES
+        self.is_empty() || self.len() + estimated_bytes(effects) <= MAX_BLOCK_BYTES
     }
 
     /// Size of the encoded changes in bytes.
@@ -121,6 +125,10 @@ impl HistoryBlock {
 
     /// Adds the changes that the log entry at this revision made.
     pub(crate) fn add(&mut self, revision: Revision, effects: &[Effect]) {
+        if self.is_empty() && estimated_bytes(effects) > MAX_BLOCK_BYTES {
+            // Growing the buffer would copy its whole capacity, although it is empty.
+            self.bytes = Vec::new();
+        }
         self.narrow_common_prefix(self.is_empty(), effects.iter().map(|effect| &effect.key));
         self.begin_entry(revision, effects.len());
         effects.iter().for_each(|effect| put_effect(&mut self.bytes, effect));
