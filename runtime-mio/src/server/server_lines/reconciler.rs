@@ -84,6 +84,8 @@ pub(super) struct Reconciler {
     settling_since: Duration,
     /// Whether the node has started with other lines than its log records.
     has_new_lines: Option<bool>,
+    /// True after a reload, until the log has recorded the lines.
+    has_reloaded_lines: bool,
     has_served: bool,
     leading_since: Option<Duration>,
     /// The role, the version of the members, and the followers that are up to date.
@@ -200,6 +202,7 @@ impl Reconciler {
     pub(super) fn on_reloaded(&mut self) {
         self.emit(Effect::AllowAddresses(self.start.has_moved.then(|| self.servers.addresses())));
         self.last_state = None;
+        self.has_reloaded_lines = true;
     }
 
     pub(super) fn on_refused(&mut self, now: Duration, change: Change, reason: String) {
@@ -211,16 +214,20 @@ impl Reconciler {
     }
 
     fn report(&self, warnings: Vec<String>) -> Report {
+        // As after a restart, new lines must not turn an ensemble for tests against its source.
+        let is_sole_voter = self.inventory.is_some_and(|own| own.is_sole_voter());
+        let is_suspended =
+            self.start.awaits_majority || (self.has_reloaded_lines && !is_sole_voter);
         Report {
             warnings,
             inventory: self.inventory,
             log: self.log,
             outdated_members: self.outdated_members.clone(),
             has_served: self.has_served,
-            is_restore_active: !self.start.awaits_majority,
+            is_restore_active: !is_suspended,
             ..Report::new(&self.servers, Stage::Member)
         }
-        .with_restore(self.start.restore.as_ref(), self.start.awaits_majority)
+        .with_restore(self.start.restore.as_ref(), is_suspended)
     }
 
     fn observe(&mut self, status: &Status) {
@@ -233,6 +240,8 @@ impl Reconciler {
             self.refusals.clear();
             self.follow_own_host(status);
             self.save_addresses(status);
+            self.has_reloaded_lines =
+                self.has_reloaded_lines && has_unrecorded_lines(&self.servers, status);
         }
         self.has_served |= status.role.is_serving();
         if self.has_served {
@@ -425,10 +434,8 @@ impl Reconciler {
         let awaits_others = idle.is_some_and(|planner| {
             planner.is_ready(status.node) && planner.members.changes().running().is_none()
         });
-        let has_new_lines = *self.has_new_lines.get_or_insert_with(|| {
-            let record = Record::read(&status.membership);
-            record.is_some_and(|it| !differing_lines(&self.servers, &it.lines, |_| true).is_empty())
-        });
+        let has_new_lines =
+            *self.has_new_lines.get_or_insert_with(|| has_unrecorded_lines(&self.servers, status));
         let is_serving = status.role.is_serving();
         let has_leader = survey.leader(Some(&status.membership)).is_some();
         let members = &status.membership;
@@ -493,4 +500,9 @@ impl Reconciler {
         }
         self.emit(Effect::Publish(self.report(warnings).into()));
     }
+}
+
+fn has_unrecorded_lines(servers: &ServerList, status: &Status) -> bool {
+    let record = Record::read(&status.membership);
+    record.is_some_and(|record| !differing_lines(servers, &record.lines, |_| true).is_empty())
 }

@@ -161,7 +161,7 @@ fn printed_command_ends_the_suspension_after_recover() {
     assert_all_have(&machines[..1], "a");
 
     machines[1..].iter_mut().for_each(follow_advice_to_join);
-    run_all(&mut machines, 3);
+    run_all(&mut machines[1..], 3);
     assert_all_have(&machines, "afterwards");
 }
 

@@ -286,9 +286,9 @@ impl Scenario {
         }
         let txid = Txid::first(Epoch::new(log.epoch + 1));
         let at = Position { txid, revision: Revision::new(point.first_revision), ..Position::ZERO };
-        let mut servers = ServerList { own_id: id, lines: machine.file.clone() };
+        let mut servers = ServerList { own_id: machine.myid, lines: machine.file.clone() };
         if machine.has_wildcard && servers.lines.len() > 1 {
-            servers.lines.get_mut(&id).unwrap().host = None;
+            servers.lines.get_mut(&machine.myid).unwrap().host = None;
         }
         let (config, state) = (initial_config(&servers, &[].into()), data.newest_state());
         disk.data =
