@@ -50,8 +50,7 @@ fn describe_corruption(corruption: &Corruption, paths: &ServerPaths) -> String {
 fn describe_repair(paths: &ServerPaths) -> String {
     let mut text = format!(
         "Check the disk, unless this is a copy of a running node, which is often incomplete. If \
-         other servers have the data, run {}, keep myid, and start the node again. Otherwise, \
-         restore a backup after that command, which gives up the writes since the backup",
+         other servers have the data, run {}, keep myid, and start the node again.",
         paths.move_command()
     );
     let history = load_history_dir(&paths.zoo_cfg).ok().and_then(|dir| History::open(&dir).ok());
@@ -61,9 +60,9 @@ fn describe_repair(paths: &ServerPaths) -> String {
         let backup = paths.command(&format!("backup rescued-{revision}.zkb --at {revision}"));
         let restore = paths.command(&format!("restore rescued-{revision}.zkb"));
         text += &format!(
-            ". This node's history may be newer than your backups: to use it, run {backup} before \
-             you move the data, and {restore} afterwards"
+            ". If none has, use this node's history, which gives up the writes after revision \
+             {revision}: run {backup}, then move the data as above, and run {restore}"
         );
     }
-    text
+    text + ". Otherwise, move the data and restore a backup, which gives up the writes since then"
 }

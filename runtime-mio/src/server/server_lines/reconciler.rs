@@ -22,6 +22,7 @@ use super::stored::{HOST_FILE, UNCONFIRMED_FILE, VOTERS_FILE};
 use super::survey::{Answer, Survey};
 use super::target::differing_lines;
 use super::verdict::{has_listed_majority, must_step_back};
+use crate::backup::RestorePoint;
 use crate::engine::published::{Readiness, RequiredLog, StartupResult};
 use log::Level;
 use serde_json::json;
@@ -157,8 +158,10 @@ impl Reconciler {
     }
 
     fn other_followers(&self, status: &Status) -> BTreeSet<String> {
-        let addresses = self.servers.other_voters().map(|(_, line)| line.request_addr());
-        addresses.filter(|addr| *addr != status.leader_addr).collect()
+        let members = &status.membership;
+        let others = members.voters().filter(|node| *node != status.node);
+        let lines = others.filter_map(|node| self.servers.line_of(members.members().get(&node)?));
+        lines.map(ServerLine::request_addr).filter(|addr| *addr != status.leader_addr).collect()
     }
 
     /// A follower cannot leave this to its leader, whose line the successor may have given to a new
@@ -216,8 +219,9 @@ impl Reconciler {
     fn report(&self, warnings: Vec<String>) -> Report {
         // As after a restart, new lines must not turn an ensemble for tests against its source.
         let is_sole_voter = self.inventory.is_some_and(|own| own.is_sole_voter());
+        let is_backup = self.start.restore.as_ref().is_some_and(RestorePoint::is_from_backup);
         let is_suspended =
-            self.start.awaits_majority || (self.has_reloaded_lines && !is_sole_voter);
+            self.start.awaits_majority || (self.has_reloaded_lines && is_backup && !is_sole_voter);
         Report {
             warnings,
             inventory: self.inventory,

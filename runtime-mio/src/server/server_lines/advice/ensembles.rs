@@ -77,24 +77,32 @@ pub(in crate::server::server_lines) fn describe_minority(
     survey: &Survey,
     paths: &ServerPaths,
 ) -> Option<String> {
-    Some(format!(
-        "a majority of the listed voters serves another ensemble{}. To join that ensemble without \
-         this server's writes, stop this node, run {}, and start it again",
-        describe_minority_recovery(own, servers, survey, paths)?,
-        paths.move_command()
-    ))
+    is_in_minority(own, servers, survey).then(|| {
+        format!(
+            "a majority of the listed voters serves another ensemble. To join it without this \
+         server's data, stop this node, run {}, and start it again{}",
+            paths.move_command(),
+            describe_minority_recovery(own, servers, survey, paths).unwrap_or_default()
+        )
+    })
 }
 
-/// Further sentences, if most listed voters serve another ensemble. Only `recover` can then bring
-/// this server's data back into use.
+fn is_in_minority(own: &Inventory, servers: &ServerList, survey: &Survey) -> bool {
+    let others = Holders::find(own, servers, survey).other_ensembles.into_iter();
+    servers.is_majority(others.filter(Holder::is_serving).map(|holder| holder.id))
+}
+
+/// Further sentences, if most listed voters serve an ensemble that was made from this server's. Only
+/// `recover` can then bring this server's data back into use.
 pub(crate) fn describe_minority_recovery(
     own: &Inventory,
     servers: &ServerList,
     survey: &Survey,
     paths: &ServerPaths,
 ) -> Option<String> {
-    let others = Holders::find(own, servers, survey).other_ensembles.into_iter();
-    servers.is_majority(others.filter(Holder::is_serving).map(|holder| holder.id)).then(|| {
+    let mut points = survey.answers.values().filter_map(|answer| answer.report.restore.as_ref());
+    let is_source = points.any(|point| point.source_cluster == Some(own.cluster));
+    (is_source && is_in_minority(own, servers, survey)).then(|| {
         format!(
             ". This server may have newer writes, for example than a backup, but has no quorum. To \
              keep them, and give up the other ensemble's writes, stop all nodes, and move that \
