@@ -1,7 +1,9 @@
 //! Limits the size and the age of the files in a history directory.
 
 use super::error::RecordError;
-use super::files::{Pair, UNFINISHED_BASE, list_pairs, parse_segments_dir, unless_missing};
+use super::files::{
+    Pair, UNFINISHED_BASE, is_missing_or_denied, list_pairs, parse_segments_dir, unless_missing,
+};
 use super::owner::Owner;
 use crate::storage::{create_private_dir, query_free_space, sync_dir};
 use std::collections::VecDeque;
@@ -93,7 +95,11 @@ impl Directory {
             let entry = entry?;
             let has_prefix = entry.file_name().to_string_lossy().starts_with(EARLIER_PREFIX);
             let has_segments = parse_segments_dir(&entry.path()).is_some();
-            if has_prefix && !has_segments && entry.file_type()?.is_dir() {
+            if has_prefix
+                && !has_segments
+                && entry.file_type()?.is_dir()
+                && !is_missing_or_denied(&entry.path())
+            {
                 dirs.push(entry.path());
             }
         }

@@ -1,7 +1,7 @@
 //! The names of history files.
 
 use std::collections::BTreeMap;
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -97,6 +97,7 @@ pub(super) fn list_pairs(dir: &Path) -> io::Result<Vec<Pair>> {
         let path = entry.path();
         if let Some(revision) = parse_segments_dir(&path)
             && entry.file_type()?.is_dir()
+            && !is_missing_or_denied(&path)
         {
             let pair = pairs.entry(revision).or_insert_with(|| Pair::new(dir, revision));
             pair.segments = Some(list_segments(&path)?);
@@ -123,4 +124,11 @@ pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> 
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
+}
+
+/// Unlike a lack of file descriptors, these errors do not pass by themselves. A copy that root has
+/// made is usually denied.
+pub(super) fn is_missing_or_denied(path: &Path) -> bool {
+    let error = File::open(path).err().map(|error| error.kind());
+    matches!(error, Some(ErrorKind::NotFound | ErrorKind::PermissionDenied))
 }

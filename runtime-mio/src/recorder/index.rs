@@ -1,7 +1,7 @@
 //! Finds out which revisions and times a history directory covers.
 
 use super::error::HistoryError;
-use super::files::{Pair, base_path, list_pairs, log_path, unless_missing};
+use super::files::{Pair, base_path, is_missing_or_denied, list_pairs, log_path, unless_missing};
 use super::log_format::{LogDecoder, Mark};
 use std::path::{Path, PathBuf};
 use zabkeeper_core::types::{EntryMeta, Revision, WallTime};
@@ -83,6 +83,9 @@ impl History {
                 }
                 // The recorder has just deleted it.
                 Err(_) if !log_path(dir, pair.revision).exists() => {}
+                Err(error) if is_missing_or_denied(&log_path(dir, pair.revision)) => {
+                    history.damage.push((history.ranges.len(), error));
+                }
                 result => result?,
             }
         }

@@ -3,12 +3,12 @@
 
 use super::directory::Directory;
 use super::error::{HistoryError, RecordError};
-use super::files::log_path;
+use super::files::{is_missing_or_denied, log_path};
 use super::log_format::{LogDecoder, Mark};
 use crate::backup::{BackupError, BackupReader, ends_with_trailer};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 use zabkeeper_core::types::Digest;
 
@@ -58,11 +58,4 @@ pub(super) fn is_base_intact(path: &Path, start: Mark) -> io::Result<bool> {
     Ok(header.revision == start.revision()
         && Some(Digest::new(header.digest)) == start.digest
         && ends_with_trailer(&file)?)
-}
-
-/// Unlike a lack of file descriptors, these errors do not pass by themselves. A copy that root has
-/// made is usually denied.
-pub(super) fn is_missing_or_denied(path: &Path) -> bool {
-    let error = File::open(path).err().map(|error| error.kind());
-    matches!(error, Some(ErrorKind::NotFound | ErrorKind::PermissionDenied))
 }

@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
+use std::time::Instant;
 use zabkeeper_core::zab::Entry;
 
 /// A larger flush would hold up those of the journal, and the journal's cache would overflow meanwhile.
@@ -23,6 +24,8 @@ pub(super) struct LogWriter {
     end: Mark,
     /// The marks of an idle node do not count, because they are not worth a flush.
     unflushed_bytes: usize,
+    /// Flushes by size take at most half of the time, so that slow ones do not limit the throughput.
+    earliest_flush_at: Instant,
 }
 
 impl LogWriter {
@@ -42,7 +45,15 @@ impl LogWriter {
         file.write_all(&start)?;
         file.sync_data()?;
         sync_dir(&dir.path)?;
-        Ok(Self { path, file, encoder, start: base, end: base, unflushed_bytes: 0 })
+        Ok(Self {
+            path,
+            file,
+            encoder,
+            start: base,
+            end: base,
+            unflushed_bytes: 0,
+            earliest_flush_at: Instant::now(),
+        })
     }
 
     /// Continues after what `log` has read, and cuts off the rest.
@@ -54,7 +65,15 @@ impl LogWriter {
         }
         file.sync_data()?;
         let encoder = LogEncoder { offset: log.mark_offset };
-        Ok(Self { path, file, encoder, start: log.start, end: log.mark, unflushed_bytes: 0 })
+        Ok(Self {
+            path,
+            file,
+            encoder,
+            start: log.start,
+            end: log.mark,
+            unflushed_bytes: 0,
+            earliest_flush_at: Instant::now(),
+        })
     }
 
     pub(super) const fn start(&self) -> Mark {
@@ -87,8 +106,10 @@ impl LogWriter {
         dir.reserve(batch.len())?;
         self.file.write_all(&batch)?;
         self.end = end;
-        if self.unflushed_bytes >= MAX_UNFLUSHED_BYTES {
+        if self.unflushed_bytes >= MAX_UNFLUSHED_BYTES && Instant::now() >= self.earliest_flush_at {
+            let started_at = Instant::now();
             self.flush()?;
+            self.earliest_flush_at = Instant::now() + started_at.elapsed();
         }
         Ok(())
     }

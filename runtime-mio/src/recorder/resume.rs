@@ -2,8 +2,7 @@
 
 use super::directory::Directory;
 use super::error::HistoryError;
-use super::files::{Pair, log_path};
-use super::integrity::is_missing_or_denied;
+use super::files::{Pair, is_missing_or_denied, log_path};
 use super::log_format::LogDecoder;
 use std::io;
 use std::path::PathBuf;

@@ -7,15 +7,15 @@
 use super::files::sync_dir;
 use super::free_space::query_free_space;
 use super::io_error::is_disk_full;
-use super::retry::retry_on_disk_full;
 use crate::storage::journal::file_names::{parse_segment_name, segment_name, spare_segment_name};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Replaces each linked segment among `names` with a copy. If space is short, only the last one is
-/// replaced, because the journal never writes to the others.
+/// Replaces each linked segment among `names` with a copy. If space is short, that is tried only for
+/// the last one, to which the journal appends. The start must not wait for space, because only the
+/// running node deletes its history, and with it the links.
 pub(super) fn copy_linked_segments(
     dir: &Path,
     names: &[String],
@@ -26,11 +26,10 @@ pub(super) fn copy_linked_segments(
     let is_linked = |number: &u64| {
         fs::metadata(dir.join(segment_name(*number))).is_ok_and(|file| file.nlink() > 1)
     };
-    if let Some(last) = numbers.pop().filter(is_linked) {
-        retry_on_disk_full(|| replace_with_copy(dir, last))?;
-    }
-    for number in numbers.into_iter().filter(is_linked) {
-        if !replace_if_space_allows(dir, number, min_free_bytes)? {
+    for number in numbers.iter().copied().rev().filter(is_linked) {
+        let is_space_low = query_free_space(dir)?.is_some_and(|space| space.is_low(min_free_bytes));
+        let may_copy = !is_space_low || numbers.last() == Some(&number);
+        if !may_copy || !try_replace_with_copy(dir, number)? {
             log::warn!(
                 "disk space is short, so {} keeps its hard link. Overwrite no file of the history \
                  until you have freed space and restarted the node",
@@ -42,27 +41,23 @@ pub(super) fn copy_linked_segments(
     Ok(())
 }
 
-fn replace_if_space_allows(dir: &Path, number: u64, min_free_bytes: u64) -> io::Result<bool> {
-    if query_free_space(dir)?.is_some_and(|space| space.is_low(min_free_bytes)) {
-        return Ok(false);
-    }
-    match replace_with_copy(dir, number) {
-        // The free space does not show a quota.
-        Err(error) if is_disk_full(&error) => Ok(false),
-        result => result.map(|()| true),
-    }
-}
-
-fn replace_with_copy(dir: &Path, number: u64) -> io::Result<()> {
+/// Returns false if the disk is full.
+fn try_replace_with_copy(dir: &Path, number: u64) -> io::Result<bool> {
     let segment = dir.join(segment_name(number));
     // Recovery removes all spare files, and so also a copy that was interrupted.
     let copy = dir.join(spare_segment_name(number));
     // A leftover with this name could itself be a link.
     let _ = fs::remove_file(&copy);
-    fs::copy(&segment, &copy)?;
-    File::open(&copy)?.sync_all()?;
+    match fs::copy(&segment, &copy).and_then(|_| File::open(&copy)?.sync_all()) {
+        Err(error) if is_disk_full(&error) => {
+            let _ = fs::remove_file(&copy);
+            return Ok(false);
+        }
+        result => result?,
+    }
     fs::rename(&copy, &segment)?;
-    sync_dir(dir)
+    sync_dir(dir)?;
+    Ok(true)
 }
 
 #[cfg(test)]
