@@ -47,7 +47,7 @@ pub(super) enum JournalJob {
 
 /// Records that are appended, but not yet reported as durable.
 #[derive(Default)]
-struct Batch {
+struct UnflushedRecords {
     bytes: usize,
     last_write_id: Option<WriteId>,
     installed_generation: Option<u64>,
@@ -109,7 +109,7 @@ impl<F: JournalFs> JournalWorker<F> {
 
     /// Writes all waiting records, flushes them together, and reports that they are durable.
     fn write_batch(&mut self, first: JournalJob, jobs: &Receiver<JournalJob>) -> io::Result<()> {
-        let mut batch = Batch::default();
+        let mut batch = UnflushedRecords::default();
         let mut next = Some(first);
         self.preallocate_segment();
         while let Some(job) = next {
@@ -158,7 +158,7 @@ impl<F: JournalFs> JournalWorker<F> {
     }
 
     /// Reports a batch that is flushed.
-    fn complete_batch(&mut self, batch: Batch) -> io::Result<()> {
+    fn complete_batch(&mut self, batch: UnflushedRecords) -> io::Result<()> {
         self.shared.on_command_stored(batch.bytes);
         if let Some(last_write_id) = batch.last_write_id {
             self.shared.push_completion(StorageCompletion::Persisted(last_write_id));

@@ -51,12 +51,12 @@ impl LongFrame {
 
 /// Bytes that are sent without an urgent message between them.
 #[derive(Debug)]
-enum Chunk {
+enum FrameChunk {
     ShortFrames(Vec<u8>),
     Fragment(Fragment),
 }
 
-impl Chunk {
+impl FrameChunk {
     fn parts(&self) -> [&[u8]; 2] {
         match self {
             Self::ShortFrames(frames) => [frames, &[]],
@@ -80,7 +80,7 @@ impl Chunk {
 /// Complete frames that wait to be sent.
 #[derive(Debug, Default)]
 pub(super) struct SendQueue {
-    chunks: VecDeque<Chunk>,
+    chunks: VecDeque<FrameChunk>,
     queued_bytes: usize,
 }
 
@@ -99,16 +99,18 @@ impl SendQueue {
         }
         self.queued_bytes += frame.len();
         match self.chunks.back_mut() {
-            Some(Chunk::ShortFrames(frames)) if frames.len() + frame.len() <= FRAGMENT_BYTES => {
+            Some(FrameChunk::ShortFrames(frames))
+                if frames.len() + frame.len() <= FRAGMENT_BYTES =>
+            {
                 frames.extend_from_slice(frame);
             }
-            _ => self.chunks.push_back(Chunk::ShortFrames(frame.to_vec())),
+            _ => self.chunks.push_back(FrameChunk::ShortFrames(frame.to_vec())),
         }
     }
 
     /// Queues the fragments of a long frame.
     pub(super) fn push_long(&mut self, frame: &LongFrame) {
-        for chunk in frame.fragments.iter().cloned().map(Chunk::Fragment) {
+        for chunk in frame.fragments.iter().cloned().map(FrameChunk::Fragment) {
             self.queued_bytes += chunk.len();
             self.chunks.push_back(chunk);
         }
@@ -142,7 +144,7 @@ impl SendQueue {
     /// to the send buffer, so that an urgent message cannot land in the middle of a frame.
     fn write_unbuffered(&mut self, conn: &mut Conn) {
         let offered = self.chunks.iter().take(MAX_CHUNKS_PER_WRITE);
-        let parts: Vec<_> = offered.flat_map(Chunk::parts).map(IoSlice::new).collect();
+        let parts: Vec<_> = offered.flat_map(FrameChunk::parts).map(IoSlice::new).collect();
         let mut written_bytes = conn.write_unbuffered(&parts);
         for _ in 0..MAX_CHUNKS_PER_WRITE {
             let Some(chunk) = self.pop() else { return };
@@ -154,7 +156,7 @@ impl SendQueue {
         }
     }
 
-    fn pop(&mut self) -> Option<Chunk> {
+    fn pop(&mut self) -> Option<FrameChunk> {
         let chunk = self.chunks.pop_front()?;
         self.queued_bytes -= chunk.len();
         Some(chunk)
