@@ -118,3 +118,48 @@ impl LogWriter {
         if std::mem::take(&mut self.unflushed_bytes) > 0 { self.file.sync_data() } else { Ok(()) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ServerOptions;
+    use crate::recorder::directory::Retention;
+    use crate::recorder::owner::Owner;
+    use std::time::Duration;
+    use zabkeeper_core::types::{Epoch, Txid, WallTime};
+    use zabkeeper_core::zab::{EntryBody, Position};
+
+    fn append_command(log: &mut LogWriter, dir: &mut Directory, bytes: usize) {
+        let last = log.end();
+        let txid = Txid::first(Epoch::new(last.revision() + 1));
+        let body = EntryBody::Command(vec![7_u8; bytes].into());
+        let entry = Entry::new(last.position, txid, last.time, None, body);
+        let end = Mark { position: entry.position(), ..last };
+        log.append(dir, vec![entry], end).unwrap();
+    }
+
+    #[test]
+    fn only_flushes_by_size_wait_for_the_pause_after_a_slow_flush() {
+        let root = tempfile::tempdir().unwrap();
+        let owner = Owner::new(&ServerOptions::local(1, root.path()).unwrap()[0], None);
+        let retention = Retention { max_age: Duration::MAX, max_bytes: 1 << 30, min_free_bytes: 0 };
+        let mut dir = Directory::open(&root.path().join("history"), retention, &owner).unwrap();
+        dir.prune(0).unwrap();
+        let base = Mark { position: Position::ZERO, time: WallTime::default(), digest: None };
+        let mut log = LogWriter::create(&mut dir, "ensemble", base).unwrap();
+        append_command(&mut log, &mut dir, 1);
+        assert_ne!(log.unflushed_bytes, 0);
+
+        let started_at = Instant::now();
+        append_command(&mut log, &mut dir, MAX_UNFLUSHED_BYTES);
+        assert_eq!(log.unflushed_bytes, 0);
+        assert!(log.earliest_flush_at > started_at);
+
+        // The writer would be in this state if that flush had taken an hour.
+        log.earliest_flush_at += Duration::from_secs(3600);
+        append_command(&mut log, &mut dir, MAX_UNFLUSHED_BYTES);
+        assert!(log.unflushed_bytes >= MAX_UNFLUSHED_BYTES);
+        log.flush().unwrap();
+        assert_eq!(log.unflushed_bytes, 0);
+    }
+}

@@ -4,6 +4,7 @@
 use crate::support::*;
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -267,4 +268,28 @@ fn restart_on_a_full_disk(name: &str, restarts: usize) {
     let opened = open_node(&small_fs.dir);
     assert_eq!((opened.recovered.applied, opened.digest), (at, Digest::new(1)));
     assert_eq!(load_elements(opened.items).keys().collect::<Vec<_>>(), ["small"]);
+}
+
+#[test]
+#[ignore = "needs mounts"]
+fn linked_segment_prevents_no_start_on_a_full_disk_and_is_copied_once_there_is_space() {
+    let small_fs = TestMount::tmpfs("linked-segment", "size=64m");
+    let dir = small_fs.dir.join("node");
+    let mut node = TestStorage::start(&dir);
+    let entries = make_entries(Position::ZERO, 1, 100, 16_000);
+    node.append_entries(1, &entries);
+    node.wait_for(&StorageCompletion::Persisted(WriteId::new(1)));
+    node.stop();
+    // This start removes the spare segments, whose space could otherwise hold the copy.
+    drop(open_node(&dir));
+    let segment = dir.join("journal-0000000001.zkj");
+    fs::hard_link(&segment, small_fs.dir.join("link")).unwrap();
+
+    let filler = FillerFile::fill(&small_fs.dir);
+    assert_eq!(open_node(&dir).recovered.entries[..], entries[..]);
+    assert_eq!(segment.metadata().unwrap().nlink(), 2);
+
+    filler.remove();
+    assert_eq!(open_node(&dir).recovered.entries[..], entries[..]);
+    assert_eq!(segment.metadata().unwrap().nlink(), 1);
 }

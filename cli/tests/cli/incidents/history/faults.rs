@@ -13,6 +13,7 @@ use serde_json::json;
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::PathBuf;
+use std::process::Command;
 use zabkeeper_client::{Operations, Status};
 use zabkeeper_runtime_mio::backup::{BackupReader, read_keys};
 
@@ -245,4 +246,41 @@ fn history_deletes_itself_on_a_full_disk_and_returns_with_the_space() {
     fs::remove_file(dir.join("filler")).unwrap();
     fill_disk();
     assert_works_without_history(node);
+}
+
+/// Removes the capabilities with which root can read any file.
+fn with_permission_checks(command: &Command) -> Command {
+    wrap_command(&["setpriv", "--bounding-set", "-dac_override,-dac_read_search"], command)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn unreadable_subdirectories_and_an_unreadable_old_log_spoil_no_later_history() {
+    let mut ensemble = recording_ensemble();
+    let node = &mut ensemble[0];
+    let old_revision = record(node, "app", "1");
+    record(node, "app", "2");
+    begin_next_pair(node);
+    node.stop();
+    let dir = history_dir(node);
+    let no_access = || fs::Permissions::from_mode(0o000);
+    fs::set_permissions(&files(&dir, ".zkl")[0], no_access()).unwrap();
+    for name in ["earlier-1", "earlier-journal-00000000000000000001"] {
+        fs::create_dir(dir.join(name)).unwrap();
+        fs::set_permissions(dir.join(name), no_access()).unwrap();
+    }
+    let server = node.server_command(&["--config", &node.config_file]);
+    node.spawn_command(with_permission_checks(&server));
+    node.wait_until_serving();
+    let new_revision = record(node, "app", "3");
+
+    let get_at = |revision: &str| {
+        let get = node.command(&["get", "app", "--at", revision, "--config", &node.config_file]);
+        with_permission_checks(&get).output().unwrap()
+    };
+    let new = get_at(&new_revision);
+    assert_eq!(new.stdout, b"3\n", "{new:?}");
+    let old = get_at(&old_revision);
+    assert!(!old.status.success(), "{old:?}");
+    assert!(String::from_utf8_lossy(&old.stderr).contains("Permission denied"), "{old:?}");
 }

@@ -229,6 +229,16 @@ fn incomplete_directory_is_rescued_from_its_history() {
     fs::remove_file(machine.node.path("zabkeeper/journal-0000000001.zkj")).unwrap();
     let output = machine.run(&["server", "--config"]);
     assert!(output.exit_code == 3 && !output.stderr.contains("new id"), "{output:#?}");
+    // Moving the data also moves the history, so the backup must come before it.
+    let steps = [
+        "If other servers have",
+        "`zabkeeper backup",
+        "then move",
+        "`zabkeeper restore",
+        "restore a backup",
+    ];
+    assert!(steps.map(|step| output.stderr.find(step).expect(step)).is_sorted(), "{output:#?}");
+    assert!(output.stderr.contains("gives up the writes after revision"), "{output:#?}");
     run_printed(machine, &output.stderr, "zabkeeper backup");
     run_printed(machine, &output.stderr, "mv ");
     run_printed(machine, &output.stderr, "zabkeeper restore");
