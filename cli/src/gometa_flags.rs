@@ -16,6 +16,7 @@ Usage:
   gometa -config=FILE                # run one node
   gometa -client=true -config=FILE   # talk to an ensemble
   gometa -watcher=true -config=FILE  # run a node that does not vote
+With -watch-stdin, a node stops when stdin ends or receives a line.
 See `zabkeeper --help` for more commands.
 ";
 
@@ -39,10 +40,10 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
 }
 
 /// Only a single dash counts. Otherwise, `zabkeeper --config FILE` with a forgotten command would
-/// start a node.
+/// start a node. `--watch-stdin` is the exception, because no client command has it.
 fn is_gometa_flag(word: &OsStr) -> bool {
     let name = word.as_bytes().split(|byte| *byte == b'=').next();
-    matches!(name, Some(b"-config" | b"-client" | b"-watcher"))
+    matches!(name, Some(b"-config" | b"-client" | b"-watcher" | b"-watch-stdin" | b"--watch-stdin"))
 }
 
 /// True if a word is neither a flag nor the file after `-config`.
@@ -130,6 +131,8 @@ fn translate_gometa_flags(flags: &[OsString]) -> Result<Vec<OsString>, Error> {
     };
     let mut client = false;
     let mut watcher = false;
+    // gometa's default is true, which would stop a service without stdin at once.
+    let mut watch_stdin = false;
     let mut config = None;
     let mut flags = flags.iter();
     while let Some(flag) = flags.next() {
@@ -142,23 +145,18 @@ fn translate_gometa_flags(flags: &[OsString]) -> Result<Vec<OsString>, Error> {
             Some(at) => (&bytes[..at], Some(OsStr::from_bytes(&bytes[at + 1..]).to_owned())),
             None => (bytes, None),
         };
+        let boolean = |value: Option<OsString>| {
+            parse_go_bool(value.as_deref())
+                .ok_or_else(|| usage_error(format!("'{flag_text}' is neither true nor false")))
+        };
         match name {
             b"config" => {
                 let value = value.or_else(|| flags.next().cloned());
                 config = Some(value.ok_or_else(|| usage_error("-config needs a file".to_owned()))?);
             }
-            b"client" | b"watcher" => {
-                let target = if name == b"client" { &mut client } else { &mut watcher };
-                *target = match value.as_ref().map(|value| value.as_bytes()) {
-                    None | Some(b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True") => true,
-                    Some(b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False") => false,
-                    Some(_) => {
-                        return Err(usage_error(format!(
-                            "'{flag_text}' is neither true nor false"
-                        )));
-                    }
-                };
-            }
+            b"client" => client = boolean(value)?,
+            b"watcher" => watcher = boolean(value)?,
+            b"watch-stdin" => watch_stdin = boolean(value)?,
             b"h" | b"help" => {
                 let mut help = Command::new("gometa").override_help(GOMETA_USAGE);
                 return help.try_get_matches_from_mut(["gometa", "--help"]).map(|_| Vec::new());
@@ -173,7 +171,21 @@ fn translate_gometa_flags(flags: &[OsString]) -> Result<Vec<OsString>, Error> {
         (false, true) => &["zabkeeper", "server", "--learner", "--config"],
         (false, false) => &["zabkeeper", "server", "--config"],
     };
-    Ok(words.iter().map(OsString::from).chain([config]).collect())
+    let mut words: Vec<OsString> = words.iter().map(OsString::from).chain([config]).collect();
+    // The client reads its commands from stdin, so the flag does not apply to it.
+    if watch_stdin && !client {
+        words.push("--watch-stdin".into());
+    }
+    Ok(words)
+}
+
+/// Parses the value of a boolean flag as Go does, where a flag without a value is true.
+fn parse_go_bool(value: Option<&OsStr>) -> Option<bool> {
+    match value.map(OsStr::as_bytes) {
+        None | Some(b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True") => Some(true),
+        Some(b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False") => Some(false),
+        Some(_) => None,
+    }
 }
 
 /// Adds a second dash to long options that were typed with only one. Does not change the values of
@@ -287,6 +299,35 @@ mod tests {
             let error = parse_command(line).unwrap_err();
             assert!(error.to_string().contains("-client=true -config=FILE"), "{error}");
             assert_eq!(error.exit_code(), 2);
+        }
+    }
+
+    #[test]
+    fn watch_stdin_has_all_spellings_of_go_and_is_off_by_default() {
+        let watches = |line: &str| match parse_command(line) {
+            Ok(Command::Server(args)) => args.watch_stdin,
+            other => panic!("{line}: {other:?}"),
+        };
+        let on = ["", "=1", "=t", "=T", "=true", "=TRUE", "=True"];
+        let off = ["=0", "=f", "=F", "=false", "=FALSE", "=False"];
+        for value in on.iter().chain(&off) {
+            for flag in ["-watch-stdin", "--watch-stdin"] {
+                for line in [
+                    format!("gometa {flag}{value} -config a"),
+                    format!("zabkeeper {flag}{value} -config a"),
+                    format!("zabkeeper -watcher -config=a {flag}{value}"),
+                ] {
+                    assert_eq!(watches(&line), on.contains(value), "{line}");
+                }
+            }
+        }
+        assert!(!watches("gometa -config a"));
+        assert!(!watches("gometa -watch-stdin -config a -watch-stdin=false"));
+        let client = parse_command("gometa -watch-stdin -client -config a");
+        assert!(matches!(client, Ok(Command::Client(_))));
+        for flag in ["-watch-stdin=yes", "-watch-stdin=", "-watch-stdin false"] {
+            let error = parse_command(&format!("zabkeeper {flag} -config a")).unwrap_err();
+            assert_eq!(error.exit_code(), 2, "{flag}");
         }
     }
 
