@@ -3,7 +3,7 @@
 use super::error::{ConfigError, ConfigErrorKind};
 use super::fields::HOST_FIELDS;
 use super::json::{JsonValue, ObjectFields};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Checks an address `host:port`, and returns it in the form in which addresses are compared.
 pub(super) fn normalize_address(text: &str) -> Result<String, &'static str> {
@@ -24,6 +24,45 @@ pub(super) fn take_address(
         Ok(address) => Ok(Some(address)),
         Err(why) => Err(fields.error(name, ConfigErrorKind::Address { text, why })),
     }
+}
+
+/// The field `RequestAddr` of a node.
+pub(super) struct RequestAddr {
+    /// The address at which others reach the node, in the normalised form.
+    pub(super) advertised: String,
+    /// True if the field is `:PORT`, `0.0.0.0:PORT` or `[::]:PORT`.
+    pub(super) is_wildcard: bool,
+}
+
+/// Reads the field `RequestAddr`, if it is present. Nobody can connect to a wildcard, so the host of
+/// `MessageAddr` takes its place. That field must not have been taken yet.
+pub(super) fn take_request_addr(
+    fields: &mut ObjectFields<'_>,
+) -> Result<Option<RequestAddr>, ConfigError> {
+    let Some(text) = fields.take_string("RequestAddr")? else {
+        return Ok(None);
+    };
+    let mut address = text.clone();
+    let mut is_wildcard = false;
+    if let Some(port) = wildcard_port(&text)
+        && let Some(message_addr) = take_address(&mut fields.clone(), "MessageAddr")?
+        && let Some((host, _)) = message_addr.rsplit_once(':')
+    {
+        address = format!("{host}:{port}");
+        is_wildcard = true;
+    }
+    match normalize_address(&address) {
+        Ok(advertised) => Ok(Some(RequestAddr { advertised, is_wildcard })),
+        Err(why) => Err(fields.error("RequestAddr", ConfigErrorKind::Address { text, why })),
+    }
+}
+
+/// The unchecked port of an address with which a Go program listens on all interfaces.
+fn wildcard_port(text: &str) -> Option<&str> {
+    let (host, port) = text.trim().rsplit_once(':')?;
+    let addr = format!("{host}:0").parse::<SocketAddr>();
+    let is_unspecified = addr.is_ok_and(|addr| addr.ip().to_canonical().is_unspecified());
+    (host.is_empty() || is_unspecified).then_some(port)
 }
 
 /// Splits an address into host and port. Fails if the address is malformed, or if it names no host
@@ -73,8 +112,8 @@ pub(super) fn client_addresses(
             let (host, port) = split_host_port(&message).ok()?;
             Some(format!("{host}:{}", port.checked_add(1)?))
         };
-        let endpoint = match take_address(&mut peer, "RequestAddr")? {
-            Some(endpoint) => Some(endpoint),
+        let endpoint = match take_request_addr(&mut peer)? {
+            Some(addr) => Some(addr.advertised),
             None => take_address(&mut peer, "MessageAddr")?.and_then(with_next_port),
         };
         let missing = ConfigErrorKind::Missing("a learner asks this node to add it");

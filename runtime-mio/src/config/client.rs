@@ -1,6 +1,6 @@
 //! The configuration of a client.
 
-use super::address::take_address;
+use super::address::take_request_addr;
 use super::error::{ConfigError, ConfigErrorKind};
 use super::fields::HOST_FIELDS;
 use super::file::{parse_root, read_config, resolve_path_field};
@@ -80,7 +80,7 @@ impl ClientConfig {
         let mut listed = BTreeSet::new();
         for (json_path, json) in nodes {
             let mut node = ObjectFields::new(file, &json_path, json, &HOST_FIELDS)?;
-            match take_address(&mut node, "RequestAddr")? {
+            match take_request_addr(&mut node)?.map(|addr| addr.advertised) {
                 Some(addr) if !listed.insert(addr.clone()) => {}
                 Some(addr) => endpoints.push(addr),
                 None if is_server_file => nodes_without_address += 1,

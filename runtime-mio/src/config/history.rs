@@ -3,7 +3,7 @@
 use super::error::ConfigError;
 use super::file::{parse_root, read_config, resolve_path_field};
 use super::json::ObjectFields;
-use super::server::JoinConfig;
+use super::server::ParsedNode;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ pub fn load_history_dir(file: &Path, data_dir: Option<&Path>) -> Result<PathBuf,
     if let Some(data_dir) = data_dir {
         return Ok(data_dir.join(DEFAULT_HISTORY_DIR));
     }
-    let mut node = JoinConfig::from_fields(&mut root, false)?.server;
+    let mut node = ParsedNode::from_fields(&mut root, false)?.config.server;
     node.resolve_data_dir(file, None)?;
     Ok(node.data_dir.join(DEFAULT_HISTORY_DIR))
 }

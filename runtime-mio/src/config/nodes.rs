@@ -1,6 +1,6 @@
 //! The fields `Host` and `Peer` of a server's configuration file.
 
-use super::address::take_address;
+use super::address::{take_address, take_request_addr};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::fields::{HOST_FIELDS, PEER_FIELDS};
 use super::json::{JsonValue, ObjectFields};
@@ -16,6 +16,7 @@ pub(super) struct NodeEntry {
     election_addr: String,
     message_addr: String,
     pub request_addr: Option<String>,
+    pub(super) has_wildcard_request_addr: bool,
 }
 
 impl NodeEntry {
@@ -47,13 +48,16 @@ impl NodeEntry {
                 ConfigErrorKind::Missing("it is the UDP address for elections"),
             )
         })?;
-        let message_addr = take_address(&mut fields, "MessageAddr")?.ok_or_else(|| {
+        // The field stays, because a wildcard in `RequestAddr` needs its host.
+        let message_addr = take_address(&mut fields.clone(), "MessageAddr")?.ok_or_else(|| {
             fields.error(
                 "MessageAddr",
                 ConfigErrorKind::Missing("it is the TCP address for messages between nodes"),
             )
         })?;
-        let request_addr = take_address(&mut fields, "RequestAddr")?;
+        let request_addr = take_request_addr(&mut fields)?;
+        let has_wildcard_request_addr = request_addr.as_ref().is_some_and(|addr| addr.is_wildcard);
+        let request_addr = request_addr.map(|addr| addr.advertised);
         if request_addr.as_ref() == Some(&message_addr) {
             let message =
                 format!("{message_addr} is the MessageAddr too; every port needs its own number");
@@ -65,6 +69,7 @@ impl NodeEntry {
             election_addr,
             message_addr,
             request_addr,
+            has_wildcard_request_addr,
         })
     }
 }

@@ -7,7 +7,7 @@ use super::file::{parse_root, read_config};
 use super::history::HistoryConfig;
 use super::json::{JsonValue, ObjectFields};
 use super::request_hosts::{HostPattern, take_request_hosts};
-use super::server::{JoinConfig, ServerConfig};
+use super::server::{JoinConfig, ParsedNode, ServerConfig};
 use super::settings::NetLimits;
 use super::tls::take_tls;
 use super::zookeeper::{ZooCfgSettings, ZooKeeperConfig};
@@ -15,6 +15,7 @@ use crate::storage::StorageEngine;
 use crate::tls::{
     ListenerStores, TlsConfig, TlsError, ZOOKEEPER_PORT_CONFLICT, ZooKeeperCertificate,
 };
+use std::net::{IpAddr, Ipv6Addr};
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,6 +44,7 @@ use zabkeeper_zookeeper::zoo_cfg::ZooConfig;
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
     node: ServerConfig,
+    has_wildcard_request_addr: bool,
     join_endpoints: Vec<String>,
     is_learner: bool,
     pub(super) admin: Option<AdminConfig>,
@@ -157,7 +159,9 @@ impl ServerOptions {
     ) -> Result<Self, ConfigError> {
         let limits = root.clone().take("Limits");
         let clients_bytes = limits.as_ref().and_then(|limits| limits.field("ClientsBytes"));
-        let mut options = Self::from(JoinConfig::from_fields(&mut root, overrides.is_learner)?);
+        let node = ParsedNode::from_fields(&mut root, overrides.is_learner)?;
+        let mut options = Self::from(node.config);
+        options.has_wildcard_request_addr = node.has_wildcard_request_addr;
         options.default_clients_bytes = matches!(clients_bytes, None | Some(JsonValue::Null))
             .then_some(options.node.net.clients_memory);
         options.is_learner = overrides.is_learner;
@@ -177,7 +181,12 @@ impl ServerOptions {
             overrides.zookeeper_tls_addr.as_deref(),
         )?;
         if let Some(zookeeper) = &options.zookeeper {
-            zookeeper.check_addresses(&root, &options.node, options.admin())?;
+            let request_ip = if options.serves_requests_everywhere() {
+                Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED))
+            } else {
+                options.node.listen_ip
+            };
+            zookeeper.check_addresses(&root, &options.node, request_ip, options.admin())?;
         }
         let is_tls_required = options.tls().is_some_and(|tls| tls.mode().requires_client_tls());
         if is_tls_required && options.has_plain_zookeeper_port() {
@@ -194,6 +203,13 @@ impl ServerOptions {
     /// The settings of the node, to change them.
     pub const fn node_mut(&mut self) -> &mut ServerConfig {
         &mut self.node
+    }
+
+    /// True if the native port listens on all IPv4 and IPv6 addresses, because `Host.RequestAddr` is
+    /// a wildcard such as `:5003`, and `Host.ListenIp` is not set. [`ServerConfig::request_addr`]
+    /// has the host of `Host.MessageAddr` in place of the wildcard.
+    pub const fn serves_requests_everywhere(&self) -> bool {
+        self.has_wildcard_request_addr && self.node.listen_ip.is_none()
     }
 
     /// `Limits.ClientsBytes`, if the file has set it, or the program has changed it.
@@ -304,6 +320,7 @@ impl From<ServerConfig> for ServerOptions {
     fn from(node: ServerConfig) -> Self {
         Self {
             node,
+            has_wildcard_request_addr: false,
             join_endpoints: Vec::new(),
             is_learner: false,
             admin: None,

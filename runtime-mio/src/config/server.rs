@@ -37,8 +37,9 @@ pub struct ServerConfig {
 
 impl ServerConfig {
     /// Reads a server's configuration file, and makes the data directory absolute.
-    /// [`ServerConfig::parse`] describes the format. A file with `Tls` is refused, because only
-    /// [`ServerOptions`](super::ServerOptions) has these settings.
+    /// [`ServerConfig::parse`] describes the format. A file with `Tls` or a wildcard in
+    /// `Host.RequestAddr` is refused, because only [`ServerOptions`](super::ServerOptions) has
+    /// these settings.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let mut config = Self::parse(&path.display().to_string(), &read_config(path)?)?;
         config.resolve_data_dir(path, None)?;
@@ -160,7 +161,14 @@ impl JoinConfig {
     fn parse_for_role(file: &str, text: &str, is_learner: bool) -> Result<Self, ConfigError> {
         let mut root = parse_root(file, text)?;
         refuse_security_fields(&mut root)?;
-        Self::from_fields(&mut root, is_learner)
+        let node = ParsedNode::from_fields(&mut root, is_learner)?;
+        if node.has_wildcard_request_addr {
+            let message = "this program accepts no wildcard here, because it does not read the \
+                           file with ServerOptions::load; name a real address, and use \
+                           Host.ListenIp";
+            return Err(root.contradiction("Host.RequestAddr", message));
+        }
+        Ok(node.config)
     }
 
     /// Like [`JoinConfig::load`], for a learner. If the file has no `Join`, the learner joins the
@@ -168,7 +176,15 @@ impl JoinConfig {
     pub fn load_learner(path: &Path, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
         Self::load_for_role(path, data_dir, true)
     }
+}
 
+/// What a file says about the node itself. The released [`JoinConfig`] cannot get further fields.
+pub(super) struct ParsedNode {
+    pub(super) config: JoinConfig,
+    pub(super) has_wildcard_request_addr: bool,
+}
+
+impl ParsedNode {
     pub(super) fn from_fields(
         root: &mut ObjectFields<'_>,
         is_learner: bool,
@@ -185,6 +201,7 @@ impl JoinConfig {
             let problem = ConfigErrorKind::Missing("it is where this node answers clients");
             ConfigError::new(file, "Host.RequestAddr", problem)
         })?;
+        let has_wildcard_request_addr = host.has_wildcard_request_addr;
         let (node, membership) = build_membership(file, host, take_peers(root, is_joining)?)?;
         let data_dir = match take_data_dir(root)? {
             Some(dir) => dir,
@@ -200,7 +217,7 @@ impl JoinConfig {
         server.core.limits = limits.core;
         server.net = limits.net;
         server.storage = limits.storage;
-        Ok(Self { server, endpoints })
+        Ok(Self { config: JoinConfig { server, endpoints }, has_wildcard_request_addr })
     }
 }
 

@@ -154,7 +154,7 @@ fn server_config_errors_name_field_and_cause() {
         (host(r#""ElectionAddr": "a:1""#), "Host.MessageAddr", "TCP address"),
         (host(&format!(r#"{own}, "RequestAddr": "a:2""#)), "Host.RequestAddr", "its own number"),
         (host(&format!(r#"{own}, "RequestAddr": "a""#)), "Host.RequestAddr", "port is missing"),
-        (host(&format!(r#"{own}, "RequestAddr": ":3""#)), "Host.RequestAddr", "host is missing"),
+        (host(&format!(r#"{own}, "RequestAddr": ":3""#)), "Host.RequestAddr", "ServerOptions"),
         (host(&format!(r#"{own}, "RequestAddr": "a:0""#)), "Host.RequestAddr", "1 to 65535"),
         (host(&format!(r#"{own}, "RequestAddr": "::1:3""#)), "Host.RequestAddr", "brackets"),
         (
@@ -373,5 +373,75 @@ fn key_api_is_off_by_default_and_needs_an_admin_port() {
     for names in [r#""a""#, "[1]", r#"[""]"#, r#"["a:1"]"#, r#"["http://a"]"#, r#"["*.a"]"#] {
         let error = parse(&format!(r#""AdminAddr": 4, "AdminHostNames": {names}"#)).unwrap_err();
         assert_eq!(error.field(), "AdminHostNames", "{names}");
+    }
+}
+
+/// A server's file with further fields in `Host` and at the top level.
+fn server_json(host_fields: &str, fields: &str) -> String {
+    format!(r#"{{"Host": {{"ElectionAddr": "e:1", {host_fields}}}, {fields}}}"#)
+}
+
+#[test]
+fn wildcard_request_addr_advertises_the_host_of_message_addr() {
+    for wildcard in [":3", "0.0.0.0:3", "[::]:3", " [0::0]:3 "] {
+        for host in ["a", "10.0.0.1", "[fd00::1]"] {
+            let own = format!(r#""MessageAddr": "{host}:2", "RequestAddr": "{wildcard}""#);
+            let text = server_json(&own, r#""Peer": [], "AdminAddr": ":4""#);
+            let options = ServerOptions::parse("file", &text).unwrap();
+            assert!(options.serves_requests_everywhere(), "{text}");
+            assert_eq!(options.node().request_addr, format!("{host}:3"));
+            assert_eq!(options.node().core.client_addr, format!("{host}:3"));
+            assert_eq!(options.node().listen_ip, None);
+            assert_eq!(options.admin().unwrap().addr, "127.0.0.1:4");
+        }
+    }
+}
+
+#[test]
+fn only_the_own_wildcard_without_listen_ip_opens_the_native_port_everywhere() {
+    let peers = r#""Peer": [{"ElectionAddr": "e:1", "MessageAddr": "a:2", "RequestAddr": ":3"}]"#;
+    for own in [
+        r#""MessageAddr": "a:2", "RequestAddr": "a:3""#,
+        r#""MessageAddr": "a:2", "RequestAddr": ":3", "ListenIp": "127.0.0.1""#,
+    ] {
+        let options = ServerOptions::parse("file", &server_json(own, peers)).unwrap();
+        assert!(!options.serves_requests_everywhere(), "{own}");
+        assert_eq!(options.node().request_addr, "a:3");
+    }
+}
+
+#[test]
+fn clients_and_learners_replace_each_wildcard_with_the_host_of_its_node() {
+    let peers = r#""Peer": [{"ElectionAddr": "b:1", "MessageAddr": "b:2", "RequestAddr": ":9"}]"#;
+    let text = server_json(r#""MessageAddr": "a:2", "RequestAddr": ":3""#, peers);
+    assert_eq!(ClientConfig::parse("file", &text).unwrap().endpoints, ["a:3", "b:9"]);
+
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("node.json");
+    std::fs::write(&file, text).unwrap();
+    let overrides = ConfigOverrides { is_learner: true, ..ConfigOverrides::default() };
+    let learner = ServerOptions::load_with_overrides(&file, &overrides).unwrap();
+    assert_eq!(learner.join_endpoints(), ["b:9"]);
+
+    let error = ClientConfig::parse("file", r#"{"Peer": [{"RequestAddr": ":3"}]}"#).unwrap_err();
+    assert!(error.to_string().contains("host is missing"), "{error}");
+}
+
+#[test]
+fn misplaced_malformed_and_conflicting_wildcards_are_refused() {
+    let alone = r#""Peer": []"#;
+    for (message, request, fields, field) in [
+        (":2", ":3", alone, "Host.MessageAddr"),
+        ("0.0.0.0:2", "a:3", alone, "Host.MessageAddr"),
+        ("a:2", ":2", alone, "Host.RequestAddr"),
+        ("a:2", ":0", alone, "Host.RequestAddr"),
+        ("a:2", ":", alone, "Host.RequestAddr"),
+        ("a:2", ":::3", alone, "Host.RequestAddr"),
+        ("a:2", ":3", r#""Join": [":3"]"#, "Join[0]"),
+        ("a:2", ":3", r#""Peer": [], "ZooKeeperAddr": "b:3""#, "ZooKeeperAddr"),
+    ] {
+        let own = format!(r#""MessageAddr": "{message}", "RequestAddr": "{request}""#);
+        let error = ServerOptions::parse("file", &server_json(&own, fields)).unwrap_err();
+        assert_eq!(error.field(), field, "{error}");
     }
 }

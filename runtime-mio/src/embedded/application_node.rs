@@ -47,18 +47,19 @@ where
     /// See [`Node::start_cancellable`](super::Node::start_cancellable).
     pub fn start_cancellable(
         name: &str,
-        options: ServerOptions,
+        mut options: ServerOptions,
         is_cancelled: impl FnMut() -> bool,
     ) -> Result<Self, StartError> {
         check_settings(&options)?;
         if let Some(tls) = options.tls() {
             tls.open()?;
         }
-        let (config, endpoints) = (named_config(name, &options), options.join_endpoints().to_vec());
+        *options.node_mut() = named_config(name, &options);
+        let endpoints = options.join_endpoints().to_vec();
         let joining = if endpoints.is_empty() {
-            Err(config)
+            Err(options.node().clone())
         } else {
-            JoiningNode::prepare(config, endpoints.clone())?
+            JoiningNode::prepare_for(&options)?
         };
         let (mut config, sockets) = match joining {
             Ok(joining) => {
@@ -71,7 +72,7 @@ where
                 joining.with_options(&options)?.wait_cancellable(is_cancelled)?
             }
             Err(config) => {
-                let sockets = Sockets::bind(&config)?.with_options(&options)?;
+                let sockets = Sockets::bind_for(&options)?.with_options(&options)?;
                 (config, sockets)
             }
         };

@@ -26,6 +26,8 @@ pub struct Sockets {
     election: UdpSocket,
     /// The listeners of the TCP ports, in the order of the port table.
     listeners: Vec<(Port, TcpListener)>,
+    /// See [`ServerOptions::serves_requests_everywhere`].
+    serves_requests_everywhere: bool,
     /// The configured addresses of a node that has just joined an ensemble. The ensemble may have
     /// recorded older ones.
     pub(crate) configured_member: Option<Member>,
@@ -43,9 +45,35 @@ impl Sockets {
         Self::bind_ports(config, &[Port::Messages, Port::Requests])
     }
 
+    /// Like [`Self::bind`], but also follows [`ServerOptions::serves_requests_everywhere`].
+    pub fn bind_for(options: &ServerOptions) -> Result<Self, StartError> {
+        Self::bind_with_native_port(options, &[Port::Messages])
+    }
+
+    fn bind_with_native_port(
+        options: &ServerOptions,
+        other_ports: &[Port],
+    ) -> Result<Self, StartError> {
+        let config = options.node();
+        let wildcard_port =
+            port_number(&config.request_addr).filter(|_| options.serves_requests_everywhere());
+        let Some(port) = wildcard_port else {
+            let mut tcp_ports = other_ports.to_vec();
+            tcp_ports.push(Port::Requests);
+            return Self::bind_ports(config, &tcp_ports);
+        };
+        let mut sockets = Self::bind_ports(config, other_ports)?;
+        let addr = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
+        let listener = listen_everywhere(port)
+            .map_err(|error| bind_error(Port::Requests.spec(), addr, error))?;
+        sockets.listeners.push((Port::Requests, listener));
+        sockets.serves_requests_everywhere = true;
+        Ok(sockets)
+    }
+
     /// Binds only the ports that a running ZooKeeper server leaves free.
     pub(crate) fn bind_beside_zookeeper(options: &ServerOptions) -> Result<Self, StartError> {
-        Self::bind_ports(options.node(), &[Port::Requests])?.with_security(options)
+        Self::bind_with_native_port(options, &[])?.with_security(options)
     }
 
     /// Adds the ZooKeeper port and the security settings of `options`.
@@ -76,8 +104,7 @@ impl Sockets {
             let name = spec.configured_addr.map_or("", |configured| configured(config, own));
             // If `ListenIp` is configured, use only the port of the address, because this machine
             // may be unable to resolve the host name.
-            let port = || name.rsplit_once(':')?.1.parse().ok();
-            if let (Some(ip), Some(port)) = (config.listen_ip, port()) {
+            if let (Some(ip), Some(port)) = (config.listen_ip, port_number(name)) {
                 return Ok(canonical_addr(SocketAddr::new(ip, port)));
             }
             resolve(spec, name)
@@ -126,6 +153,7 @@ impl Sockets {
         Ok(Self {
             election: election_socket,
             listeners,
+            serves_requests_everywhere: false,
             configured_member: None,
             zookeeper: None,
             tls: None,
@@ -164,7 +192,10 @@ impl Sockets {
     /// may only work on other machines, for example because of address translation.
     pub(crate) fn local_request_addr(&self) -> io::Result<SocketAddr> {
         let mut addr = self.request_addr()?;
-        if addr.ip().is_unspecified() {
+        if self.serves_requests_everywhere {
+            // Where IPv6 is turned off, as in many containers, `::` can be bound, but `::1` is missing.
+            addr.set_ip(Ipv4Addr::LOCALHOST.into());
+        } else if addr.ip().is_unspecified() {
             addr.set_ip(match addr {
                 SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
                 SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
@@ -224,6 +255,10 @@ impl Sockets {
     }
 }
 
+fn port_number(addr: &str) -> Option<u16> {
+    addr.rsplit_once(':')?.1.parse().ok()
+}
+
 fn resolve(spec: &PortSpec, name: &str) -> Result<SocketAddr, StartError> {
     resolve_blocking(name).map_err(|error| StartError::Resolve {
         field: spec.config_key,
@@ -255,8 +290,8 @@ pub(crate) fn listen_like_zookeeper(addr: SocketAddr) -> io::Result<TcpListener>
     }
 }
 
-/// Like ZooKeeper, listens on IPv4 and IPv6 whatever the system's default is, or on IPv4 alone if
-/// the system has no IPv6.
+/// Like ZooKeeper and Go, listens on IPv4 and IPv6 whatever the system's default is, or on IPv4
+/// alone if the system has no IPv6.
 fn listen_everywhere(port: u16) -> io::Result<TcpListener> {
     let Ok(socket) = Socket::new(Domain::IPV6, Type::STREAM, None) else {
         return listen((Ipv4Addr::UNSPECIFIED, port).into());

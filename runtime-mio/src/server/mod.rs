@@ -65,15 +65,14 @@ impl Server {
             tls.open()?.check_zookeeper_port(options.has_plain_zookeeper_port())?;
         }
         options.check_zookeeper_tls()?;
-        let endpoints = options.join_endpoints().to_vec();
-        if !endpoints.is_empty()
-            && let Ok(joining) = JoiningNode::prepare(options.node().clone(), endpoints)?
+        if !options.join_endpoints().is_empty()
+            && let Ok(joining) = JoiningNode::prepare_for(&options)?
         {
             let (config, sockets) = joining.with_options(&options)?.wait()?;
             *options.node_mut() = config;
             return Self::start_bound(options, sockets);
         }
-        let sockets = Sockets::bind(options.node())?;
+        let sockets = Sockets::bind_for(&options)?;
         Self::start_bound(options, sockets)
     }
 

@@ -71,6 +71,9 @@ pub(crate) fn check_options(
     if let Some(ip) = config.listen_ip {
         text += &format!("listens on {ip}\n");
     }
+    if options.serves_requests_everywhere() {
+        text += "listens for requests on all addresses\n";
+    }
     for (node, member) in config.membership.members() {
         if *node != config.node {
             let election = member.election_addr();

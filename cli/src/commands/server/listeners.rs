@@ -1,7 +1,7 @@
 //! Checks the addresses on which a node would listen.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 use zabkeeper_runtime_mio::config::{AdminConfig, ServerOptions};
 
 /// The ports that the ZooKeeper which the node replaces does not use meanwhile.
@@ -24,7 +24,7 @@ impl Listener {
         let addresses = [
             (UDP_PORT, own.map(|own| own.election_addr()), config.listen_ip),
             ("MessageAddr", own.map(|own| own.message_addr()), config.listen_ip),
-            ("RequestAddr", Some(config.request_addr.as_str()), config.listen_ip),
+            ("RequestAddr", Some(config.request_addr.as_str()), request_listen_ip(options)),
             ("AdminAddr", admin.map(|admin| admin.addr.as_str()), None),
             ("ZooKeeperAddr", zookeeper.and_then(|it| it.addr.as_deref()), None),
             ("ZooKeeper.Tls.Addr", tls_addr.map(String::as_str), None),
@@ -64,6 +64,14 @@ impl Listener {
         let error = TcpListener::bind((ip, port)).err()?;
         Some(format!("{field}: the node cannot listen on port {port} now: {error}"))
     }
+}
+
+fn request_listen_ip(options: &ServerOptions) -> Option<IpAddr> {
+    if !options.serves_requests_everywhere() {
+        return options.node().listen_ip;
+    }
+    let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
+    Some(if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() })
 }
 
 /// Fails if two listeners exclude each other on any machine.

@@ -115,16 +115,15 @@ pub(super) fn start_zookeeper_http(
 }
 
 fn bind(options: &ServerOptions) -> Result<Sockets, StartError> {
-    retry_bind(|| Sockets::bind(options.node())?.with_options(options))
+    retry_bind(|| Sockets::bind_for(options)?.with_options(options))
 }
 
 /// `None` if the node need not wait to be added.
 fn bind_joining_node(options: &ServerOptions) -> Result<Option<JoiningNode>, StartError> {
-    let endpoints = options.join_endpoints().to_vec();
-    if endpoints.is_empty() {
+    if options.join_endpoints().is_empty() {
         return Ok(None);
     }
-    let joining = JoiningNode::prepare(options.node().clone(), endpoints)?.ok();
+    let joining = JoiningNode::prepare_for(options)?.ok();
     joining.map(|node| node.with_options(options)).transpose()
 }
 

@@ -363,11 +363,12 @@ impl ZooKeeperConfig {
         &self,
         root: &ObjectFields<'_>,
         node: &ServerConfig,
+        request_ip: Option<IpAddr>,
         admin: Option<&AdminConfig>,
     ) -> Result<(), ConfigError> {
         let message_addr = node.membership.members().get(&node.node).map(Member::message_addr);
         let mut others = vec![
-            ("RequestAddr", ListenAddr::parse(&node.request_addr, node.listen_ip)),
+            ("RequestAddr", ListenAddr::parse(&node.request_addr, request_ip)),
             ("MessageAddr", message_addr.and_then(|it| ListenAddr::parse(it, node.listen_ip))),
             ("AdminAddr", admin.and_then(|it| ListenAddr::parse(&it.addr, None))),
         ];

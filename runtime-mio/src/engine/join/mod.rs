@@ -51,15 +51,22 @@ impl JoiningNode {
     /// contain the node as its only member. If the node has already joined, returns the
     /// configuration as the inner `Err`. The node can then start normally.
     pub fn prepare(
-        mut config: ServerConfig,
+        config: ServerConfig,
         endpoints: Vec<String>,
     ) -> Result<Result<Self, ServerConfig>, StartError> {
+        Self::prepare_for(&ServerOptions::from(config).with_join_endpoints(endpoints))
+    }
+
+    /// Like [`Self::prepare`], but binds the ports with [`Sockets::bind_for`].
+    #[doc(hidden)]
+    pub fn prepare_for(options: &ServerOptions) -> Result<Result<Self, ServerConfig>, StartError> {
+        let mut config = options.node().clone();
         config.data_dir = storage::absolute_path(config.data_dir);
         if storage::clear_dir_if_never_joined(&config.data_dir, config.membership.application())? {
             return Ok(Err(config));
         }
-        let sockets = Sockets::bind(&config)?;
-        Self::with_sockets(config, sockets, endpoints).map(Ok)
+        let sockets = Sockets::bind_for(options)?;
+        Self::with_sockets(config, sockets, options.join_endpoints().to_vec()).map(Ok)
     }
 
     /// The data directory must not have a node's data.
