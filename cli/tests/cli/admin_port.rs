@@ -321,6 +321,18 @@ fn api_responses_match_the_openapi_spec() {
 }
 
 #[test]
+#[ignore = "needs time"]
+fn idle_connection_is_closed_but_outlasts_a_heartbeat_of_ten_seconds() {
+    let node = TestNode::new().with_port(Port::Admin).start();
+    let mut connection = node.http().connect().unwrap();
+    let started_at = Instant::now();
+    connection.get("/livez");
+    let error = connection.read_line().unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
+    assert!(started_at.elapsed() > Duration::from_secs(12));
+}
+
+#[test]
 fn long_poll_returns_at_its_timeout() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let address = dev.admin_addr(0).to_owned();

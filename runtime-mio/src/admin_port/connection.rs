@@ -29,7 +29,9 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 /// Time limit for the head of a request. It also limits how long a connection may be idle.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time is uncommon on purpose: a client that repeats a request at exactly this interval would
+/// sometimes send it while the connection closes.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(13);
 const MAX_HEADER_BYTES: usize = 16 << 10;
 /// Maximum time for which a client may read nothing of a response.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
