@@ -8,7 +8,8 @@ use std::time::Duration;
 use zabkeeper_client::parts::Connector;
 use zabkeeper_core::types::{ChangeId, NodeId};
 use zabkeeper_core::zab::{
-    Addresses, ChangeError, ChangeOutcome, ChangeStep, Member, MemberKind, Membership, TargetRole,
+    Addresses, ChangeError, ChangeOutcome, ChangeStep, MAX_MEMBERS, Member, MemberKind, Membership,
+    TargetRole,
 };
 
 /// One part of a membership change, as an operator describes it.
@@ -134,8 +135,15 @@ fn explain_not_joinable(
 }
 
 /// Adds the remedy to the leader's reason for refusing `steps`: if a new node has the address of a
-/// member, names the member and the command that replaces it.
+/// member, names the member and the command that replaces it. If the ensemble is full, names the
+/// command that makes room.
 pub fn explain_refusal(reason: String, current: &Membership, steps: &[ChangeStep]) -> String {
+    if ChangeError::TooMany.matches(&reason) && current.members().len() >= MAX_MEMBERS {
+        return format!(
+            "{reason}; learners that have gone still count, so remove them with `zabkeeper member \
+             remove`"
+        );
+    }
     for step in steps {
         let ChangeStep::Add { addresses, .. } = step else { continue };
         for (purpose, address) in addresses.iter() {
@@ -264,6 +272,17 @@ mod tests {
         let text = explain_refusal(reason, &current, &steps);
         assert!(text.ends_with("run `zabkeeper member replace n2 h:3`"), "{text}");
         assert_eq!(explain_refusal("another".to_owned(), &current, &steps), "another");
+    }
+
+    #[test]
+    fn only_a_full_ensemble_advises_to_remove_learners() {
+        let reason = ChangeError::TooMany.to_string();
+        let members = (1..).map(|id| (NodeId::new(id), Member::initial("h:1", "h:2")));
+        let full = Membership::initial(members.take(MAX_MEMBERS).collect());
+        let text = explain_refusal(reason.clone(), &full, &[]);
+        assert!(text.ends_with("`zabkeeper member remove`"), "{text}");
+        let small = single_member_ensemble("h:1", "h:2");
+        assert_eq!(explain_refusal(reason.clone(), &small, &[]), reason);
     }
 
     #[test]
