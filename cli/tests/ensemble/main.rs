@@ -21,4 +21,5 @@ mod removals;
 mod sessions;
 mod split_brain;
 mod storage_engines;
+mod supervisor;
 mod watches;

@@ -100,6 +100,12 @@ pub(super) async fn begin_change(
     if !(1..=MAX_CHANGE_ID).contains(&change.id) {
         return Err(HttpError::invalid("id: choose a random number from 1 to 2^53"));
     }
+    if let Some(address) = change.eject.iter().find(|text| is_address(text)) {
+        return Err(HttpError::invalid(format!(
+            "eject: {address:?} is an address; name the member by its id from /v1/topology, such \
+             as n3"
+        )));
+    }
     let mut admin = admin_client(state)?;
     // If the client disconnects, this future is dropped, and `client_guard` with it. The blocking
     // function continues, and detects the disconnection through `client_alive`.
