@@ -37,6 +37,7 @@ pub struct Options {
     pub(crate) hook: Option<Hook>,
     pub(crate) session: Option<SessionOptions>,
     pub(crate) lock_session_timeout: Option<Duration>,
+    pub(crate) fair_locks: bool,
     pub(crate) connector: Connector,
 }
 
@@ -72,6 +73,20 @@ impl Options {
         check_session_timeout(timeout)?;
         self.lock_session_timeout = Some(timeout);
         Ok(self)
+    }
+
+    /// Makes locks and elections wait in a queue, so that they are served in the order of their
+    /// arrival. Clients without this option never hold the lock at the same time, but can overtake
+    /// the queue. A waiter whose session expires starts again at the end.
+    ///
+    /// The queue of the lock `KEY` is the key `KEY.lock-queue`, which exists while clients wait.
+    /// Without permission to read, write and watch both keys, the wait fails with
+    /// [`ClientError::PermissionDenied`].
+    ///
+    /// This option does not affect registrations, and is lost in a conversion to [`ClientOptions`].
+    pub const fn fair_locks(mut self) -> Self {
+        self.fair_locks = true;
+        self
     }
 
     /// Connects to the first node of the list if possible. By default, the client chooses a random
@@ -166,6 +181,7 @@ impl From<ClientOptions> for Options {
             hook,
             session,
             lock_session_timeout: None,
+            fair_locks: false,
             connector: Connector::default(),
         }
     }
@@ -188,6 +204,7 @@ impl From<Options> for ClientOptions {
             hook,
             session,
             lock_session_timeout: _,
+            fair_locks: _,
             connector,
         } = options;
         let endpoints =

@@ -261,7 +261,12 @@ impl AsyncClient {
         value: Payload,
         loss_policy: LossPolicy,
     ) -> Result<AsyncLock, Error> {
-        let lock = AsyncLock::acquire(self.lock_request(key, value, None)?, loss_policy).await?;
+        let mut request = self.lock_request(key, value, None)?;
+        if loss_policy == LossPolicy::Recreate {
+            // Beside a registration, a queue would look like another instance of the service.
+            request.options.fair_locks = false;
+        }
+        let lock = AsyncLock::acquire(request, loss_policy).await?;
         Ok(lock.expect("without a time limit, the call waits until it has the key"))
     }
 

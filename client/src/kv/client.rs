@@ -167,6 +167,7 @@ impl Client {
 
     /// Acquires a lock. Fails if the ensemble does not answer within the time limit. If another
     /// client holds the lock, waits without a limit, even if the nodes fail in the meantime.
+    /// Waiters are served in no particular order, unless they use [`Options::fair_locks`].
     ///
     /// The lock is a key, which is deleted when the returned [`Lock`] is dropped or
     /// [released](Lock::release). If this process fails, the key is deleted after the

@@ -15,10 +15,10 @@ use zabkeeper_core::types::{Payload, ReadLevel, RefuseReason, Revision};
 const DEFAULT_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which the caller is asked whether to continue waiting. Also the pause after a failed
 /// attempt to acquire the lock.
-const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which the key is read while another client holds the lock. Normally, the watch
 /// reports the release earlier.
-const HOLDER_READ_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const HOLDER_READ_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval at which [`HeldKey::is_held`] checks the lease while it waits. Also the time limit for
 /// reading the lock's key, which is necessary only if the watch may have missed the loss of the
@@ -53,6 +53,9 @@ pub enum BlockReason {
     Held(KeyValue),
     /// The last attempt failed. The client tries again.
     Failed(ClientError),
+    /// The lock is free, but an earlier [fair](Options::fair_locks) waiter goes first. Contains the
+    /// ticket directly before this client's, with the value that its waiter has set.
+    Queued(KeyValue),
 }
 
 impl HeldKey {
@@ -80,7 +83,7 @@ impl HeldKey {
             let max_wait = match &blocked {
                 BlockReason::Failed(error) if is_permanent(error) => return Err(error.clone()),
                 BlockReason::Failed(_) => WAIT_POLL_INTERVAL,
-                BlockReason::Held(_) => HOLDER_READ_INTERVAL,
+                BlockReason::Held(_) | BlockReason::Queued(_) => HOLDER_READ_INTERVAL,
             };
             let mut should_wait = || !is_cancelled() && keep_waiting(&blocked);
             let should_continue = wait_for_release(&mut watch_stream, max_wait, &mut should_wait)?;
@@ -92,7 +95,7 @@ impl HeldKey {
             }
             match blocked {
                 _ if should_continue => {}
-                BlockReason::Held(_) => return Ok(None),
+                BlockReason::Held(_) | BlockReason::Queued(_) => return Ok(None),
                 BlockReason::Failed(error) => return Err(error),
             }
         }
@@ -100,7 +103,7 @@ impl HeldKey {
     }
 
     /// Begins to watch a key that `client` has created at the revision `token`.
-    fn start(
+    pub(super) fn start(
         mut client: SharedClient,
         options: &Options,
         path: &Path,
@@ -302,7 +305,7 @@ fn try_create(
     }
 }
 
-fn watch_key(
+pub(super) fn watch_key(
     options: &Options,
     path: &Path,
     position: Option<Position>,
@@ -312,21 +315,24 @@ fn watch_key(
     WatchStream::start_with(options.clone(), watch, position, cache)
 }
 
-fn start_session_client(
+pub(super) fn start_session_client(
     options: &Options,
     cache: &MemberCache,
 ) -> Result<SharedClient, ClientError> {
     let mut options = options.clone();
-    let client_timeout = options.session.as_ref().map(|session| session.timeout);
-    let timeout =
-        options.lock_session_timeout.or(client_timeout).unwrap_or(DEFAULT_SESSION_TIMEOUT);
+    let timeout = session_timeout(&options);
     // An ended session cannot be used again, so each attempt has its own session.
     options.session = Some(SessionOptions::new(timeout));
     SharedClient::start_with(options, cache)
 }
 
+pub(super) fn session_timeout(options: &Options) -> Duration {
+    let client_timeout = options.session.as_ref().map(|session| session.timeout);
+    options.lock_session_timeout.or(client_timeout).unwrap_or(DEFAULT_SESSION_TIMEOUT)
+}
+
 /// True if another attempt would fail for the same reason.
-fn is_permanent(error: &ClientError) -> bool {
+pub(super) fn is_permanent(error: &ClientError) -> bool {
     error.is_denial()
         || matches!(
             error,
@@ -341,7 +347,7 @@ fn is_permanent(error: &ClientError) -> bool {
 
 /// Waits until the lock may be free, or the next attempt is due. Returns false if the caller does
 /// not want to wait any longer.
-fn wait_for_release(
+pub(super) fn wait_for_release(
     watch_stream: &mut WatchStream,
     max_wait: Duration,
     keep_waiting: &mut impl FnMut() -> bool,

@@ -1,8 +1,10 @@
 //! Locks. A lock is a key that exists as long as the session of its owner.
 
 mod async_lock;
+mod fair_waiter;
 mod held_key;
 mod monitor;
+mod queue;
 mod request;
 
 pub use async_lock::AsyncLock;
@@ -41,6 +43,9 @@ use zabkeeper_core::types::{Payload, Revision};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
+/// Waiters are served in no particular order, so a distant client may never get a busy lock. With
+/// [`Options::fair_locks`], they are served in the order of their arrival.
+///
 /// Dropping a `Lock` releases it, and blocks for up to two seconds until the ensemble has confirmed
 /// this. If the ensemble cannot be reached, or the process ends without running destructors, as
 /// with [`std::process::exit`], the key remains until the session times out.
@@ -67,6 +72,9 @@ impl Drop for Registration {
 }
 
 impl Lock {
+    /// The queue of a [fair lock](Options::fair_locks) is the lock's key with this suffix.
+    pub const QUEUE_SUFFIX: &'static str = queue::QUEUE_SUFFIX;
+
     /// Acquires the lock by creating the key with this value. Waits for up to `max_wait` while
     /// another client holds the lock or no node can be reached. Then returns `None` in the first
     /// case, and an error in the second. Without `max_wait`, the waiting time is not limited.
@@ -112,7 +120,14 @@ impl Lock {
         cache: &MemberCache,
         keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Self>, ClientError> {
-        let key = HeldKey::acquire(options.into(), path, value, cache, keep_waiting, || false)?;
+        let request = LockRequest {
+            options: options.into(),
+            path: path.clone(),
+            value,
+            cache: cache.clone(),
+            max_wait: None,
+        };
+        let key = request.acquire_while(keep_waiting, || false)?;
         Ok(key.map(Self::from_key))
     }
 

@@ -1,5 +1,6 @@
-//! A lock, election or registration that a client of `kv` requests, and how long it waits.
+//! A lock, election or registration that a client requests, and how long it waits.
 
+use super::fair_waiter::FairWaiter;
 use super::held_key::{BlockReason, HeldKey};
 use crate::error::ClientError;
 use crate::member_cache::MemberCache;
@@ -30,6 +31,8 @@ impl LockRequest {
         let keep_waiting = |blocked: &BlockReason| {
             if let BlockReason::Held(holder) = blocked {
                 is_persistent_key = holder.stat.owner == Owner::None;
+            }
+            if matches!(blocked, BlockReason::Held(_) | BlockReason::Queued(_)) {
                 // The ensemble has answered. From now on, a standby must outlast outages.
                 wait_limit = self.max_wait;
             }
@@ -50,6 +53,10 @@ impl LockRequest {
         is_cancelled: impl Fn() -> bool,
     ) -> Result<Option<HeldKey>, ClientError> {
         let Self { options, path, value, cache, .. } = self;
+        if options.fair_locks {
+            return FairWaiter::new(options, path, value, cache)?
+                .acquire(keep_waiting, is_cancelled);
+        }
         HeldKey::acquire(options.clone(), path, value.clone(), cache, keep_waiting, is_cancelled)
     }
 
