@@ -13,6 +13,7 @@ mod console;
 mod dev;
 mod docs;
 mod export;
+mod fair_lock;
 mod generate;
 mod habits;
 mod http;

@@ -7,6 +7,7 @@ mod cli_support;
 mod data;
 mod embedded;
 mod examples;
+mod fair_locks;
 mod history;
 mod large_values;
 mod layouts;

@@ -10,7 +10,8 @@ use std::time::Duration;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  zabkeeper lock jobs/report -- ./report.sh             # waits for its turn
+  zabkeeper lock jobs/report -- ./report.sh             # waits until the key is free
+  zabkeeper lock jobs/report --fair -- ./report.sh      # or waits for its turn in a queue
   zabkeeper lock jobs/report --wait 0 -- ./report.sh    # or gives up at once: exit code 1
   zabkeeper elect leaders/scheduler -- ./scheduler      # on every machine; one of them runs it
   zabkeeper get leaders/scheduler                       # the elected process, as machine:process
@@ -35,6 +36,10 @@ pub(crate) struct LockArgs {
     /// takes]
     #[arg(long, value_name = "TIME", value_parser = duration::parse_timeout_or_zero)]
     pub(crate) wait: Option<Duration>,
+    /// Wait in the queue KEY.lock-queue, in the order of arrival. Waiters without this option are
+    /// served in no particular order, and can overtake the queue
+    #[arg(long)]
+    pub(crate) fair: bool,
     /// The value of the key, for others to read [default: machine:process]
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     pub(crate) value: Option<OsString>,

@@ -5,12 +5,13 @@
 
 use super::args::ProgramArgs;
 use super::guard::{Guard, GuardReport};
+use super::interrupt::interrupt_and_exit;
 use super::lease::lease_end;
 use super::process::{Process, current_group, descendants, is_proc_usable};
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::options::ENDPOINTS_ENV_VAR;
 use crate::output;
-use crate::signals::{self, exit_by_signal, install_sigchld_handler};
+use crate::signals::{self, install_sigchld_handler};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper,
@@ -419,7 +420,7 @@ fn forward_signal(
     let run = current.as_mut().filter(|run| run.final_status.is_none());
     let (Some(run), Some(signal)) = (run, Signal::from_named_raw(number)) else {
         if is_stop_request || number == SIGQUIT {
-            exit_by_signal(number);
+            interrupt_and_exit(number);
         }
         return;
     };

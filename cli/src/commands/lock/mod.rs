@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 pub(crate) mod guard;
+mod interrupt;
 mod job;
 mod lease;
 mod notice;

@@ -57,6 +57,12 @@ impl BlockedNotice {
                     printable_value(entry)
                 ));
             }
+            BlockReason::Queued(ticket) => {
+                output::print_stderr(format_args!(
+                    "zabkeeper: {prefix}: {key} {}",
+                    describe_queued(ticket)
+                ));
+            }
             BlockReason::Failed(error) => {
                 let reason = error.to_string();
                 output::print_stderr(format_args!(
@@ -67,6 +73,11 @@ impl BlockedNotice {
             _ => {}
         }
     }
+}
+
+/// Says why a fair waiter does not take a free key. The text follows the name of the key.
+pub(super) fn describe_queued(ticket: &KeyValue) -> String {
+    format!("is free, but {} is ahead in the queue", printable_value(ticket))
 }
 
 /// The value of a key that another client holds.

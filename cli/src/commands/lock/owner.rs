@@ -2,9 +2,10 @@
 
 use super::args::{LockArgs, ProgramArgs};
 use super::guard::uptime;
+use super::interrupt::{defer_exit_during, is_interrupted};
 use super::job::Job;
 use super::lease::{KillDeadline, lease_end};
-use super::notice::{BlockedNotice, PERSISTENT_KEY_MESSAGE, printable_value};
+use super::notice::{BlockedNotice, PERSISTENT_KEY_MESSAGE, describe_queued, printable_value};
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN, REFUSED};
 use crate::keys::{key_failure, parse_path, printable_path};
 use crate::output;
@@ -42,6 +43,7 @@ pub(super) struct KeyOwner {
     /// The options without the session.
     options: Options,
     session: SessionOptions,
+    is_fair: bool,
     /// Keeps the addresses of new nodes from one attempt to the next.
     member_cache: MemberCache,
     /// Time limit for each attempt to reach the ensemble. See [`Self::acquire_while`].
@@ -64,7 +66,8 @@ impl KeyOwner {
             // attempt can be repeated.
             Some(wait) => (wait / 4).max(Duration::from_secs(1)),
         };
-        Self::for_key(&args.key, value, &args.program, max_probe_timeout)
+        let owner = Self::for_key(&args.key, value, &args.program, max_probe_timeout)?;
+        Ok(Self { is_fair: args.fair, ..owner })
     }
 
     pub(super) fn for_key(
@@ -81,6 +84,7 @@ impl KeyOwner {
             options: program.connect.quiet_options_for(endpoints.clone())?,
             endpoints,
             session: SessionOptions::new(program.session),
+            is_fair: false,
             member_cache: MemberCache::new(),
             probe_timeout: program.connect.timeout.min(max_probe_timeout),
             session_timeout: program.session,
@@ -116,6 +120,9 @@ impl KeyOwner {
                 std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
+            if self.is_fair {
+                return self.acquire_in_order(keep_waiting);
+            }
             // After a failure, check again whether the ensemble can be reached.
             let mut should_probe = false;
             let keep_waiting = |blocked: &BlockReason| {
@@ -134,18 +141,33 @@ impl KeyOwner {
         }
     }
 
+    /// Waits in the queue. One call spans all outages, because another would start at the end.
+    fn acquire_in_order(
+        &self,
+        mut keep_waiting: impl FnMut(&BlockReason) -> bool,
+    ) -> Result<Option<Lock>, ClientError> {
+        let options = self.options.clone().session(self.session.clone()).fair_locks();
+        let value = self.value.clone();
+        let keep_waiting = |blocked: &BlockReason| !is_interrupted() && keep_waiting(blocked);
+        defer_exit_during(|| {
+            Lock::acquire_with(options, &self.path, value, &self.member_cache, keep_waiting)
+        })
+    }
+
     /// Waits until the key is free, and acquires it. Fails at once if the key exists and is never
     /// deleted automatically, because the wait might never end.
     pub(super) fn acquire(&self, max_wait: Option<Duration>) -> Result<Lock, Failure> {
         let started_at = Instant::now();
         let mut notice = BlockedNotice::new(&self.path, "waiting");
-        let mut holder = String::new();
+        let mut reason = String::new();
         let mut is_persistent = false;
         let keep_waiting = |blocked: &BlockReason| {
             notice.maybe_report(blocked);
             if let BlockReason::Held(entry) = blocked {
-                holder = printable_value(entry);
+                reason = format!("is held by {}", printable_value(entry));
                 is_persistent = entry.stat.owner == Owner::None;
+            } else if let BlockReason::Queued(ticket) = blocked {
+                reason = describe_queued(ticket);
             }
             !is_persistent && max_wait.is_none_or(|max_wait| started_at.elapsed() < max_wait)
         };
@@ -157,6 +179,11 @@ impl KeyOwner {
             ClientError::Unknown => {
                 Failure::new(NOT_EXECUTED, format_args!("{key}: no answer in time"))
             }
+            ClientError::PermissionDenied if self.is_fair => {
+                let queue = format!("{key}{}", Lock::QUEUE_SUFFIX);
+                let needs = format!("--fair needs read, write and watch on {key} and on {queue}");
+                Failure::new(REFUSED, format_args!("{needs}: {}", ClientError::PermissionDenied))
+            }
             error => key_failure(&self.path, error),
         });
         match lock? {
@@ -164,7 +191,7 @@ impl KeyOwner {
             None if is_persistent => {
                 Err(Failure::new(REFUSED, format_args!("{key} {PERSISTENT_KEY_MESSAGE}")))
             }
-            None => Err(Failure::new(REFUSED, format_args!("{key} is held by {holder}"))),
+            None => Err(Failure::new(REFUSED, format_args!("{key} {reason}"))),
         }
     }
 
