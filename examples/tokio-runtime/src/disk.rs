@@ -1,7 +1,9 @@
 //! A node's directory: its identity, its journal, its state, and perhaps a received snapshot.
 //!
-//! One thread performs all actions in their order, and flushes each before it begins the next. So
-//! a checkpoint never overtakes the records of the entries that it contains.
+//! One thread performs all actions in their order. Records that wait together share one flush.
+//! Otherwise, a slower disk would fall further and further behind, because the fastest majority
+//! sets the pace. That flush comes before any other action, so a checkpoint never overtakes the
+//! records of the entries that it contains.
 
 use crate::machine::App;
 use crate::{files, members};
@@ -9,11 +11,12 @@ use anyhow::{Context, Result, bail};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::mem;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::types::{BootToken, Incarnation, NodeId, Payload};
+use zabkeeper_core::types::{BootToken, Incarnation, NodeId, Payload, WriteId};
 use zabkeeper_core::zab::{
     Checkpoint, Identity, ItemChange, JoinInfo, JournalState, Membership, Position, Record,
     RecoveredState, SnapshotItem,
@@ -38,6 +41,8 @@ pub struct Recovery {
 pub struct Disk {
     directory: PathBuf,
     journal_file: File,
+    /// The latest record, if it still waits for its flush.
+    unflushed: Option<WriteId>,
     /// The result of all records so far, from which a shorter journal can be written.
     journal: JournalState,
     // Parts need not be durable until they are complete, so they wait in memory.
@@ -72,11 +77,13 @@ impl Disk {
         Ok(())
     }
 
-    pub fn open(directory: &Path) -> Result<(Self, Recovery)> {
+    pub fn open(directory: &Path, address: SocketAddr) -> Result<(Self, Recovery)> {
         let blocks = files::read(&directory.join(IDENTITY))?;
         let [identity, membership] = blocks.as_slice() else { bail!("the identity is damaged") };
         let identity = record::decode_identity(identity)?;
         let membership = members::decode(membership)?;
+        let member = membership.members().get(&identity.node).context("the identity is damaged")?;
+        members::check_port(member, address)?;
 
         let mut journal = read_journal(directory)?;
         // A crash may have come between an `Install` record and the switch of the state.
@@ -104,6 +111,7 @@ impl Disk {
         let disk = Self {
             directory: directory.to_owned(),
             journal_file,
+            unflushed: None,
             journal,
             checkpoint_parts: Vec::new(),
             snapshot_parts: Vec::new(),
@@ -117,19 +125,39 @@ impl Disk {
         mut actions: mpsc::Receiver<Action>,
         events: mpsc::UnboundedSender<Event>,
     ) -> Result<()> {
-        while let Some(action) = actions.blocking_recv() {
-            match self.perform(action) {
-                Ok(None) => {}
-                Ok(Some(event)) => {
-                    // A node that is stopping no longer listens, but its writes must go on.
-                    let _ = events.send(event);
-                }
-                Err(error) => {
-                    // The kernel may have dropped the data, so a retry could report a false success.
-                    let _ = events.send(Event::StorageFailed);
-                    return Err(error.context("the disk has failed"));
-                }
+        let report = |event| {
+            // A node that is stopping no longer listens, but its writes must go on.
+            let _ = events.send(event);
+        };
+        let limit = actions.max_capacity();
+        let mut batch = Vec::new();
+        while actions.blocking_recv_many(&mut batch, limit) > 0 {
+            if let Err(error) = self.perform_batch(mem::take(&mut batch), &report) {
+                // The kernel may have dropped the data, so a retry could report a false success.
+                report(Event::StorageFailed);
+                return Err(error.context("the disk has failed"));
             }
+        }
+        Ok(())
+    }
+
+    fn perform_batch(&mut self, batch: Vec<Action>, report: &impl Fn(Event)) -> Result<()> {
+        for action in batch {
+            if !matches!(action, Action::Persist { .. }) {
+                self.flush(report)?;
+            }
+            if let Some(event) = self.perform(action)? {
+                report(event);
+            }
+        }
+        self.flush(report)
+    }
+
+    /// Confirms only the latest record, because `Persisted` covers all earlier ones.
+    fn flush(&mut self, report: &impl Fn(Event)) -> Result<()> {
+        if let Some(id) = self.unflushed.take() {
+            self.journal_file.sync_data()?;
+            report(Event::Persisted(id));
         }
         Ok(())
     }
@@ -137,8 +165,9 @@ impl Disk {
     fn perform(&mut self, action: Action) -> Result<Option<Event>> {
         match action {
             Action::Persist { id, record } => {
-                self.persist(&record)?;
-                Ok(Some(Event::Persisted(id)))
+                self.append(&record)?;
+                self.unflushed = Some(id);
+                Ok(None)
             }
             Action::CheckpointPart { changes, .. } => {
                 self.checkpoint_parts.extend(changes);
@@ -176,11 +205,15 @@ impl Disk {
         }
     }
 
-    fn persist(&mut self, record: &Record) -> Result<()> {
+    fn append(&mut self, record: &Record) -> Result<()> {
         self.journal.apply(record)?;
         files::append(&mut self.journal_file, &encode_record(record))?;
         match record {
-            Record::Install { stage, .. } => switch_to_snapshot(&self.directory, *stage)?,
+            Record::Install { stage, .. } => {
+                // A power cut must not leave the new state beside a journal that lacks this record.
+                self.journal_file.sync_data()?;
+                switch_to_snapshot(&self.directory, *stage)?;
+            }
             Record::Prune(_) => {
                 self.journal_file = write_journal(&self.directory, &self.journal.to_records())?;
             }
@@ -268,4 +301,68 @@ fn remove_snapshots(directory: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tempfile::TempDir;
+    use zabkeeper_core::types::Txid;
+
+    fn new_disk(directory: &TempDir) -> Disk {
+        let address = "127.0.0.1:7110".parse().unwrap();
+        members::found(directory.path(), address, &[address]).unwrap();
+        Disk::open(directory.path(), address).unwrap().0
+    }
+
+    fn persist(id: u64) -> Action {
+        Action::Persist { id: WriteId::new(id), record: Record::Commit(Txid::ZERO) }
+    }
+
+    /// Runs the disk with all these actions already in its queue.
+    fn run(disk: Disk, actions: Vec<Action>) -> (Result<()>, Vec<Event>) {
+        let (queue, waiting) = mpsc::channel(actions.len());
+        for action in actions {
+            queue.try_send(action).unwrap();
+        }
+        drop(queue);
+        let (sender, mut events) = mpsc::unbounded_channel();
+        let result = disk.run(waiting, sender);
+        (result, std::iter::from_fn(|| events.try_recv().ok()).collect())
+    }
+
+    #[test]
+    fn a_directory_of_another_port_is_refused() {
+        let directory = TempDir::new().unwrap();
+        drop(new_disk(&directory));
+        let error = Disk::open(directory.path(), "127.0.0.1:7120".parse().unwrap()).err().unwrap();
+        assert!(error.to_string().contains("created with port 7110"), "{error}");
+    }
+
+    #[test]
+    fn waiting_records_share_a_flush_that_no_other_action_overtakes() {
+        let directory = TempDir::new().unwrap();
+        let stage = Action::Stage { stage: 1, items: Vec::new() };
+        let actions = vec![persist(1), persist(2), persist(3), stage, persist(4), persist(5)];
+        let (result, events) = run(new_disk(&directory), actions);
+        result.unwrap();
+        let expected = [
+            Event::Persisted(WriteId::new(3)),
+            Event::Staged { stage: 1, parts: 1 },
+            Event::Persisted(WriteId::new(5)),
+        ];
+        assert_eq!(events, expected);
+    }
+
+    #[test]
+    fn nothing_is_confirmed_or_performed_after_a_failed_flush() {
+        let directory = TempDir::new().unwrap();
+        let mut disk = new_disk(&directory);
+        // This device accepts writes, but cannot be flushed.
+        disk.journal_file = File::options().write(true).open("/dev/null").unwrap();
+        let stage = Action::Stage { stage: 1, items: Vec::new() };
+        let (result, events) = run(disk, vec![persist(1), persist(2), stage]);
+        assert!(result.is_err());
+        assert_eq!(events, [Event::StorageFailed]);
+    }
 }

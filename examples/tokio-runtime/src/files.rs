@@ -59,10 +59,9 @@ pub fn read(path: &Path) -> Result<Vec<Vec<u8>>> {
     Ok(contents.blocks)
 }
 
-/// Appends a block, and flushes it.
+/// Appends a block, which is durable only after the caller has flushed the file.
 pub fn append(file: &mut File, body: &[u8]) -> Result<()> {
-    file.write_all(&encode_block(body)?)?;
-    Ok(file.sync_data()?)
+    Ok(file.write_all(&encode_block(body)?)?)
 }
 
 /// Replaces a file atomically and durably, and returns it for further appends.

@@ -28,7 +28,7 @@ const USAGE: &str = "expected one of these commands:
   join DIRECTORY ADDRESS MEMBER...     run a node that joins an ensemble
   ask ADDRESS REQUEST                  send `set KEY VALUE`, `get KEY` or `status`";
 
-const DEFAULT_ADDRESSES: [&str; 3] = ["127.0.0.1:7010", "127.0.0.1:7020", "127.0.0.1:7030"];
+const DEFAULT_ADDRESSES: [&str; 3] = ["127.0.0.1:7110", "127.0.0.1:7120", "127.0.0.1:7130"];
 
 /// With this variable, a process stops when its standard input ends. The kernel closes that pipe
 /// however the parent dies, so not even `kill -9` leaves nodes behind.

@@ -34,6 +34,17 @@ fn member(address: SocketAddr) -> Result<Member> {
     Ok(member)
 }
 
+/// On another port, the node would wait for ever, because the others send to the stored one.
+pub fn check_port(member: &Member, address: SocketAddr) -> Result<()> {
+    let stored: SocketAddr = member.message_addr().parse()?;
+    ensure!(
+        stored.port() == peer_address(address)?.port(),
+        "this node was created with port {}: use that port, or start all nodes in a new directory",
+        stored.port() - 1
+    );
+    Ok(())
+}
+
 /// Creates the disk of a founder. Its id is its place in the list, which all founders must share.
 pub fn found(directory: &Path, address: SocketAddr, founders: &[SocketAddr]) -> Result<()> {
     let mut members = BTreeMap::new();

@@ -36,7 +36,7 @@ pub async fn run(
     listener: TcpListener,
     stop: &Notify,
 ) -> Result<()> {
-    let (disk, recovery) = Disk::open(directory)?;
+    let (disk, recovery) = Disk::open(directory, listener.local_addr()?)?;
     let mut config = Config::new(recovery.state.identity.node);
     config.joined = recovery.joined;
     config.limits.checkpoint_entries = LOG_ENTRIES;
