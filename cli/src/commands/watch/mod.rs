@@ -1,13 +1,17 @@
 //! `watch`: prints changes, or runs a command for each change.
 
+mod deletion_check;
 mod exec;
+mod reported_keys;
 
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::keys::{parse_list_path, parse_path, printable_path, read_failure};
 use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::Args;
+use deletion_check::DeletionCheck;
 use exec::CommandRunner;
+use reported_keys::ReportedKeys;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -15,7 +19,7 @@ use std::time::{Duration, Instant};
 use zabkeeper_core::api::{Path, RevisionChanges, Watch, WatchScope};
 use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{ClusterId, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{ClientError, Operations, WatchStream};
+use zabkeeper_runtime_mio::client::{ClientError, MemberCache, Operations, WatchStream};
 use zabkeeper_runtime_mio::formats::watch::{ChangeRecord, lost_json, upto_json, whole_json};
 
 /// If no message arrives for this time, the command checks whether the watch still works, and
@@ -41,7 +45,10 @@ known, the watch first prints the current keys as `present`.
 The command of --exec gets the value on stdin, and the variables ZABKEEPER_EVENT, ZABKEEPER_KEY and
 ZABKEEPER_VERSION. To continue later without missing a change, save ZABKEEPER_REVISION for --from.
 ZABKEEPER_POSITION also reveals if the ensemble was set up again meanwhile. The command receives a
-signal that ends the watch. If a command failed, the watch ends with exit code 1 after --count.")]
+signal that ends the watch. If a command failed, the watch ends with exit code 1 after --count.
+
+If changes are missing, the command gets `present` for the current keys, and `deleted` for those
+that it got earlier in this run and that no longer exist. Use --initial to cover all keys.")]
 pub(crate) struct WatchArgs {
     /// The key: names joined by / [default: all keys]
     pub(crate) key: Option<String>,
@@ -77,8 +84,10 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
     };
     let watch = Watch { path: path.clone(), reach: scope, values: true };
     let from = if args.initial { Some(FOREIGN_POSITION) } else { args.from };
-    let mut stream = WatchStream::open(args.connect.options()?, watch, from)?;
-    let mut handler = WatchHandler::new(args)?;
+    let options = args.connect.options()?;
+    let members = MemberCache::new();
+    let mut stream = WatchStream::start_with(options.clone(), watch, from, &members)?;
+    let mut handler = WatchHandler::new(args, DeletionCheck::new(options, members))?;
     let mut is_established = false;
     let mut has_warned = false;
     let started_at = Instant::now();
@@ -159,10 +168,13 @@ struct WatchHandler<'a> {
     /// The changes that were reported while the watch receives the current state. A later part of
     /// the state may contain their values again.
     changes_during_resync: BTreeMap<Path, Revision>,
+    /// Stays empty without `--exec`, because printed output shows the gap itself.
+    reported_keys: ReportedKeys,
+    deletion_check: DeletionCheck,
 }
 
 impl<'a> WatchHandler<'a> {
-    fn new(args: &'a WatchArgs) -> Result<Self, Failure> {
+    fn new(args: &'a WatchArgs, deletion_check: DeletionCheck) -> Result<Self, Failure> {
         let exec = match &args.exec {
             Some(command) => Some((command.as_str(), CommandRunner::start()?)),
             None => None,
@@ -177,6 +189,8 @@ impl<'a> WatchHandler<'a> {
             resync_position: None,
             is_initial_state_pending: args.initial,
             changes_during_resync: BTreeMap::new(),
+            reported_keys: ReportedKeys::default(),
+            deletion_check,
         })
     }
 
@@ -205,6 +219,7 @@ impl<'a> WatchHandler<'a> {
                 for entry in entries {
                     let reported_at = self.changes_during_resync.get(&entry.path);
                     if reported_at != Some(&entry.stat.modified) {
+                        self.remember(entry.path.clone());
                         self.emit_or_defer(ChangeRecord::from_state(entry, start))?;
                     }
                 }
@@ -229,6 +244,7 @@ impl<'a> WatchHandler<'a> {
             self.emit(&record)?;
         }
         self.resync_position = Some(position);
+        self.reported_keys.on_gap();
         self.changes_during_resync.clear();
         if self.is_initial_state_pending && self.emitted_record_count == 0 {
             // The user has asked for the state, and has nothing to discard.
@@ -248,6 +264,16 @@ impl<'a> WatchHandler<'a> {
         let position_after = Position::new(revision, start.ensemble());
         let is_resyncing = self.resync_position.is_some();
         for (index, effect) in effects.iter().enumerate() {
+            let key = effect.path();
+            if effect.after.is_some() {
+                self.remember(key);
+            } else {
+                // Keys that are missing since a gap must not outlive their parent.
+                let children = self.reported_keys.missing_below(&key);
+                let resume_at = if is_resyncing { start } else { start.before(revision) };
+                self.emit_deletions(&children, revision, resume_at)?;
+                self.reported_keys.remove(&key);
+            }
             let resume_at = if is_resyncing {
                 // The current state has not arrived completely, so a watch that resumes here must
                 // read it again.
@@ -271,7 +297,11 @@ impl<'a> WatchHandler<'a> {
         start: Position,
         protected_keys: &[Path],
     ) -> Result<(), Failure> {
-        let position = self.resync_position.take().unwrap_or(start);
+        let position = self.resync_position.unwrap_or(start);
+        let missing = self.reported_keys.missing_outside(protected_keys);
+        let deleted = self.deletion_check.deleted_among(missing)?;
+        self.emit_deletions(&deleted, position.revision(), start)?;
+        self.resync_position = None;
         if let Some(record) = self.deferred_record.take() {
             self.emit(&ChangeRecord { resume_at: position, ..record })?;
         }
@@ -291,6 +321,33 @@ impl<'a> WatchHandler<'a> {
             output::print_stderr(format_args!(
                 "zabkeeper: to continue from here later, use --from {revision}"
             ));
+        }
+        Ok(())
+    }
+
+    fn remember(&mut self, key: Path) {
+        if self.exec.is_some() {
+            self.reported_keys.insert(key);
+        }
+    }
+
+    /// Reports deletions that the watch has missed, and has noticed at `revision`.
+    fn emit_deletions(
+        &mut self,
+        keys: &[Path],
+        revision: Revision,
+        resume_at: Position,
+    ) -> Result<(), Failure> {
+        for key in keys {
+            self.reported_keys.remove(key);
+            self.emit_or_defer(ChangeRecord {
+                revision,
+                event: "deleted",
+                key: key.to_string(),
+                version: None,
+                value: None,
+                resume_at,
+            })?;
         }
         Ok(())
     }

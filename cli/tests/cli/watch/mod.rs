@@ -1,5 +1,7 @@
 //! Tests `zabkeeper watch`: how it stops and resumes, and how it runs commands.
 
+mod gaps;
+
 use crate::cli_support::{
     DevEnsemble, TestProcess, is_alive, open_pty, run_with_input, to_run_output, wait_until,
     wrap_command, zabkeeper_command,

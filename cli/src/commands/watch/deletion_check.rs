@@ -1,0 +1,74 @@
+//! Confirms that the keys that are missing after a gap no longer exist.
+//!
+//! The state of a watch does not prove this. It omits unreadable keys, and the stream names only
+//! the first 100 of them, or none if a further gap has already begun. A read of a single key tells
+//! a deleted key from an unreadable one.
+
+use crate::output;
+use std::thread;
+use std::time::Duration;
+use zabkeeper_core::api::Path;
+use zabkeeper_core::types::ReadLevel;
+use zabkeeper_runtime_mio::client::{Client, ClientError, MemberCache, Operations, Options};
+
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+pub(super) struct DeletionCheck {
+    options: Options,
+    /// Shared with the watch, which may have outlived all nodes that `options` names.
+    members: MemberCache,
+}
+
+impl DeletionCheck {
+    pub(super) fn new(options: Options, members: MemberCache) -> Self {
+        Self { options, members }
+    }
+
+    /// Returns those keys that do not exist, in the same order. Like the watch, this waits for as
+    /// long as the ensemble is unavailable.
+    pub(super) fn deleted_among(&self, keys: Vec<Path>) -> Result<Vec<Path>, ClientError> {
+        let mut deleted = Vec::new();
+        if keys.is_empty() {
+            return Ok(deleted);
+        }
+        let mut client = Client::connect_with(self.options.clone(), &self.members)?;
+        for key in keys {
+            if is_deleted(&mut client, &key)? {
+                deleted.push(key);
+            }
+        }
+        Ok(deleted)
+    }
+}
+
+fn is_deleted(client: &mut Client, key: &Path) -> Result<bool, ClientError> {
+    let mut has_warned = false;
+    loop {
+        match client.get(key, ReadLevel::Linearizable) {
+            Ok(read) => return Ok(read.answer.is_none()),
+            Err(ClientError::PermissionDenied) => return Ok(false),
+            Err(error) if is_temporary(&error) => {
+                if !has_warned {
+                    has_warned = true;
+                    output::print_stderr(format_args!(
+                        "zabkeeper: still trying: {}",
+                        output::escape_controls(&error.to_string())
+                    ));
+                }
+                thread::sleep(RETRY_DELAY);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn is_temporary(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Refused(_)
+            | ClientError::Unreachable(_)
+            | ClientError::Timeout(..)
+            | ClientError::Unknown
+            | ClientError::EnsembleReplaced
+    )
+}

@@ -1,0 +1,132 @@
+//! What the command of `watch --exec` learns about the keys that were deleted during a gap.
+
+use crate::cli_support::{DevEnsemble, TestProcess};
+use crate::zookeeper::acls;
+use zabkeeper_zookeeper::client::{AclItem, Request};
+
+const PRINT_EVENT: &str = "echo $ZABKEEPER_EVENT $ZABKEEPER_KEY";
+
+fn ensemble_with(keys: &[&str]) -> DevEnsemble {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let steps: Vec<String> = keys.iter().map(|key| format!("then set {key} 1\n")).collect();
+    let output = dev.run_with_input(&["txn"], steps.concat().as_bytes());
+    assert_eq!(output.exit_code, 0, "{output:#?}");
+    dev
+}
+
+fn change(dev: &DevEnsemble, args: &[&str]) {
+    let output = dev.run(args);
+    assert_eq!(output.exit_code, 0, "{output:#?}");
+}
+
+fn set_acl(dev: &DevEnsemble, keys: &[&str], entry: AclItem) {
+    let mut client = acls::connect(dev);
+    for &key in keys {
+        client.call(&Request::SetAcl {
+            path: key.to_owned(),
+            acl: vec![entry.clone()],
+            version: -1,
+        });
+    }
+}
+
+/// Watches `/app`, and waits until the initial state has arrived up to `last_key`.
+fn start_watch(dev: &DevEnsemble, args: &[&str], last_key: &str) -> TestProcess {
+    let args = [&["watch", "app", "--initial"], args].concat();
+    let watch = TestProcess::start(&mut dev.command(&args));
+    watch.wait_for_line(|line| line.split(' ').any(|word| word == last_key));
+    watch
+}
+
+/// The node ends a watch whose key becomes unreadable, and replays nothing from before that change.
+fn during_gap(dev: &DevEnsemble, watch: &TestProcess, changes: impl FnOnce()) {
+    watch.signal("STOP");
+    set_acl(dev, &["/app"], acls::unreadable());
+    set_acl(dev, &["/app"], AclItem::open());
+    changes();
+    watch.signal("CONT");
+}
+
+fn expect_lines(watch: &TestProcess, lines: &[&str]) {
+    for line in lines {
+        assert_eq!(watch.wait_for_line(|_| true), *line);
+    }
+}
+
+#[test]
+fn keys_that_were_deleted_during_a_gap_are_reported_once_and_children_first() {
+    let dev = ensemble_with(&["app/again", "app/gone/child", "app/old"]);
+    let watch = start_watch(&dev, &["--exec", PRINT_EVENT], "/app/old");
+    change(&dev, &["delete", "app/old"]);
+    change(&dev, &["set", "app/new", "1"]);
+    expect_lines(&watch, &["deleted /app/old", "created /app/new"]);
+    during_gap(&dev, &watch, || {
+        for key in ["app/again", "app/gone", "app/new"] {
+            change(&dev, &["delete", key, "--recursive"]);
+        }
+        change(&dev, &["set", "app/again", "2"]);
+    });
+    expect_lines(&watch, &["present /app", "present /app/again"]);
+    expect_lines(&watch, &["deleted /app/new", "deleted /app/gone/child", "deleted /app/gone"]);
+
+    during_gap(&dev, &watch, || change(&dev, &["delete", "app/again"]));
+    expect_lines(&watch, &["present /app", "deleted /app/again"]);
+}
+
+#[test]
+fn a_single_watched_key_is_reported_as_deleted_after_a_gap() {
+    let dev = ensemble_with(&["app/child"]);
+    let mut watch = start_watch(&dev, &["--only", "--count", "2", "--exec", PRINT_EVENT], "/app");
+    during_gap(&dev, &watch, || change(&dev, &["delete", "app", "--recursive"]));
+    expect_lines(&watch, &["deleted /app"]);
+    assert_eq!(watch.wait_for_exit(), Some(0));
+}
+
+#[test]
+fn all_deletions_of_a_gap_run_despite_failures_and_only_the_last_gets_the_position() {
+    let dev = ensemble_with(&["app/a/below", "app/b"]);
+    let command = format!("{PRINT_EVENT} $((ZABKEEPER_REVISION > 0)); false");
+    let mut watch =
+        start_watch(&dev, &["--children", "--count", "3", "--exec", &command], "/app/b");
+    during_gap(&dev, &watch, || change(&dev, &["delete", "app", "--recursive"]));
+    expect_lines(&watch, &["deleted /app/b 0", "deleted /app/a 1"]);
+    assert_eq!(watch.wait_for_exit(), Some(1));
+}
+
+#[test]
+fn printed_output_has_no_deletions_for_a_gap() {
+    let dev = ensemble_with(&["app/a", "app/b"]);
+    let watch = start_watch(&dev, &["--children"], "/app/b");
+    during_gap(&dev, &watch, || change(&dev, &["delete", "app/b"]));
+    assert!(watch.wait_for_line(|_| true).ends_with("present /app/a 1"));
+    change(&dev, &["set", "app/a", "2"]);
+    assert!(watch.wait_for_line(|_| true).ends_with("set /app/a 2"));
+}
+
+#[test]
+fn a_hidden_key_is_reported_as_deleted_only_once_it_is_gone() {
+    let dev = ensemble_with(&["app/a", "app/team/secret"]);
+    let watch = start_watch(&dev, &["--exec", PRINT_EVENT], "/app/team/secret");
+    during_gap(&dev, &watch, || {
+        set_acl(&dev, &["/app/team/secret"], acls::unreadable());
+        change(&dev, &["delete", "app/a"]);
+    });
+    expect_lines(&watch, &["present /app", "present /app/team", "deleted /app/a"]);
+    change(&dev, &["delete", "app/team", "--recursive"]);
+    expect_lines(&watch, &["deleted /app/team/secret", "deleted /app/team"]);
+}
+
+#[test]
+#[ignore = "needs time"]
+fn deleted_keys_are_found_among_more_hidden_keys_than_a_watch_names() {
+    let hidden: Vec<String> = (0..=100).map(|number| format!("/app/h{number:03}")).collect();
+    let hidden: Vec<&str> = hidden.iter().map(String::as_str).collect();
+    let dev = ensemble_with(&[hidden.as_slice(), &["app/a", "app/h100/open", "app/z"]].concat());
+    let watch = start_watch(&dev, &["--exec", PRINT_EVENT], "/app/z");
+    during_gap(&dev, &watch, || {
+        set_acl(&dev, &hidden, acls::unreadable());
+        change(&dev, &["delete", "app/a"]);
+        change(&dev, &["delete", "app/z"]);
+    });
+    expect_lines(&watch, &["present /app", "deleted /app/z", "deleted /app/a"]);
+}
