@@ -50,7 +50,7 @@ fn describe_corruption(corruption: &Corruption, paths: &ServerPaths) -> String {
 fn describe_repair(paths: &ServerPaths) -> String {
     let mut text = format!(
         "Check the disk, unless this is a copy of a running node, which is often incomplete. If \
-         other servers have the data, run {}, keep myid, and start the node again.",
+         other servers have the data, run {}, keep myid, and start the node again",
         paths.move_command()
     );
     let history = load_history_dir(&paths.zoo_cfg).ok().and_then(|dir| History::open(&dir).ok());
