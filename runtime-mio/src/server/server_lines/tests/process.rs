@@ -198,7 +198,13 @@ impl World {
         }
         use HaltReason::{NotMember, OldDisk, WrongDisk};
         let is_old_copy = self.machines[&id].disk.is_copy && *reason == OldDisk;
-        if !is_old_copy && !matches!(reason, NotMember | WrongDisk { .. }) {
+        if let HaltReason::Diverged { at } = reason
+            && self.lost_epoch == Some((id, at.epoch()))
+        {
+            // Its entries may have been acknowledged, so only the operator may give them up.
+            self.excuses.insert(Excuse::ReusedEpoch);
+            self.diverged_observer = Some(id);
+        } else if !is_old_copy && !matches!(reason, NotMember | WrongDisk { .. }) {
             return Err(format!("server.{id} has halted: {reason:?}"));
         }
         self.end_replica(id);

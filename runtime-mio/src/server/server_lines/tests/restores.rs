@@ -3,7 +3,7 @@
 
 use super::machine::{Disk, NodeData};
 use super::simulation::{Scenario, seeds, simulate_all};
-use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
+use super::world::{Checked, Excuse, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
 use super::{initial_config, lines};
 use crate::backup::{EpochSummary, RESTORE_POINT_FILE, RestorePoint};
 use crate::server::server_lines::report::ServerList;
@@ -123,6 +123,12 @@ impl Scenario {
         self.wait(3)?;
         let newest = self.newest_of(ids);
         self.keep_only_writes_of(newest);
+        let epoch_of =
+            |id: &u32| self.world.machines[id].disk.data.as_ref().unwrap().journal.current;
+        let is_ahead = ids.iter().all(|id| *id == newest || epoch_of(id) < epoch_of(&newest));
+        if count == ids.len() && self.wanted[&newest].is_observer && is_ahead {
+            self.world.lost_epoch = Some((newest, epoch_of(&newest)));
+        }
         // The rule protects only the writes of a server that answers.
         self.world.start(newest)?;
         self.start_in_any_order()
@@ -312,11 +318,17 @@ impl Scenario {
 
     pub(super) fn follow_remedies(&mut self) -> Checked {
         for _ in 0..MAX_READINGS {
+            // The program prints this remedy when it exits.
+            if let Some(id) = self.world.diverged_observer.take() {
+                self.world.lost_epoch = None;
+                self.move_data_away(id)?;
+            }
             self.wanted.keys().try_for_each(|id| self.world.start(*id))?;
             let earlier = self.printed_remedies();
             self.wait(READING_TICKS)?;
             if self.is_settled() {
                 self.world.is_recovering = false;
+                self.world.lost_epoch = None;
                 return self.check_writes();
             }
             for (id, command) in &earlier & &self.printed_remedies() {
@@ -416,6 +428,13 @@ fn rare_resets_have_a_remedy() {
     assert!(simulate_all(2_000_971..2_000_972, simulate).contains("run `mv "));
     // The newest snapshot has an uncommitted change of the voters.
     assert!(simulate_all(2_002_916..2_002_917, simulate).contains("run `zabkeeper recover "));
+}
+
+#[test]
+#[ignore = "needs time"]
+fn observer_halts_if_old_copies_reuse_its_epoch_and_returns_with_an_empty_directory() {
+    let world = simulate(118_006_339, None).unwrap();
+    assert_eq!(world.excuses, [Excuse::ReusedEpoch].into());
 }
 
 #[test]

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Request};
 use zabkeeper_core::types::{
-    ConnId, Digest, Instant, Micros, NodeId, Now, ReplicaResult, RequestId, Revision, WallTime,
+    ConnId, Digest, Epoch, Instant, Micros, NodeId, Now, ReplicaResult, RequestId, Revision,
+    WallTime,
 };
 use zabkeeper_core::zab::{Membership, Rejection};
 use zabkeeper_core::{Action, Event, Input, Outputs};
@@ -77,6 +78,7 @@ pub(super) enum Excuse {
     EmptyMemberLeaves,
     RestoreWhileDown,
     DisplacedOriginal,
+    ReusedEpoch,
 }
 
 struct Delivery {
@@ -111,6 +113,10 @@ pub(super) struct World {
     pub(super) required: BTreeSet<u64>,
     /// A recovered server serves alone until the others have joined.
     pub(super) is_recovering: bool,
+    /// An observer and the epoch that only its copy has entered, after all disks were reset.
+    pub(super) lost_epoch: Option<(u32, Epoch)>,
+    /// That observer, if it has halted because the voters have used its epoch again.
+    pub(super) diverged_observer: Option<u32>,
     pub(super) converted_log: Vec<i64>,
     has_reached_production: bool,
     conns: BTreeMap<ConnId, [u32; 2]>,
@@ -148,6 +154,8 @@ impl World {
             crash_odds: 0.01,
             has_prompt_answers: false,
             filters_hosts: false,
+            lost_epoch: None,
+            diverged_observer: None,
             do_followers_ask: bug != Some(PlantedBug::OnlyLeaderAsks),
             allows_other_ensembles: false,
             required: BTreeSet::new(),
