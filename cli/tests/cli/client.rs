@@ -2,7 +2,8 @@
 //! nodes cannot misbehave on request.
 
 use crate::cli_support::{
-    RunOutput, TestProcess, run, run_with_input, to_run_output, zabkeeper_command,
+    RunOutput, TestProcess, is_progress_notice, run, run_with_input, to_run_output,
+    zabkeeper_command,
 };
 use crate::support::unused_addr;
 use std::collections::BTreeMap;
@@ -149,7 +150,12 @@ fn reply_garbage(_: &ClientRequest) -> Option<Vec<u8>> {
 }
 
 fn run_against(endpoints: &[&str], args: &[&str]) -> RunOutput {
-    run(&[args, &["--timeout", "2s", "--endpoints", &endpoints.join(",")]].concat())
+    run(&[args, &["--endpoints", &endpoints.join(",")]].concat())
+}
+
+/// For a command that is expected to keep trying until its time limit.
+fn run_until_timeout(endpoints: &[&str], args: &[&str]) -> RunOutput {
+    run_against(endpoints, &[args, &["--timeout", "2s"]].concat())
 }
 
 #[test]
@@ -224,7 +230,7 @@ fn session_list_names_a_node_that_is_too_old_to_show_its_clients() {
 #[test]
 fn unanswered_session_kill_has_an_unknown_result() {
     let node = MockNode::on_request(|request| reply_with_session(request, None));
-    let output = run_against(&[&node.addr], &["session", "kill", "5"]);
+    let output = run_until_timeout(&[&node.addr], &["session", "kill", "5"]);
     assert_eq!(output.exit_code, 4, "{output:#?}");
     assert!(node.write_count() > 1, "it may be sent again");
 }
@@ -265,7 +271,7 @@ fn refused_write_is_retried_on_another_node() {
 #[test]
 fn write_refused_by_all_nodes_is_reported_as_not_done() {
     let nodes = [MockNode::on_request(refuse_no_leader), MockNode::on_request(refuse_no_leader)];
-    let output = run_against(&[&nodes[0].addr, &nodes[1].addr], &["set", "key", "value"]);
+    let output = run_until_timeout(&[&nodes[0].addr, &nodes[1].addr], &["set", "key", "value"]);
     assert_eq!(output.exit_code, 3, "{output:#?}");
     assert!(output.stderr.contains("certainly not done: there is no leader"), "{}", output.stderr);
     assert!(nodes.iter().all(|node| node.write_count() > 0));
@@ -294,7 +300,7 @@ fn unsent_write_is_reported_as_not_done() {
         (refuse_stopping, "the node is stopping"),
     ] {
         let faulty = MockNode::on_handshake(on_handshake);
-        let output = run_against(&[&faulty.addr], &["set", "key", "value"]);
+        let output = run_until_timeout(&[&faulty.addr], &["set", "key", "value"]);
         assert_eq!((output.exit_code, faulty.write_count()), (3, 0), "{output:#?}");
         assert!(output.stderr.contains("certainly not done"), "{}", output.stderr);
         assert!(output.stderr.contains(expected_error), "{}", output.stderr);
@@ -304,12 +310,31 @@ fn unsent_write_is_reported_as_not_done() {
 #[test]
 fn a_waiting_client_names_the_reason_and_the_missing_nodes() {
     let dead_addr = unused_addr();
-    let output = run_against(&[&dead_addr], &["get", "key"]);
-    let lines: Vec<_> = output.stderr.lines().collect();
+    let output = run_until_timeout(&[&dead_addr], &["get", "key"]);
+    let lines: Vec<_> = output.progress_notices.lines().chain(output.stderr.lines()).collect();
     assert_eq!((output.exit_code, lines.len()), (3, 2), "{output:#?}");
     let first = format!("zabkeeper: no answer yet ({dead_addr}: Connection refused");
-    assert!(lines[0].starts_with(&first), "{}", output.stderr);
+    assert!(output.progress_notices.starts_with(&first), "{output:#?}");
     assert!(lines[1].contains("`zabkeeper dev` starts"), "{}", output.stderr);
+}
+
+#[test]
+fn a_slow_answer_causes_a_notice_with_the_time_limit() {
+    let node = MockNode::on_request(never_reply);
+    let args = ["set", "key", "value", "--timeout", "50s", "--endpoints", &node.addr];
+    let process = TestProcess::start_reading_stderr(&mut zabkeeper_command(&args));
+    let notice = process.wait_for_line(is_progress_notice);
+    assert!(notice.ends_with(" for up to 50s"), "{notice}");
+}
+
+#[test]
+fn the_harness_tells_notices_of_progress_from_results() {
+    for text in ["0 keys", "1 key, 12 MB", "read 3 MB, at revision 7"] {
+        assert!(is_progress_notice(&format!("zabkeeper: {text}\n")), "{text}");
+    }
+    for text in ["imported 2 keys", "1 key not shown", "/a: no answer in time"] {
+        assert!(!is_progress_notice(&format!("zabkeeper: {text}\n")), "{text}");
+    }
 }
 
 #[test]
@@ -326,7 +351,7 @@ fn control_characters_from_a_node_are_escaped() {
 fn invalid_reply_exits_with_5_or_with_4_after_a_write() {
     let foreign = MockNode::on_handshake(reply_garbage);
     for args in [&["get", "key"][..], &["set", "key", "value"]] {
-        let output = run_against(&[&foreign.addr], args);
+        let output = run_until_timeout(&[&foreign.addr], args);
         assert_eq!((output.exit_code, foreign.write_count()), (5, 0), "{output:#?}");
         assert!(output.stderr.contains("RequestAddr"), "{}", output.stderr);
     }
@@ -365,7 +390,7 @@ fn repeated_set_refused_halfway_reports_partial_progress() {
         Op::Write(Command::Set { path, .. }) if path.name() == "key-1" => refuse_no_leader(request),
         _ => reply_ok(request),
     });
-    let mut command = zabkeeper_command(&["client", "--timeout", "1s", "--endpoints", &node.addr]);
+    let mut command = zabkeeper_command(&["client", "--timeout", "3s", "--endpoints", &node.addr]);
     let output = to_run_output(&run_with_input(&mut command, b"Set key value 3\n"));
     assert_eq!(output.exit_code, 4, "{output:#?}");
     assert!(output.stderr.contains("/key-1: certainly not done"), "{}", output.stderr);
@@ -466,7 +491,7 @@ fn leader_move_timeout_is_unknown_only_with_other_voters() {
     let one_of_two = Status { membership: Arc::new(voters), ..single_voter.clone() };
     for (status, code) in [(single_voter, 3), (one_of_two, 4)] {
         let node = start_refusing_leader(&ChangeError::NoEffect, status.clone(), status);
-        let output = run_against(&[&node], &["leader", "move"]);
+        let output = run_until_timeout(&[&node], &["leader", "move"]);
         assert_eq!(output.exit_code, code, "{output:#?}");
         assert!(output.stderr.contains("n3 still leads"), "{}", output.stderr);
     }

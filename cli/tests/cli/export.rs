@@ -65,9 +65,7 @@ fn import_rejects_other_formats_with_a_hint(dev: &DevEnsemble) {
 fn import_limits_the_line_length(dev: &DevEnsemble) {
     let longest = json!({"key": "zeros", "value": "\0".repeat(MAX_VALUE_BYTES)}).to_string();
     let imported = dev.run_with_input(&["import", "-"], longest.as_bytes());
-    // On a busy machine, a line of progress comes first.
-    let summary = imported.stderr.lines().find(|line| *line != "zabkeeper: 0 keys");
-    assert_eq!((imported.exit_code, summary), (0, Some("zabkeeper: imported 1 key")));
+    assert_eq!((imported.exit_code, imported.stderr.as_str()), (0, "zabkeeper: imported 1 key\n"));
     let refused = dev.run_with_input(&["import", "-"], &vec![b'x'; 7 * MAX_VALUE_BYTES]);
     assert!(
         refused.exit_code == 2 && refused.stderr.contains("line 1: the line is longer"),

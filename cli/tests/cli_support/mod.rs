@@ -21,6 +21,10 @@ pub(crate) const BUILT: &str = env!("CARGO_BIN_EXE_zabkeeper");
 /// Time limit for each wait in a test. It is long enough for a slow machine.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Options of `dev` and `bench --local` with which a busy machine causes no election.
+pub(crate) const LONG_NODE_TIMEOUTS: [&str; 3] =
+    ["--set=Timeouts.SyncMs=10000", "--set=Timeouts.InitMs=10000", "--set=Timeouts.DiskMs=30000"];
+
 /// Makes new processes start with the default action for SIGHUP, SIGINT, SIGQUIT and SIGTERM, even
 /// if this process ignores these signals.
 fn reset_signals() {
@@ -245,7 +249,9 @@ pub(crate) fn run_with_input(command: &mut Command, input: &[u8]) -> Output {
 pub(crate) struct RunOutput {
     pub(crate) exit_code: i32,
     pub(crate) stdout: String,
+    /// Lacks the notices of progress, because they depend on the speed of the machine.
     pub(crate) stderr: String,
+    pub(crate) progress_notices: String,
 }
 
 /// Runs `zabkeeper` with these arguments, and waits until it has ended.
@@ -254,11 +260,34 @@ pub(crate) fn run(args: &[&str]) -> RunOutput {
 }
 
 pub(crate) fn to_run_output(output: &Output) -> RunOutput {
+    let all_lines = String::from_utf8_lossy(&output.stderr);
+    let (progress_notices, stderr): (String, String) =
+        all_lines.split_inclusive('\n').partition(|line| is_progress_notice(line));
     RunOutput {
         exit_code: output.status.code().unwrap_or(-1),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        stderr,
+        progress_notices,
     }
+}
+
+/// True for a line that a command prints only because it has already run for some time.
+pub(crate) fn is_progress_notice(line: &str) -> bool {
+    const PREFIXES: [&str; 3] = ["waiting for an answer for up to ", "no answer yet (", "so far "];
+    const COUNTS: [&str; 8] = [
+        "N key",
+        "N keys",
+        "N key, N MB",
+        "N keys, N MB",
+        "wrote N key",
+        "wrote N keys",
+        "read N MB",
+        "read N MB, at revision N",
+    ];
+    let Some(text) = line.trim_end().strip_prefix("zabkeeper: ") else { return false };
+    let words = text.split(' ').map(|word| if word.parse::<u64>().is_ok() { "N" } else { word });
+    let pattern = words.collect::<Vec<_>>().join(" ");
+    PREFIXES.iter().any(|prefix| text.starts_with(prefix)) || COUNTS.contains(&pattern.as_str())
 }
 
 /// An ensemble that `zabkeeper dev` has started.

@@ -1,6 +1,6 @@
 //! `dev --chaos`, with real processes. The conformance tests try it with real client libraries.
 
-use crate::cli_support::{DevEnsemble, is_alive, run, wait_until};
+use crate::cli_support::{DevEnsemble, LONG_NODE_TIMEOUTS, is_alive, run, wait_until};
 use crate::support::{Http, HttpReply};
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::{Value, json};
@@ -25,13 +25,7 @@ impl ChaosEnsemble {
     }
 
     fn start(args: &[&str]) -> Self {
-        // A busy machine must not cause an election.
-        let timeouts = [
-            "--set=Timeouts.SyncMs=10000",
-            "--set=Timeouts.InitMs=10000",
-            "--set=Timeouts.DiskMs=30000",
-        ];
-        let dev = DevEnsemble::start(&[args, &timeouts].concat());
+        let dev = DevEnsemble::start(&[args, &LONG_NODE_TIMEOUTS].concat());
         let url = dev.ready_event["chaos"]["control"].as_str().unwrap();
         let addr = url.strip_prefix("http://").unwrap().strip_suffix("/faults").unwrap();
         Self { control: Http::new(addr), dev }
