@@ -1,8 +1,8 @@
 //! Runs `zabkeeper bench` with real nodes, and checks its output.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, is_alive, run, run_with_input, to_run_output, wait_until,
-    zabkeeper_command,
+    DevEnsemble, LONG_NODE_TIMEOUTS, TestProcess, is_alive, run, run_with_input, to_run_output,
+    wait_until, zabkeeper_command,
 };
 use crate::support::{Addresses, unused_addr};
 use serde_json::Value;
@@ -44,22 +44,20 @@ fn check_measurement(json: &Value) -> u64 {
 
 #[test]
 fn a_closed_loop_counts_every_write_once() {
-    let dev = DevEnsemble::start(&[]);
+    let dev = DevEnsemble::start(&LONG_NODE_TIMEOUTS);
     let endpoints = dev.endpoints();
-    let current_revision = || {
-        let status = dev.run_json(&["status"]);
-        status["nodes"][0]["revision"].as_u64().expect("a number")
-    };
+    let current_revision = || to_u64(&dev.run_json(&["get", "/"])["revision"]);
     let before = current_revision();
-    let (code, json) = run_bench(&[
+    let mut command = zabkeeper_command(&[
+        "bench",
         "--endpoints",
         endpoints,
         "--keys",
         "50",
         "--warmup",
-        "100ms",
+        "0",
         "--duration",
-        "500ms",
+        "1h",
         "--connections",
         "4",
         "--outstanding",
@@ -67,11 +65,16 @@ fn a_closed_loop_counts_every_write_once() {
         "--target",
         "leader",
     ]);
-    assert_eq!(code, 0, "{json}");
+    let mut process = TestProcess::start(command.args(["--output", "json"]));
+    // A stalled disk could take up all of a fixed duration.
+    wait_until("it has measured some writes", || current_revision() >= before + 200);
+    process.signal("TERM");
+    let json: Value = serde_json::from_str(&process.wait_for_line(|_| true)).expect("JSON");
+    assert_eq!(process.wait_for_exit(), Some(0), "{json}");
     let ops = check_measurement(&json);
     let after = current_revision();
     // The revision also counts the writes that are not measured: 50 to create the keys, and those
-    // of the warm-up.
+    // that were still unanswered at the end.
     assert!(after - before >= ops + 50, "{before} {after} {json}");
     assert_eq!(dev.run(&["get", "bench/49", "--output", "json"]).exit_code, 0);
     assert_eq!(dev.run(&["get", "bench/50"]).exit_code, 1);
@@ -79,14 +82,14 @@ fn a_closed_loop_counts_every_write_once() {
 
 #[test]
 fn open_loop_keeps_its_rate_and_reads_plus_writes_add_up() {
-    let dev = DevEnsemble::start(&[]);
+    let dev = DevEnsemble::start(&LONG_NODE_TIMEOUTS);
     let (code, json) = run_bench(&[
         "--endpoints",
         dev.endpoints(),
         "--keys",
         "50",
         "--warmup",
-        "100ms",
+        "0",
         "--duration",
         "1s",
         "--load",
@@ -101,7 +104,7 @@ fn open_loop_keeps_its_rate_and_reads_plus_writes_add_up() {
     let count_of = |name: &str| histogram_count(&json["latency"][name]);
     assert_eq!(count_of("reads") + count_of("writes"), ops);
     // The number of requests that become due during the measurement, at 400 requests per second.
-    // Requests of the warm-up that are sent late are counted, too. There are at most 40 of them.
+    // The schedule starts just before the measurement. The margin allows for 100 ms between them.
     let scheduled = 400 * to_u64(&json["micros"]) / 1_000_000;
     assert!((scheduled - 1..=scheduled + 42).contains(&(ops + to_u64(&json["backlog"]))), "{json}");
 }
@@ -111,7 +114,7 @@ fn local_ensemble_is_measured_and_stopped() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let ports = Addresses::reserve();
     let base_port = ports.base_port.to_string();
-    let (code, json) = run_bench(&[
+    let args = [
         "--local",
         "3",
         "--base-port",
@@ -126,7 +129,8 @@ fn local_ensemble_is_measured_and_stopped() {
         "300ms",
         "--load",
         "local-read",
-    ]);
+    ];
+    let (code, json) = run_bench(&[&args[..], &LONG_NODE_TIMEOUTS].concat());
     assert_eq!(code, 0, "{json}");
     check_measurement(&json);
     let nodes = json["nodes"].as_array().expect("nodes");
@@ -181,11 +185,13 @@ fn wrong_zookeeper_hosts_are_explained() {
 
 #[test]
 fn a_plot_has_a_point_for_each_measurement_and_percentile() {
-    let dev = DevEnsemble::start(&[]);
+    let dev = DevEnsemble::start(&LONG_NODE_TIMEOUTS);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("curve.svg");
     let plot = file.to_str().expect("UTF-8");
-    let short_run = ["--keys", "50", "--warmup", "50ms", "--duration", "200ms", "-c", "1,2"];
+    // An open loop also measures late answers, so a stalled disk leaves no measurement empty.
+    let short_run =
+        ["--keys", "50", "--warmup", "50ms", "--duration", "200ms", "--rate", "200,400"];
     let output = dev.run(&[&["bench", "--plot", plot][..], &short_run].concat());
     assert_eq!(output.exit_code, 0, "{output:#?}");
     let svg = std::fs::read_to_string(&file).expect("a plot");
@@ -225,8 +231,6 @@ fn unanswered_requests_set_the_exit_code() {
         "50",
         "--duration",
         "60s",
-        "--timeout",
-        "300ms",
         "--output",
         "json",
     ];

@@ -1,8 +1,8 @@
 //! Runs `zabkeeper dev` with real processes, which are started, used, killed and stopped.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, is_alive, open_pty, run, send_signal, to_run_output, wait_until,
-    zabkeeper_command,
+    DevEnsemble, LONG_NODE_TIMEOUTS, TestProcess, is_alive, open_pty, run, send_signal,
+    to_run_output, wait_until, zabkeeper_command,
 };
 use crate::support::{Addresses, unused_addr};
 use serde_json::Value;
@@ -18,7 +18,7 @@ use zabkeeper_runtime_mio::recorder::History;
 
 #[test]
 fn commands_work_through_every_node() {
-    let dev = DevEnsemble::start(&[]);
+    let dev = DevEnsemble::start(&LONG_NODE_TIMEOUTS);
     assert_eq!(dev.endpoints().split(',').count(), 3);
     let data = dev.ready_event["data_dir"].as_str().unwrap().to_owned();
 
@@ -430,11 +430,11 @@ fn interactive_client_selects_a_host_by_index() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let dead = unused_addr();
     let both = format!("{dead},{}", dev.endpoints());
-    let client = ["client", "--endpoints", &both, "--timeout", "1s"];
+    let client = ["client", "--endpoints", &both];
     let chosen = dev.run_with_input(&client, b"1\nSet a 1\nGet a\nquit\nGet b\n");
     assert_eq!(chosen.exit_code, 0, "{chosen:#?}");
     assert!(chosen.stdout.ends_with("1\n"), "{}", chosen.stdout);
-    let dead = dev.run_with_input(&client, b"0\nGet a\n");
+    let dead = dev.run_with_input(&[&client[..], &["--timeout", "1s"]].concat(), b"0\nGet a\n");
     assert_eq!(dead.exit_code, 3, "no other host than the chosen one: {dead:#?}");
     let any_host = dev.run_with_input(&client, b"Get a\n");
     assert_eq!((any_host.exit_code, any_host.stdout.as_str()), (0, "1\n"), "{any_host:#?}");
@@ -444,7 +444,7 @@ fn interactive_client_selects_a_host_by_index() {
 
 #[test]
 fn client_pipelines_writes_in_order() {
-    let dev = DevEnsemble::start(&[]);
+    let dev = DevEnsemble::start(&LONG_NODE_TIMEOUTS);
     let endpoints = dev.endpoints().split(',').map(str::to_owned).collect();
     let mut client = Client::connect(ClientOptions::new(endpoints)).unwrap();
     let path = KeyPath::parse("counter").unwrap();

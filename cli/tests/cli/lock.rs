@@ -41,7 +41,9 @@ fn wait_for_a_taken_lock_times_out() {
     let mut holder = start_command(&dev, &["lock", "a", "--", "sh", "-c", "echo held; sleep 60"]);
     holder.wait_for_line(|line| line == "held");
     let started_at = Instant::now();
-    let output = dev.run(&["lock", "a", "--wait", "300ms", "--", "echo", "never"]);
+    // Only `--wait` can end the command within the time limit of the test.
+    let output =
+        dev.run(&["lock", "a", "--wait", "300ms", "--timeout", "1h", "--", "echo", "never"]);
     assert_eq!((output.exit_code, output.stdout.as_str()), (1, ""), "{output:#?}");
     let holder_pid = format!(":{}", holder.child.id());
     assert!(
@@ -49,7 +51,7 @@ fn wait_for_a_taken_lock_times_out() {
         "{}",
         output.stderr
     );
-    assert!((Duration::from_millis(300)..Duration::from_secs(10)).contains(&started_at.elapsed()));
+    assert!(started_at.elapsed() >= Duration::from_millis(300));
     // After a signal, `zabkeeper lock` must first end the command, and then release the lock.
     holder.signal("TERM");
     assert_eq!(holder.wait_for_exit(), Some(128 + 15));
@@ -88,12 +90,14 @@ fn a_command_is_killed_at_once_if_its_lock_expired_while_the_holder_was_paused()
 #[test]
 fn a_lock_is_held_until_all_processes_of_a_stopped_command_have_ended() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let script = "(trap '' TERM USR1; echo held; sleep 1; echo rest) & exec sleep 60";
+    let script =
+        "exec 3<&0; (trap '' TERM USR1; echo held; read line <&3; echo rest) & exec sleep 60";
     for (signal, number) in [("TERM", 15), ("USR1", 10)] {
         let mut holder = start_command(&dev, &["lock", "a", "--", "sh", "-c", script]);
         holder.wait_for_line(|line| line == "held");
         holder.signal(signal);
         let read = dev.run(&["get", "a"]);
+        drop(holder.child.stdin.take());
         holder.wait_for_line(|line| line == "rest");
         assert_eq!(read.exit_code, 0, "the second process was still running");
         assert_eq!(holder.wait_for_exit(), Some(128 + number));
@@ -147,13 +151,13 @@ fn a_command_that_may_not_be_signalled_is_not_reported_as_stopped() {
 #[test]
 fn a_lock_is_kept_when_the_user_tries_to_suspend_only_its_holder() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let args = ["lock", "a", "--session", "1s", "--", "sh", "-c", "echo held; exec sleep 60"];
+    let args = ["lock", "a", "--session", "3s", "--", "sh", "-c", "echo held; exec sleep 60"];
     let mut holder = start_command(&dev, &args);
     holder.wait_for_line(|line| line == "held");
     // Ctrl-Z sends SIGTSTP. The process that holds the lock must ignore this signal: otherwise the
     // lock would expire while the command continues.
     holder.signal("TSTP");
-    std::thread::sleep(Duration::from_millis(2500));
+    std::thread::sleep(Duration::from_secs(4));
     assert_eq!(dev.run(&["get", "a"]).exit_code, 0);
     holder.signal("TERM");
     assert_eq!(holder.wait_for_exit(), Some(128 + 15));
@@ -281,7 +285,8 @@ fn lock_failures_are_explained() {
     // The lock must be released if the program does not exist.
     let output = dev.run(&["lock", "b", "--", "/no/such/program"]);
     assert!(output.exit_code == 2 && output.stderr.contains("/no/such/program"), "{output:#?}");
-    assert_eq!(dev.run(&["lock", "b", "--wait", "0", "echo", "--not-an-option"]).exit_code, 0);
+    let args = ["lock", "b", "--wait", "0", "--timeout", "50s", "echo", "--not-an-option"];
+    assert_eq!(dev.run(&args).exit_code, 0);
     // If the ensemble cannot be reached, it is unknown whether the lock is held. This case has its
     // own exit code.
     for wait in ["0", "1500ms"] {

@@ -2,7 +2,7 @@
 
 mod du;
 mod fixtures;
-mod history;
+pub(crate) mod history;
 mod key_browser;
 mod sessions;
 mod sessions_console;

@@ -146,7 +146,8 @@ fn stop_watch_with(signals: &[(&str, i32)]) {
         let start_revision = dev.run_json(&["set", "conf", "old"])["revision"].to_string();
         // The shell's child process ignores the signals that end the shell, so it ends a little
         // later than the shell.
-        let command = "trap 'exit 0' TERM INT HUP USR1; (trap '' TERM INT HUP USR1; sleep 0.3) & \
+        let command = "trap 'exit 0' TERM INT HUP USR1; (trap '' TERM INT HUP USR1; \
+                       while kill -0 $$; do sleep 0.1; done; sleep 0.3) & \
                        echo $$ $!; sleep 60 & wait";
         let watch = ["watch", "conf", "--from", &start_revision, "--exec", command];
         // Start the watch without a terminal, so that the command gets its own process group.

@@ -3,6 +3,7 @@
 use super::logins::start_node;
 use super::sasl::{log_in, may_read};
 use crate::cli_support::wait_until;
+use crate::incidents::history::support::wait_until_recorded;
 use crate::support::{Port, TestEnsemble};
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::json;
@@ -80,6 +81,7 @@ fn names_that_clients_choose_forge_no_audit_record() {
     assert!(!may_read(&mut client));
     node.wait_for_log(&["audit: denied"]);
     assert!(!node.log().contains("FORGED"));
+    wait_until_recorded(&node);
     for (text, count) in [(history().stdout, 3), (node.succeed(&["session", "list"]), 1)] {
         assert_eq!(text.matches("FORGED").count(), count, "{text}");
         assert_eq!(text.matches("FORGED, user admin\"").count(), count, "{text}");

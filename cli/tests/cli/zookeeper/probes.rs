@@ -207,6 +207,7 @@ fn idle_connections_do_not_crowd_out_a_probe() {
     let mut node = TestNode::new();
     let [commands, _] = open_ports(&mut node, &spare);
     node.restart();
+    wait_until("the node serves", || commands.get("/commands/ruok").text() == RUOK);
     let _idle: Vec<_> = (0..100).map(|_| commands.connect().unwrap()).collect();
     assert_eq!(commands.get("/commands/ruok").text(), RUOK);
 }

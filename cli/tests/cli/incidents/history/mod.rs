@@ -8,4 +8,4 @@ mod faults;
 mod past;
 mod retention;
 mod slow_disk;
-mod support;
+pub(crate) mod support;

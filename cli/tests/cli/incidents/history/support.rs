@@ -27,7 +27,7 @@ pub(super) fn history_dir(node: &TestNode) -> PathBuf {
 }
 
 /// Returns the node's revision, once its history has it.
-pub(super) fn wait_until_recorded(node: &TestNode) -> String {
+pub(crate) fn wait_until_recorded(node: &TestNode) -> String {
     wait_until_recorded_in(node, &history_dir(node))
 }
 

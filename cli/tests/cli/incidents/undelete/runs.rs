@@ -2,6 +2,7 @@
 
 use crate::cli_support::{RunOutput, run_with_input, to_run_output, zabkeeper_command};
 use crate::incidents::fixtures::ensemble;
+use crate::incidents::history::support::wait_until_recorded;
 use crate::support::{Port, TestNode};
 use crate::zookeeper_client::ZkClient;
 use serde_json::json;
@@ -39,6 +40,7 @@ fn state_before_the_latest_run_is_proposed_and_a_point_inside_it_gets_a_warning(
     client.create("/app", b"", CreateFlags::Ephemeral);
     delete(&mut client, "/app");
 
+    wait_until_recorded(&ensemble[0]);
     let proposal = run(&["undelete", "app"]);
     assert!(proposal.stdout.contains("Would create 4 keys"), "{proposal:#?}");
     assert!(proposal.stdout.contains(&format!("--at {before} --yes")), "{proposal:#?}");
