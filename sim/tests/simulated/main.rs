@@ -5,5 +5,7 @@ mod explore;
 mod explore_sessions;
 mod machine_depth;
 mod machines;
+#[cfg(feature = "cli")]
+mod readme;
 mod schedules;
 mod slow_disk;
