@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from statistics import fmean, median
 
-from soak.samples import NODES, RESTARTED_NODE, SAMPLE_SECONDS, Samples
+from soak.samples import NODES, RESTARTED_NODE, SAMPLE_SECONDS, SLED_NODE, Samples
 
 WIDTH, HEIGHT = 880, 500
 PANEL_WIDTH, PANEL_HEIGHT = 228, 140
@@ -26,6 +26,7 @@ polyline { fill: none; stroke-width: 1.4; stroke-linejoin: round }
 }
 </style>"""
 NODE_COLOURS = ("#388bfd", "#db6d28", "#818b98")
+NODE_REMARKS = {SLED_NODE: ", sled", RESTARTED_NODE: ", restarted regularly"}
 LATENCY_COLOURS = ("#2da44e", "#a371f7")
 
 
@@ -84,8 +85,8 @@ def draw(samples: Samples) -> str:
         f'<text x="24" y="36" class="title">{title}</text>',
     ]
     for node, colour in zip(NODES, NODE_COLOURS):
-        remark = ", restarted regularly" if node == RESTARTED_NODE else ""
-        elements += legend(24 + 80 * (node - 1), 60, colour, f"node {node}{remark}")
+        remark = NODE_REMARKS.get(node, "")
+        elements += legend(24 + 110 * (node - 1), 60, colour, f"node {node}{remark}")
     note = "Time in minutes. Nothing may keep growing in the shaded half."
     elements.append(text(WIDTH - 24, 60, note, "end"))
     for number, panel in enumerate(PANELS):

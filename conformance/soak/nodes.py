@@ -12,6 +12,7 @@ from pathlib import Path
 from harness.credentials import key_of, write_key_store
 from harness.deployment import VERSIONS, Deployment
 from harness.network import SUBNET
+from soak.samples import HISTORY_BYTES
 
 SECURE_PORT = 2281
 ADMIN_PORT = 5004
@@ -19,7 +20,7 @@ METRICS_TIMEOUT_SECONDS = 3
 BACKUP_TIMEOUT_SECONDS = 120
 SETTINGS = {
     # With the defaults, the history and the journal would take hours to fill.
-    "History": {"Hours": 1, "Bytes": 16 << 20},
+    "History": {"Hours": 1, "Bytes": HISTORY_BYTES},
     "Limits": {"CheckpointBytes": 2 << 20},
 }
 METRICS = {
@@ -42,7 +43,11 @@ MEASUREMENTS = (
 
 class Nodes:
     def __init__(
-        self, stack: ExitStack, program: Path, settings: Mapping[str, object] = SETTINGS
+        self,
+        stack: ExitStack,
+        program: Path,
+        settings: Mapping[str, object] = SETTINGS,
+        sled_node: int | None = None,
     ) -> None:
         # The deployment's ZooKeeper never starts, so its version does not matter.
         self.deployment = Deployment(stack, program, VERSIONS[0], java_flags=())
@@ -54,7 +59,9 @@ class Nodes:
             host = self.service.names[node]
             certificate = authority.issue(host, f"/CN={host}", "unrestricted")
             write_key_store(certificate, self.deployment.path(node, "key-store.pem"))
-            self.deployment.path(node, "settings.json").write_text(json.dumps(settings))
+            storage = {"Storage": "sled"} if node == sled_node else {}
+            settings_file = self.deployment.path(node, "settings.json")
+            settings_file.write_text(json.dumps({**settings, **storage}))
         self.deployment.add_settings(
             f"secureClientPort={SECURE_PORT}",
             "sslQuorum=true",

@@ -9,7 +9,13 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from soak.nodes import MEASUREMENTS, Nodes
-from soak.samples import COUNTS, RESTART_SECONDS, RESTARTED_NODE, SAMPLE_SECONDS
+from soak.samples import (
+    COUNTS,
+    RESTART_SECONDS,
+    RESTARTED_NODE,
+    SAMPLE_SECONDS,
+    SLED_NODE,
+)
 from soak.workload import Workload
 
 PERCENTILES = {"median": 0.5, "p99": 0.99}
@@ -18,7 +24,7 @@ LATENCIES = ("write", "read")
 
 def record(stack: ExitStack, program: Path, seconds: int, path: Path) -> None:
     """Ends early if a node fails."""
-    nodes = Nodes(stack, program)
+    nodes = Nodes(stack, program, sled_node=SLED_NODE)
     workload = Workload(nodes)
     file = stack.enter_context(path.open("w", buffering=1))
     writer = csv.DictWriter(file, columns(nodes), lineterminator="\n")

@@ -5,14 +5,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 STEADY_NODES = (1, 2)
+SLED_NODE = 2
 RESTARTED_NODE = 3
 NODES = (*STEADY_NODES, RESTARTED_NODE)
 SAMPLE_SECONDS = 20
 RESTART_SECONDS = 180
+HISTORY_BYTES = 16 << 20
 # For each kind of operation, the mean time in seconds from one to the next.
 INTERVALS = {
     "sets": 0.2,
     "gets": 0.2,
+    "large_values": 3,
     "replacements": 0.5,
     "multis": 1,
     "watches": 2,

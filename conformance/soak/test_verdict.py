@@ -6,6 +6,7 @@ from collections.abc import Callable
 from xml.etree import ElementTree
 
 from soak.graph import draw
+from soak.report import describe_sled
 from soak.samples import INTERVALS, NODES, RESTART_SECONDS, SAMPLE_SECONDS, Samples
 from soak.verdict import MIB, judge, judge_heavy
 
@@ -15,6 +16,7 @@ LEVELS = {
     "descriptors": 28,
     "threads": 27,
     "disk_bytes": 60 * MIB,
+    "history_bytes": 14 * MIB,
     "keys": 800,
     "sessions": 20,
     "watches": 0,
@@ -160,6 +162,20 @@ class VerdictTest(unittest.TestCase):
                 row[column] = 0
             self.expect(samples, problem)
 
+    def test_the_history_must_be_at_its_limit_from_ten_minutes_on(self) -> None:
+        for column, value, problem in (
+            ("n2_history_bytes", 8 * MIB, "did not reach its limit"),
+            ("n2_history_bytes", 17 * MIB, "exceeded its limit"),
+            ("n2_history_oldest", 1, "did not expire"),
+        ):
+            with self.subTest(problem):
+                short, long = healthy_run(540), healthy_run(600)
+                self.expect(long)
+                for row in short.rows + long.rows:
+                    row[column] = value
+                self.expect(short)
+                self.expect(long, f"the history of node 2 {problem}")
+
     def test_a_short_run_is_checked_only_for_its_workload(self) -> None:
         samples = healthy_run(60)
         self.expect(samples)
@@ -167,6 +183,26 @@ class VerdictTest(unittest.TestCase):
         for row in samples.rows:
             row["locks"] = 0
         self.expect(samples, "locks stalled after 0 s")
+
+
+class SledReportTest(unittest.TestCase):
+    def expect(self, samples: Samples, text: str) -> None:
+        self.assertIn(text, describe_sled(judge(samples).growths, samples))
+
+    def test_a_lasting_rise_is_reported_with_its_rate(self) -> None:
+        samples = run_with(n2_memory_bytes=lambda time: 0.3 * MIB * time / 60)
+        self.expect(samples, "still rises: +0.300 MiB a minute")
+
+    def test_a_rise_that_has_ended_or_is_on_another_node_does_not_count(self) -> None:
+        samples = run_with(
+            n1_memory_bytes=lambda time: 10_000 * time,
+            n2_memory_bytes=lambda time: 10_000 * min(time, HOUR),
+        )
+        self.expect(samples, "has levelled off: +0.000 MiB a minute")
+
+    def test_a_short_or_empty_run_gives_no_answer(self) -> None:
+        self.expect(healthy_run(HOUR), "too few samples")
+        self.expect(Samples([]), "too few samples")
 
 
 class GraphTest(unittest.TestCase):
@@ -207,6 +243,11 @@ class HeavyVerdictTest(unittest.TestCase):
         )
         self.assertEqual(
             self.problems(n1_disk_bytes=30_000), ["n1_disk_bytes keeps growing"]
+        )
+
+    def test_history_that_does_not_expire_fails(self) -> None:
+        self.assertEqual(
+            self.problems(n1_history_oldest=0), ["the history of node 1 did not expire"]
         )
 
     def test_short_or_slow_run_fails(self) -> None:

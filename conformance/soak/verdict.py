@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from soak.samples import (
+    HISTORY_BYTES,
     INTERVALS,
     NODES,
     RESTART_SECONDS,
@@ -18,6 +19,8 @@ MIB = 1 << 20
 # In a shorter run, the memory has not levelled off when the second half begins.
 MIN_SECONDS_FOR_GROWTH = 90 * 60
 MIN_HEAVY_SECONDS_FOR_GROWTH = 20 * 60
+# By then, even the slowest load that passes has filled the history.
+MIN_SECONDS_FOR_HISTORY = 10 * 60
 MIN_SHARE_OF_RATE = 0.95
 PROGRESS_WINDOW_SECONDS = 300
 MIN_SHARE_OF_PLAN = 0.25
@@ -99,6 +102,8 @@ def judge(samples: Samples) -> Verdict:
             [f"the run ends at {samples.seconds:.0f} of {planned:.0f} s"], []
         )
     problems = check_workload(samples)
+    if planned >= MIN_SECONDS_FOR_HISTORY:
+        problems += check_history(samples)
     if planned < MIN_SECONDS_FOR_GROWTH:
         return Verdict(problems, [])
     return judge_growth(samples, SERIES, problems)
@@ -113,13 +118,14 @@ def judge_heavy(samples: Samples, rate: int) -> Verdict:
         problems.append(f"only {reached:.0f} requests per second were answered")
     if samples.seconds < MIN_HEAVY_SECONDS_FOR_GROWTH:
         return Verdict(problems, [])
+    problems += check_expiry(samples)
     return judge_growth(samples, HEAVY_SERIES, problems)
 
 
 def judge_growth(
     samples: Samples, all_series: list[Series], earlier_problems: list[str]
 ) -> Verdict:
-    problems = earlier_problems + check_turnover(samples)
+    problems = earlier_problems + check_checkpoints(samples)
     growths = []
     for series in all_series:
         growth = measure_growth(samples, series)
@@ -151,13 +157,34 @@ def check_workload(samples: Samples) -> list[str]:
     return problems
 
 
-def check_turnover(samples: Samples) -> list[str]:
-    """The second half must include the work that frees space."""
+def check_history(samples: Samples) -> list[str]:
+    """The history must expire because of its size, and not because of its age."""
+    problems = check_expiry(samples)
+    second_half = samples.between(samples.seconds / 2, samples.seconds)
+    for node in STEADY_NODES:
+        largest = max(second_half.values(f"n{node}_history_bytes"), default=0)
+        # A node deletes whole files before it passes the limit, so samples show less.
+        if largest < 0.75 * HISTORY_BYTES:
+            problems.append(f"the history of node {node} did not reach its limit")
+        elif largest > HISTORY_BYTES:
+            problems.append(f"the history of node {node} exceeded its limit")
+    return problems
+
+
+def check_expiry(samples: Samples) -> list[str]:
     problems = []
     second_half = samples.between(samples.seconds / 2, samples.seconds)
     for node in STEADY_NODES:
         if len(set(second_half.values(f"n{node}_history_oldest"))) < 2:
             problems.append(f"the history of node {node} did not expire")
+    return problems
+
+
+def check_checkpoints(samples: Samples) -> list[str]:
+    """The second half must include the work that frees space."""
+    problems = []
+    second_half = samples.between(samples.seconds / 2, samples.seconds)
+    for node in STEADY_NODES:
         if len(set(second_half.values(f"n{node}_checkpoints"))) <= MIN_CHECKPOINTS:
             problems.append(f"node {node} wrote too few checkpoints")
     return problems

@@ -25,6 +25,8 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 VALUE_COUNT = 125
 VALUE_BYTES = 8192
+# A node records its history only while all data fits into a quarter of its limit.
+LARGE_VALUE_BYTES = (900_000, 100_000, 100_000, 100_000, 100_000, 100_000)
 ITEM_COUNT = 500
 ITEM_BYTES = 256
 RECENT_COUNT = 10
@@ -75,6 +77,8 @@ class Workload:
         client.ensure_path("/sessions")
         for number in range(VALUE_COUNT):
             client.create(f"/values/{number}", random.randbytes(VALUE_BYTES))
+        for number, size in enumerate(LARGE_VALUE_BYTES):
+            client.create(f"/large/{number}", random.randbytes(size), makepath=True)
         self.items = RecentPaths(client, "/items", ITEM_COUNT)
         self.groups = RecentPaths(client, "/groups", RECENT_COUNT)
         self.watched = RecentPaths(client, "/watched", RECENT_COUNT)
@@ -122,6 +126,7 @@ class Workload:
         operations = {
             "sets": self.set_value,
             "gets": self.get_value,
+            "large_values": self.set_and_get_large_value,
             "replacements": self.replace_item,
             "multis": self.commit_multi,
             "watches": self.fire_watches,
@@ -162,6 +167,12 @@ class Workload:
     def get_value(self) -> None:
         with self.timed("read"):
             self.pick_client().get(f"/values/{random.randrange(VALUE_COUNT)}")
+
+    def set_and_get_large_value(self) -> None:
+        client = self.pick_client()
+        number = random.randrange(len(LARGE_VALUE_BYTES))
+        client.set(f"/large/{number}", random.randbytes(LARGE_VALUE_BYTES[number]))
+        client.get(f"/large/{number}")
 
     def replace_item(self) -> None:
         """Each item has an ACL of its own, since servers share equal ones."""
