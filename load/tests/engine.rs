@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use zabkeeper_load::{
@@ -74,7 +76,11 @@ fn start_server<T: Send + 'static>(
     (addr, server_thread)
 }
 
-fn engine(endpoints: Vec<SocketAddr>, outstanding: u32) -> Engine<BytePairDriver> {
+fn engine(
+    endpoints: Vec<SocketAddr>,
+    outstanding: u32,
+    stop_flag: Arc<AtomicBool>,
+) -> Engine<BytePairDriver> {
     let plan = LoadPlan {
         endpoints,
         connections: 1,
@@ -82,7 +88,7 @@ fn engine(endpoints: Vec<SocketAddr>, outstanding: u32) -> Engine<BytePairDriver
         key_count: 100,
         mix: OpMix::only(Op::Write),
         request_timeout: Duration::from_secs(10),
-        stop_flag: std::sync::Arc::default(),
+        stop_flag,
     };
     Engine::new(plan, BytePairDriver::default()).unwrap()
 }
@@ -106,7 +112,7 @@ fn all_keys_are_created_despite_reordered_and_refused_replies() {
         }
         (created_keys, max_batch)
     });
-    let mut engine = engine(vec![addr], 8);
+    let mut engine = engine(vec![addr], 8, Arc::default());
     engine.create_keys().unwrap();
     drop(engine);
     let (created_keys, max_batch) = server_thread.join().unwrap();
@@ -130,12 +136,20 @@ fn reply_then_close(mut stream: TcpStream, reply_count: u64) {
 #[test]
 fn closed_connection_counts_in_flight_requests_as_lost() {
     let (first, first_thread) = start_server(|stream| reply_then_close(stream, 10));
-    let (second, second_thread) = start_server(|stream| reply_then_close(stream, u64::MAX));
-    let mut engine = engine(vec![first, second], 1);
+    let stop_flag = Arc::new(AtomicBool::new(false));
+    let server_stop_flag = Arc::clone(&stop_flag);
+    let (second, second_thread) = start_server(move |stream| {
+        // The second request shows that the engine has counted the first reply.
+        reply_then_close(stream.try_clone().unwrap(), 1);
+        server_stop_flag.store(true, Ordering::Relaxed);
+        // The connection stays open, so that no further request is lost.
+        stream
+    });
+    let mut engine = engine(vec![first, second], 1, stop_flag);
     let timing = MeasurementTiming {
         requests_per_second: None,
         warmup: Duration::ZERO,
-        duration: Duration::from_millis(100),
+        duration: Duration::from_secs(60),
     };
     let measurement = engine.measure(&timing, &[], &|_| ()).unwrap();
     drop(engine);

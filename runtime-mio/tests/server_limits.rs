@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use support::{
     RawClient, TestEnsemble, encode_request, eventually, local_get_op, rerun_test_in_own_process,
-    resident_bytes, set_op, value_of,
+    resident_bytes, set_op, use_default_timeouts, value_of,
 };
 use zabkeeper_core::api::{
     Command, Op, ParentPolicy, Path, Query, Refusal, RejectReason, RequestResult, Response, Step,
@@ -93,11 +93,12 @@ fn idle_clients_over_limit_are_disconnected() {
 fn idle_clients_are_disconnected() {
     let ensemble = TestEnsemble::start(1, |config| {
         config.net.clients = 1;
-        config.net.client_idle = Micros::millis(300);
+        config.net.client_idle = Micros::millis(2_000);
     });
     let addr = ensemble.addrs[0].request;
     let mut idle = RawClient::connect(addr);
     idle.call(1, Op::Status);
+    assert_eq!(idle.stream.read(&mut [0; 1]).unwrap_or(0), 0);
     eventually("there is a place", || {
         let mut conn = RawClient::connect(addr);
         matches!(
@@ -105,14 +106,13 @@ fn idle_clients_are_disconnected() {
             RequestResult::Done { response: Response::Written(_), .. }
         )
     });
-    assert_eq!(idle.stream.read(&mut [0; 1]).unwrap_or(0), 0);
     ensemble.stop();
 }
 
 #[test]
 fn incomplete_request_times_out() {
     let ensemble = TestEnsemble::start(1, |config| {
-        config.net.client_request = Micros::millis(200);
+        config.net.client_request = Micros::millis(1_000);
     });
     let addr = ensemble.addrs[0].request;
     for bytes in [encode_request(1, set_op("k", &[1; 500 << 10])), encode_request(1, Op::Status)] {
@@ -120,15 +120,15 @@ fn incomplete_request_times_out() {
         incomplete.stream.write_all(&bytes[..bytes.len() - 1]).unwrap();
         assert_eq!(incomplete.stream.read(&mut [0; 1]).unwrap_or(0), 0, "it is closed");
     }
-    assert_eq!(ensemble.counter_value(0, "client.unfinished"), 2);
+    eventually("both are counted", || ensemble.counter_value(0, "client.unfinished") == 2);
     let mut slow = RawClient::connect(addr);
     for id in 0..8 {
-        // Each request arrives in two pieces, 50 ms apart. The time limit of 200 ms must apply to
+        // Each request arrives in two pieces, 200 ms apart. The time limit of 1 s must apply to
         // each request separately, not to all eight requests together.
         let bytes = encode_request(id, set_op("k", b"v"));
         let (head, tail) = bytes.split_at(20);
         slow.stream.write_all(head).unwrap();
-        std::thread::sleep(Duration::from_millis(50));
+        std::thread::sleep(Duration::from_millis(200));
         slow.stream.write_all(tail).unwrap();
         assert!(matches!(
             slow.receive().result,
@@ -410,7 +410,7 @@ fn a_flood_of_requests_causes_no_election_and_delays_no_client() {
     };
     let clients = env_number("FLOOD_CLIENTS", 160);
     let seconds = env_number("FLOOD_SECONDS", 3);
-    let ensemble = TestEnsemble::start(3, |_| {});
+    let ensemble = TestEnsemble::start(3, use_default_timeouts);
     ensemble.set(0, "k", b"v");
     let has_led = |index: usize| ensemble.counter_value(index, "note.established") > 0;
     let leader = (0..3).find(|index| has_led(*index)).unwrap();

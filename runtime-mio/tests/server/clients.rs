@@ -2,7 +2,8 @@
 
 use crate::support::{
     RawClient, STEP_TIMEOUT, TestEnsemble, addrs_of, encode_request, eventually, local_get_op,
-    membership_of, node_config, rerun_test_in_own_process, resident_bytes, set_op, value_of,
+    membership_of, node_config, rerun_test_in_own_process, resident_bytes, set_op,
+    use_default_timeouts, value_of,
 };
 use socket2::SockRef;
 use std::io::{Read, Write};
@@ -80,7 +81,7 @@ fn a_half_closed_client_still_gets_its_replies() {
 
 #[test]
 fn closing_connections_does_not_keep_session_alive() {
-    let ensemble = TestEnsemble::start(1, |_| {});
+    let ensemble = TestEnsemble::start(1, use_default_timeouts);
     let handle = ensemble.servers[0].handle();
     let secret = Secret::new([7; Secret::BYTES]);
     let timeout = MIN_SESSION_MILLIS;
@@ -225,11 +226,7 @@ fn list_pages_are_built_only_as_clients_read_replies() {
             RequestResult::Done { response: Response::Written(_), .. }
         ));
     }
-    assert!(
-        started_at.elapsed() < Duration::from_secs(10),
-        "others waited {:?}",
-        started_at.elapsed()
-    );
+    assert!(started_at.elapsed() < STEP_TIMEOUT, "others waited {:?}", started_at.elapsed());
     let reader = non_readers.last_mut().unwrap();
     for id in 0..20 {
         let page = reader.receive();
@@ -308,7 +305,10 @@ fn oversized_value_is_refused_and_connection_stays_usable() {
 #[test]
 fn pipelined_listings_without_leader_time_out_concurrently() {
     let leader_wait = Micros::millis(500);
-    let mut ensemble = TestEnsemble::start(3, |config| config.core.timeouts.hold = leader_wait);
+    let mut ensemble = TestEnsemble::start(3, |config| {
+        use_default_timeouts(config);
+        config.core.timeouts.hold = leader_wait;
+    });
     ensemble.set(0, "dir/k", b"v");
     for other in ensemble.servers.drain(1..) {
         other.stop();

@@ -3,7 +3,8 @@
 
 use crate::support::{
     RawClient, STEP_TIMEOUT, TestEnsemble, addrs_of, counter_value, encode_request, eventually,
-    get_op, is_serving, local_get_op, membership_of, node_config, set_op, value_of,
+    get_op, is_serving, local_get_op, membership_of, node_config, set_op, use_default_timeouts,
+    value_of,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
@@ -76,7 +77,7 @@ fn server_handle_exposes_live_metrics() {
 #[test]
 #[ignore = "needs time"]
 fn followers_elect_new_leader_after_leader_stops() {
-    let mut ensemble = TestEnsemble::start(3, |_| {});
+    let mut ensemble = TestEnsemble::start(3, use_default_timeouts);
     ensemble.set(0, "before", b"1");
     let is_leader = |server: &Server| {
         let role = server.handle().status().unwrap().role;
@@ -109,6 +110,7 @@ fn followers_elect_new_leader_after_leader_stops() {
 fn a_stopping_leader_transfers_its_leadership() {
     let mut ensemble = TestEnsemble::start(3, |_| {});
     ensemble.set(0, "before", b"1");
+    eventually("all nodes serve", || ensemble.servers.iter().all(is_serving));
     let is_leader = |server: &Server| {
         server.handle().status().unwrap().role == RoleStatus::Leading { established: true }
     };
@@ -133,6 +135,9 @@ fn a_stopping_leader_transfers_its_leadership() {
         let handles = ensemble.servers.iter().chain([&leader]).map(Server::handle);
         let writers: Vec<_> = handles.map(|handle| scope.spawn(move || write(handle))).collect();
         eventually("all write", || leader.handle().status().unwrap().revision.get() > 100);
+        for node in ensemble.membership.members().keys() {
+            eventually("each has written", || ensemble.get(0, &format!("of/{node}")).is_some());
+        }
         leader.stop();
         assert_eq!(leader.wait().exit_code(), 0);
         ensemble.set(0, "after", b"2");
@@ -372,7 +377,7 @@ fn nodes_that_listen_on_all_addresses_accept_ipv4_votes() {
 
 #[test]
 fn member_rejoins_despite_uncommitted_address_change() {
-    let ensemble = TestEnsemble::start(2, |_| {});
+    let ensemble = TestEnsemble::start(2, use_default_timeouts);
     ensemble.set(0, "k", b"v");
     let TestEnsemble { mut servers, addrs, membership, dir } = ensemble;
     drop(servers.pop());

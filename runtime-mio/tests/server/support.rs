@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult, Response};
-use zabkeeper_core::types::{NodeId, ReadLevel, Revision, Txid};
-use zabkeeper_core::zab::{Member, Membership, RoleStatus};
+use zabkeeper_core::types::{Micros, NodeId, ReadLevel, Revision, Txid};
+use zabkeeper_core::zab::{Member, Membership, RoleStatus, Timeouts};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, ZooKeeperConfig};
@@ -106,10 +106,10 @@ impl TestEnsemble {
 
     /// Stops all nodes cleanly.
     pub(crate) fn stop(self) {
-        for server in &self.servers {
-            server.stop();
-        }
+        // If the followers stopped during a transfer of the leadership, the leader would wait for
+        // them until its timeout.
         for server in self.servers {
+            server.stop();
             assert_eq!(server.wait().exit_code(), 0);
         }
     }
@@ -143,7 +143,18 @@ pub(crate) fn node_config(
 ) -> ServerConfig {
     let request_addr = addrs_of(sockets).request.to_string();
     let data_dir = dir.path().join(id.to_string());
-    ServerConfig::new(NodeId::new(id), membership.clone(), request_addr, data_dir)
+    let mut config = ServerConfig::new(NodeId::new(id), membership.clone(), request_addr, data_dir);
+    // A busy machine must cause neither elections nor refusals.
+    config.core.timeouts.sync = Micros::millis(10_000);
+    config.core.timeouts.init = Micros::millis(10_000);
+    config.core.timeouts.hold = Micros::millis(20_000);
+    config.core.timeouts.disk = Micros::millis(30_000);
+    config
+}
+
+/// For tests that wait for a timeout of the nodes, or that check that none expires.
+pub(crate) fn use_default_timeouts(config: &mut ServerConfig) {
+    config.core.timeouts = Timeouts::default();
 }
 
 pub(crate) fn counter_value(server: &Server, name: &str) -> u64 {

@@ -1,7 +1,9 @@
 //! Checks that clients of the ZooKeeper port cannot exhaust a node. This file belongs to the test
 //! program `server_limits`.
 
-use crate::support::{STEP_TIMEOUT, TestEnsemble, rerun_test_in_own_process, resident_bytes};
+use crate::support::{
+    STEP_TIMEOUT, TestEnsemble, rerun_test_in_own_process, resident_bytes, use_default_timeouts,
+};
 use crate::zookeeper_client::{ZkClient, create_request, set_request};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -84,6 +86,7 @@ fn flood_causes_no_election_and_stays_within_the_memory_limits() {
         return;
     }
     let ensemble = TestEnsemble::start_with_zookeeper(3, |config, port| {
+        use_default_timeouts(config);
         config.net.clients_memory = CLIENT_MEMORY_BYTES;
         port.watch_bytes = WATCH_MEMORY_BYTES;
     });

@@ -1,6 +1,6 @@
 //! Loads that ZooKeeper serves, with real sockets.
 
-use crate::support::{TestEnsemble, eventually};
+use crate::support::{TestEnsemble, eventually, use_default_timeouts};
 use crate::zookeeper_client::{ZkClient, create_request, set_request};
 use std::net::SocketAddr;
 use zabkeeper_zookeeper::client::{CreateFlags, Request, Response};
@@ -55,6 +55,7 @@ fn list_may_use_most_of_the_memory_for_clients() {
 #[ignore = "needs time"]
 fn more_pipelined_writes_than_the_replica_queues_wait_instead_of_failing() {
     let ensemble = TestEnsemble::start_with_zookeeper(3, |config, _| {
+        use_default_timeouts(config);
         config.core.limits.pending_requests = 8_400;
     });
     let mut clients: Vec<ZkClient> =

@@ -14,7 +14,7 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use zabkeeper_core::types::Digest;
 
 #[test]
@@ -30,12 +30,14 @@ fn compaction_is_retried_after_disk_full() {
     symlink("/dev/full", &path).unwrap();
     while generations.compact_step().unwrap() {}
     assert!(generations.compaction_retry_delay().is_some_and(|delay| delay > Duration::ZERO));
+    let retry_at = Instant::now() + generations.compaction_retry_delay().unwrap();
     assert!(fs::symlink_metadata(&path).is_err(), "what was written of it is gone");
     assert_state_after_kill(dir.path(), last_checkpoint, &model);
     last_checkpoint = write_next_checkpoint(&mut generations, &mut model, last_checkpoint, 30_000);
-    assert!(!generations.compact_step().unwrap(), "it has to wait");
-    assert_eq!(table_names(dir.path()).len(), 10);
-    std::thread::sleep(generations.compaction_retry_delay().unwrap());
+    let has_waited = !generations.compact_step().unwrap() && table_names(dir.path()).len() == 10;
+    // On a slow disk, the checkpoint can take longer than the delay.
+    assert!(has_waited || Instant::now() >= retry_at, "it has to wait");
+    std::thread::sleep(generations.compaction_retry_delay().unwrap_or_default());
     while generations.compact_step().unwrap() {}
     assert!(table_names(dir.path()).len() <= 8);
     assert_state_after_kill(dir.path(), last_checkpoint, &model);
