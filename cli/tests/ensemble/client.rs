@@ -153,11 +153,12 @@ fn other_threads_can_observe_a_waiting_client() {
     let mut client = SharedClient::start(options).unwrap();
     let counters = client.counters();
     client.set(&key("a"), b"1".as_slice().into()).unwrap();
+    let earlier_retries = counters.retries.get();
     ensemble.kill(1);
     ensemble.kill(2);
     let query = Query::Get { path: key("a") };
     let pending = client.send(Op::Read { query, level: LINEARIZABLE });
-    wait_until("the read is sent again", || counters.retries.get() > 0);
+    wait_until("the read is sent again", || counters.retries.get() > earlier_retries);
     assert_eq!((counters.begun.get(), counters.ended.get()), (2, 1), "{counters:?}");
     ensemble.restart(1);
     pending.wait().unwrap();

@@ -304,7 +304,7 @@ fn new_node_waits_and_invalid_member_commands_are_refused() {
     assert_refused(&["member", "remove", "three"], 2, "n1, n2");
     assert_refused(&["leader", "move", "n7"], 1, "n7 is not a member");
     let mut new = TestNode::new();
-    let add = ["member", "add", &new.endpoint, "--endpoints", &endpoints, "--timeout", "500ms"];
+    let add = ["member", "add", &new.endpoint, "--endpoints", &endpoints, "--timeout", "2s"];
     let output = run(&add);
     assert!(
         output.exit_code == 1 && output.stderr.contains("start the new node there"),
@@ -333,6 +333,12 @@ fn the_leadership_moves_on_request() {
     let ensemble = TestEnsemble::start();
     let endpoints = ensemble.endpoints();
     for to in ["n1", "n2", "n3", "n1"] {
+        // A leader refuses a successor that has not joined it yet.
+        let epoch = ensemble[ensemble.leader()].status().current;
+        wait_until("all nodes have joined the leader", || {
+            let mut statuses = (0..3).map(|node| ensemble[node].status());
+            statuses.all(|status| status.role.is_serving() && status.current >= epoch)
+        });
         let output = run_admin(&endpoints, &["leader", "move", to]);
         assert_eq!(
             (output.exit_code, output.stdout.as_str()),

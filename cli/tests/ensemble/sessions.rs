@@ -163,7 +163,7 @@ fn isolate_client(timeout: Duration) -> Duration {
 #[test]
 fn a_session_moves_to_another_process() {
     let ensemble = TestEnsemble::start();
-    let (mut first, session) = start_session_client(&ensemble, &[0], Duration::from_secs(10));
+    let (mut first, session) = start_session_client(&ensemble, &[0], TEST_TIMEOUT);
     first
         .create_with_mode(&key("mine"), b"1".as_slice().into(), CreateMode::Ephemeral)
         .expect("a write works");
@@ -172,6 +172,7 @@ fn a_session_moves_to_another_process() {
     };
     let options = ClientOptions {
         session: Some(SessionOptions { resume: Some(info.attachment.session), ..session.clone() }),
+        timeout: TEST_TIMEOUT,
         ..ClientOptions::new(vec![ensemble.endpoint(1)])
     };
     let mut second = SharedClient::start(options.clone()).expect("the options are right");

@@ -1,7 +1,7 @@
 // The examples of the tutorial use `include!` for this file, which allows no inner doc comment.
 
 use tempfile::TempDir;
-use zabkeeper_core::types::NodeId;
+use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::{Member, Membership};
 use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::server::{Server, Sockets};
@@ -24,8 +24,12 @@ impl TestNode {
         let id = NodeId::new(1);
         let membership = Membership::initial([(id, member)].into()).into();
         let data_dir = tempfile::tempdir().unwrap();
-        let options =
+        let mut options =
             ServerOptions::new(id, membership, endpoint.clone(), data_dir.path().join("n1"));
+        // A slow disk must not cause elections.
+        let timeouts = &mut options.node_mut().core.timeouts;
+        timeouts.init = Micros::millis(10_000);
+        timeouts.disk = Micros::millis(30_000);
         let server = Server::start_bound(options, sockets).unwrap();
         Self { endpoint, _server: server, _data_dir: data_dir }
     }

@@ -1,6 +1,6 @@
 //! What the handle of a node promises.
 
-use super::support::{Words, fill, forgetful, handle, options, start, words};
+use super::support::{Words, fill, forgetful, handle, metrics_text, options, start, words};
 use crate::cli_support::wait_until;
 use crate::support::TestNode;
 use serde::{Deserialize, Serialize, Serializer, ser};
@@ -19,7 +19,7 @@ fn calls_wait_for_the_first_leader_keep_their_order_and_work_on_every_node() {
     assert_eq!(hasty.propose("lost".into()).wait(), Err(Refusal::NoLeader.into()));
     assert_eq!(hasty.read(|_| ()).wait(), Err(Refusal::NoLeader.into()));
     assert!(hasty.read(|_| ()).wait().unwrap_err().is_temporary());
-    assert_eq!(hasty.read_local(Words::clone).wait(), Ok(Words::default()));
+    assert_eq!(handle(&first).read_local(Words::clone).wait(), Ok(Words::default()));
     let pending: Vec<_> = (0..500).map(|it| handle(&first).propose(it.to_string())).collect();
     let id = handle(&first).new_proposal_id();
 
@@ -33,7 +33,7 @@ fn calls_wait_for_the_first_leader_keep_their_order_and_work_on_every_node() {
         assert_eq!(handle(node).propose("more".into()).wait(), Ok(count));
         assert_eq!(handle(node).read_local(|words| words.list.len()).wait(), Ok(count));
     }
-    let metrics = nodes[0].handle().metrics_text();
+    let metrics = metrics_text(&nodes[0]);
     assert!(metrics.contains("zabkeeper_up 1\n") && metrics.contains("zabkeeper_serving 1\n"));
 }
 

@@ -1,6 +1,6 @@
 //! Checkpoints and snapshots of machines whose states are slow, deep, or cannot be read back.
 
-use super::support::{forgetful, handle, options, start};
+use super::support::{forgetful, handle, metrics_text, options, start};
 use crate::cli_support::wait_until;
 use crate::support::TestNode;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -76,7 +76,7 @@ fn add<M: Machine<Command = Command>>(node: &Node<M>, label: &str, count: usize)
 }
 
 fn metric<M: Machine>(node: &Node<M>, name: &str) -> Option<u64> {
-    let text = node.handle().metrics_text();
+    let text = metrics_text(node);
     let prefix = format!("zabkeeper_{name} ");
     text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok())
 }

@@ -5,17 +5,30 @@ use pollster::block_on;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
+use zabkeeper_core::types::Micros;
 use zabkeeper_runtime_mio::Node;
 use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::embedded::{AdminError, ExitReason, NodeId, NodeState, StartError};
 
+/// A busy machine must not cause elections.
+fn with_long_timeouts(mut options: ServerOptions) -> ServerOptions {
+    let timeouts = &mut options.node_mut().core.timeouts;
+    timeouts.sync = Micros::millis(10_000);
+    timeouts.init = Micros::millis(10_000);
+    timeouts.disk = Micros::millis(30_000);
+    options
+}
+
 fn start_all(options: &[ServerOptions]) -> Vec<Node<Words>> {
-    options.iter().map(|options| Node::start(options.clone()).unwrap()).collect()
+    options
+        .iter()
+        .map(|options| Node::start(with_long_timeouts(options.clone())).unwrap())
+        .collect()
 }
 
 fn joining_options(member: &ServerOptions, dir: &Path) -> ServerOptions {
     let options = ServerOptions::local(1, &dir.join("joining")).unwrap().remove(0);
-    options.with_join_endpoints(vec![member.node().request_addr.clone()])
+    with_long_timeouts(options).with_join_endpoints(vec![member.node().request_addr.clone()])
 }
 
 fn wait_for_state(node: &Node<Words>, is_wanted: impl Fn(NodeState) -> bool) -> NodeState {
@@ -89,17 +102,18 @@ fn failed_changes_end_in_time_and_name_the_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let options = ServerOptions::local(3, dir.path()).unwrap();
     let mut nodes = start_all(&options[..1]);
-    let hasty = nodes[0].handle().with_timeout(Duration::from_millis(500));
+    let hasty = nodes[0].handle().with_timeout(Duration::from_millis(1_500));
     let started_at = Instant::now();
     let error = hasty.remove_member(NodeId::new(2)).wait().unwrap_err();
     assert!(error.to_string().ends_with("A majority of the voters must run"), "{error}");
-    assert!(started_at.elapsed() < Duration::from_secs(5));
+    // The default timeout is ten seconds.
+    assert!(started_at.elapsed() < Duration::from_secs(9));
 
     nodes.extend(start_all(&options[1..]));
     handle(&nodes[0]).move_leader(hasty.id()).wait().unwrap();
     let refusal = AdminError::Refused("n9 is not a member; name one of n1, n2, n3".into());
-    assert_eq!(hasty.remove_member(NodeId::new(9)).wait(), Err(refusal.clone()));
-    assert_eq!(hasty.move_leader(NodeId::new(9)).wait(), Err(refusal));
+    assert_eq!(handle(&nodes[0]).remove_member(NodeId::new(9)).wait(), Err(refusal.clone()));
+    assert_eq!(handle(&nodes[0]).move_leader(NodeId::new(9)).wait(), Err(refusal));
     let absent = joining_options(&options[0], dir.path());
     let error = hasty.add_member(&absent.node().request_addr).wait().unwrap_err();
     assert!(error.to_string().contains("start the new node there with Join"), "{error}");

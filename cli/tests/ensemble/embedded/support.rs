@@ -45,6 +45,16 @@ pub(super) fn handle<M: Machine>(node: &Node<M>) -> NodeHandle<M> {
     node.handle().with_timeout(Duration::from_secs(60))
 }
 
+/// Waits for the event loop, because the gauges are missing if it does not answer in time.
+pub(super) fn metrics_text<M: Machine>(node: &Node<M>) -> String {
+    let mut text = String::new();
+    wait_until("the node answers", || {
+        text = node.handle().metrics_text();
+        text.contains("zabkeeper_up 1\n")
+    });
+    text
+}
+
 pub(super) fn words(node: &Node<Words>) -> Vec<String> {
     handle(node).read(|words| words.list.clone()).wait().unwrap()
 }

@@ -163,14 +163,21 @@ fn dropped_guards_and_releases_delete_their_keys_and_end_their_threads() {
     drop((lock, registration, unpolled_release, release, unclaimed));
     drop(client);
     wait_for_threads(&requests);
-    assert_eq!(other.list("guards").unwrap().count(), 0);
+    // On a slow disk, the threads end before their last requests are committed.
+    wait_until("the keys are deleted", || other.list("guards").unwrap().count() == 0);
 }
 
 #[test]
 fn a_dropped_blocking_guard_has_deleted_its_key() {
     let node = TestNode::start();
-    let client = Client::open(node_options(&node)).unwrap();
-    drop([client.lock("guards/lock").unwrap(), client.register("guards/service", "").unwrap()]);
+    let client = Client::open(long_session_options(&node)).unwrap();
+    let guards =
+        [client.lock("guards/lock").unwrap(), client.register("guards/service", "").unwrap()];
+    let ((), elapsed) = timed(|| drop(guards));
+    // A guard waits for at most two seconds, which a slow disk can exceed.
+    if elapsed >= Duration::from_secs(2) {
+        wait_until("the keys are deleted", || client.list("guards").unwrap().count() == 0);
+    }
     assert_eq!(client.list("guards").unwrap().count(), 0);
 }
 

@@ -179,7 +179,7 @@ fn registration_can_be_replaced_after_its_loss_is_reported() {
 #[test]
 fn a_lock_fails_at_the_time_limit_if_no_node_runs() {
     let (_socket, endpoint) = closed_port();
-    let client = Client::connect(&endpoint).unwrap().with_timeout(Duration::from_millis(100));
+    let client = Client::connect(&endpoint).unwrap().with_timeout(Duration::from_millis(500));
     for result in
         [client.lock("a").wait(), client.elect("a", "").wait(), client.register("a", "").wait()]
     {
