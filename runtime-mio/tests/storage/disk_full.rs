@@ -168,10 +168,14 @@ fn sled_waits_for_space_and_loses_nothing_if_it_is_stopped_meanwhile() {
         node.submit_checkpoint(entry.position(), &changes(round));
         node.wait_for(&StorageCompletion::SpaceShort(true));
         // The state thread may use up all of the reserve but the share of the journal and the start.
-        let started_at = std::time::Instant::now();
-        while small_fs.dir.join("reserve").metadata().unwrap().len() > 8 << 20 {
-            assert!(started_at.elapsed() < STEP_TIMEOUT, "the reserve is not used");
-            std::thread::sleep(Duration::from_millis(10));
+        // That opens sled about a hundred times, so the time limit applies to each MiB.
+        for remaining_mib in (8..32_u64).rev() {
+            let started_at = std::time::Instant::now();
+            while small_fs.dir.join("reserve").metadata().unwrap().len() > remaining_mib << 20 {
+                assert!(!node.has_completed(&checkpointed(entry.txid)), "80 MB on a full disk");
+                assert!(started_at.elapsed() < STEP_TIMEOUT, "the reserve is not used");
+                std::thread::sleep(Duration::from_millis(10));
+            }
         }
         assert!(!node.has_completed(&checkpointed(entry.txid)), "80 MB on a full disk");
         if round == 0 {

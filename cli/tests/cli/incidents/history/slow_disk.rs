@@ -68,7 +68,8 @@ fn a_node_answers_without_its_journal_but_begins_no_history_ahead_of_it() {
 #[test]
 #[ignore = "needs time"]
 fn a_new_segment_may_take_longer_than_the_disk_timeout_but_a_single_write_may_not() {
-    let ensemble = ensemble_with_slow_journal(1, 3_900);
+    // The timeout is just below four slow flushes, so the real disk may stall for almost six seconds.
+    let ensemble = ensemble_with_slow_journal(1, 7_900);
     let node = &ensemble[0];
     let mut client = ensemble.client_with_timeout(&[0], Duration::from_secs(60));
     let mut write = || client.set(&key("large"), vec![7; 1_000_000].into()).unwrap();

@@ -1,6 +1,6 @@
 // For LD_PRELOAD. While the working directory has the file `slow`, each write of the journal's thread takes 100 ms. While
 // it has the file `held`, no such write begins, so killing the node loses them as a power cut would.
-// While it has the file `slow-flushes`, each flush of that thread takes a second.
+// While it has the file `slow-flushes`, each flush of that thread takes two seconds.
 #define _GNU_SOURCE
 #include <string.h>
 #include <sys/prctl.h>
@@ -20,7 +20,7 @@ ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset) {
 int fsync(int fd) {
     char thread[16] = "";
     prctl(PR_GET_NAME, thread);
-    if (strcmp(thread, "journal") == 0 && access("slow-flushes", F_OK) == 0) sleep(1);
+    if (strcmp(thread, "journal") == 0 && access("slow-flushes", F_OK) == 0) sleep(2);
     return syscall(SYS_fsync, fd);
 }
 
