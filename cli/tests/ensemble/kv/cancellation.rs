@@ -163,8 +163,7 @@ fn dropped_guards_and_releases_delete_their_keys_and_end_their_threads() {
     drop((lock, registration, unpolled_release, release, unclaimed));
     drop(client);
     wait_for_threads(&requests);
-    // On a slow disk, the threads end before their last requests are committed.
-    wait_until("the keys are deleted", || other.list("guards").unwrap().count() == 0);
+    assert_eq!(other.list("guards").unwrap().count(), 0);
 }
 
 #[test]
