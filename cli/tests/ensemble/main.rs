@@ -14,6 +14,7 @@ mod failover;
 mod joining;
 mod kv;
 mod members;
+mod memory;
 mod operator;
 mod reachability;
 mod recreated;

@@ -36,8 +36,7 @@ impl<M: Machine> Node<M> {
         options: ServerOptions,
         is_cancelled: impl FnMut() -> bool + Send,
     ) -> Result<Self, StartError> {
-        let start = || ApplicationNode::start_cancellable(M::NAME, options, is_cancelled).map(Self);
-        run_with_large_stack(start).map_err(StartError::spawn_failed)?
+        ApplicationNode::start_cancellable(M::NAME, options, is_cancelled).map(Self)
     }
 
     /// Creates the data directory of a node that begins with this state, such as one from a backup.

@@ -33,6 +33,7 @@ use super::port_handler::PortHandler;
 use super::ports::{self, PORT_SPECS, Port, PortSpec, handler_specs};
 use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage, enqueue_final_checkpoint};
 use crate::event_log::halt_level;
+use crate::memory::trim_heap;
 use crate::metrics::Counter;
 use crate::net::PortClass;
 use crate::storage::StorageCommand;
@@ -90,6 +91,8 @@ pub(super) struct EventLoop<A: Application, F> {
     inbox: Receiver<EngineRequest>,
     tls_watcher: TlsWatcher,
     next_sweep_at: Option<Instant>,
+    /// True from the loading of a state until the node has applied the log that follows it.
+    is_trim_pending: bool,
     shutdown: ShutdownStage,
     exit_reason: Option<ExitReason>,
 }
@@ -117,6 +120,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             inbox,
             tls_watcher: TlsWatcher::default(),
             next_sweep_at: None,
+            is_trim_pending: true,
             shutdown: ShutdownStage::NotRequested,
             exit_reason: None,
         }
@@ -217,6 +221,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
         self.write_ports(PortClass::Clients);
         self.sweep_slow_connections_if_due();
         self.handlers.clients.end_iteration(&mut self.cx);
+        self.maybe_trim_heap();
         self.continue_shutdown();
         self.end_phase(LoopPhase::Write);
         self.cx.telemetry.end_iteration(self.cx.now);
@@ -380,6 +385,15 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
         }
     }
 
+    /// Returns the memory that the node has needed only to load its state and to catch up.
+    fn maybe_trim_heap(&mut self) {
+        let replica = &self.cx.replica;
+        if self.is_trim_pending && replica.node().is_serving() && !replica.is_applying() {
+            self.is_trim_pending = false;
+            trim_heap();
+        }
+    }
+
     /// Runs the node's timers if one is due.
     fn maybe_tick(&mut self) {
         if self.cx.replica.deadline().is_some_and(|at| at <= self.cx.now.at) {
@@ -447,6 +461,11 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
         self.cx.telemetry.count_entries(self.cx.replica.node(), self.cx.replica.applied_revision());
         let Outputs { news: client_outputs, effects, .. } = &mut self.outputs;
         for output in client_outputs.drain(..) {
+            if matches!(output, ClientOutput::Installed(_)) {
+                // Returning the old state's memory takes long, so do it before the node serves.
+                trim_heap();
+                self.is_trim_pending = true;
+            }
             self.handlers.clients.on_output(&self.cx.replica, output, effects);
         }
         effects.clear();

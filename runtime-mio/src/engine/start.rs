@@ -7,7 +7,6 @@ use super::disk::DiskQueue;
 use super::election::handler::ElectionHandler;
 use super::election::prober::ClusterProber;
 use super::event_loop::{EventLoop, PortHandlers};
-use super::exit_reason::ExitReason;
 use super::frontend::Frontend;
 use super::handle::{EngineHandle, INBOX_CAPACITY};
 use super::job_thread::JobThread;
@@ -18,10 +17,11 @@ use super::ports::WAKER_TOKEN;
 use super::shared::EngineShared;
 use super::sockets::Sockets;
 use super::start_error::StartError;
-use super::thread::NodeThread;
+use super::thread::{ExitHook, NodeThread, ReadyLoop};
 use super::vote_auth::VoteAuthenticator;
 use crate::config::{JoinConfig, ServerConfig};
 use crate::event_log::format_members;
+use crate::memory::trim_heap;
 use crate::net::NameCache;
 use crate::storage::fs::DirFs;
 use crate::storage::{
@@ -64,28 +64,29 @@ pub(crate) struct PreparedNode<A: Application, F> {
     address_change: Option<AddressChange>,
     prober: ClusterProber,
     pub(crate) incarnation: Incarnation,
+    pub(crate) on_exit: Option<ExitHook>,
     journal: LogReader<DirFs>,
 }
 
-impl<A: Application + 'static, F: Frontend<A> + Send + 'static> PreparedNode<A, F>
-where
-    Replica<A>: Send,
-    Outputs<A>: Send,
-{
-    /// Also returns a reader of the journal, for other threads. The node's thread calls `on_exit`
-    /// after it has released the ports and the data directory.
-    pub(crate) fn spawn(
-        self,
-        on_exit: impl FnOnce(&ExitReason) + Send + 'static,
-    ) -> Result<(NodeThread, LogReader<DirFs>), StartError> {
-        let Self { event_loop, handle, address_change, prober, journal, .. } = self;
+/// Calls `prepare` on a new thread, which then runs the node. Also returns a reader of the journal,
+/// for other threads.
+pub(crate) fn spawn_node<A: Application + 'static, F: Frontend<A> + 'static, T: Send + 'static>(
+    prepare: impl FnOnce() -> Result<(PreparedNode<A, F>, T), StartError> + Send + 'static,
+) -> Result<(NodeThread, T, LogReader<DirFs>), StartError> {
+    // The caller may have built and dropped a whole state, to convert or restore it.
+    trim_heap();
+    let (thread, (output, journal)) = NodeThread::spawn(F::RUNS_USER_CODE, || {
+        let (node, output) = prepare()?;
+        let PreparedNode { event_loop, handle, address_change, prober, on_exit, journal, .. } =
+            node;
         prober.spawn(handle.clone()).map_err(StartError::spawn_failed)?;
         if let Some(address_change) = address_change {
             address_change.spawn_recorder(handle.clone()).map_err(StartError::spawn_failed)?;
         }
-        let thread = NodeThread::spawn(handle, F::RUNS_USER_CODE, || event_loop.run(), on_exit);
-        Ok((thread.map_err(StartError::spawn_failed)?, journal))
-    }
+        let run = Box::new(|| event_loop.run());
+        Ok((ReadyLoop { handle, run, on_exit }, (output, journal)))
+    })?;
+    Ok((thread, output, journal))
 }
 
 /// Builds the event loop. The node sends and answers nothing before the loop runs. `build_frontend`
@@ -173,7 +174,15 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
     let disk = DiskQueue::new(storage);
     let event_loop =
         EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox).with_job_thread(jobs);
-    let node = PreparedNode { event_loop, handle, address_change, prober, incarnation, journal };
+    let node = PreparedNode {
+        event_loop,
+        handle,
+        address_change,
+        prober,
+        incarnation,
+        on_exit: None,
+        journal,
+    };
     Ok((node, frontend_handle))
 }
 

@@ -43,6 +43,7 @@ pub use state_copy::{CopyError, StateCopy};
 
 use crate::config::{JoinConfig, ServerConfig, ServerOptions};
 use crate::engine::resources;
+use crate::engine::start::spawn_node;
 use crate::engine::thread::NodeThread;
 use crate::recorder;
 
@@ -102,9 +103,11 @@ impl Server {
         if client_limits::has_key_api(&options) {
             resources::fit_clients_to_key_api(&mut config.server);
         }
-        let (node, handle) = start::prepare(config, sockets, &options)?;
-        let history_owner = start::check_history_owner(&options, Some(node.incarnation))?;
-        let (thread, journal) = node.spawn(|_| ())?;
+        let (thread, (handle, history_owner, options), journal) = spawn_node(move || {
+            let (node, handle) = start::prepare(config, sockets, &options)?;
+            let history_owner = start::check_history_owner(&options, Some(node.incarnation))?;
+            Ok((node, (handle, history_owner, options)))
+        })?;
         recorder::thread::spawn(&options, history_owner, handle.clone(), journal);
         Ok(Self { handle, thread })
     }

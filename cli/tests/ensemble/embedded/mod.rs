@@ -5,6 +5,7 @@ mod calls;
 mod checkpoints;
 mod example;
 mod lending;
+mod loading;
 mod members;
 mod stock;
 mod support;

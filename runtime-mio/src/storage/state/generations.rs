@@ -6,6 +6,7 @@ use super::engine::{count_and_digest, create_store};
 use super::flush_size::FlushPacer;
 use super::key_store::{KeyStore, StorageEngine};
 use super::manifest::StateMeta;
+use crate::memory::trim_heap;
 use crate::storage::error::StorageFailure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -338,4 +339,6 @@ fn remove_generation(store: Box<dyn KeyStore>) {
     if let Err(error) = store.destroy() {
         log::warn!("an unused state cannot be removed from the disk: {error}");
     }
+    // The store's cache is free now, and so is the state of a snapshot that was abandoned.
+    trim_heap();
 }
