@@ -203,6 +203,13 @@ impl WatchStream {
         keys
     }
 
+    /// True if a [`WatchEvent::Lost`] has not been returned yet. [`WatchStream::protected_keys`]
+    /// then already belongs to the state that follows it.
+    #[doc(hidden)]
+    pub fn has_pending_gap(&self) -> bool {
+        self.pending_events.iter().any(|event| matches!(event, WatchEvent::Lost(_)))
+    }
+
     /// Waits up to `timeout` for the next event. Returns `None` if there is none in this time.
     /// Fails if the endpoints belong to different ensembles, or with a
     /// [denial](ClientError::is_denial). A further call tries again.

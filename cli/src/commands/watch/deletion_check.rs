@@ -1,16 +1,19 @@
 //! Confirms that the keys that are missing after a gap no longer exist.
 //!
-//! The state of a watch does not prove this. It omits unreadable keys, and the stream names only
-//! the first 100 of them, or none if a further gap has already begun. A read of a single key tells
-//! a deleted key from an unreadable one.
+//! The state of a watch omits unreadable keys too. Usually the stream names all of them, so the
+//! other keys are gone. Otherwise, a read of each key tells a deleted key from an unreadable one.
 
 use crate::output;
 use std::thread;
 use std::time::Duration;
 use zabkeeper_core::api::Path;
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::{Client, ClientError, MemberCache, Operations, Options};
+use zabkeeper_runtime_mio::client::{
+    Client, ClientError, MemberCache, Operations, Options, WatchStream,
+};
 
+/// [`WatchStream::protected_keys`] ends after this many keys.
+const MAX_PROTECTED_KEYS: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) struct DeletionCheck {
@@ -24,13 +27,20 @@ impl DeletionCheck {
         Self { options, members }
     }
 
-    /// Returns those keys that do not exist, in the same order. Like the watch, this waits for as
-    /// long as the ensemble is unavailable.
-    pub(super) fn deleted_among(&self, keys: Vec<Path>) -> Result<Vec<Path>, ClientError> {
-        let mut deleted = Vec::new();
-        if keys.is_empty() {
-            return Ok(deleted);
+    /// Returns those keys that do not exist, in the same order. `keys` are neither in the state that
+    /// `stream` has just completed, nor among its protected keys. Like the watch, a read waits for
+    /// as long as the ensemble is unavailable.
+    pub(super) fn deleted_among(
+        &self,
+        keys: Vec<Path>,
+        stream: &WatchStream,
+    ) -> Result<Vec<Path>, ClientError> {
+        let names_all_protected_keys =
+            stream.protected_keys().len() < MAX_PROTECTED_KEYS && !stream.has_pending_gap();
+        if names_all_protected_keys || keys.is_empty() {
+            return Ok(keys);
         }
+        let mut deleted = Vec::new();
         let mut client = Client::connect_with(self.options.clone(), &self.members)?;
         for key in keys {
             if is_deleted(&mut client, &key)? {

@@ -225,7 +225,7 @@ impl<'a> WatchHandler<'a> {
                 }
             }
             WatchEvent::Lost(revision) => self.on_lost(position_at(revision))?,
-            WatchEvent::Whole => self.on_state_complete(start, &stream.protected_keys())?,
+            WatchEvent::Whole => self.on_state_complete(start, stream)?,
             WatchEvent::Upto(revision) => {
                 if self.args.connect.output == OutputFormat::Json {
                     let position =
@@ -292,21 +292,18 @@ impl<'a> WatchHandler<'a> {
         Ok(())
     }
 
-    fn on_state_complete(
-        &mut self,
-        start: Position,
-        protected_keys: &[Path],
-    ) -> Result<(), Failure> {
+    fn on_state_complete(&mut self, start: Position, stream: &WatchStream) -> Result<(), Failure> {
+        let protected_keys = stream.protected_keys();
         let position = self.resync_position.unwrap_or(start);
-        let missing = self.reported_keys.missing_outside(protected_keys);
-        let deleted = self.deletion_check.deleted_among(missing)?;
+        let missing = self.reported_keys.missing_outside(&protected_keys);
+        let deleted = self.deletion_check.deleted_among(missing, stream)?;
         self.emit_deletions(&deleted, position.revision(), start)?;
         self.resync_position = None;
         if let Some(record) = self.deferred_record.take() {
             self.emit(&ChangeRecord { resume_at: position, ..record })?;
         }
         self.changes_during_resync.clear();
-        for key in protected_keys {
+        for key in &protected_keys {
             output::print_stderr(format_args!(
                 "zabkeeper: {}: left out, because its ZooKeeper ACL forbids reading it",
                 printable_path(key)
@@ -316,7 +313,7 @@ impl<'a> WatchHandler<'a> {
         self.is_initial_state_pending = false;
         let revision = position.revision();
         if self.args.connect.output == OutputFormat::Json {
-            print_json_marker(&whole_json(position, protected_keys))?;
+            print_json_marker(&whole_json(position, &protected_keys))?;
         } else if needs_position && self.exec.is_none() && self.last_revision != Some(revision) {
             output::print_stderr(format_args!(
                 "zabkeeper: to continue from here later, use --from {revision}"
