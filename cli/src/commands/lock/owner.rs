@@ -17,7 +17,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Owner, Path};
+use zabkeeper_core::api::{Owner, Path, RejectReason};
 use zabkeeper_core::types::{Payload, ReadLevel};
 use zabkeeper_runtime_mio::client::{
     BlockReason, Client, ClientError, Lock, MemberCache, Operations, Options, SessionOptions,
@@ -183,6 +183,15 @@ impl KeyOwner {
                 let queue = format!("{key}{}", Lock::QUEUE_SUFFIX);
                 let needs = format!("--fair needs read, write and watch on {key} and on {queue}");
                 Failure::new(REFUSED, format_args!("{needs}: {}", ClientError::PermissionDenied))
+            }
+            ClientError::Rejected(RejectReason::Ephemeral) if self.is_fair => {
+                let queue = format!("{key}{}", Lock::QUEUE_SUFFIX);
+                Failure::new(
+                    REFUSED,
+                    format_args!(
+                        "{queue} or a key above it ends with a session; choose another key"
+                    ),
+                )
             }
             error => key_failure(&self.path, error),
         });
