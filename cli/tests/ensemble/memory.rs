@@ -1,5 +1,6 @@
 //! The same keys need about the same memory, however they have reached a node.
 
+use crate::cli_support::wait_until;
 use crate::support::{TestEnsemble, TestNode, key};
 use serde_json::json;
 use std::fs;
@@ -58,4 +59,23 @@ fn neither_a_restart_nor_a_full_copy_leaves_the_memory_of_a_second_tree() {
     assert!(ensemble[follower].log()[logged..].contains("snapshot"));
     let used_kib = anonymous_kib(&ensemble[follower]);
     assert!(used_kib < max_kib, "{used_kib} KiB after a full copy, above {max_kib}");
+}
+
+#[test]
+#[ignore = "needs time"]
+fn loading_from_sled_keeps_no_second_copy_in_its_cache() {
+    let config = json!({"Storage": "tables", "Limits": {"CheckpointBytes": 4 << 20}});
+    let mut ensemble = TestEnsemble::builder().nodes(1).config(config).start();
+    write_all_keys(&ensemble, &[0], 1);
+    let max_kib = anonymous_kib(&ensemble[0]) + (KEY_COUNT * VALUE_BYTES * 3 / 4 / 1024) as u64;
+    ensemble[0].configure(json!({"Storage": "sled"}));
+    // The first of these starts changes the engine.
+    for _ in 0..2 {
+        ensemble.stop_all();
+        ensemble.start_all();
+        ensemble.wait_until_serving();
+    }
+    wait_until("the node needs little more than with tables", || {
+        anonymous_kib(&ensemble[0]) < max_kib
+    });
 }

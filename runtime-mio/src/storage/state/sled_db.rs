@@ -6,6 +6,7 @@
 //! - sled never flushes large values, so callers keep them small, and each write checks that.
 //! - Incomplete snapshot files of sled are removed after a crash.
 //! - Panics of sled on damaged data are caught.
+//! - sled evicts pages only after many accesses, so reads of large values count as several.
 
 use super::sled_fsync;
 use super::table::parse_table_name;
@@ -18,6 +19,9 @@ use std::os::unix::fs::symlink;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+
+/// The amount of data that counts as one access to the cache. See [`record_accesses`].
+pub(super) const BYTES_PER_ACCESS: usize = 1 << 10;
 
 #[derive(Clone, Copy)]
 pub(super) struct SledSizes {
@@ -79,7 +83,12 @@ impl SledDb {
 
     /// Even a read may write: sled splits and merges pages, and evicts them from its cache.
     pub(super) fn get(&mut self, key: &[u8]) -> Result<Option<sled::IVec>, OpenError> {
-        self.retry_with_reopen(|db| db.get(key)).map_err(|error| {
+        let read = |db: &sled::Db| {
+            let value = db.get(key)?;
+            record_accesses(db, key, value.as_ref().map_or(0, |value| value.len()))?;
+            Ok(value)
+        };
+        self.retry_with_reopen(read).map_err(|error| {
             error.downcast().unwrap_or_else(|error| read_error(error, &self.dir, &self.name))
         })
     }
@@ -140,6 +149,16 @@ impl SledDb {
         };
         sync().map_err(OpenError::io("flush", &self.dir))
     }
+}
+
+/// Looks `key` up again in proportion to the `bytes` that were read there. Each of the 256 shards of
+/// sled's cache evicts only at every 64th access. So reading each page once would keep up to 16,384
+/// pages in memory, whatever their size, and these can be a second copy of the whole state.
+pub(super) fn record_accesses(db: &sled::Db, key: &[u8], bytes: usize) -> sled::Result<()> {
+    for _ in 0..bytes / BYTES_PER_ACCESS {
+        db.contains_key(key)?;
+    }
+    Ok(())
 }
 
 /// Tells damage from errors of the system, of which sled keeps the kind, but not always the code.

@@ -12,7 +12,7 @@
 //! the key.
 
 use super::element::{Element, element_digest};
-use super::sled_db::{catch_sled_panic, read_error};
+use super::sled_db::{BYTES_PER_ACCESS, catch_sled_panic, read_error, record_accesses};
 use crate::storage::error::{Corruption, OpenError};
 use ring::digest::{SHA256, digest};
 use std::borrow::Cow;
@@ -88,6 +88,8 @@ pub(super) struct SledElements {
     found: Totals,
     first_key: sled::IVec,
     content: Vec<u8>,
+    /// The bytes of small entries that do not add up to an access to the cache yet.
+    unrecorded_bytes: usize,
     /// The damage that was reported, which later calls repeat.
     corruption: Option<Corruption>,
 }
@@ -97,7 +99,18 @@ impl SledElements {
     pub(super) fn new(db: sled::Db, expected: Totals, dir: PathBuf, name: String) -> Self {
         let first_chunks = db.scan_prefix([FIRST_CHUNK_PREFIX]);
         let (found, first_key, content, corruption) = Default::default();
-        Self { db, first_chunks, dir, name, expected, found, first_key, content, corruption }
+        Self {
+            db,
+            first_chunks,
+            dir,
+            name,
+            expected,
+            found,
+            first_key,
+            content,
+            unrecorded_bytes: 0,
+            corruption,
+        }
     }
 
     pub(super) fn read_next(&mut self) -> Result<Option<Element<'_>>, OpenError> {
@@ -120,11 +133,15 @@ impl SledElements {
                 return Ok(false);
             };
             self.found.add(element_digest(&key, &chunk));
+            self.unrecorded_bytes += key.len() + chunk.len();
+            record_accesses(&self.db, &key, self.unrecorded_bytes)?;
+            self.unrecorded_bytes %= BYTES_PER_ACCESS;
             self.content.clear();
             self.content.extend_from_slice(&chunk);
             while chunk.len() == CHUNK_BYTES {
                 let next_key = entry_key(&key[1..], self.content.len() / CHUNK_BYTES);
                 let Some(next) = self.db.get(&next_key)? else { break };
+                record_accesses(&self.db, &next_key, next.len())?;
                 self.found.add(element_digest(&next_key, &next));
                 self.content.extend_from_slice(&next);
                 chunk = next;
