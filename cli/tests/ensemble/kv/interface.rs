@@ -19,7 +19,9 @@ fn public_functions(folder: &str, type_name: &str) -> BTreeSet<String> {
             let (header, rest) = block.split_once('{').unwrap();
             if words(header).filter(|word| word.len() > 1).eq([type_name]) {
                 let body = rest.split("\n}").next().unwrap();
-                functions.extend(body.split("\n    pub ").skip(1).map(signature));
+                let items = body.split("\n    pub ").skip(1);
+                let is_function = |item: &&str| item.lines().next().unwrap().contains("fn ");
+                functions.extend(items.filter(is_function).map(signature));
             }
         }
     }
