@@ -82,3 +82,26 @@ fn is_temporary(error: &ClientError) -> bool {
             | ClientError::EnsembleReplaced
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+    use std::sync::mpsc::channel;
+    use zabkeeper_core::api::{Watch, WatchScope};
+
+    #[test]
+    fn without_hidden_keys_a_deletion_needs_no_answer_from_a_node() {
+        let silent_node = TcpListener::bind("127.0.0.1:0").unwrap();
+        let options = Options::new(&silent_node.local_addr().unwrap().to_string()).unwrap();
+        let (sender, result) = channel();
+        thread::spawn(move || {
+            let watch = Watch { path: Path::root(), reach: WatchScope::Subtree, values: true };
+            let stream = WatchStream::open(options.clone(), watch, None).unwrap();
+            let check = DeletionCheck::new(options, MemberCache::new());
+            sender.send(check.deleted_among(vec![Path::parse("gone").unwrap()], &stream)).unwrap();
+        });
+        let deleted = result.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();
+        assert_eq!(deleted, [Path::parse("gone").unwrap()]);
+    }
+}
