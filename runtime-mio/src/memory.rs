@@ -87,17 +87,6 @@ pub fn used_memory_bytes() -> Option<u64> {
     parse_kib_field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
 }
 
-/// Returns the allocator's free pages to the system. By itself, glibc returns only those at the end
-/// of a heap. This visits all free blocks, so call it only after a whole state was dropped or loaded.
-pub(crate) fn trim_heap() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    #[allow(unsafe_code, reason = "the standard library has no access to the allocator's heaps")]
-    // SAFETY: The function has no preconditions, and takes the allocator's locks.
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}
-
 /// Extracts the machine's memory in bytes from the text of `/proc/meminfo`.
 fn parse_mem_total(text: &str) -> Option<u64> {
     parse_kib_field(text, "MemTotal:")

@@ -21,7 +21,6 @@ use super::thread::{ExitHook, NodeThread, ReadyLoop};
 use super::vote_auth::VoteAuthenticator;
 use crate::config::{JoinConfig, ServerConfig};
 use crate::event_log::format_members;
-use crate::memory::trim_heap;
 use crate::net::NameCache;
 use crate::storage::fs::DirFs;
 use crate::storage::{
@@ -74,7 +73,7 @@ pub(crate) fn spawn_node<A: Application + 'static, F: Frontend<A> + 'static, T: 
     prepare: impl FnOnce() -> Result<(PreparedNode<A, F>, T), StartError> + Send + 'static,
 ) -> Result<(NodeThread, T, LogReader<DirFs>), StartError> {
     // The caller may have built and dropped a whole state, to convert or restore it.
-    trim_heap();
+    storage::trim_heap();
     let (thread, (output, journal)) = NodeThread::spawn(F::RUNS_USER_CODE, || {
         let (node, output) = prepare()?;
         let PreparedNode { event_loop, handle, address_change, prober, on_exit, journal, .. } =

@@ -28,6 +28,7 @@
 mod command;
 mod dir;
 mod error;
+mod heap;
 mod journal;
 mod journal_worker;
 mod shared;
@@ -60,6 +61,7 @@ pub(crate) use dir::volatile::volatility_reason;
 pub(crate) use dir::zookeeper::find_zookeeper_data;
 pub(crate) use error::describe_application;
 pub use error::{Corruption, OpenError, StorageFailure};
+pub(crate) use heap::trim_heap;
 pub(crate) use journal::codec::{position_from_numbers, position_to_numbers};
 pub(crate) use journal::log_reader::{LogReadRequest, LogReader};
 pub use journal::recovery::inspect_journal;

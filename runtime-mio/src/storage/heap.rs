@@ -1,0 +1,12 @@
+//! Returns the memory of a replaced state, and of the buffers that have loaded a new one.
+
+/// Returns the allocator's free pages to the system. By itself, glibc returns only those at the end
+/// of a heap. This visits all free blocks, so call it only after a whole state was dropped or loaded.
+pub(crate) fn trim_heap() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[allow(unsafe_code, reason = "the standard library has no access to the allocator's heaps")]
+    // SAFETY: The function has no preconditions, and takes the allocator's locks.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
