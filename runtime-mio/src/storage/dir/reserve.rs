@@ -34,6 +34,33 @@ const REFILL_DELAY: Duration = Duration::from_secs(1);
 /// reserve of each data directory was last used.
 static LAST_USED_AT: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
 
+/// The data directory of each [`RefillGuard`].
+static GUARDED_DIRS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+/// While it exists, [`fill_unless_recently_used`] does not refill the reserve. Repeating a write can
+/// take longer than [`REFILL_DELAY`], because sled must first open its database again.
+pub(super) struct RefillGuard(PathBuf);
+
+impl RefillGuard {
+    pub(super) fn new(dir: &Path) -> Self {
+        GUARDED_DIRS.lock().unwrap_or_else(PoisonError::into_inner).push(dir.to_path_buf());
+        Self(dir.to_path_buf())
+    }
+
+    fn exists_for(dir: &Path) -> bool {
+        GUARDED_DIRS.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|it| it == dir)
+    }
+}
+
+impl Drop for RefillGuard {
+    fn drop(&mut self) {
+        let mut dirs = GUARDED_DIRS.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(index) = dirs.iter().position(|dir| *dir == self.0) {
+            dirs.swap_remove(index);
+        }
+    }
+}
+
 /// The purpose for which the reserve is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DiskReservePurpose {
@@ -131,7 +158,8 @@ pub(crate) fn fill(dir: &Path, space: FreeSpace) -> bool {
 /// could take back the freed space before the thread that needs it has written its data.
 pub(crate) fn fill_unless_recently_used(dir: &Path, space: FreeSpace) -> bool {
     let last_used_at = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
-    let in_use = last_used_at.get(dir).is_some_and(|at| at.elapsed() < REFILL_DELAY);
+    let in_use = last_used_at.get(dir).is_some_and(|at| at.elapsed() < REFILL_DELAY)
+        || RefillGuard::exists_for(dir);
     enlarge(dir, if in_use { FreeSpace { free_bytes: 0, ..space } } else { space })
 }
 
@@ -217,6 +245,8 @@ fn write_incompressible(file: &File, from: u64, to: u64) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::dir::retry::{RetryScope, retry_with_disk_reserve};
+    use std::sync::Arc;
 
     const AMPLE_SPACE: FreeSpace =
         FreeSpace { free_bytes: 1 << 30, total_bytes: 160 << 20, free_inodes: 1 << 20 };
@@ -268,6 +298,29 @@ mod tests {
             fill_unless_recently_used(dir.path(), AMPLE_SPACE)
                 && allocated_bytes(dir.path()) >= 16 << 20
         );
+    }
+
+    #[test]
+    fn the_reserve_is_not_refilled_while_a_slow_write_is_repeated() {
+        let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let is_refilled_later = |dir: &Path| {
+            LAST_USED_AT.lock().unwrap().remove(dir);
+            fill_unless_recently_used(dir, AMPLE_SPACE)
+        };
+        let mut refills = Vec::new();
+        let write = || {
+            refills.push(is_refilled_later(dir.path()));
+            if refills.len() < 3 {
+                return Err(Errno::NOSPC.into());
+            }
+            assert!(is_refilled_later(other_dir.path()));
+            Ok(())
+        };
+        RetryScope::new(dir.path(), DiskReservePurpose::Startup, Arc::default(), || false)
+            .run(|| retry_with_disk_reserve(write))
+            .unwrap();
+        assert_eq!(refills, [true, false, false]);
+        assert!(is_refilled_later(dir.path()));
     }
 
     #[test]

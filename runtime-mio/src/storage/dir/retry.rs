@@ -2,7 +2,7 @@
 //! any time, so the node retries instead of failing. All other errors are returned immediately.
 
 use super::io_error::is_disk_full;
-use super::reserve::{self, DiskReservePurpose};
+use super::reserve::{self, DiskReservePurpose, RefillGuard};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -83,13 +83,13 @@ pub(crate) fn retry_on_disk_full<T>(mut write: impl FnMut() -> io::Result<T>) ->
 pub(crate) fn retry_with_disk_reserve<T>(
     mut write: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
-    loop {
-        match write() {
-            Err(error)
-                if is_disk_full(&error) && CURRENT_SCOPE.with_borrow(release_disk_reserve) => {}
-            other => return other,
-        }
+    let mut result = write();
+    while result.as_ref().is_err_and(is_disk_full)
+        && let Some(_guard) = CURRENT_SCOPE.with_borrow(release_disk_reserve)
+    {
+        result = write();
     }
+    result
 }
 
 /// Refills the reserve after files were removed.
@@ -107,8 +107,10 @@ pub(crate) fn was_stopped_by_shutdown() -> bool {
     STOPPED_BY_SHUTDOWN.get()
 }
 
-fn release_disk_reserve(scope: &Option<RetryScope>) -> bool {
-    scope.as_ref().is_some_and(|scope| reserve::release_one_step(&scope.dir, scope.reserve_purpose))
+fn release_disk_reserve(scope: &Option<RetryScope>) -> Option<RefillGuard> {
+    let scope = scope.as_ref()?;
+    reserve::release_one_step(&scope.dir, scope.reserve_purpose)
+        .then(|| RefillGuard::new(&scope.dir))
 }
 
 fn retry_while<T>(
