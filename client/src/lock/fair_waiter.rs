@@ -39,7 +39,7 @@ pub(super) struct FairWaiter<'a> {
     watch: Option<(Path, WatchStream)>,
 }
 
-enum Attempt {
+enum AcquireOutcome {
     Acquired(Revision),
     /// Contains the revision after which a deletion may let the waiter advance.
     Blocked(BlockReason, Revision),
@@ -76,27 +76,30 @@ impl<'a> FairWaiter<'a> {
         let mut should_wait = |reason: &BlockReason| !is_cancelled() && keep_waiting(reason);
         loop {
             match self.try_acquire(&is_cancelled) {
-                Ok(Attempt::Acquired(token)) => {
+                Ok(AcquireOutcome::Acquired(token)) => {
                     self.must_end_session = false;
                     self.watch = None;
                     let client = self.client.clone();
                     return HeldKey::start(client, self.options, self.path, token, self.cache)
                         .map(Some);
                 }
-                Ok(Attempt::Blocked(reason, revision)) => {
+                Ok(AcquireOutcome::Blocked(reason, revision)) => {
                     let watch = self.watch_after(revision)?;
                     if !wait_for_release(watch, HOLDER_READ_INTERVAL, &mut || should_wait(&reason))?
                     {
                         return Ok(None);
                     }
                 }
-                Ok(Attempt::Cancelled) => return Ok(None),
+                Ok(AcquireOutcome::Cancelled) => return Ok(None),
                 Err(error) => self.recover(error, &mut should_wait)?,
             }
         }
     }
 
-    fn try_acquire(&mut self, is_cancelled: impl Fn() -> bool) -> Result<Attempt, ClientError> {
+    fn try_acquire(
+        &mut self,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<AcquireOutcome, ClientError> {
         while !is_cancelled() {
             // An unanswered write may replace the ticket with the key at any time. With the reads
             // in this order, the waiter finds at least one of the two.
@@ -106,7 +109,7 @@ impl<'a> FairWaiter<'a> {
                 && self.owns(holder)
             {
                 self.wait_for_lease()?;
-                return Ok(Attempt::Acquired(holder.stat.created));
+                return Ok(AcquireOutcome::Acquired(holder.stat.created));
             }
             self.update_predecessor()?;
             // The reads can last as long as an outage, and a cancelled waiter must not write.
@@ -119,17 +122,20 @@ impl<'a> FairWaiter<'a> {
                 continue;
             };
             if let Some(holder) = read.answer {
-                return Ok(Attempt::Blocked(BlockReason::Held(holder), read.revision));
+                return Ok(AcquireOutcome::Blocked(BlockReason::Held(holder), read.revision));
             }
             if let Some(predecessor) = self.predecessor.clone() {
-                return Ok(Attempt::Blocked(BlockReason::Queued(predecessor), read.revision));
+                return Ok(AcquireOutcome::Blocked(
+                    BlockReason::Queued(predecessor),
+                    read.revision,
+                ));
             }
             if let Some(token) = self.queue.create_key(&mut self.client, ticket, self.value)? {
                 self.wait_for_lease()?;
-                return Ok(Attempt::Acquired(token));
+                return Ok(AcquireOutcome::Acquired(token));
             }
         }
-        Ok(Attempt::Cancelled)
+        Ok(AcquireOutcome::Cancelled)
     }
 
     fn owns(&self, key: &KeyValue) -> bool {

@@ -1,7 +1,7 @@
 //! The queue of a fair lock: a container with one sequential ephemeral key, a ticket, per waiter.
 //!
-//! The queue only decides who may try to create the lock's key. Exclusion and the fencing token
-//! rest on that key alone, so they also hold against clients that ignore the queue.
+//! The first waiter tries to create the lock's key. Only that key grants the lock and its fencing
+//! token, so the lock stays exclusive even if other clients ignore the queue.
 //!
 //! The container is a sibling of the key, because an ephemeral key cannot have children. It
 //! disappears with its last ticket, and the numbers then start again. So a ticket is identified by

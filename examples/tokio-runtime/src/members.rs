@@ -34,7 +34,7 @@ fn member(address: SocketAddr) -> Result<Member> {
     Ok(member)
 }
 
-/// On another port, the node would wait for ever, because the others send to the stored one.
+/// The other members send to the stored port, so a node on another port would get no messages.
 pub fn check_port(member: &Member, address: SocketAddr) -> Result<()> {
     let stored: SocketAddr = member.message_addr().parse()?;
     ensure!(
