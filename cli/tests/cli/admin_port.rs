@@ -39,11 +39,15 @@ pub(crate) fn expect_ready(address: &str) {
     });
 }
 
-/// Checks that a node is alive. The port mentions a stall of the event loop, but the check passes.
+/// Checks that a node is alive. The probe also passes for the first 30 seconds of a hang, so only
+/// "ok" shows that the event loop still runs.
 fn expect_alive(address: &str) {
-    let (status, text) = http_get(address, "/livez");
-    assert_eq!(status, 200, "{text}");
-    assert!(text == "ok\n" || text.contains("has not answered"), "{text}");
+    wait_until("the node answers", || {
+        let (status, text) = http_get(address, "/livez");
+        assert_eq!(status, 200, "{text}");
+        assert!(text == "ok\n" || text.contains("has not answered"), "{text}");
+        text == "ok\n"
+    });
 }
 
 /// The metrics of a node with a certificate, because some exist only then.

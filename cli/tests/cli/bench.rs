@@ -184,6 +184,20 @@ fn wrong_zookeeper_hosts_are_explained() {
 }
 
 #[test]
+fn a_closed_loop_is_measured_with_each_number_of_connections() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let args = "bench --load local-read --keys 5 --warmup 0 --duration 100ms -c 1,2 --output json";
+    let output = dev.run(&args.split(' ').collect::<Vec<_>>());
+    assert_eq!(output.exit_code, 0, "{output:#?}");
+    let mut connections = Vec::new();
+    for line in output.stdout.lines() {
+        let measurement: Value = serde_json::from_str(line).expect("JSON");
+        connections.push(to_u64(&measurement["connections"]));
+    }
+    assert_eq!(connections, [1, 2]);
+}
+
+#[test]
 fn a_plot_has_a_point_for_each_measurement_and_percentile() {
     let dev = DevEnsemble::start(&LONG_NODE_TIMEOUTS);
     let dir = tempfile::tempdir().expect("a temporary directory");

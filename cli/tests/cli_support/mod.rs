@@ -21,6 +21,9 @@ pub(crate) const BUILT: &str = env!("CARGO_BIN_EXE_zabkeeper");
 /// Time limit for each wait in a test. It is long enough for a slow machine.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// No command prints a notice of progress before it has run for this time.
+const MIN_NOTICE_DELAY: Duration = Duration::from_secs(1);
+
 /// Options of `dev` and `bench --local` with which a busy machine causes no election.
 pub(crate) const LONG_NODE_TIMEOUTS: [&str; 3] =
     ["--set=Timeouts.SyncMs=10000", "--set=Timeouts.InitMs=10000", "--set=Timeouts.DiskMs=30000"];
@@ -207,6 +210,7 @@ pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool)
 
 /// Runs the program with this input, and waits until it has ended.
 pub(crate) fn run_with_input(command: &mut Command, input: &[u8]) -> Output {
+    let started_at = Instant::now();
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -237,11 +241,14 @@ pub(crate) fn run_with_input(command: &mut Command, input: &[u8]) -> Output {
         }
         thread::sleep(Duration::from_millis(5));
     };
-    Output {
-        status,
-        stdout: stdout_reader.join().expect("no panic").expect("stdout is read"),
-        stderr: stderr_reader.join().expect("no panic").expect("stderr is read"),
+    let stdout = stdout_reader.join().expect("no panic").expect("stdout is read");
+    let stderr = stderr_reader.join().expect("no panic").expect("stderr is read");
+    // Tests compare stderr without the notices, so only this check finds one that comes too early.
+    if started_at.elapsed() < MIN_NOTICE_DELAY {
+        let text = String::from_utf8_lossy(&stderr);
+        assert!(!text.lines().any(is_progress_notice), "{command:?} was quick, but said {text}");
     }
+    Output { status, stdout, stderr }
 }
 
 /// The output and the exit code of a finished program.

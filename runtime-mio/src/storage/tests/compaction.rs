@@ -28,15 +28,17 @@ fn compaction_is_retried_after_disk_full() {
     }
     let path = table_path(dir.path(), 10);
     symlink("/dev/full", &path).unwrap();
+    let earliest_retry = Instant::now() + Duration::from_secs(3);
     while generations.compact_step().unwrap() {}
-    assert!(generations.compaction_retry_delay().is_some_and(|delay| delay > Duration::ZERO));
-    let retry_at = Instant::now() + generations.compaction_retry_delay().unwrap();
+    let delay = generations.compaction_retry_delay().unwrap();
+    let retry_at = Instant::now() + delay;
+    assert!(retry_at >= earliest_retry, "{delay:?} is too short");
     assert!(fs::symlink_metadata(&path).is_err(), "what was written of it is gone");
     assert_state_after_kill(dir.path(), last_checkpoint, &model);
     last_checkpoint = write_next_checkpoint(&mut generations, &mut model, last_checkpoint, 30_000);
     let has_waited = !generations.compact_step().unwrap() && table_names(dir.path()).len() == 10;
     // On a slow disk, the checkpoint can take longer than the delay.
-    assert!(has_waited || Instant::now() >= retry_at, "it has to wait");
+    assert!(has_waited || Instant::now() >= earliest_retry, "it has to wait");
     std::thread::sleep(generations.compaction_retry_delay().unwrap_or_default());
     while generations.compact_step().unwrap() {}
     assert!(table_names(dir.path()).len() <= 8);
