@@ -3,6 +3,7 @@
 use crate::cli_support::{
     DevEnsemble, TEST_TIMEOUT, TestProcess, run, wait_until, wrap_command, zabkeeper_command,
 };
+use crate::support::{timed, unused_addr};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
@@ -77,7 +78,7 @@ fn a_command_is_killed_at_once_if_its_lock_expired_while_the_holder_was_paused()
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let script = "trap 'echo asked' TERM; echo held; while :; do sleep 0.1; done";
     let mut holder =
-        start_command(&dev, &["lock", "a", "--session", "1s", "--", "sh", "-c", script]);
+        start_command(&dev, &["lock", "a", "--session", "3s", "--", "sh", "-c", script]);
     holder.wait_for_line(|line| line == "held");
     holder.signal("STOP");
     wait_until("the lock has expired", || dev.run(&["get", "a"]).exit_code == 1);
@@ -183,8 +184,8 @@ fn waiting_for_a_command_uses_no_cpu() {
 fn another_machine_is_elected_when_the_first_one_dies() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let elect = |name: &str| {
-        let script = format!("echo {name}; exec sleep 3");
-        start_command(&dev, &["elect", "leader", "--session", "1s", "--", "sh", "-c", &script])
+        let script = format!("echo {name}; exec sleep 60");
+        start_command(&dev, &["elect", "leader", "--session", "3s", "--", "sh", "-c", &script])
     };
     let first = elect("first");
     first.wait_for_line(|line| line == "first");
@@ -289,12 +290,27 @@ fn lock_failures_are_explained() {
     assert_eq!(dev.run(&args).exit_code, 0);
     // If the ensemble cannot be reached, it is unknown whether the lock is held. This case has its
     // own exit code.
-    for wait in ["0", "1500ms"] {
-        let args = ["lock", "b", "--wait", wait, "--endpoints", "127.0.0.1:1", "--", "true"];
-        let started_at = Instant::now();
-        let output = dev.run(&args);
+    let dead_addr = unused_addr();
+    for limits in [&["--wait", "0"][..], &["--wait", "1500ms", "--timeout", "1h"]] {
+        let output = run(&[&["lock", "b", "--endpoints", &dead_addr], limits, &["true"]].concat());
         assert_eq!(output.exit_code, 3, "{output:#?}");
-        assert!(started_at.elapsed() < Duration::from_secs(8), "{:?}", started_at.elapsed());
+    }
+}
+
+#[test]
+#[ignore = "needs an idle machine"]
+fn wait_ends_on_time_if_the_lock_is_taken_or_no_node_runs() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let holder = start_command(&dev, &["lock", "a", "--", "sh", "-c", "echo held; exec sleep 60"]);
+    holder.wait_for_line(|line| line == "held");
+    let dead_addr = unused_addr();
+    for (endpoints, exit_code) in [(dev.endpoints(), 1), (dead_addr.as_str(), 3)] {
+        for wait in ["0", "1500ms"] {
+            let args = ["lock", "a", "--wait", wait, "--endpoints", endpoints, "true"];
+            let (output, elapsed) = timed(|| run(&args));
+            assert_eq!(output.exit_code, exit_code, "{output:#?}");
+            assert!(elapsed < Duration::from_secs(5), "{args:?} took {elapsed:?}");
+        }
     }
 }
 

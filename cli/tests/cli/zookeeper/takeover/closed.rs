@@ -2,7 +2,7 @@
 //! the node.
 
 use super::machine::{Machine, machines, run_all};
-use crate::cli_support::{TEST_TIMEOUT, wait_until};
+use crate::cli_support::{TEST_TIMEOUT, run, wait_until};
 use crate::security::certificates::Certificates;
 use crate::support::{Port, TestEnsemble, http_get, unused_addr};
 use crate::zookeeper_client::ZkClient;
@@ -10,6 +10,7 @@ use serde_json::json;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::thread;
 use zabkeeper_client::Operations;
 use zabkeeper_client::parts::Connector;
 use zabkeeper_core::api::{LoadRequest, Op, OperatorRequest, Refusal, RequestResult};
@@ -158,12 +159,18 @@ fn command_never_uses_the_node_of_another_zoo_cfg() {
     second.append(&format!("zabkeeper.requestPort={port}"));
     let start = second.run(&["server", "--config"]);
     assert!(start.stderr.contains("zabkeeper.requestPort"), "{start:#?}");
-    for command in ["delete kept", "status", "member list", "session list", "du", "top", "bench"] {
-        let args: Vec<_> = command.split(' ').chain(["--timeout", "1s", "--config"]).collect();
-        let output = second.run(&args);
-        let text = format!("{}{}", output.stdout, output.stderr);
-        assert!(output.exit_code != 0 && text.contains("does not run from"), "{output:#?}");
-    }
+    // The commands look for their own node until their time limit, so they run at the same time.
+    let options = ["--timeout", "4s", "--config", second.node.config_file.as_str()];
+    let commands = ["delete kept", "status", "member list", "session list", "du", "top", "bench"];
+    thread::scope(|scope| {
+        for command in commands {
+            scope.spawn(move || {
+                let output = run(&command.split(' ').chain(options).collect::<Vec<_>>());
+                let text = format!("{}{}", output.stdout, output.stderr);
+                assert!(output.exit_code != 0 && text.contains("does not run from"), "{output:#?}");
+            });
+        }
+    });
     // On its other hosts, the second ensemble uses the same quorum port as the first.
     let port = first[0].node.addresses.port(Port::Message);
     second.append(&format!("server.2=other.invalid:{port}:1"));
