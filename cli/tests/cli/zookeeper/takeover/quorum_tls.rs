@@ -151,17 +151,20 @@ fn commands_use_the_key_store_if_they_can_read_it() {
     own.node.write("zoo.cfg", &config.replace("ssl.quorum.", "#ssl.quorum."));
     let output = own.run(&["status", "--config"]);
     assert!(output.stderr.contains("set SERVER_JVMFLAGS as for the node"), "{output:#?}");
-    own.node.write("zoo.cfg", &config);
 
-    // The command refuses the nodes if its own trust store does not accept them.
+    // The command refuses the nodes if its own trust store does not accept them. It gets other
+    // files than the node, which would reload its stores.
     let other_ca = SelfSigned::ca("other");
-    write_key_store(own, &issue_server(&other_ca));
-    own.node.write(TRUST_STORE, &other_ca.store.cert);
+    let other_store = issue_server(&other_ca);
+    own.node.write("other-key.pem", &format!("{}{}", other_store.key, other_store.cert));
+    own.node.write("other-trust.pem", &other_ca.store.cert);
+    let edited = config.replace(KEY_STORE, "other-key.pem").replace(TRUST_STORE, "other-trust.pem");
+    own.node.write("zoo.cfg", &edited);
     let output = own.run(&["get", "a", "--config"]);
     assert!(output.exit_code != 0 && output.stderr.contains("is not trusted"), "{output:#?}");
 
     own.node.write(KEY_STORE, &key_store);
-    own.node.write(TRUST_STORE, &ca.store.cert);
+    own.node.write("zoo.cfg", &config);
     own.node.stop();
     other.node.stop();
     own.succeed(&["zookeeper", "revert"]);
