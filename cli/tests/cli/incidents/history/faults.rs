@@ -164,7 +164,10 @@ fn a_crash_before_the_end_of_a_base_loses_nothing() {
 fn recording_begins_again_if_somebody_deletes_the_directory() {
     let ensemble = recording_ensemble();
     let node = &ensemble[0];
+    // Otherwise, the node could replace a deleted file before the directory is gone.
+    node.pause();
     fs::remove_dir_all(history_dir(node)).unwrap();
+    node.resume();
     assert_eq!(value_at(node, "app", &record(node, "app", "1")), "1");
 }
 
