@@ -37,8 +37,8 @@ static LAST_USED_AT: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::ne
 /// The data directory of each [`RefillGuard`].
 static GUARDED_DIRS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
-/// While it exists, [`fill_unless_recently_used`] does not refill the reserve. Repeating a write can
-/// take longer than [`REFILL_DELAY`], because sled must first open its database again.
+/// While it exists, [`fill_unless_recently_used`] does not take back the freed space. Repeating a
+/// write can take longer than [`REFILL_DELAY`], because sled must first open its database again.
 pub(super) struct RefillGuard(PathBuf);
 
 impl RefillGuard {
@@ -158,9 +158,15 @@ pub(crate) fn fill(dir: &Path, space: FreeSpace) -> bool {
 /// could take back the freed space before the thread that needs it has written its data.
 pub(crate) fn fill_unless_recently_used(dir: &Path, space: FreeSpace) -> bool {
     let last_used_at = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
-    let in_use = last_used_at.get(dir).is_some_and(|at| at.elapsed() < REFILL_DELAY)
-        || RefillGuard::exists_for(dir);
-    enlarge(dir, if in_use { FreeSpace { free_bytes: 0, ..space } } else { space })
+    let free_bytes = if last_used_at.get(dir).is_some_and(|at| at.elapsed() < REFILL_DELAY) {
+        0
+    } else if RefillGuard::exists_for(dir) {
+        // An incomplete reserve counts as a shortage, which must end as soon as space is back.
+        space.free_bytes.saturating_sub(MAX_RESERVE_BYTES)
+    } else {
+        space.free_bytes
+    };
+    enlarge(dir, FreeSpace { free_bytes, ..space })
 }
 
 /// Does the work of [`fill`]. The caller must hold the lock [`LAST_USED_AT`].
@@ -301,26 +307,28 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_is_not_refilled_while_a_slow_write_is_repeated() {
+    fn a_slow_retry_delays_the_refill_only_while_space_is_short() {
         let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let is_refilled_later = |dir: &Path| {
+        let is_refilled_later = |dir: &Path, free_bytes| {
             LAST_USED_AT.lock().unwrap().remove(dir);
-            fill_unless_recently_used(dir, AMPLE_SPACE)
+            fill_unless_recently_used(dir, FreeSpace { free_bytes, ..AMPLE_SPACE })
         };
         let mut refills = Vec::new();
         let write = || {
-            refills.push(is_refilled_later(dir.path()));
+            refills.push(is_refilled_later(dir.path(), MAX_RESERVE_BYTES));
             if refills.len() < 3 {
                 return Err(Errno::NOSPC.into());
             }
-            assert!(is_refilled_later(other_dir.path()));
+            assert!(is_refilled_later(other_dir.path(), MAX_RESERVE_BYTES));
+            assert!(is_refilled_later(dir.path(), AMPLE_SPACE.free_bytes));
             Ok(())
         };
         RetryScope::new(dir.path(), DiskReservePurpose::Startup, Arc::default(), || false)
             .run(|| retry_with_disk_reserve(write))
             .unwrap();
         assert_eq!(refills, [true, false, false]);
-        assert!(is_refilled_later(dir.path()));
+        assert!(release_one_step(dir.path(), DiskReservePurpose::Startup));
+        assert!(is_refilled_later(dir.path(), MAX_RESERVE_BYTES));
     }
 
     #[test]
