@@ -157,3 +157,23 @@ fn a_paused_checkpoint_continues_after_the_pause() {
     }
     assert!(changes >= 10, "{changes}");
 }
+
+#[test]
+fn a_checkpoint_begins_if_a_used_extension_of_the_interval_is_withdrawn() {
+    let (mut replica, now) = single_node(Limits::default());
+    for (key, max_bytes, is_due) in [(1, 1 << 20, false), (2, 1 << 20, false), (3, 0, true)] {
+        replica.extend_checkpoint_interval(max_bytes);
+        let path = Path::parse(&key.to_string()).unwrap();
+        // Only large entries use the extension.
+        let value = Payload::from(vec![1; 16 << 10]);
+        let request = Request::Write(Command::Set { path, value }.encode());
+        let deadline = now.at.after(Micros::millis(1_000));
+        let requests = vec![ClientRequest { ticket: RequestId::new(key), deadline, request }];
+        let mut progress = handle_input(&mut replica, now, Input::Requests(requests));
+        while replica.deadline().is_some_and(|at| at <= now.at) {
+            let later = handle_input(&mut replica, now, Input::Event(Event::Tick));
+            progress.is_complete |= later.is_complete;
+        }
+        assert_eq!(progress.is_complete, is_due, "write {key}");
+    }
+}

@@ -774,3 +774,41 @@ fn ack_of_unsent_snapshot_data_closes_the_connection() {
         assert!(harness.actions.contains(&Action::Close { conn: CONN2, why }), "{upto} {done}");
     }
 }
+
+#[test]
+fn a_chunk_stored_without_a_leader_does_not_block_later_acks() {
+    for is_stored in [false, true] {
+        let mut harness = syncing_follower();
+        harness.receive(CONN1, snapshot_message(2, 5));
+        let stream = encode_stream(&snapshot_items(2, 100));
+        harness.receive(CONN1, snapshot_chunk(0, &stream[..150], false));
+        harness.handle_event(Event::Closed(CONN1));
+        if is_stored {
+            harness.handle_event(Event::Staged { stage: harness.last_stage_id(), parts: 1 });
+        }
+        harness.rejoin_leader(CONN2);
+        harness.receive(CONN2, Message::SnapshotResume { at: t(2, 5), from: 150 });
+        // This chunk completes no item, so its acknowledgement waits only for the first chunk.
+        harness.receive(CONN2, snapshot_chunk(150, &stream[150..200], false));
+        assert_eq!(harness.has_acked_chunk(200, false), is_stored);
+    }
+}
+
+#[test]
+fn the_progress_of_a_snapshot_is_logged_every_five_seconds() {
+    let mut harness = syncing_follower();
+    harness.receive(CONN1, snapshot_message(2, 5));
+    let chunk = encode_stream(&snapshot_items(1, 10));
+    let mut bytes = 0;
+    let mut report_times_ms = Vec::new();
+    for parts in 1..=20 {
+        harness.advance(Micros::millis(500));
+        harness.receive(CONN1, snapshot_chunk(bytes, &chunk, false));
+        bytes += chunk.len() as u64;
+        harness.handle_event(Event::Staged { stage: harness.last_stage_id(), parts });
+        if harness.has_note(&Note::Installing { leader: n(3), bytes }) {
+            report_times_ms.push(harness.now_micros / 1_000);
+        }
+    }
+    assert_eq!(report_times_ms, [5_000, 10_000]);
+}
