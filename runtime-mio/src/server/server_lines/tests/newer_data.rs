@@ -4,7 +4,7 @@ use super::verdict::Other::{Elects, Empty, Serves, Silent};
 use super::verdict::{OTHER, survey};
 use super::{initial_config, line, lines};
 use crate::backup::{EpochSummary, RestorePoint};
-use crate::server::server_lines::inventory::{Inventory, LogSummary};
+use crate::server::server_lines::inventory::{Inventory, LogSummary, to_txid};
 use crate::server::server_lines::newer_data::{ListedLogs, must_suspend};
 use crate::server::server_lines::poller::{PollResult, PollResults};
 use crate::server::server_lines::report::{Report, ServerList, Stage};
@@ -200,4 +200,30 @@ fn running_source_ignores_every_other_backup() {
     assert!(!gives_way(3, &[3], |answer| {
         answer.report.restore.as_mut().unwrap().source_cluster = Some(8);
     }));
+}
+
+#[test]
+fn entry_is_missing_only_beyond_the_longest_log_of_the_ensemble() {
+    let servers = ServerList { own_id: 1, lines: lines(1..=3) };
+    for (inventory, expected) in [(SOURCE, [false, false, true]), (OTHER, [false, true, true])] {
+        let mut survey = survey([Elects(inventory), Silent]);
+        survey.answers.get_mut("zk2:5003").unwrap().status.last = to_txid([3, 6]);
+        let logs = ListedLogs::find(OWN_LOG, Report::new(&servers, Stage::Member), &survey);
+        let actual = [OWN_LOG.last, [3, 6], [3, 7]].map(|entry| logs.lack(to_txid(entry)));
+        assert_eq!(actual, expected, "{inventory:?}");
+    }
+}
+
+#[test]
+fn unrestored_ensemble_is_a_rival_only_of_a_minority_and_only_if_it_serves_with_writes() {
+    let servers = ServerList { own_id: 1, lines: lines(1..=3) };
+    let rival_id = |others| {
+        let survey = survey(others);
+        let logs = ListedLogs::find(OWN_LOG, Report::new(&servers, Stage::Starting), &survey);
+        logs.serving_rival(&servers).map(|rival| rival.id)
+    };
+    assert_eq!(rival_id([Serves(OTHER), Silent]), Some(2));
+    assert_eq!(rival_id([Serves(OTHER), Elects(SOURCE)]), None);
+    assert_eq!(rival_id([Elects(OTHER), Silent]), None);
+    assert_eq!(rival_id([Serves(Inventory { has_writes: false, ..OTHER }), Silent]), None);
 }

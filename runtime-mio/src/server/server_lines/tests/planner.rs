@@ -6,7 +6,7 @@ use crate::server::server_lines::advice::{
     ServerPaths, describe_differences, describe_lost_quorum,
 };
 use crate::server::server_lines::planner::{Planner, is_planned_role_change, is_planner_active};
-use crate::server::server_lines::readiness::may_rejoin;
+use crate::server::server_lines::readiness::{is_superseded, may_rejoin};
 use crate::server::server_lines::record::{Record, keep_lines};
 use crate::server::server_lines::report::{Lines, Report, ServerLine, ServerList, Stage};
 use crate::server::server_lines::survey::{Answer, Survey};
@@ -19,7 +19,7 @@ use zabkeeper_core::zab::{
 };
 
 /// Servers whose changes complete at once. The member n1 leads.
-struct Ensemble {
+pub(super) struct Ensemble {
     members: Membership,
     /// The directory and the report of the server on each host. The directory of nN is N.
     servers: BTreeMap<String, (u64, Report)>,
@@ -42,7 +42,7 @@ impl Ensemble {
         ensemble
     }
 
-    fn settled(count: u32) -> Self {
+    pub(super) fn settled(count: u32) -> Self {
         let mut ensemble = Self::upgraded(1..=count, &lines(1..=count));
         assert_eq!(ensemble.settle(), [""; 0]);
         ensemble
@@ -75,7 +75,7 @@ impl Ensemble {
         Status { last, ..Status::initial(node, incarnation, Arc::new(self.members.clone())) }
     }
 
-    fn leader(&self) -> Status {
+    pub(super) fn leader(&self) -> Status {
         let nodes = self.servers.values().filter_map(|(directory, _)| self.node_of(*directory));
         let followers = nodes.map(|node| FollowerStatus {
             node,
@@ -402,4 +402,14 @@ fn joining_server_with_the_directory_of_a_member_is_not_added() {
     let mut survey = ensemble.survey();
     survey.answers.get_mut("zk4:5003").unwrap().report.stage = Stage::Joining;
     assert_eq!(Planner::new(&ensemble.leader(), &survey, false).changes(), []);
+}
+
+#[test]
+fn lagging_node_is_superseded_only_once_the_newer_members_lack_it() {
+    let mut ensemble = Ensemble::settled(5);
+    let lagging = ensemble.status(5);
+    ensemble.command(&[set_role(4, TargetRole::Learner)]);
+    assert!(!is_superseded(&lagging, &ensemble.survey()));
+    ensemble.command(&[set_role(5, TargetRole::Removed)]);
+    assert!(is_superseded(&lagging, &ensemble.survey()));
 }

@@ -83,6 +83,19 @@ fn next_report(startup: &mut Startup, others: [Other; 2]) -> Report {
     run_until_poll(startup, Duration::ZERO, others).into_iter().rev().find_map(report).unwrap()
 }
 
+/// Returns the report with which the node starts while no other server answers.
+fn report_at_start(startup: &mut Startup) -> Report {
+    let mut last_report = None;
+    loop {
+        match startup.next_action(Duration::ZERO, &PollResults::default()) {
+            Action::Effect(Effect::Publish(report)) => last_report = Some(*report),
+            Action::Start => return last_report.unwrap(),
+            Action::Poll { .. } | Action::Fail(_) => panic!("the node does not start"),
+            _ => {}
+        }
+    }
+}
+
 #[test]
 fn only_a_voter_that_lists_others_needs_answers_before_it_is_ready() {
     for (mut startup, expected) in [
@@ -169,4 +182,27 @@ fn only_the_refusal_of_a_serving_rival_delays_a_start_and_only_for_some_seconds(
         }
         assert_eq!(seconds, expected);
     }
+}
+
+#[test]
+fn server_reports_lost_data_only_until_it_joins() {
+    let mut startup = server(lines(1..=3), DataDir { has_fence: true, ..DataDir::default() });
+    assert!(next_report(&mut startup, [Silent; 2]).has_lost_data);
+    startup.inputs.admitted_to = Some(ClusterId::new(OTHER.cluster));
+    assert!(!report_at_start(&mut startup).has_lost_data);
+}
+
+#[test]
+fn one_voter_of_three_waits_while_a_listed_voter_serves_another_ensemble() {
+    let mut startup = sole_voter(true, None);
+    let config = initial_config(&startup.servers, &[(2, 20), (3, 30)].into());
+    startup.dir.member.as_mut().unwrap().members = config.membership;
+    startup.inputs.inventory.as_mut().unwrap().voter_count = 3;
+    let others = [Serves(OTHER), Silent];
+    // The server first asks the others, and then reads its own data.
+    next_report(&mut startup, others);
+    next_report(&mut startup, others);
+    let warning = next_report(&mut startup, others).warnings.concat();
+    assert!(warning.contains("If you do not need this server's data"), "{warning}");
+    assert_eq!(report_at_start(&mut startup).stage, Stage::Member);
 }
