@@ -210,6 +210,7 @@ impl<'a> WatchHandler<'a> {
         start: Position,
         stream: &WatchStream,
     ) -> Result<(), Failure> {
+        self.reported_keys.set_ensemble(start.ensemble());
         let position_at = |revision| Position::new(revision, start.ensemble());
         match event {
             WatchEvent::Changes(changes) => self.on_changes(changes, start)?,

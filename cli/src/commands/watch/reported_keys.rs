@@ -5,10 +5,13 @@
 
 use std::collections::BTreeSet;
 use zabkeeper_core::api::Path;
+use zabkeeper_core::types::ClusterId;
 
 /// Holds no values and no deleted keys, so its size follows the number of watched keys.
 #[derive(Debug, Default)]
 pub(super) struct ReportedKeys {
+    /// The ensemble from which the keys came.
+    ensemble: Option<ClusterId>,
     /// The keys that were reported since the latest gap.
     present: BTreeSet<Path>,
     /// The keys that were reported only before the latest gap.
@@ -16,6 +19,14 @@ pub(super) struct ReportedKeys {
 }
 
 impl ReportedKeys {
+    /// Forgets the keys of any other ensemble. A node that has started without its volume lacks
+    /// them, although nobody has deleted them.
+    pub(super) fn set_ensemble(&mut self, ensemble: Option<ClusterId>) {
+        if ensemble != self.ensemble {
+            *self = Self { ensemble, ..Self::default() };
+        }
+    }
+
     pub(super) fn insert(&mut self, key: Path) {
         self.missing.remove(&key);
         self.present.insert(key);

@@ -1,6 +1,7 @@
 //! What the command of `watch --exec` learns about the keys that were deleted during a gap.
 
 use crate::cli_support::{DevEnsemble, TestProcess};
+use crate::support::Addresses;
 use crate::zookeeper::acls;
 use zabkeeper_zookeeper::client::{AclItem, Request};
 
@@ -71,6 +72,27 @@ fn keys_that_were_deleted_during_a_gap_are_reported_once_and_children_first() {
 
     during_gap(&dev, &watch, || change(&dev, &["delete", "app/again"]));
     expect_lines(&watch, &["present /app", "deleted /app/again"]);
+}
+
+#[test]
+fn keys_that_another_ensemble_lacks_are_not_reported_as_deleted() {
+    let ports = Addresses::reserve();
+    let start_with = |key| {
+        let base_port = ports.base_port.to_string();
+        let dev = DevEnsemble::start(&["--nodes", "1", "--base-port", &base_port]);
+        change(&dev, &["set", key, "1"]);
+        dev
+    };
+    let first = start_with("app/old");
+    let watch = start_watch(&first, &["--exec", PRINT_EVENT], "/app/old");
+    watch.signal("STOP");
+    drop(first);
+    let second = start_with("app/new");
+    watch.signal("CONT");
+    expect_lines(&watch, &["present /app", "present /app/new"]);
+
+    during_gap(&second, &watch, || change(&second, &["delete", "app/new"]));
+    expect_lines(&watch, &["present /app", "deleted /app/new"]);
 }
 
 #[test]
