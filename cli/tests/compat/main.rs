@@ -105,3 +105,16 @@ mod v0_5_0 {
     #[rustfmt::skip]
     pub(super) mod machine;
 }
+
+#[allow(
+    warnings,
+    clippy::all,
+    clippy::use_self,
+    clippy::manual_let_else,
+    reason = "these files are never changed, whatever lints want by now"
+)]
+#[path = "0.9.0"]
+mod v0_9_0 {
+    #[rustfmt::skip]
+    pub(super) mod client;
+}

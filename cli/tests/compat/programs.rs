@@ -2,7 +2,7 @@
 
 use crate::data::fixtures;
 use crate::support::{TestEnsemble, TestNode};
-use crate::{examples, v0_1_0, v0_2_0, v0_3_0, v0_4_0, v0_5_0};
+use crate::{examples, v0_1_0, v0_2_0, v0_3_0, v0_4_0, v0_5_0, v0_9_0};
 
 #[test]
 fn a_client_written_for_0_1_0_works() {
@@ -55,4 +55,10 @@ fn a_machine_written_for_0_5_0_works() {
     v0_5_0::machine::check(config, &proposals).expect("they are remembered");
     v0_5_0::machine::restore(restored.config_file.as_ref()).expect("a state is restored");
     v0_5_0::machine::simulate();
+}
+
+#[test]
+fn a_client_written_for_0_9_0_works() {
+    let node = TestNode::new().start();
+    v0_9_0::client::run(&node.endpoint).expect("every step works");
 }

@@ -26,7 +26,7 @@ use Security::{Logins, Plain, Roles, SslQuorum};
 
 /// The scripts that use the node which they are given, and the settings with which they must work.
 /// The other scripts of the releases start their own nodes.
-const SCRIPTS: [(&str, &[Security]); 9] = [
+const SCRIPTS: [(&str, &[Security]); 10] = [
     ("0.1.0/gometa.sh", &[Plain, SslQuorum, Roles]),
     ("0.1.0/keys.sh", &[Plain, SslQuorum, Roles]),
     ("0.2.0/backups.sh", &[Plain, SslQuorum]),
@@ -36,6 +36,7 @@ const SCRIPTS: [(&str, &[Security]); 9] = [
     ("0.4.0/zoo_cfg/nightly_jobs.sh", &[Plain, SslQuorum]),
     ("0.5.0/zoo_cfg/own_machine.sh", &[Plain, SslQuorum, Logins, Roles]),
     ("0.6.0/zoo_cfg/probes.sh", &[Plain, SslQuorum]),
+    ("0.9.0/fair_locks.sh", &[Plain, Roles]),
 ];
 
 fn run(script: &str, security: Security, program: &Path) {
