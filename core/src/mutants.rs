@@ -435,4 +435,6 @@ pub enum Mutant {
     WaitForOwnDisk,
     /// M240: a node reports its slow disk only while committed entries wait for it.
     HideSlowDisk,
+    /// M241: a leader keeps so few entries in memory that a short delay sends a follower to the disk.
+    EvictNeededEntries,
 }

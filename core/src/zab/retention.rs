@@ -107,8 +107,20 @@ impl NodeState {
     /// The size in bytes up to which the log in memory keeps applied entries that followers need.
     /// If the log grows larger, its oldest entries are removed from memory, and followers get them
     /// from disk.
+    ///
+    /// Reads from a saturated disk wait behind its writes, so a short delay must not send a follower
+    /// there. The size includes the entries that are not flushed yet, so it is twice their limit,
+    /// unless memory is short. A full disk gets no such allowance, because the disk must keep
+    /// whatever is in memory.
     pub(crate) fn max_memory_log_bytes(&self) -> usize {
-        self.cfg.limits.retain_bytes.saturating_mul(4)
+        const STATE_LIMIT_DIVISOR: usize = 8;
+        let limits = &self.cfg.limits;
+        let min_bytes = limits.retain_bytes.saturating_mul(4);
+        mutant!(EvictNeededEntries => return min_bytes);
+        if self.space_usage.is_disk_low {
+            return min_bytes;
+        }
+        (self.max_unsaved_bytes() / 2).min(limits.state_bytes / STATE_LIMIT_DIVISOR).max(min_bytes)
     }
 }
 
@@ -167,9 +179,10 @@ impl Context<'_> {
     }
 
     /// If the log in memory exceeds one of its limits by more than an eighth, removes the oldest
-    /// applied entries until the log is within the limits. Keeps the entries that a follower needs,
-    /// unless the log is larger than [`NodeState::max_memory_log_bytes`].
-    pub(crate) fn trim_memory_log(&mut self, hold: impl FnOnce() -> Option<RetentionHold>) {
+    /// applied entries until the log is within the limits. Of the entries that were not sent to all
+    /// connected followers, keeps the newest up to [`NodeState::max_memory_log_bytes`]. So a follower
+    /// that is far behind does not cost the others their entries.
+    pub(crate) fn trim_memory_log(&mut self, sent_to_all: impl FnOnce() -> Option<Txid>) {
         let limits = &self.state.cfg.limits;
         let mut bytes = self.state.log.bytes();
         let mut entries = self.state.log.len();
@@ -180,15 +193,16 @@ impl Context<'_> {
         }
         let max_hold_bytes = self.state.max_memory_log_bytes();
         mutant!(FollowerPinsLog: max_hold_bytes = usize::MAX);
-        let hold = if bytes <= max_hold_bytes { hold() } else { None };
+        let sent_to_all = sent_to_all();
         // Followers get the removed entries from the disk, so these must be there.
         let removable = self.state.applied.txid.min(self.state.durable_txid);
         mutant!(EvictUnflushed: removable = self.state.applied.txid);
-        let limit = hold.map_or(removable, |hold| hold.after).min(removable);
         let mut to = self.state.log.base().at;
         for entry in self.state.log.iter() {
             let is_within_limits = bytes <= limits.retain_bytes && entries <= limits.retain_entries;
-            if is_within_limits || entry.txid > limit {
+            let is_held =
+                bytes <= max_hold_bytes && sent_to_all.is_some_and(|sent| entry.txid > sent);
+            if is_within_limits || is_held || entry.txid > removable {
                 break;
             }
             bytes -= entry.size();

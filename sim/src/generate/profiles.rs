@@ -210,7 +210,8 @@ fn fault_free_net() -> NetOptions {
 impl LimitOptions {
     /// Converts the limits to a reduced scale, at which each simulated byte represents `scale` real
     /// bytes.
-    fn scaled(self, scale: usize) -> Self {
+    #[doc(hidden)]
+    pub fn scaled(self, scale: usize) -> Self {
         Self {
             retain_bytes: self.retain_bytes / scale,
             checkpoint_bytes: self.checkpoint_bytes / scale,

@@ -28,6 +28,7 @@ pub struct DiskSpeed {
     journal_bytes_per_second: u64,
     store_bytes_per_second: u64,
     slowdown: Option<Slowdown>,
+    journal_busy_until: u64,
 }
 
 impl DiskSpeed {
@@ -41,6 +42,7 @@ impl DiskSpeed {
             journal_bytes_per_second: journal_rate,
             store_bytes_per_second: store_rate,
             slowdown: None,
+            journal_busy_until: 0,
         }
     }
 
@@ -59,23 +61,32 @@ impl DiskSpeed {
         self.slowdown = None;
     }
 
-    /// Duration of a read of the journal in microseconds. Recent entries are mostly in memory, so a
-    /// slowdown of the disk has no effect.
-    pub fn read_micros(&self, bytes: u64, now: u64) -> u64 {
+    /// Duration of a read of the journal in microseconds. A slowdown affects only flushes.
+    pub fn read_micros(&mut self, bytes: u64, now: u64) -> u64 {
         if now < self.limits_start_at {
             0
         } else {
-            transfer_micros(bytes, self.journal_bytes_per_second)
+            self.occupy_journal(transfer_micros(bytes, self.journal_bytes_per_second), now)
         }
     }
 
+    /// Reads and writes of the journal share one queue. Returns the time until this work is done.
+    fn occupy_journal(&mut self, micros: u64, now: u64) -> u64 {
+        self.journal_busy_until = self.journal_busy_until.max(now) + micros;
+        self.journal_busy_until - now
+    }
+
     /// Time in microseconds that limited bandwidth and slowdowns add to a flush.
-    pub fn flush_micros(&self, file: DiskFile, bytes: u64, now: u64) -> u64 {
+    pub fn flush_micros(&mut self, file: DiskFile, bytes: u64, now: u64) -> u64 {
         let rate = match file {
             DiskFile::Journal => self.journal_bytes_per_second,
             DiskFile::Store => self.store_bytes_per_second,
         };
         let normal = if now < self.limits_start_at { 0 } else { transfer_micros(bytes, rate) };
+        let normal = match file {
+            DiskFile::Journal => self.occupy_journal(normal, now),
+            DiskFile::Store => normal,
+        };
         match self.slowdown.filter(|slowdown| now < slowdown.ends_at) {
             Some(slowdown) => {
                 slowdown.extra_latency_micros

@@ -1,5 +1,6 @@
 //! Tests of the simulated cluster, of arbitrary schedules and of the exhaustive searches.
 
+mod catch_up;
 mod cluster;
 mod explore;
 mod explore_sessions;

@@ -141,9 +141,9 @@ impl Node {
 
     /// Drops old log entries from memory.
     fn trim_memory_log(&mut self, now: Now, out: &mut Actions) {
-        let hold = || self.role.retention_hold();
         let cx = &mut Context { state: &mut self.state, out, now };
-        mutant!(PruneUnsaved, cx.trim_memory_log(hold) => cx.prune_without_checkpoint(hold));
+        mutant!(PruneUnsaved => return cx.prune_without_checkpoint(self.role.retention_hold()));
+        cx.trim_memory_log(|| self.role.sent_to_all());
     }
 
     /// The time at which the node needs the next [`Event::Tick`]. Earlier ticks are harmless.

@@ -1,6 +1,6 @@
 //! The role of a node, and the queries that every role answers.
 
-use crate::types::{ConnId, Instant};
+use crate::types::{ConnId, Instant, Txid};
 use crate::zab::roles::following::Following;
 use crate::zab::roles::leading::{Discovering, Leading};
 use crate::zab::roles::looking::Looking;
@@ -44,6 +44,14 @@ impl Role {
     pub(super) fn retention_hold(&self) -> Option<RetentionHold> {
         match self {
             Self::Leading(leading) => leading.retention_hold(),
+            Self::Looking(_) | Self::Following(_) | Self::Discovering(_) | Self::Halted => None,
+        }
+    }
+
+    /// The last entry that no connected follower needs anymore. `None` if there are no followers.
+    pub(super) fn sent_to_all(&self) -> Option<Txid> {
+        match self {
+            Self::Leading(leading) => leading.sent_to_all(),
             Self::Looking(_) | Self::Following(_) | Self::Discovering(_) | Self::Halted => None,
         }
     }

@@ -25,11 +25,11 @@ impl Context<'_> {
 
     /// Planted bug: prunes the log on disk together with the log in memory, without waiting for a
     /// checkpoint.
-    pub(crate) fn prune_without_checkpoint(&mut self, hold: impl Fn() -> Option<RetentionHold>) {
+    pub(crate) fn prune_without_checkpoint(&mut self, hold: Option<RetentionHold>) {
         let before = self.state.log.base().at;
-        self.trim_memory_log(&hold);
+        self.trim_memory_log(|| hold.map(|hold| hold.after));
         if self.state.log.base().at != before {
-            self.prune_journal(None, hold());
+            self.prune_journal(None, hold);
         }
     }
 

@@ -23,6 +23,7 @@ mod following;
 mod halting;
 mod leading;
 mod reads;
+mod retention;
 mod slow_disk;
 mod stale_disks;
 mod status;

@@ -6,9 +6,11 @@ use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::io_error::{is_unsupported, with_path};
 use crate::storage::dir::permissions::private_open_options;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
-use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -36,6 +38,9 @@ pub trait JournalFs: Clone + Send + 'static {
         let skipped = usize::try_from(offset).unwrap_or(usize::MAX);
         Ok(self.read(name)?.into_iter().skip(skipped).take(max_bytes).collect())
     }
+
+    /// Announces that these bytes will soon be read. Does nothing if the file does not exist.
+    fn prefetch(&self, _name: &str, _offsets: Range<u64>) {}
 
     /// Creates a file that contains `size` zero bytes and whose blocks are allocated. Replaces a
     /// file of the same name.
@@ -127,6 +132,16 @@ impl JournalFs for DirFs {
             Ok(bytes)
         };
         read().map_err(with_path(&path))
+    }
+
+    fn prefetch(&self, name: &str, offsets: Range<u64>) {
+        // Linux cuts a longer request down to the device's limit for readahead.
+        const STEP_BYTES: usize = 128 << 10;
+        let Ok(file) = File::open(self.dir.join(name)) else { return };
+        for offset in offsets.step_by(STEP_BYTES) {
+            // If the advice fails, the reads are only slower.
+            let _ = fadvise(&file, offset, NonZeroU64::new(STEP_BYTES as u64), Advice::WillNeed);
+        }
     }
 
     fn create(&self, name: &str, size: u64) -> io::Result<DirFile> {

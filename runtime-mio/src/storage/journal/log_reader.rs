@@ -217,6 +217,14 @@ impl<F: JournalFs> LogReader<F> {
         if let Some(record) = cached.and_then(|part| part.entries_at(offset)) {
             return Some(record);
         }
+        // On a saturated disk, each small read would wait behind megabytes of writes. The last
+        // segment is left out, because its direct writes would discard the prefetched pages.
+        let is_finished = map.segments.last().is_some_and(|last| last.number != info.number);
+        if cached.is_none() && is_finished {
+            for name in [segment_name(info.number), archive_name(info.number)] {
+                self.fs.prefetch(&name, offset as u64..info.file_bytes);
+            }
+        }
         // The record is outside of the part, or the writer has added it since the part was read.
         let header = cached.map(|part| part.header).or_else(|| self.read_header(map, info))?;
         let mut bytes = self.read_part(info, offset, PART_BYTES)?;

@@ -6,6 +6,7 @@ use crate::storage::journal::direct_io::{AlignedWriter, BLOCK_BYTES, BlockFile};
 use crate::storage::journal::fs::{JournalFile, JournalFs};
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use zabkeeper_core::types::Rng;
 
@@ -123,11 +124,13 @@ impl FileContent {
 pub(crate) struct CrashFs {
     disk: Arc<Mutex<DiskImage>>,
     history: Arc<Mutex<Vec<DiskImage>>>,
+    /// The files that readers have announced, in that order.
+    pub(crate) prefetched: Arc<Mutex<Vec<String>>>,
 }
 
 impl CrashFs {
     pub(crate) fn new(disk: DiskImage) -> Self {
-        Self { disk: Arc::new(Mutex::new(disk)), history: Arc::default() }
+        Self { disk: Arc::new(Mutex::new(disk)), ..Self::default() }
     }
 
     /// The current content of the disk.
@@ -185,6 +188,12 @@ impl OpenFile {
 
 impl JournalFs for CrashFs {
     type File = OpenFile;
+
+    fn prefetch(&self, name: &str, offsets: Range<u64>) {
+        if !offsets.is_empty() && self.disk.lock().unwrap().names.contains_key(name) {
+            self.prefetched.lock().unwrap().push(name.to_owned());
+        }
+    }
 
     fn names(&self) -> io::Result<Vec<String>> {
         Ok(self.current_image().names())

@@ -2,6 +2,7 @@
 
 use super::crash_fs::CrashFs;
 use super::random;
+use crate::storage::journal::file_names::segment_name;
 use crate::storage::journal::log_reader::{LogReadRequest, LogReader};
 use crate::storage::journal::recovery::scan_journal;
 use crate::storage::journal::writer::{Journal, JournalOptions};
@@ -67,4 +68,19 @@ fn a_reader_that_lags_takes_the_rest_from_the_files() {
         assert_reads(&mut reader, entry);
     }
     assert!(journal.record_cache.bytes() < 100);
+}
+
+#[test]
+fn a_reader_prefetches_each_finished_segment_once() {
+    let mut journal = new_journal();
+    let entries: Vec<Entry> = (0..20).map(|_| write_entry(&mut journal)).collect();
+    let mut reader = LogReader::new(journal.fs.clone(), journal.segment_map.clone());
+    for entry in entries {
+        assert_reads(&mut reader, entry);
+    }
+    let map = journal.segment_map.get();
+    let mut finished: Vec<_> = map.segments.iter().map(|info| segment_name(info.number)).collect();
+    finished.pop();
+    assert!(finished.len() > 3);
+    assert_eq!(*journal.fs.prefetched.lock().unwrap(), finished);
 }

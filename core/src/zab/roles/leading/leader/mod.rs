@@ -217,6 +217,11 @@ impl Leading {
         holds.reduce(RetentionHold::merge)
     }
 
+    /// The last entry that no connected follower needs anymore. `None` if there are no followers.
+    pub(crate) fn sent_to_all(&self) -> Option<Txid> {
+        self.followers.values().map(|follower| follower.progress.retention_hold().after).min()
+    }
+
     pub(crate) fn on_tick(&mut self, cx: &mut Context<'_>) -> Transition {
         if cx.state.is_disk_stalled(cx.now.at) {
             return Transition::StartElection(LeaveReason::SlowDisk);
