@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return print_clap_error(&error),
     };
+    zabkeeper_runtime_mio::storage::enable_heap_trim();
     let result = match cli.command {
         Command::Server(args) => return server::run(&args, signals()),
         Command::Dev(args) => dev::run(&args, signals()),

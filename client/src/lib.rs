@@ -67,6 +67,7 @@ pub mod parts {
     pub use crate::net::connector::{Connector, DialedConn, is_misconfiguration};
     pub use crate::net::lookup::{canonical_addr, resolve_blocking, resolve_with_timeout};
     pub use crate::net::name_cache::{NameCache, ResolveFn};
+    pub use crate::net::no_sigpipe::NoSigpipe;
     pub use crate::net::node_status::StatusError;
     pub use crate::operations::ttl::{
         expect_unchanged, has_removed_acl, ttl_steps, would_remove_acl,

@@ -38,13 +38,9 @@
 //!
 //! # Linking
 //!
-//! This crate defines the C function `sync_file_range`, because sled's flush would otherwise not
-//! survive a power cut. Calls of other code are passed on to the C library, unless they wait for
-//! the write of a file named `db`, as sled does: these become `fdatasync`.
-//!
-//! In a shared library, such as an extension for Python or Java, sled's call may bind to the C
-//! library instead. A node then refuses to start, with [`storage::OpenError::NoFlush`]. Link such a
-//! library with `-C link-arg=-Wl,-Bsymbolic-functions`.
+//! This crate defines the C function `sync_file_range`, so a shared library needs the option
+//! `-C link-arg=-Wl,-Bsymbolic-functions`. The page `docs/machines.md` of Zabkeeper's repository
+//! explains this, and lists all effects on the whole process.
 
 // The print macros panic if the output is closed, so avoid them.
 #![warn(clippy::print_stdout, clippy::print_stderr)]

@@ -2,6 +2,7 @@
 //! without limit, so callers must check its size with [`Conn::unsent_len`].
 
 use super::buffers::{ReceiveBuffer, SendBuffer};
+use super::no_sigpipe::NoSigpipe;
 #[cfg(feature = "tls")]
 use super::tls::{failure::TlsFailure, layer::TlsLayer};
 use mio::event::Event;
@@ -48,7 +49,7 @@ const ALERT_SEARCH_BYTES: usize = 16 << 10;
 /// All sizes and counts refer to plain text.
 #[derive(Debug)]
 pub struct Conn {
-    stream: TcpStream,
+    stream: NoSigpipe<TcpStream>,
     peer: SocketAddr,
     input: ReceiveBuffer,
     output: SendBuffer,
@@ -73,7 +74,7 @@ impl Conn {
         let interest = interest | Interest::PRIORITY;
         registry.register(&mut stream, token, interest)?;
         Ok(Self {
-            stream,
+            stream: NoSigpipe(stream),
             peer,
             input: ReceiveBuffer::new(),
             output: SendBuffer::default(),
@@ -136,12 +137,12 @@ impl Conn {
 
     /// Sets the options that only a connected socket accepts.
     pub fn set_socket_options(&self) -> io::Result<()> {
-        self.stream.set_nodelay(true)?;
+        self.stream.0.set_nodelay(true)?;
         let keepalive = socket2::TcpKeepalive::new()
             .with_time(KEEPALIVE_IDLE_TIME)
             .with_interval(KEEPALIVE_INTERVAL)
             .with_retries(KEEPALIVE_RETRIES);
-        let socket = socket2::SockRef::from(&self.stream);
+        let socket = socket2::SockRef::from(&self.stream.0);
         // The protocol does not use urgent data. If a peer sends some, it is read like any other
         // data.
         socket.set_out_of_band_inline(true)?;
@@ -155,7 +156,7 @@ impl Conn {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     pub fn limit_kernel_backlog(&self, bytes: usize) -> io::Result<()> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        socket2::SockRef::from(&self.stream).set_tcp_notsent_lowat(bytes)
+        socket2::SockRef::from(&self.stream.0).set_tcp_notsent_lowat(bytes)
     }
 
     /// Does nothing, because `socket2` cannot limit the unsent data on this system.
@@ -173,15 +174,15 @@ impl Conn {
     pub fn is_local(&self) -> bool {
         let peer = self.peer.ip().to_canonical();
         peer.is_loopback()
-            || self.stream.local_addr().is_ok_and(|it| it.ip().to_canonical() == peer)
+            || self.stream.0.local_addr().is_ok_and(|it| it.ip().to_canonical() == peer)
     }
 
     /// The result of an attempt to connect. `None` while the attempt is in progress.
     pub fn poll_connect(&self) -> io::Result<Option<()>> {
-        if let Some(error) = self.stream.take_error()? {
+        if let Some(error) = self.stream.0.take_error()? {
             return Err(error);
         }
-        match self.stream.peer_addr() {
+        match self.stream.0.peer_addr() {
             Ok(_) => Ok(Some(())),
             Err(error) if error.kind() == ErrorKind::NotConnected => Ok(None),
             Err(error) => Err(error),
@@ -330,13 +331,13 @@ impl Conn {
 
     /// Makes dropping the connection reset it, which discards the data that is still in transit.
     pub fn reset_on_drop(&self) -> io::Result<()> {
-        socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
+        socket2::SockRef::from(&self.stream.0).set_linger(Some(Duration::ZERO))
     }
 
     /// Removes the socket from the poll. Dropping the connection closes the socket.
     pub fn deregister(&mut self, registry: &Registry) {
         // The socket is closed immediately afterwards, so errors do not matter.
-        let _ = registry.deregister(&mut self.stream);
+        let _ = registry.deregister(&mut self.stream.0);
     }
 }
 
@@ -344,7 +345,7 @@ impl Conn {
 #[inline(never)]
 fn read_decrypted(
     tls: &mut TlsLayer,
-    stream: &mut TcpStream,
+    stream: &mut NoSigpipe<TcpStream>,
     input: &mut ReceiveBuffer,
     budget: usize,
     trusts_short_reads: bool,
@@ -360,7 +361,7 @@ fn read_decrypted(
 #[inline(never)]
 fn write_encrypted(
     tls: &mut TlsLayer,
-    stream: &mut TcpStream,
+    stream: &mut NoSigpipe<TcpStream>,
     output: &mut SendBuffer,
 ) -> io::Result<()> {
     let result = match tls.send_control_data(stream) {
@@ -417,7 +418,7 @@ mod tests {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     fn dead_connections_end_within_two_minutes() {
         let (conn, _poll, _peer) = connection();
-        let socket = socket2::SockRef::from(&conn.stream);
+        let socket = socket2::SockRef::from(&conn.stream.0);
         assert!(socket.keepalive().unwrap());
         let probe_time =
             socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();

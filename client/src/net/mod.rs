@@ -8,6 +8,7 @@ pub(crate) mod conn;
 pub(crate) mod connector;
 pub(crate) mod lookup;
 pub(crate) mod name_cache;
+pub(crate) mod no_sigpipe;
 pub(crate) mod node_status;
 pub(crate) mod resolver;
 #[cfg(feature = "tls")]

@@ -6,6 +6,7 @@ use mio::net::TcpStream;
 use rustls::StreamOwned;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
+use zabkeeper_client::parts::NoSigpipe;
 use zabkeeper_core::api::{
     AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response,
     VerifiedIdentity,
@@ -47,7 +48,7 @@ impl OperatorConn {
             VerifiedIdentity::Anonymous => Some(Refusal::AuthenticationRequired),
             identity => (!is_allowed(&identity)).then_some(Refusal::PermissionDenied),
         };
-        let stream = Box::new(StreamOwned::new(connection, stream));
+        let stream = Box::new(StreamOwned::new(connection, NoSigpipe(stream)));
         Some(Self { stream, input: Vec::new(), refusal })
     }
 

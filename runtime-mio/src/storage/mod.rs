@@ -61,6 +61,8 @@ pub(crate) use dir::volatile::volatility_reason;
 pub(crate) use dir::zookeeper::find_zookeeper_data;
 pub(crate) use error::describe_application;
 pub use error::{Corruption, OpenError, StorageFailure};
+#[doc(hidden)]
+pub use heap::enable_heap_trim;
 pub(crate) use heap::trim_heap;
 pub(crate) use journal::codec::{position_from_numbers, position_to_numbers};
 pub(crate) use journal::log_reader::{LogReadRequest, LogReader};

@@ -3,6 +3,7 @@
 use mio::net::TcpStream;
 use std::io::{self, ErrorKind, Read};
 use std::net::Shutdown;
+use zabkeeper_client::parts::NoSigpipe;
 
 /// Enough for a chain of several large certificates. It bounds the memory of a handshake.
 const MAX_RECEIVED_BYTES: usize = 64 << 10;
@@ -35,7 +36,7 @@ impl PendingHandshake {
     pub fn advance(&mut self, stream: &mut TcpStream) -> Result<bool, ExchangeError> {
         loop {
             let result = if self.connection.wants_write() {
-                self.connection.write_tls(stream).map(drop)
+                self.connection.write_tls(&mut NoSigpipe(&*stream)).map(drop)
             } else if self.connection.is_handshaking() {
                 self.read(stream)
             } else {
@@ -49,7 +50,7 @@ impl PendingHandshake {
             }
             if let Err(error) = self.connection.process_new_packets() {
                 // The alert is lost if the socket does not take it now.
-                let _ = self.connection.write_tls(stream);
+                let _ = self.connection.write_tls(&mut NoSigpipe(&*stream));
                 let _ = stream.shutdown(Shutdown::Write);
                 return Err(ExchangeError::Tls(error));
             }
