@@ -35,7 +35,7 @@ impl FinishedLogs {
 /// Checks that a log begins and ends with these marks.
 pub(super) fn check_log(path: &Path, start: Mark, end: Mark) -> Result<(), RecordError> {
     match LogDecoder::open(path, start.revision()) {
-        Ok(Some(log)) if log.mark == start && log.peek_last_mark() == Some(end) => Ok(()),
+        Ok(Some(log)) if log.mark == start && log.peek_trailing_mark() == Some(end) => Ok(()),
         Err(error @ HistoryError::Unreadable { .. }) if !is_missing_or_denied(path) => {
             Err(io::Error::other(error).into())
         }
@@ -58,4 +58,40 @@ pub(super) fn is_base_intact(path: &Path, start: Mark) -> io::Result<bool> {
     Ok(header.revision == start.revision()
         && Some(Digest::new(header.digest)) == start.digest
         && ends_with_trailer(&file)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::recorder::log_format::LogEncoder;
+    use std::fs;
+    use zabkeeper_core::types::WallTime;
+    use zabkeeper_core::zab::Position;
+
+    fn read_call_count() -> u64 {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn check_of_an_idle_log_reads_only_its_last_mark() {
+        let mark_at = |seconds: u64| Mark {
+            position: Position::ZERO,
+            time: WallTime::from_millis(seconds * 1000),
+            digest: None,
+        };
+        let mut encoder = LogEncoder::default();
+        let mut bytes = encoder.encode_start("ensemble", &mark_at(0));
+        for seconds in 1..=200 {
+            bytes.extend(encoder.encode_batch(Vec::new(), &mark_at(seconds)));
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let path = log_path(dir.path(), 0);
+        fs::write(&path, bytes).unwrap();
+
+        let before = read_call_count();
+        check_log(&path, mark_at(0), mark_at(200)).unwrap();
+        assert!(read_call_count() - before < 20);
+        assert!(check_log(&path, mark_at(0), mark_at(199)).is_err());
+    }
 }

@@ -162,6 +162,12 @@ impl LogDecoder {
         self.start.position.txid == Txid::ZERO && self.start.digest.is_none()
     }
 
+    /// The mark in the last bytes of the file, whatever precedes it. This takes one read.
+    pub(super) fn peek_trailing_mark(&self) -> Option<Mark> {
+        let end = self.input.get_ref().metadata().ok()?.len();
+        Mark::decode(&self.peek_block(MARK_BLOCK, MARK_BLOCK_BYTES, end)?)
+    }
+
     /// The mark in the last bytes of the file, unless the last write is incomplete. In a copy from a
     /// running node, that includes a reference to records which the copied segments lack.
     pub(super) fn peek_last_mark(&self) -> Option<Mark> {
