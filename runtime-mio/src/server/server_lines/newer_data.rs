@@ -192,6 +192,16 @@ pub(crate) fn must_suspend(
     servers: &ServerList,
     results: &PollResults,
 ) -> bool {
+    find_suspending_voter(point, has_run, servers, results).is_some()
+}
+
+/// The first listed voter because of which [`must_suspend`] is true.
+pub(crate) fn find_suspending_voter(
+    point: &RestorePoint,
+    has_run: bool,
+    servers: &ServerList,
+    results: &PollResults,
+) -> Option<u32> {
     // The steps of a restore stop all servers, so a new backup beside a running one is a mistake.
     let is_new_backup = point.is_from_backup() && !has_run;
     let yields_to_source = point.is_from_backup() || !has_run;
@@ -199,9 +209,9 @@ pub(crate) fn must_suspend(
         (is_new_backup && cluster != point.cluster)
             || (yields_to_source && serves && point.source_cluster == Some(cluster))
     };
-    let lines = servers.other_voters();
-    lines.filter_map(|(_, line)| results.get(&line.request_addr())).any(|result| {
-        match (&result.answer, result.probe_replies.first()) {
+    servers.other_voters().find_map(|(id, line)| {
+        let result = results.get(&line.request_addr())?;
+        let suspends = match (&result.answer, result.probe_replies.first()) {
             (Some(answer), _) if answer.inventory().is_some_and(|data| !data.has_writes) => false,
             (Some(answer), _) => answer
                 .log()
@@ -209,6 +219,7 @@ pub(crate) fn must_suspend(
             // A member refuses a new address, but that shows that it runs.
             (None, Some(reply)) => reply.cluster.is_some_and(|id| objects(id.get(), reply.serving)),
             (None, None) => is_new_backup && result.is_unlisted,
-        }
+        };
+        suspends.then_some(id)
     })
 }

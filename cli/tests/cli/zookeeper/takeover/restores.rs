@@ -118,7 +118,7 @@ fn failed_site_gives_way_to_the_recovered_server_even_after_it_has_served_again(
     run_all(site, 3);
     survivor.spawn();
     for machine in site.iter() {
-        machine.node.wait_for_log(&["server.1 has the newest data", "has replaced"]);
+        machine.node.wait_for_log(&["on server.1 has replaced"]);
     }
     assert_eq!(survivor.node.succeed(&["get", "meanwhile"]), "1\n");
     for machine in site {
@@ -153,7 +153,7 @@ fn split_servers() -> [Machine; 3] {
 
 pub(super) fn follow_advice_to_join(machine: &mut Machine) {
     machine.spawn();
-    machine.node.wait_for_log(&["has the newest data", "has replaced"]);
+    machine.node.wait_for_log(&["has replaced this server's ensemble"]);
     assert!(!has_set_aside(machine));
     let log = machine.node.log();
     machine.node.stop();

@@ -37,18 +37,20 @@ pub(in crate::server::server_lines) fn describe_reset_ensemble(
 pub(crate) fn describe_replacement(id: u32, paths: &ServerPaths) -> String {
     let name = server_name(id);
     format!(
-        "{name} has the newest data: `recover` or `restore` has replaced this server's ensemble. \
-         This server may have writes that the new one lacks. To join without them, stop this node, \
-         run {}, and start it again. To undo the replacement, and give up the new ensemble's writes \
-         instead, stop {name} and all servers that have joined it, move their data directories \
-         away, and start them again",
+        "`recover` or `restore` on {name} has replaced this server's ensemble. If that was a drill \
+         or a mistake, stop {name} and all servers that have joined it, and restart this node. Move \
+         their data directories away before they start again, which gives up the new ensemble's \
+         writes. Otherwise, this server may have writes that the new ensemble lacks. To join without \
+         them, stop this node, run {}, and start it again",
         paths.move_command()
     )
 }
 
-/// Why a restored node does not serve alone.
+/// Why a restored node does not serve alone. `serving_source` is a listed voter that serves the
+/// ensemble from which the backup was taken.
 pub(crate) fn describe_suspension(
     own: &Inventory,
+    serving_source: Option<u32>,
     servers: &ServerList,
     survey: &Survey,
     paths: &ServerPaths,
@@ -56,15 +58,22 @@ pub(crate) fn describe_suspension(
     let count = servers.voters().count();
     let cause = list_ensembles(own, servers, survey)
         .unwrap_or_else(|| "another ensemble may run on the listed servers".to_owned());
+    let mut condition =
+        format!("until {} of the {count} voters run in its ensemble", count / 2 + 1);
+    if let Some(name) = serving_source.map(server_name) {
+        condition += &format!(
+            ", and as long as {name} serves the ensemble from which the backup was taken. For a \
+             test, remove that ensemble's hosts from the lines, and restart this node"
+        );
+    }
     format!(
-        "{cause}. So this server's restored data stays unused until {} of the {count} voters run in \
-         its ensemble. To join the other ensemble, stop this node, run {}, and start it again. That \
+        "{cause}. So this server's restored data stays unused {condition}. \
+         To join the other ensemble, stop this node, run {}, and start it again. That \
          loses nothing of the other ensemble, but gives up any writes that this server has accepted \
          since `restore` or `recover`. To replace that ensemble and give up its newer writes, stop \
          all its servers, move their data directories away, and start them again. If they are lost \
          for good, this server can serve alone, also without these writes: stop all servers, run \
-         {}, and start this one",
-        count / 2 + 1,
+         {}, and start this one. If it still waits, start empty servers in their place",
         paths.move_command(),
         paths.end_suspension_command()
     )

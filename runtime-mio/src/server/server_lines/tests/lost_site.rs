@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 
 const DEADLINE_TICKS: u32 = 10 * TICKS_PER_SECOND;
 const BOTH_SERVE: &str = "the old site serves beside its replacement";
+const DRILL_STOPS_PRODUCTION: &str = "a drill has stopped the production that it can see";
 
 enum Event {
     Start(u32),
@@ -140,6 +141,40 @@ impl Scenario {
         Ok(())
     }
 
+    /// A spare machine takes a line of the main site, and gets a backup. The standby site is emptied
+    /// for it, while the main site serves.
+    fn drill_beside_production(&mut self) -> Checked {
+        let mut standby = self.shuffled_servers();
+        let main = standby.split_off(standby.len() / 2);
+        standby.iter().for_each(|id| self.world.stop(*id));
+        self.await_writes(2)?;
+        self.wait(TICKS_PER_SECOND / 2)?;
+
+        let mut lines = self.wanted.clone();
+        let spare = self.world.machine(STRANGER);
+        spare.myid = main[0];
+        lines.insert(main[0], line(&spare.host));
+        let mut drill = [&[STRANGER], standby.as_slice()].concat();
+        self.prepare_restore(&drill, &lines, &self.copy_of(main[0]), false);
+        drill.shuffle(&mut self.world.rng);
+        for id in drill {
+            self.world.start(id)?;
+            self.pass_time(TICKS_PER_SECOND)?;
+        }
+        if self.world.rng.random_bool(0.3) {
+            self.world.restart(STRANGER)?;
+        }
+        self.wait(DEADLINE_TICKS / 2)?;
+        self.world.log_machines();
+        if self.world.accepted_changes.contains("stepping") {
+            return Err(DRILL_STOPS_PRODUCTION.into());
+        }
+        if self.world.serves(STRANGER) && !self.world.is_in_production(STRANGER) {
+            return Err("a drill serves beside its source".into());
+        }
+        self.await_writes(1)
+    }
+
     /// Three further machines run production's backup. One then takes the line of a lost server.
     fn list_test_machine(&mut self) -> Checked {
         let test_ids = [4, 5, STRANGER];
@@ -193,6 +228,8 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
     scenario.world.allows_other_ensembles = true;
     if is_test {
         scenario.list_test_machine()?;
+    } else if seed.is_multiple_of(7) {
+        scenario.drill_beside_production()?;
     } else {
         scenario.lose_site_and_return()?;
     }
@@ -209,8 +246,12 @@ fn one_ensemble_serves_after_a_lost_site_returns() {
 #[test]
 #[ignore = "needs time"]
 fn simulation_finds_planted_bugs() {
-    for bug in [PlantedBug::IgnoresCompleteRestore, PlantedBug::OnlyLeaderAsks] {
-        let is_found = |seed| simulate(seed, Some(bug)).is_err_and(|error| error == BOTH_SERVE);
+    for (bug, violation) in [
+        (PlantedBug::IgnoresCompleteRestore, BOTH_SERVE),
+        (PlantedBug::OnlyLeaderAsks, BOTH_SERVE),
+        (PlantedBug::IgnoresServingSource, DRILL_STOPS_PRODUCTION),
+    ] {
+        let is_found = |seed| simulate(seed, Some(bug)).is_err_and(|error| error == violation);
         assert!((0..100).any(is_found), "{bug:?}");
     }
 }

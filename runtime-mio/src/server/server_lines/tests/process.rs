@@ -253,6 +253,11 @@ impl World {
                     let replies = probes.iter().map(|probe| probe.reply(&peer.status));
                     result.probe_replies = replies.collect();
                 }
+                if self.bug == Some(IgnoresServingSource)
+                    && self.machines[&id].disk.files.contains_key(UNCONFIRMED_FILE)
+                {
+                    result.probe_replies.clear();
+                }
                 if self.bug == Some(IgnoresCompleteRestore)
                     && self.is_in_production(id)
                     && let Some(answer) = &mut result.answer

@@ -69,6 +69,8 @@ pub(super) enum PlantedBug {
     IgnoresCompleteRestore,
     /// Of the nodes that serve, only the leader looks for a successor.
     OnlyLeaderAsks,
+    /// A suspended backup starts with empty servers, although a probe shows that its source serves.
+    IgnoresServingSource,
 }
 
 /// A situation in which the manual admits that an invariant does not hold.

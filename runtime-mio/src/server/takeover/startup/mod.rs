@@ -195,7 +195,7 @@ impl Startup {
             Phase::ComparingData | Phase::Joining if self.inputs.admitted_to.is_some() => {
                 self.join(survey)
             }
-            Phase::ComparingData => self.compare_data(survey),
+            Phase::ComparingData => self.compare_data(results, survey),
             Phase::Joining => self.ask_for_admission(survey),
         }
     }

@@ -4,7 +4,7 @@ use super::{Action, Phase, Startup, Successor};
 use crate::server::server_lines::advice;
 use crate::server::server_lines::effect::Effect;
 use crate::server::server_lines::inventory::{Inventory, LogSummary, Standing, to_txid};
-use crate::server::server_lines::newer_data::{ListedLogs, must_suspend};
+use crate::server::server_lines::newer_data::{ListedLogs, find_suspending_voter, must_suspend};
 use crate::server::server_lines::poller::PollResults;
 use crate::server::server_lines::report::Stage;
 use crate::server::server_lines::stored::UNCONFIRMED_FILE;
@@ -95,6 +95,16 @@ impl Startup {
             && !self.servers.is_majority(ids)
     }
 
+    /// A listed voter that serves the source of this suspended backup. A backup replaces only an
+    /// ensemble that is lost, however many empty servers could join it.
+    fn find_serving_source(&self, results: &PollResults) -> Option<u32> {
+        let member = self.dir.member.as_ref()?;
+        if !member.is_sole_voter() || !member.is_unconfirmed {
+            return None;
+        }
+        find_suspending_voter(self.dir.restore.as_ref()?, true, &self.servers, results)
+    }
+
     /// A sole voter needs no election, so it must not start at all if it lacks committed entries.
     fn leads_without_writes(&self) -> bool {
         let Some(member) = &self.dir.member else { return false };
@@ -110,7 +120,7 @@ impl Startup {
         member.log.is_some_and(|log| log.epoch.saturating_sub(1) > restore.source_epoch)
     }
 
-    pub(super) fn compare_data(&mut self, survey: &Survey) {
+    pub(super) fn compare_data(&mut self, results: &PollResults, survey: &Survey) {
         let (Some(own), Some(logs)) = (self.inputs.inventory, self.compare_logs(survey)) else {
             return self.start(survey);
         };
@@ -129,6 +139,7 @@ impl Startup {
             }
             verdict => verdict,
         };
+        let serving_source = self.find_serving_source(results);
         let reason = match (verdict, &self.successor) {
             (Verdict::Join, _) => return self.ask_for_admission(survey),
             (_, Some(successor)) => {
@@ -141,8 +152,14 @@ impl Startup {
                 ));
                 text
             }
-            _ if self.is_suspended_without_majority(&own, survey) => {
-                advice::describe_suspension(&own, &self.servers, survey, &self.paths)
+            _ if serving_source.is_some() || self.is_suspended_without_majority(&own, survey) => {
+                advice::describe_suspension(
+                    &own,
+                    serving_source,
+                    &self.servers,
+                    survey,
+                    &self.paths,
+                )
             }
             (Verdict::Run, _) if !self.leads_without_writes() => return self.start(survey),
             (Verdict::Run, _) => {
