@@ -118,6 +118,7 @@ def wrong_setting() -> None:
         shell.run("kubectl wait pod/zk-zookeeper-0 --for condition=Ready --timeout 5m")
         shell.run("kubectl delete pod zk-zookeeper-1")
         shell.wait_for_log("kubectl logs zk-zookeeper-1", "keeps its previous settings")
+        shell.wait_until("kubectl exec zk-zookeeper-1 -- curl -f localhost:5004/readyz")
     assert shell.run(READY_PODS) == "1"
     with writer.step("the rollback"):
         shell.run(*page("After a wrong value"))

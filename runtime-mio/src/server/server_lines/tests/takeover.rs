@@ -57,9 +57,12 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<bool> {
     (1..=count).try_for_each(|id| world.restart(id))?;
     let is_member = |disk: &Disk| disk.data.is_some() && disk.has_fence;
     for id in (1..=count).cycle().take(50 * count as usize) {
+        // The ensemble has members once a conversion has finished.
+        if world.members.is_some() && !world.converted_log.starts_with(&acked) {
+            return Err("a lost write".into());
+        }
         if (1..=count).all(|id| is_member(&world.machines[&id].disk)) {
-            let has_all = world.converted_log.starts_with(&acked);
-            return if has_all { Ok(true) } else { Err("a lost write".into()) };
+            return Ok(true);
         }
         world.step(id)?;
     }
