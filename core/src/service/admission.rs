@@ -106,6 +106,14 @@ impl Service {
         let lost_session =
             op.filter(|op| is_resume(op)).and_then(|op| self.on_resume(conn_id, op, transport));
         let Some(conn) = self.conns.get_mut(conn_id) else { return RequestStartOutcome::Blocked };
+        if !conn.needs_slot {
+            conn.needs_slot = !matches!(op, Some(Op::Status));
+            if conn.needs_slot {
+                self.slots.status_pollers.remove(&conn_id);
+            } else if conn.level == ServiceLevel::Full {
+                self.slots.status_pollers.insert(conn_id, conn.client_ip);
+            }
+        }
         let session = op.and_then(Op::session);
         let mut caller = conn.access.caller();
         if let Some(session) = session {

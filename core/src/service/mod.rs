@@ -153,11 +153,29 @@ impl Service {
     /// more: if the node is full, it closes a connection of the address that has the most.
     pub const fn set_fair_share(&mut self, conns_per_addr: usize) {
         self.slots.fair_share = Some(conns_per_addr);
+        // The slots that are reserved for other addresses must not reduce this share.
+        let capacity = self.slots.capacity;
+        if self.limits.max_clients_per_addr.is_none() && self.slots.max_per_addr < conns_per_addr {
+            self.slots.max_per_addr =
+                if capacity < conns_per_addr { capacity } else { conns_per_addr };
+        }
     }
 
     /// True if the node is full, but would make room for a client of this address.
     pub fn makes_room_for(&self, addr: IpAddr) -> bool {
         self.slots.addr_that_yields_to(addr).is_some()
+    }
+
+    /// Call this before [`Self::on_opened`] for a ZooKeeper client. If it would get no slot, takes that
+    /// of a connection which has only asked for the status, and can continue to do so without one.
+    /// So the other servers do not count towards `maxCnxns`.
+    pub fn reclaim_status_slot(&mut self, addr: IpAddr) {
+        let Some(conn_id) = self.slots.poller_that_yields_to(addr) else { return };
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        conn.level = ServiceLevel::StatusOnly;
+        let client_ip = conn.client_ip;
+        self.leave_service_level(conn_id, ServiceLevel::Full, client_ip);
+        self.slots.add_status_only(conn_id);
     }
 
     /// Registers a new connection. Returns its id, and false if it is a status-only connection: the
@@ -203,7 +221,10 @@ impl Service {
 
     fn leave_service_level(&mut self, conn_id: ConnId, level: ServiceLevel, client_ip: IpAddr) {
         match level {
-            ServiceLevel::Full => self.release_slot(client_ip),
+            ServiceLevel::Full => {
+                self.slots.status_pollers.remove(&conn_id);
+                self.release_slot(client_ip);
+            }
             ServiceLevel::StatusOnly => self.slots.remove_status_only(conn_id),
             ServiceLevel::Unauthenticated(rank) => {
                 self.access.unauthenticated_conns.remove(&(rank, conn_id));

@@ -19,6 +19,8 @@ pub(super) struct ClientSlots {
     slot_count_by_addr: BTreeMap<IpAddr, usize>,
     /// The connections that have got no slot, oldest first.
     status_only_conns: VecDeque<ConnId>,
+    /// The connections that hold a slot, but have only asked for the status, as other servers do.
+    pub(super) status_pollers: BTreeMap<ConnId, IpAddr>,
 }
 
 impl ClientSlots {
@@ -50,6 +52,18 @@ impl ClientSlots {
         }
         let (busiest, count) = self.slot_count_by_addr.iter().max_by_key(|(_, count)| **count)?;
         (*count > fair_share).then_some(*busiest)
+    }
+
+    /// If a client of `addr` would get no slot, a status poller whose slot it could use.
+    pub(super) fn poller_that_yields_to(&self, addr: IpAddr) -> Option<ConnId> {
+        let addr_count = self.slot_count_by_addr.get(&addr).copied().unwrap_or_default();
+        let is_addr_full = addr_count >= self.max_per_addr;
+        if !is_addr_full && self.used_slot_count < self.capacity {
+            return None;
+        }
+        let mut pollers = self.status_pollers.iter();
+        let (conn_id, _) = pollers.find(|(_, from)| !is_addr_full || **from == addr)?;
+        Some(*conn_id)
     }
 
     /// Frees a slot of this address.

@@ -63,6 +63,8 @@ pub(super) struct EvictionRank {
 pub(super) struct Conn {
     pub(super) client_ip: IpAddr,
     pub(super) level: ServiceLevel,
+    /// True once the client has asked for anything but the status.
+    pub(super) needs_slot: bool,
     pub(super) access: ConnAccess,
     /// The session that last used the connection.
     pub(super) session: Option<SessionId>,
@@ -90,6 +92,7 @@ impl Conn {
         Self {
             client_ip,
             level,
+            needs_slot: false,
             access: ConnAccess::default(),
             session: None,
             last_keepalive: Instant::default(),

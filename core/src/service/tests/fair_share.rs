@@ -79,3 +79,34 @@ fn attempts_of_the_busiest_address_do_not_push_out_a_client_before_its_first_req
     harness.send(slow, 1, set());
     assert_eq!(harness.read_all().len(), 1);
 }
+
+#[test]
+fn status_poller_gives_up_its_slot_and_still_gets_answers() {
+    let (mut harness, [_, client, poller]) = full_node([1, 2, 3]);
+    harness.send(client, 1, Op::Status);
+    harness.send(client, 2, set());
+    harness.send(poller, 1, Op::Status);
+    harness.read_all();
+    harness.service.reclaim_status_slot(addr(4));
+    assert!(harness.serves_host(4));
+    harness.service.reclaim_status_slot(addr(5));
+    assert!(!harness.serves_host(5), "clients and silent connections keep their slots");
+    harness.send(poller, 2, Op::Status);
+    assert_eq!(harness.read_all().len(), 1);
+    assert_eq!(harness.transport.closed_conns, []);
+}
+
+#[test]
+fn status_poller_keeps_its_slot_unless_the_new_client_needs_it() {
+    let mut harness = ServiceHarness::new(|limits| limits.max_clients_per_addr = Some(1));
+    let poller = harness.connect_from_host(1);
+    harness.send(poller, 1, Op::Status);
+    harness.read_all();
+    assert!(harness.serves_host(2));
+    for host in [2, 3] {
+        harness.service.reclaim_status_slot(addr(host));
+        assert!(!harness.serves_host(1));
+    }
+    harness.service.reclaim_status_slot(addr(1));
+    assert!(harness.serves_host(1));
+}

@@ -235,6 +235,9 @@ impl ClientHandler {
             return;
         }
         cx.telemetry.metrics().increment(Counter::ClientAccepted);
+        if port.is_zookeeper() {
+            self.service.reclaim_status_slot(from.ip());
+        }
         let (id, has_slot) = self.service.on_opened(cx.now.at, from.ip());
         if port.is_zookeeper() {
             cx.telemetry.metrics().increment(Counter::ZooKeeperAccepted);

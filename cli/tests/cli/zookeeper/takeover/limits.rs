@@ -152,3 +152,20 @@ fn clients_wait_for_the_sync_limit_and_no_longer() {
     assert_eq!(client.try_call(&Request::Sync { path: "/".into() }), None);
     assert!(killed_at.elapsed() >= Duration::from_secs(20));
 }
+
+#[test]
+#[ignore = "needs time"]
+fn other_servers_do_not_count_towards_max_cnxns() {
+    let mut machines = machines::<3>();
+    machines.iter_mut().for_each(|machine| machine.append("maxCnxns=20"));
+    run_all(&mut machines, 3);
+    for machine in &machines {
+        let addr = machine.node.addr(Port::ZooKeeper);
+        let mut clients = Vec::new();
+        // The node may not have noticed yet that an earlier command has closed its connection.
+        for _ in 0..40 {
+            clients.extend(ZkClient::try_connect(&addr));
+        }
+        assert_eq!(clients.len(), 20);
+    }
+}
