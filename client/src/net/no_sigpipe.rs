@@ -34,3 +34,36 @@ impl<S: AsFd> Write for NoSigpipe<S> {
         Ok(())
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+#[allow(unsafe_code, reason = "the standard library cannot block a signal")]
+mod tests {
+    use super::*;
+    use std::os::unix::net::UnixStream;
+    use std::{mem, ptr, thread};
+
+    /// Writes to a closed connection. A blocked signal stays pending, although tests ignore SIGPIPE.
+    fn raises_sigpipe(write: fn(UnixStream) -> io::Result<usize>) -> bool {
+        // SAFETY: Zeros are an empty set of signals, and the mask ends with the thread.
+        let thread = thread::spawn(move || unsafe {
+            let mut signals = mem::zeroed();
+            libc::sigaddset(&mut signals, libc::SIGPIPE);
+            libc::pthread_sigmask(libc::SIG_BLOCK, &signals, ptr::null_mut());
+            let (socket, _) = UnixStream::pair().unwrap();
+            socket.shutdown(std::net::Shutdown::Write).unwrap();
+            assert_eq!(write(socket).unwrap_err().kind(), io::ErrorKind::BrokenPipe);
+            libc::sigpending(&mut signals);
+            libc::sigismember(&signals, libc::SIGPIPE) == 1
+        });
+        thread.join().unwrap()
+    }
+
+    #[test]
+    fn writes_to_a_closed_connection_raise_no_signal() {
+        assert!(raises_sigpipe(|socket| SockRef::from(&socket).send(b"a")));
+        assert!(!raises_sigpipe(|socket| NoSigpipe(socket).write(b"a")));
+        assert!(!raises_sigpipe(|socket| {
+            NoSigpipe(socket).write_vectored(&[IoSlice::new(b"a"); 2 * MAX_PARTS])
+        }));
+    }
+}

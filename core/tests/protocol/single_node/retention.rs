@@ -27,6 +27,11 @@ fn leader_after_writes(state_bytes: usize, acknowledging: &[ConnId]) -> NodeHarn
             harness.receive(*conn, Message::Ack { epoch: e(2), upto });
         }
         assert_eq!(harness.node.status().applied, upto, "the leader waits for a minority");
+        for upcall in std::mem::take(&mut harness.upcalls) {
+            if let Upcall::Checkpoint(at) = upcall {
+                harness.handle_event(Event::Checkpointed(at.txid));
+            }
+        }
     }
     harness
 }
