@@ -437,4 +437,8 @@ pub enum Mutant {
     HideSlowDisk,
     /// M241: a leader keeps so few entries in memory that a short delay sends a follower to the disk.
     EvictNeededEntries,
+    /// M242: an election counts the votes of a member that no longer hears this node.
+    CountOneWayVotes,
+    /// M243: a leader that has lost its quorum keeps its rank in the next election.
+    ReelectIsolatedLeader,
 }

@@ -27,7 +27,7 @@ pub(crate) struct ElectionBackoff {
     /// candidates.
     avoided_until: BTreeMap<NodeId, Instant>,
     /// Until this time, this node asks not to be elected, because no quorum joined it after an
-    /// earlier election.
+    /// earlier election, or because it has lost its quorum.
     abstain_until: Option<Instant>,
     rejoin_delay: Option<RejoinDelay>,
     /// A counter that grows whenever entries or a part of a snapshot are sent to the disk.
@@ -131,6 +131,10 @@ impl ElectionBackoff {
     /// Asks other nodes not to elect this node until the given time.
     pub(crate) fn abstain(&mut self, until: Instant) {
         self.abstain_until = Some(until);
+    }
+
+    pub(crate) fn stop_abstaining(&mut self) {
+        self.abstain_until = None;
     }
 
     pub(crate) fn is_abstaining(&self, now: Instant) -> bool {

@@ -400,7 +400,7 @@ impl Context<'_> {
         self.state.backoff.avoid_candidate(node, until);
     }
 
-    /// Makes this node ask other nodes not to elect it for a while, because no quorum joined it.
+    /// Makes this node ask other nodes not to elect it for a while, because it has no quorum.
     pub(crate) fn abstain(&mut self) {
         let until = self.election_penalty_deadline();
         self.state.backoff.abstain(until);

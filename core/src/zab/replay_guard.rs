@@ -8,6 +8,9 @@
 //! answered its challenge. From then on, each datagram from this process must have a higher
 //! sequence number than the previous one. The receiver ignores all other datagrams, but may reply
 //! with a challenge.
+//!
+//! An answer also proves that datagrams pass in both directions. So each election begins with new
+//! challenges, which the trusted processes must answer too.
 
 use crate::types::{Instant, Micros, NodeId, Rng};
 use crate::zab::config::Config;
@@ -43,6 +46,8 @@ struct PeerRecord {
     last_accepted_at: Instant,
     /// The challenge that a new process of the member must answer before this node trusts it.
     our_challenge: u64,
+    /// True if the trusted process must also answer that challenge before its votes count again.
+    is_challenged: bool,
     /// The latest challenge that the trusted process has sent to this node.
     their_challenge: u64,
     /// The number of replies sent to the member since the time `window_start`.
@@ -92,6 +97,7 @@ impl ReplayGuard {
             highest_seq: 0,
             last_accepted_at: Instant::default(),
             our_challenge: rng.next_u64() | 1,
+            is_challenged: false,
             their_challenge: 0,
             replies_in_window: 0,
             window_start: Instant::default(),
@@ -143,18 +149,33 @@ impl ReplayGuard {
             their_challenge: stamp.asks,
             ..*peer
         };
-        if is_trusted && stamp.seq > peer.highest_seq {
+        let is_next = is_trusted && stamp.seq > peer.highest_seq;
+        if is_next && !peer.is_challenged {
             *peer = updated;
             return Freshness::Fresh;
         }
-        let may_verify = !is_trusted || now >= peer.last_accepted_at.after(reset_after);
+        if is_next {
+            // If the direct reply is lost, the next vote answers the member's challenge.
+            peer.their_challenge = stamp.asks;
+        }
+        let may_verify = is_next || !is_trusted || now >= peer.last_accepted_at.after(reset_after);
         if may_verify && stamp.answers == peer.our_challenge && stamp.boot != 0 {
             // Each challenge is used only once, so that an attacker cannot replay a recorded
             // response.
-            *peer = PeerRecord { our_challenge: next_challenge, ..updated };
+            *peer = PeerRecord { our_challenge: next_challenge, is_challenged: false, ..updated };
             return Freshness::NewlyVerified;
         }
         if may_verify { Freshness::Unverified } else { Freshness::Stale }
+    }
+
+    /// Ignores each member until it has answered a new challenge, which proves that datagrams pass in
+    /// both directions.
+    pub(crate) fn renew_challenges(&mut self) {
+        mutant!(CountOneWayVotes => return);
+        for peer in self.peers.values_mut() {
+            peer.is_challenged = true;
+            peer.our_challenge = self.rng.next_u64() | 1;
+        }
     }
 
     /// Counts a reply to a member. Returns false if the reply must not be sent, because it would
@@ -228,6 +249,23 @@ mod tests {
             "twice"
         );
         assert_eq!(a.check_stamp(NODE_B, old, at_millis(1), RESET_AFTER), Freshness::Stale, "late");
+    }
+
+    #[test]
+    fn trusted_process_counts_again_once_it_has_answered_a_new_challenge() {
+        let (mut a, mut b) = verified_pair();
+        let check = |guard: &mut ReplayGuard, from, stamp| {
+            guard.check_stamp(from, stamp, at_millis(1), RESET_AFTER)
+        };
+        let old = b.next_stamp(NODE_A, None);
+        assert_eq!(check(&mut a, NODE_B, old), Freshness::Fresh);
+        a.renew_challenges();
+        b.renew_challenges();
+        assert_eq!(check(&mut a, NODE_B, old), Freshness::Stale);
+        assert_eq!(check(&mut a, NODE_B, b.next_stamp(NODE_A, None)), Freshness::Unverified);
+        assert_eq!(check(&mut b, NODE_A, a.next_stamp(NODE_B, None)), Freshness::NewlyVerified);
+        assert_eq!(check(&mut a, NODE_B, b.next_stamp(NODE_A, None)), Freshness::NewlyVerified);
+        assert_eq!(check(&mut a, NODE_B, b.next_stamp(NODE_A, None)), Freshness::Fresh);
     }
 
     #[test]

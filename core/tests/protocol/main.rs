@@ -8,6 +8,7 @@ mod invalid_messages;
 mod keepalive_rejoin;
 mod leader_hooks;
 mod leadership_transfer;
+mod liveness;
 mod membership;
 mod network;
 mod replica_steps;

@@ -12,7 +12,7 @@ use zabkeeper_core::zab::{
     Position, Record, RecordedToken, RecoveredState, Rejection, ReplayStamp, Vote,
 };
 
-/// Time from sending a packet to its delivery, in microseconds.
+/// The default time from sending a packet to its delivery, in microseconds.
 pub(crate) const LATENCY_MICROS: u64 = 100;
 pub(crate) const MICROS_PER_SECOND: u64 = 1_000_000;
 
@@ -51,6 +51,7 @@ pub(crate) struct TestNetwork {
     pub(crate) disks: BTreeMap<u32, JournalState>,
     /// The time that each disk write takes, in microseconds.
     pub(crate) flush_micros: u64,
+    pub(crate) latency_micros: u64,
     pub(crate) now_micros: u64,
     pub(crate) packets: BTreeMap<(u64, u64), Packet>,
     pub(crate) packet_seq: u64,
@@ -111,6 +112,7 @@ impl TestNetwork {
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
             flush_micros: 0,
+            latency_micros: LATENCY_MICROS,
             now_micros: 0,
             packets: BTreeMap::new(),
             packet_seq: 0,
@@ -202,7 +204,7 @@ impl TestNetwork {
             peers.map(|(conn, (a, b))| (*conn, if *a == id { *b } else { *a })).collect();
         for (conn, other) in peers {
             self.conns.remove(&conn);
-            self.send(LATENCY_MICROS, Packet::Closed(conn, other));
+            self.send(self.latency_micros, Packet::Closed(conn, other));
         }
     }
 
@@ -232,30 +234,35 @@ impl TestNetwork {
                     self.sent_votes.push((to.get(), vote.clone()));
                     if !self.blocked_udp.contains(&(id, to.get())) && self.datagram_reaches(id, to)
                     {
-                        self.send(LATENCY_MICROS, Packet::Vote(to.get(), vote));
+                        self.send(self.latency_micros, Packet::Vote(to.get(), vote));
                     }
+                }
+                Action::NotifyRejected { to, .. } if self.blocked_udp.contains(&(id, to.get())) => {
                 }
                 Action::NotifyRejected { to, why: Rejection::Redirect { .. } }
                     if !self.datagram_reaches(id, to) => {}
                 Action::NotifyRejected { to, why: Rejection::Redirect { members } } => {
-                    self.send(LATENCY_MICROS, Packet::Redirected { to: to.get(), members });
+                    self.send(self.latency_micros, Packet::Redirected { to: to.get(), members });
                 }
                 Action::NotifyRejected { to, .. } => {
-                    self.send(LATENCY_MICROS, Packet::Denied { to: to.get(), by: id });
+                    self.send(self.latency_micros, Packet::Denied { to: to.get(), by: id });
                 }
                 Action::Connect(to) => self.dial(id, to.get()),
                 Action::Send { to, msg } => {
                     for conn in to {
                         if let Some((a, b)) = self.conns.get(&conn) {
                             let other = if *a == id { *b } else { *a };
-                            self.send(LATENCY_MICROS, Packet::Message(conn, other, msg.clone()));
+                            self.send(
+                                self.latency_micros,
+                                Packet::Message(conn, other, msg.clone()),
+                            );
                         }
                     }
                 }
                 Action::Close { conn, .. } => {
                     if let Some((a, b)) = self.conns.get(&conn) {
                         let other = if *a == id { *b } else { *a };
-                        self.send(LATENCY_MICROS, Packet::Closed(conn, other));
+                        self.send(self.latency_micros, Packet::Closed(conn, other));
                     }
                 }
                 Action::Persist { id: write, record } => {
@@ -289,11 +296,11 @@ impl TestNetwork {
                 self.send(3 * MICROS_PER_SECOND, Packet::ConnectFailed { from, to })
             }
             Some(ConnectFault::Refusal) => {
-                self.send(2 * LATENCY_MICROS, Packet::ConnectRefused { from, to })
+                self.send(2 * self.latency_micros, Packet::ConnectRefused { from, to })
             }
             None => {
                 let conn = ConnId::new(self.connect_attempts);
-                self.send(2 * LATENCY_MICROS, Packet::Connected { conn, from, to });
+                self.send(2 * self.latency_micros, Packet::Connected { conn, from, to });
             }
         }
     }

@@ -130,6 +130,18 @@ impl TestCluster {
     }
 }
 
+/// A running ensemble, whose learners have the ids after those of the voters.
+pub(crate) fn ensemble_with_learners(voters: u32, learners: u32) -> TestNetwork {
+    let mut cluster = TestCluster::new(voters as usize);
+    for id in voters + 1..=voters + learners {
+        cluster.begin_change(vec![add_step(id, MemberKind::Learner)]);
+        cluster.await_change();
+        cluster.start_node(id);
+    }
+    cluster.net.advance(MICROS_PER_SECOND);
+    cluster.net
+}
+
 #[test]
 fn a_new_node_votes_once_it_has_the_log() {
     let mut cluster = TestCluster::new(3);

@@ -305,10 +305,24 @@ impl Looking {
             mutant!(KeepVotesOfOldRound, self.round_votes.clear() => ());
             // The sender has begun a new round. If this node has resent its vote many times, the
             // old round probably ended without a result.
-            self.had_stuck_round |= self.resend_count >= RESENDS_BEFORE_DEMOTING_ISOLATED_NODES;
+            if self.resend_count >= RESENDS_BEFORE_DEMOTING_ISOLATED_NODES {
+                self.on_stuck_round(cx);
+            }
             self.set_round(cx, vote.round);
         }
-        self.round_votes.insert(vote.from, ReceivedVote::from_vote(vote));
+        let earlier_vote = self.round_votes.insert(vote.from, ReceivedVote::from_vote(vote));
+        let is_newly_verified = freshness == Freshness::NewlyVerified;
+        if is_newly_verified {
+            if earlier_vote.is_none() {
+                // On slow links, the challenges would otherwise use up the time of every round.
+                self.resend_count = 0;
+            }
+            // Even if a broadcast follows, this reply makes up for the risk that a challenge or its
+            // answer is lost. It needs no rate limit, because a challenge can be answered only once.
+            let candidate = self.best_candidate(cx);
+            let reply = Vote { candidate, ..self.build_vote(cx, vote.from, None) };
+            cx.out.push(Action::Notify { to: vote.from, vote: reply });
+        }
         let has_broadcast = if is_later_round {
             self.vote = self.best_candidate(cx);
             self.broadcast_vote(cx);
@@ -317,7 +331,7 @@ impl Looking {
             self.update_vote(cx)
         };
         let disagrees = vote.candidate != self.vote;
-        if !has_broadcast && (disagrees || freshness == Freshness::NewlyVerified) {
+        if disagrees && !has_broadcast && !is_newly_verified {
             self.reply_with_vote(cx, vote.from);
         }
     }
@@ -385,6 +399,8 @@ impl Looking {
             return;
         }
         self.can_vote = true;
+        // A candidate that only hears a majority, but is not heard by it, could block every round.
+        cx.state.replay_guard.renew_challenges();
         let round = cx.state.round.next();
         self.set_round(cx, round);
         cx.state.own_candidate = own_candidate(cx.state);
@@ -405,10 +421,18 @@ impl Looking {
         let round = cx.state.round.next();
         cx.note(Note::RoundLeft(cx.state.round));
         self.round_votes.clear();
-        self.had_stuck_round = true;
+        self.on_stuck_round(cx);
         self.set_round(cx, round);
         self.vote = self.best_candidate(cx);
         self.broadcast_vote(cx);
+    }
+
+    /// Links may have failed during the round, so this node forgets whom it has reached. Otherwise it
+    /// could claim to hear from a majority, and attract votes without ever winning.
+    fn on_stuck_round(&mut self, cx: &mut Context<'_>) {
+        self.had_stuck_round = true;
+        self.out_of_election_votes.clear();
+        cx.state.replay_guard.renew_challenges();
     }
 
     /// The other voters whose votes have not arrived.

@@ -112,6 +112,11 @@ impl Looking {
         if winner.node == cx.state.node() {
             return Transition::StartDiscovery;
         }
+        // If even the winner abstains, all candidates have had their turn. Should it fail again, the
+        // others must get another one.
+        if self.round_votes.get(&winner.node).is_some_and(|received| received.abstains) {
+            cx.state.backoff.stop_abstaining();
+        }
         Transition::Follow(Box::new(cx.build_vote(
             winner.node,
             None,

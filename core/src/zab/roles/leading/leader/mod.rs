@@ -238,6 +238,8 @@ impl Leading {
             self.remove_conn(cx, conn, Some(CloseReason::Silent));
         }
         if self.established && !self.has_quorum_contact(cx) {
+            // The cause may be this node's link, but its log would win every election.
+            mutant!(ReelectIsolatedLeader, cx.abstain() => ());
             return Transition::StartElection(LeaveReason::Silence);
         }
         if !self.established

@@ -154,3 +154,27 @@ fn vote_says_whether_its_sender_hears_a_majority() {
     election.tick();
     assert!(election.take_votes()[0].hears);
 }
+
+#[test]
+fn only_the_first_answer_of_a_member_prolongs_a_round() {
+    let mut election = Election::new(1);
+    for expected_count in [0, 2] {
+        election.looking.resend_count = 2;
+        let vote = election.vote(2, 2);
+        let _ = election.looking.on_vote(&mut election.test.cx(), vote, Freshness::NewlyVerified);
+        assert_eq!(election.looking.resend_count, expected_count);
+        assert!(election.take_votes().iter().all(|vote| vote.candidate.node == node(2)));
+    }
+}
+
+#[test]
+fn only_a_stuck_round_makes_a_node_forget_whom_it_has_reached() {
+    for (resend_count, is_stuck) in [(2, false), (3, true)] {
+        let mut election = Election::new(1);
+        let _ = election.receive_leader(2, 3, 2);
+        election.looking.resend_count = resend_count;
+        let _ = election.receive_with(3, 3, |vote| vote.round = vote.round.next());
+        let missing = election.looking.missing_voters(&election.test.state);
+        assert_eq!(missing.contains(&node(2)), is_stuck);
+    }
+}

@@ -85,3 +85,17 @@ fn known_leader_is_joined_at_the_first_deadline_after_a_backoff_or_its_own_delay
         assert_eq!(followed(&election.tick()), Some(5));
     }
 }
+
+#[test]
+fn node_stops_abstaining_only_if_the_winner_abstains_too() {
+    for winner_abstains in [false, true] {
+        let mut election = Election::new(1);
+        election.test.cx().abstain();
+        for from in 2..=VOTERS.len() as u32 {
+            let winner = VOTERS.len() as u32;
+            let next = election.receive_with(from, winner, |vote| vote.abstains = winner_abstains);
+            assert_eq!(followed(&next).is_some(), from == winner);
+        }
+        assert_eq!(election.test.cx().abstains(), !winner_abstains);
+    }
+}
