@@ -12,6 +12,9 @@ pub struct QuietPeriod {
     /// True if the healthy nodes lack a quorum of an uncommitted or planned membership. They must
     /// then recover only if their disks allow them to elect a leader.
     pub(crate) lacks_new_quorum: bool,
+    /// True if the other nodes run, but each direction of their links may be cut. One of them can
+    /// then lead a quorum that lacks some healthy nodes.
+    pub(crate) has_random_cuts: bool,
     pub(crate) started_at: u64,
     /// The last complete recovery, in which all healthy nodes and all clients had recovered.
     pub(crate) last_recovery: Option<Recovery>,

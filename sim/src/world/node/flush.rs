@@ -26,8 +26,10 @@ impl World {
     fn begin_flush(&mut self, node: NodeId, file: DiskFile) {
         let now = self.now;
         let options = &self.plan.options;
-        let is_healed =
-            self.quiet_period.as_ref().is_some_and(|quiet| quiet.healthy_nodes.contains(&node));
+        let is_healed = self
+            .quiet_period
+            .as_ref()
+            .is_some_and(|quiet| quiet.has_random_cuts || quiet.healthy_nodes.contains(&node));
         let rng = stream_rng(self.plan.seed, RngStream::Disk).split(u64::from(node.get()));
         let scale = options.scale();
         let host = &mut self.hosts[host_index(node)];

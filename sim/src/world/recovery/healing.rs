@@ -164,6 +164,21 @@ impl World {
         Ok(())
     }
 
+    /// Cuts each direction of each link on its own, except between two healthy nodes.
+    fn cut_random_links(&mut self, healthy: &BTreeSet<NodeId>, rng: &mut Rng) {
+        self.count_event("quiet with random cuts outside the healthy quorum");
+        let nodes: Vec<NodeId> = self.hosts.iter().map(|host| host.id).collect();
+        for from in &nodes {
+            for to in nodes.iter().filter(|to| *to != from) {
+                let is_spared = |node: &NodeId| healthy.contains(node) || self.host(*node).is_twin;
+                if !(is_spared(from) && is_spared(to)) && rng.chance(LINK_CUT_PPM) {
+                    self.trace_event(0, || format!("quiet: {from} cannot reach {to}"));
+                    self.net.cut(*from, *to);
+                }
+            }
+        }
+    }
+
     fn kill_permanently(&mut self, node: NodeId) -> CheckResult {
         self.kill_process(node)?;
         self.host_mut(node).boot_count += 1;
@@ -174,6 +189,9 @@ impl World {
 /// Chance, in parts per million, that the healthy nodes are chosen without regard to membership
 /// changes.
 const COMMITTED_QUORUM_ONLY_PPM: u32 = 500_000;
+/// Chance that the other nodes keep running behind random cuts, instead of failing as a whole.
+const RANDOM_CUTS_PPM: u32 = 250_000;
+const LINK_CUT_PPM: u32 = 400_000;
 
 impl World {
     /// Ends the faults and starts the quiet period.
@@ -200,9 +218,12 @@ impl World {
                 self.net.heal_fully(*a, *b, self.now, &mut self.queue);
             }
         }
+        let has_random_cuts =
+            self.proposers.is_none() && !lacks_new_quorum && rng.split(2).chance(RANDOM_CUTS_PPM);
         self.quiet_period = Some(QuietPeriod {
             healthy_nodes: healthy.clone(),
             lacks_new_quorum,
+            has_random_cuts,
             // The time limit starts when the messages in transit on slow links have arrived.
             started_at: self.now.max(self.net.busy_until()),
             last_recovery: None,
@@ -226,11 +247,14 @@ impl World {
             }
         }
         for node in nodes {
-            if healthy.contains(&node) || self.host(node).is_twin {
+            if has_random_cuts || healthy.contains(&node) || self.host(node).is_twin {
                 self.heal_node(node, &mut rng)
             } else {
                 self.fail_node_permanently(node, &mut rng)?
             }
+        }
+        if has_random_cuts {
+            self.cut_random_links(&healthy, &mut rng);
         }
         if rng.chance(400_000) {
             let epochs_back = rng.between(0, 1) as u32;

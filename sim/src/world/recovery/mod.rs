@@ -1,6 +1,6 @@
 //! The quiet period at the end of a run. The faults of a random quorum and of its links end, while
-//! each other node gets a permanent fault. The *healthy* nodes must then recover within a time
-//! limit.
+//! each other node gets a permanent fault, or its links get random cuts. The *healthy* nodes must
+//! then recover within a time limit.
 //!
 //! If the faults of all nodes ended, some bugs would stay hidden. For example, a node that can send
 //! but not receive might keep the others from working.

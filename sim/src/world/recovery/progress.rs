@@ -18,13 +18,20 @@ const ANY_NODE_PROBE: RecoveryProbe = RecoveryProbe { node: NodeId::new(0), is_w
 
 impl World {
     /// The healthy nodes that are members of the ensemble. The others may
-    /// still join it.
+    /// still join it. Omits nodes that random cuts separate from the leader. Two quorums overlap, so
+    /// a leader that works leaves at least one.
     fn healthy_members<'a>(
         &'a self,
         quiet: &'a QuietPeriod,
     ) -> impl Iterator<Item = NodeId> + Clone + 'a {
         let members = self.checks.log.membership().members();
-        quiet.healthy_nodes.iter().copied().filter(|node| members.contains_key(node))
+        let healthy = quiet.healthy_nodes.iter().copied();
+        healthy.filter(|node| members.contains_key(node) && !self.is_cut_from_leader(quiet, *node))
+    }
+
+    fn is_cut_from_leader(&self, quiet: &QuietPeriod, node: NodeId) -> bool {
+        let Some((_, leader)) = self.checks.epochs.newest_leader() else { return false };
+        quiet.has_random_cuts && (self.net.is_cut(leader, node) || self.net.is_cut(node, leader))
     }
 
     /// Reason why the healthy nodes do not all follow the same leader in the same epoch, or
@@ -72,10 +79,12 @@ impl World {
         if positions.len() != 1 {
             return Some(format!("the nodes stand at {positions:?}"));
         }
-        if let Some(change) = self.describe_unfinished_change(&quiet.healthy_nodes) {
+        let mut reached = quiet.healthy_nodes.clone();
+        reached.retain(|node| !self.is_cut_from_leader(quiet, *node));
+        if let Some(change) = self.describe_unfinished_change(&reached) {
             return Some(change);
         }
-        if let Some(twin) = self.describe_running_twin(&quiet.healthy_nodes) {
+        if let Some(twin) = self.describe_running_twin(&reached) {
             return Some(twin);
         }
         let mut untested = self.healthy_members(quiet).flat_map(RecoveryProbe::write_and_read);
