@@ -118,7 +118,7 @@ pub struct StatusDetails {
     pub checkpoint_error: String,
     /// True for an embedded node whose digest covers its state. False before 0.6.0.
     pub has_state_digest: bool,
-    /// The voters that the node reaches over TCP, but not over UDP. Empty before 0.7.0.
+    /// The running voters whose ports the node cannot reach. Empty before 0.7.0.
     pub port_warnings: Vec<String>,
     /// Digests of the recent responses of an embedded node. Empty before 0.7.0.
     pub response_digests: BTreeMap<Revision, Digest>,

@@ -184,3 +184,27 @@ fn status_and_log_name_udp_if_only_the_election_port_of_a_voter_is_silent() {
         "{output:#?}"
     );
 }
+
+#[test]
+#[ignore = "needs time"]
+fn status_and_log_name_a_silent_message_port_only_while_its_voter_runs() {
+    let mut ensemble = TestEnsemble::start();
+    ensemble.wait_until_converged();
+    let endpoints = ensemble.endpoint(0);
+    let (_listener, wrong_addr) = silent_port();
+    ensemble[2].stop();
+    let set_address = ["member", "set-address", "n3", "--message", &wrong_addr];
+    wait_until("n3 has the address", || run_admin(&endpoints, &set_address).exit_code == 0);
+    ensemble[2].spawn();
+    let warning = format!("n3 answers over UDP, but not over TCP at {wrong_addr}");
+    ensemble[0].wait_for_log(&[&warning]);
+    let output = run_admin(&endpoints, &["status"]);
+    assert!(output.stdout.contains(&warning), "{output:#?}");
+    assert_eq!(output.exit_code, 0);
+
+    ensemble[2].stop();
+    wait_until("the report ends", || {
+        !run_admin(&endpoints, &["status"]).stdout.contains("elections can fail")
+    });
+    assert!(!ensemble[0].log().contains("n3 serves, but"));
+}

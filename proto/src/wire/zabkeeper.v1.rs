@@ -2249,7 +2249,7 @@ pub struct Status {
     /// Digests of the recent responses of an embedded node. At one revision, all nodes should have the same.
     #[prost(message, repeated, tag = "43")]
     pub response_digests: ::prost::alloc::vec::Vec<ResponseDigest>,
-    /// The voters that this node reaches over TCP, but not over UDP.
+    /// The running voters whose ports this node cannot reach.
     #[prost(string, repeated, tag = "44")]
     pub port_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The remedy if this node has no quorum because it refuses old copies. Otherwise empty.

@@ -4,9 +4,9 @@
 //! as busy until the result is there, and the client repeats the request.
 
 pub(crate) mod gate;
+mod link_monitor;
 mod old_copy_monitor;
 mod ports;
-mod udp_monitor;
 
 use super::shared::EngineShared;
 use super::vote_auth::VoteAuthenticator;
@@ -14,6 +14,7 @@ use crate::engine::replica::AnyReplica;
 use crate::net::ResolveFn;
 use crate::tls::node_connector;
 use gate::MembershipChangeGate;
+use link_monitor::LinkMonitor;
 use old_copy_monitor::OldCopyMonitor;
 use ports::{ElectionPort, PortProbe, ProbeFailure};
 use std::io::{self, Write};
@@ -22,10 +23,11 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::thread;
-use udp_monitor::UdpMonitor;
 use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget};
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
-use zabkeeper_core::zab::{Addresses, ChangeRequest, ChangeStep, Node, TargetRole, Vote};
+use zabkeeper_core::zab::{
+    Addresses, ChangeRequest, ChangeStep, Node, RoleStatus, TargetRole, Vote,
+};
 
 /// Maximum number of probes that run, or whose results wait for their clients.
 const MAX_PROBES: usize = 64;
@@ -42,7 +44,7 @@ pub(crate) struct Diagnostics {
     probes: Vec<ProbeTask>,
     /// Present while this node leads, and a change is running.
     change_gate: Option<MembershipChangeGate>,
-    pub(super) udp_monitor: UdpMonitor,
+    pub(super) link_monitor: LinkMonitor,
     pub(super) old_copy_monitor: OldCopyMonitor,
     /// The duration of the journal's last flush if the disk stays slow, and otherwise 0.
     pub(super) slow_flush_millis: u64,
@@ -73,7 +75,7 @@ impl Diagnostics {
             resolver,
             probes: Vec::new(),
             change_gate: None,
-            udp_monitor: UdpMonitor::default(),
+            link_monitor: LinkMonitor::default(),
             old_copy_monitor: OldCopyMonitor::default(),
             slow_flush_millis: 0,
         }
@@ -103,9 +105,14 @@ impl Diagnostics {
         }
     }
 
-    pub(super) fn drive_udp_monitor(&mut self, replica: &dyn AnyReplica, now: Instant) {
-        if self.udp_monitor.poll(replica.node().is_serving(), now) {
-            self.udp_monitor.start(self.port_probe(replica), &self.shared.published);
+    pub(super) fn drive_link_monitor(&mut self, replica: &dyn AnyReplica, now: Instant) {
+        if self.link_monitor.poll(replica.node().is_serving(), now) {
+            let leader = match replica.node().status().role {
+                RoleStatus::Following { leader, serving: true } => Some(leader),
+                RoleStatus::Leading { established: true } => Some(self.shared.node),
+                _ => None,
+            };
+            self.link_monitor.start(self.port_probe(replica), leader, &self.shared.published);
         }
     }
 

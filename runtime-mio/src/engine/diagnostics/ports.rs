@@ -83,6 +83,13 @@ pub(super) struct ProbeFailure {
     pub(super) both_ports_failed: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SilentPorts {
+    Election,
+    Message,
+    Both,
+}
+
 /// Everything that a thread needs to probe ports in the name of this node.
 pub(super) struct PortProbe {
     pub(super) node: NodeId,
@@ -128,13 +135,20 @@ impl PortProbe {
         Err(ProbeFailure { message, both_ports_failed: udp_result.is_err() && tcp_result.is_err() })
     }
 
-    /// True if only the message port answers. While UDP works, this costs a single datagram.
-    pub(super) fn is_udp_blocked(&self, target: NodeId, addresses: &Addresses) -> bool {
-        let is_silent = || self.test_election_port(target, addresses, &OnceLock::new()).is_err();
-        // The node may have started only after the first test.
-        is_silent()
-            && self.test_message_port(target, addresses.get(Addresses::MESSAGE)).is_ok()
-            && is_silent()
+    /// Tests one port after the other, so that a healthy member costs no further thread.
+    pub(super) fn find_silent_ports(
+        &self,
+        target: NodeId,
+        addresses: &Addresses,
+    ) -> Option<SilentPorts> {
+        let udp_result = self.test_election_port(target, addresses, &OnceLock::new());
+        let tcp_result = self.test_message_port(target, addresses.get(Addresses::MESSAGE));
+        match (udp_result, tcp_result) {
+            (Ok(()), Ok(())) => None,
+            (Err(_), Ok(())) => Some(SilentPorts::Election),
+            (Ok(()), Err(_)) => Some(SilentPorts::Message),
+            (Err(_), Err(_)) => Some(SilentPorts::Both),
+        }
     }
 
     /// Sends a vote from a process that the receiver does not know. The receiver does not count the
@@ -229,7 +243,7 @@ impl PortProbe {
     }
 
     /// Follows the rules of real connections, so that the test fails if they would.
-    fn connector_for(&self, target: NodeId) -> Connector {
+    pub(super) fn connector_for(&self, target: NodeId) -> Connector {
         match self.election.upgrade().and_then(|port| port.authenticator.clone()) {
             Some(authenticator) if authenticator.table().has_used_tls(target) => {
                 authenticator.tls().strict_connector()

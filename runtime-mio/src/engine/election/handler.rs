@@ -56,7 +56,7 @@ impl<R: AnyReplica> PortHandler<R> for ElectionHandler {
 
     fn begin_iteration(&mut self, cx: &mut Context<R>) {
         cx.diagnostics.drive_change_probes(&mut cx.replica, cx.now.at);
-        cx.diagnostics.drive_udp_monitor(&cx.replica, cx.now.at);
+        cx.diagnostics.drive_link_monitor(&cx.replica, cx.now.at);
         cx.diagnostics.drive_old_copy_monitor(cx.replica.node(), cx.now.at);
         self.datagram_budget = MAX_DATAGRAMS_PER_ITERATION;
     }

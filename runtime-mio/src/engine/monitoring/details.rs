@@ -15,7 +15,7 @@ pub(crate) fn status_details<A: Application>(cx: &AppContext<A>) -> StatusDetail
     details.response_digests = cx.replica.app().response_digests(cx.replica.applied_revision());
     details.response_digest_sums = cx.replica.app().response_digest_sums();
     details.dropped_state_bytes = cx.replica.app().dropped_state_bytes();
-    details.port_warnings.clone_from(&cx.diagnostics.udp_monitor.warnings);
+    details.port_warnings.clone_from(&cx.diagnostics.link_monitor.warnings);
     details.old_copy_warning = cx.diagnostics.old_copy_monitor.warning.clone().unwrap_or_default();
     details.slow_flush_millis = cx.diagnostics.slow_flush_millis;
     let space = cx.free_space.get();
