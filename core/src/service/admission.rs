@@ -8,8 +8,8 @@ use super::access::operations::{
 use super::access::requests::is_checked_by_store;
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{
-    BlockedOn, Conn, MAX_UNTHROTTLED_TXN_STEPS, MemoryGrantOrder, PendingRequest, ReceivedRequest,
-    ServiceLevel, UnansweredTotals, WrittenValues,
+    BlockedOn, Conn, ConnPurpose, MAX_UNTHROTTLED_TXN_STEPS, MemoryGrantOrder, PendingRequest,
+    ReceivedRequest, ServiceLevel, UnansweredTotals, WrittenValues,
 };
 use super::limits::{MAX_LISTS_BEHIND_WRITES, NodeBacklog};
 use super::resuming::is_resume;
@@ -106,12 +106,13 @@ impl Service {
         let lost_session =
             op.filter(|op| is_resume(op)).and_then(|op| self.on_resume(conn_id, op, transport));
         let Some(conn) = self.conns.get_mut(conn_id) else { return RequestStartOutcome::Blocked };
-        if !conn.needs_slot {
-            conn.needs_slot = !matches!(op, Some(Op::Status));
-            if conn.needs_slot {
-                self.slots.status_pollers.remove(&conn_id);
-            } else if conn.level == ServiceLevel::Full {
+        if conn.purpose != ConnPurpose::Client {
+            let is_poller = matches!(op, Some(Op::Status)) && !transport.is_subscribed(conn_id);
+            conn.purpose = if is_poller { ConnPurpose::StatusPoller } else { ConnPurpose::Client };
+            if is_poller && conn.level == ServiceLevel::Full {
                 self.slots.status_pollers.insert(conn_id, conn.client_ip);
+            } else {
+                self.slots.status_pollers.remove(&conn_id);
             }
         }
         let session = op.and_then(Op::session);

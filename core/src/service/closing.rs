@@ -1,7 +1,7 @@
 //! Decides which connections are closed.
 
 use super::Service;
-use super::conn::ServiceLevel;
+use super::conn::{ConnPurpose, ServiceLevel};
 use super::transport::{ClientFault, Transport};
 use crate::api::Refusal;
 use crate::types::{ConnId, Instant, Micros};
@@ -249,7 +249,10 @@ impl Service {
         while let Some(oldest) = self.slots.excess_status_only(self.limits.status_only) {
             // Otherwise, the attempts of the busiest address could push out every other client
             // before its first request has arrived.
-            if !self.take_slot_of_busiest_addr(oldest, transport) {
+            let purpose = self.conns.get(oldest).map(|conn| conn.purpose);
+            if purpose == Some(ConnPurpose::StatusPoller)
+                || !self.take_slot_of_busiest_addr(oldest, transport)
+            {
                 self.close_with_fault(oldest, ClientFault::TooManyStatusOnly, transport);
             }
         }

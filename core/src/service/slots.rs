@@ -19,7 +19,7 @@ pub(super) struct ClientSlots {
     slot_count_by_addr: BTreeMap<IpAddr, usize>,
     /// The connections that have got no slot, oldest first.
     status_only_conns: VecDeque<ConnId>,
-    /// The connections that hold a slot, but have only asked for the status, as other servers do.
+    /// The status pollers that hold a slot.
     pub(super) status_pollers: BTreeMap<ConnId, IpAddr>,
 }
 

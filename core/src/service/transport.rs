@@ -31,6 +31,11 @@ pub trait Transport {
     /// Returns the next request, and removes it from the receive buffer.
     fn next_request(&mut self, conn: ConnId) -> NextRequest;
 
+    /// True if the connection has subscribed to the members, as a native client does in its handshake.
+    fn is_subscribed(&mut self, _conn: ConnId) -> bool {
+        false
+    }
+
     /// Appends a reply to the send buffer. Returns the number of bytes in that buffer.
     fn reply(&mut self, conn: ConnId, reply: Reply<'_>) -> usize;
 

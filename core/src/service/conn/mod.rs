@@ -51,6 +51,15 @@ pub(super) enum ServiceLevel {
     Unauthenticated(EvictionRank),
 }
 
+/// What the requests of a connection have shown so far.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ConnPurpose {
+    Unknown,
+    /// It has only asked for the status, as other servers do, and so needs no slot.
+    StatusPoller,
+    Client,
+}
+
 /// Orders the unauthenticated connections. Those in plain text are closed first, because they cost
 /// an attacker the least, and cannot authenticate anyway.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -63,8 +72,7 @@ pub(super) struct EvictionRank {
 pub(super) struct Conn {
     pub(super) client_ip: IpAddr,
     pub(super) level: ServiceLevel,
-    /// True once the client has asked for anything but the status.
-    pub(super) needs_slot: bool,
+    pub(super) purpose: ConnPurpose,
     pub(super) access: ConnAccess,
     /// The session that last used the connection.
     pub(super) session: Option<SessionId>,
@@ -92,7 +100,7 @@ impl Conn {
         Self {
             client_ip,
             level,
-            needs_slot: false,
+            purpose: ConnPurpose::Unknown,
             access: ConnAccess::default(),
             session: None,
             last_keepalive: Instant::default(),

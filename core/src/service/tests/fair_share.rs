@@ -82,7 +82,9 @@ fn attempts_of_the_busiest_address_do_not_push_out_a_client_before_its_first_req
 
 #[test]
 fn status_poller_gives_up_its_slot_and_still_gets_answers() {
-    let (mut harness, [_, client, poller]) = full_node([1, 2, 3]);
+    let (mut harness, [_, subscriber, client, poller]) = full_node([1, 1, 2, 3]);
+    harness.transport.clients.get_mut(&subscriber).unwrap().is_subscribed = true;
+    harness.send(subscriber, 1, Op::Status);
     harness.send(client, 1, Op::Status);
     harness.send(client, 2, set());
     harness.send(poller, 1, Op::Status);
@@ -109,4 +111,17 @@ fn status_poller_keeps_its_slot_unless_the_new_client_needs_it() {
     }
     harness.service.reclaim_status_slot(addr(1));
     assert!(harness.serves_host(1));
+}
+
+#[test]
+fn status_poller_never_takes_the_slot_of_a_client() {
+    let (mut harness, _) = full_node([1, 1, 1]);
+    let poller = harness.connect_from_host(2);
+    harness.send(poller, 1, Op::Status);
+    harness.read_all();
+    for _ in 0..Limits::default().status_only {
+        harness.connect_from_host(1);
+    }
+    harness.read_all();
+    assert_eq!(harness.transport.closed_conns, [(poller, Some(ClientFault::TooManyStatusOnly))]);
 }

@@ -95,6 +95,7 @@ fn node_status() -> Status {
 /// A client, with the data in transit in both directions.
 #[derive(Debug, Default)]
 struct FakeClient {
+    is_subscribed: bool,
     /// Requests that the client has sent, but the transport has not read.
     requests_in_socket: VecDeque<InboundRequest>,
     /// Requests that the transport has read, but the service has not taken.
@@ -156,6 +157,10 @@ impl FakeTransport {
 }
 
 impl Transport for FakeTransport {
+    fn is_subscribed(&mut self, conn: ConnId) -> bool {
+        self.clients[&conn].is_subscribed
+    }
+
     fn read(&mut self, conn: ConnId, max_bytes: usize, _: usize) -> Option<SocketReadResult> {
         let client = self.clients.get_mut(&conn)?;
         let mut bytes = 0;

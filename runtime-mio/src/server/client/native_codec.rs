@@ -34,7 +34,7 @@ pub(super) struct NativeCodec {
     /// The rest of an oversized request, which is discarded as it arrives.
     bytes_to_skip: usize,
     /// The id for notifications, if the client has subscribed to the membership.
-    members_subscription_id: Option<u64>,
+    pub(super) members_subscription_id: Option<u64>,
     /// True while `AnonymousAccess` restricts the client.
     pub(super) awaits_login: bool,
     /// Stays empty unless the client is restricted to keys and its own sessions.

@@ -76,6 +76,11 @@ impl Transport for ClientTransport<'_> {
         ZkNodeState::of(&self.cx.replica).filter(|_| !self.cx.shared.published.awaits_majority())
     }
 
+    fn is_subscribed(&mut self, id: ConnId) -> bool {
+        let protocol = self.sockets.get_mut(id).map(|socket| &socket.protocol);
+        matches!(protocol, Some(Protocol::Native(codec)) if codec.members_subscription_id.is_some())
+    }
+
     fn read(
         &mut self,
         id: ConnId,
