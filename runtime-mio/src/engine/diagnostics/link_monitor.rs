@@ -122,7 +122,7 @@ fn describe_blocked_ports(
         ),
         SilentPorts::Both => format!(
             "{node} serves, but does not answer {own} at {election} (UDP) or {message} (TCP), so \
-             elections can fail; check the firewalls and routes between them"
+             elections can fail; check these addresses, and the firewalls between both nodes"
         ),
     }
 }

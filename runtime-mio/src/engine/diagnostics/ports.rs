@@ -9,6 +9,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
+use zabkeeper_client::parts::is_misconfiguration;
 use zabkeeper_core::types::{
     Epoch, Incarnation, MemberListDigest, NodeId, Round, Txid, Version, VersionRange,
 };
@@ -145,6 +146,8 @@ impl PortProbe {
         let tcp_result = self.test_message_port(target, addresses.get(Addresses::MESSAGE));
         match (udp_result, tcp_result) {
             (Ok(()), Ok(())) => None,
+            // The link works, and a wrong certificate has warnings of its own.
+            (_, Err(error)) if is_misconfiguration(&error) => None,
             (Err(_), Ok(())) => Some(SilentPorts::Election),
             (Ok(()), Err(_)) => Some(SilentPorts::Message),
             (Err(_), Err(_)) => Some(SilentPorts::Both),
