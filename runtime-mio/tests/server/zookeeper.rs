@@ -1,13 +1,13 @@
 //! The ZooKeeper port, with real sockets.
 
 use crate::support::{
-    RawClient, STEP_TIMEOUT, TestEnsemble, addrs_of, eventually, membership_of, node_config,
-    send_until_closed,
+    RawClient, STEP_TIMEOUT, TestEnsemble, addrs_of, eventually, get_op, membership_of,
+    node_config, send_until_closed,
 };
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use std::io::Write;
 use std::net::TcpListener;
-use zabkeeper_core::api::{self, Op, RequestResult, ZkError, ZkEventKind};
+use zabkeeper_core::api::{self, RequestResult, ZkError, ZkEventKind};
 use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::{ClientOptions, WatchStream};
@@ -136,7 +136,7 @@ fn low_limits_are_reported_with_their_settings() {
     let addr = ensemble.zookeeper_addr(0);
     let mut client = ZkClient::connect(addr);
     let mut native = RawClient::connect(ensemble.addrs[0].request);
-    assert!(matches!(native.call(1, Op::Status), RequestResult::Done { .. }));
+    assert!(matches!(native.call(1, get_op("a")), RequestResult::Done { .. }));
     assert!(ZkClient::try_connect(addr).is_none(), "the ports share their slots");
     assert_eq!(send_word(addr, "ruok"), "imok");
     assert!(ensemble.has_logged(0, "2 (Limits.Clients)"));

@@ -94,7 +94,9 @@ fn status_poller_gives_up_its_slot_and_still_gets_answers() {
     harness.service.reclaim_status_slot(addr(5));
     assert!(!harness.serves_host(5), "clients and silent connections keep their slots");
     harness.send(poller, 2, Op::Status);
-    assert_eq!(harness.read_all().len(), 1);
+    harness.read_all();
+    harness.flush_replies();
+    assert!(matches!(harness.client(poller).replies[1].result, RequestResult::Done { .. }));
     assert_eq!(harness.transport.closed_conns, []);
 }
 
