@@ -95,7 +95,7 @@ fn status_poller_gives_up_its_slot_and_still_gets_answers() {
     assert!(!harness.serves_host(5), "clients and silent connections keep their slots");
     harness.send(poller, 2, Op::Status);
     harness.read_all();
-    harness.flush_replies();
+    harness.service.write_replies(at_millis(0), &mut harness.transport);
     assert!(matches!(harness.client(poller).replies[1].result, RequestResult::Done { .. }));
     assert_eq!(harness.transport.closed_conns, []);
 }

@@ -408,6 +408,7 @@ impl World {
                 let addresses = ensemble.election_addresses(to).into_iter();
                 addresses.filter_map(|addr| self.resolve(id, addr)).collect()
             };
+            log::trace!("tick {}, machine {id}: {action:?}", self.ticks);
             match action {
                 Action::Notify { to, mut vote } => {
                     for to in receivers(to) {
