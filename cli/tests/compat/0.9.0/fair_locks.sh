@@ -4,7 +4,7 @@
 . "$(dirname "$0")/../0.5.0/lib.sh"
 
 prints held zabkeeper lock --fair jobs/a -- echo held
-prints elected zabkeeper elect --fair jobs/leader a -- echo elected
+prints elected zabkeeper elect --fair jobs/leader -- echo elected
 prints excluded zabkeeper lock --fair jobs/a -- sh -c 'zabkeeper lock --wait 0 jobs/a -- true || echo excluded'
 
 exit "$failed"
