@@ -35,6 +35,12 @@ fn old_leader_wins_quickly_if_no_other_node_can_lead() {
     let (leader, millis) = stall_leader(&mut net);
     assert_eq!(leader, 3);
     assert!(millis <= 150, "{millis} ms");
+
+    // In its new epoch, n3 has had only one follower, so the next election needs no second attempt.
+    net.advance(2 * MICROS_PER_SECOND);
+    let epoch = net.nodes[&3].status().current;
+    assert_eq!(stall_leader(&mut net).0, 3);
+    assert_eq!(net.nodes[&3].status().current.get(), epoch.get() + 1);
 }
 
 #[test]

@@ -238,8 +238,12 @@ impl Leading {
             self.remove_conn(cx, conn, Some(CloseReason::Silent));
         }
         if self.established && !self.has_quorum_contact(cx) {
-            // The cause may be this node's link, but its log would win every election.
-            mutant!(ReelectIsolatedLeader, cx.abstain() => ());
+            // The cause may be this node's link, but its log would win every election. If the
+            // followers of this epoch are no quorum by themselves, any leader needs that link.
+            let has_followed = |id| id != cx.state.node() && self.last_contact_at.contains_key(&id);
+            if mutant!(ReelectIsolatedLeader, cx.state.is_quorum(has_followed) => false) {
+                cx.abstain();
+            }
             return Transition::StartElection(LeaveReason::Silence);
         }
         if !self.established
