@@ -6,7 +6,7 @@
 use super::advice::{
     ServerPaths, describe_differences, describe_lost_quorum, describe_minority,
     describe_missing_majority, describe_missing_writes, describe_other_ensembles,
-    describe_reset_ensemble,
+    describe_outdated_host, describe_reset_ensemble,
 };
 use super::effect::Effect;
 use super::inventory::{Inventory, LogSummary, NodeState};
@@ -372,6 +372,9 @@ impl Reconciler {
                 self.actions.push(Action::Redirect(newer));
             }
             warnings.extend(describe_other_ensembles(own, &self.servers, survey));
+            if self.start.stored_host.is_some() {
+                warnings.extend(describe_outdated_host(own, &self.servers, survey, &self.paths));
+            }
             minority = describe_minority(own, &self.servers, survey, &self.paths);
         }
         warnings.extend(self.compare_data(status.node, survey, results));

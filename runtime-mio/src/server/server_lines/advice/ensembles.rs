@@ -3,7 +3,7 @@
 use super::paths::ServerPaths;
 use crate::server::server_lines::inventory::{Inventory, NodeState};
 use crate::server::server_lines::report::{ServerList, server_name};
-use crate::server::server_lines::survey::Survey;
+use crate::server::server_lines::survey::{Answer, Survey};
 use crate::server::server_lines::verdict::{Holder, Holders};
 use zabkeeper_core::types::ClusterId;
 
@@ -92,6 +92,33 @@ pub(in crate::server::server_lines) fn describe_minority(
          server's data, stop this node, run {}, and start it again{}",
             paths.move_command(),
             describe_minority_recovery(own, servers, survey, paths).unwrap_or_default()
+        )
+    })
+}
+
+/// A sole voter with `0.0.0.0` in its line may have taken its host from outdated lines. The ensemble
+/// of the listed voters then seems to have nothing to do with it, so only the operator can decide.
+pub(in crate::server::server_lines) fn describe_outdated_host(
+    own: &Inventory,
+    servers: &ServerList,
+    survey: &Survey,
+    paths: &ServerPaths,
+) -> Option<String> {
+    let host = servers.own_line()?.host.as_ref()?;
+    let disagrees = |answer: &Answer| {
+        let line = answer.report.servers.lines.get(&servers.own_id);
+        answer.status.role.is_serving()
+            && answer.log().is_some_and(|log| log.cluster != own.cluster)
+            && line.is_some_and(|line| line.host.as_ref() != Some(host))
+    };
+    let others =
+        servers.other_voters().filter(|(_, line)| survey.at_line(line).is_some_and(disagrees));
+    (own.is_sole_voter() && servers.is_majority(others.map(|(id, _)| id))).then(|| {
+        format!(
+            "this server runs alone as {host}, but a majority of the listed voters serves another \
+             ensemble, and lists it with another host. If that host is this machine, and you do not \
+             need this server's data, stop this node, run {}, and start it again",
+            paths.move_command()
         )
     })
 }

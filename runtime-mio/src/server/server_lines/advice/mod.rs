@@ -8,7 +8,9 @@ mod paths;
 mod waiting;
 
 pub(super) use differences::describe_differences;
-pub(super) use ensembles::{describe_minority, describe_other_ensembles, describe_reset_ensemble};
+pub(super) use ensembles::{
+    describe_minority, describe_other_ensembles, describe_outdated_host, describe_reset_ensemble,
+};
 pub(crate) use ensembles::{describe_minority_recovery, describe_replacement, describe_suspension};
 pub(super) use lost_quorum::describe_lost_quorum;
 pub use paths::ServerPaths;

@@ -420,3 +420,9 @@ fn crash_keeps_or_loses_a_record_that_the_disk_has_not_confirmed() {
     }
     assert_eq!(outcomes, [false, true].into());
 }
+
+#[test]
+#[ignore = "needs time"]
+fn restored_server_that_has_learned_an_outdated_host_prints_a_remedy() {
+    assert!(simulate_all(126_000_991..126_000_992, simulate).contains("run `mv "));
+}
