@@ -153,12 +153,6 @@ impl Service {
     /// more: if the node is full, it closes a connection of the address that has the most.
     pub const fn set_fair_share(&mut self, conns_per_addr: usize) {
         self.slots.fair_share = Some(conns_per_addr);
-        // The slots that are reserved for other addresses must not reduce this share.
-        let capacity = self.slots.capacity;
-        if self.limits.max_clients_per_addr.is_none() && self.slots.max_per_addr < conns_per_addr {
-            self.slots.max_per_addr =
-                if capacity < conns_per_addr { capacity } else { conns_per_addr };
-        }
     }
 
     /// True if the node is full, but would make room for a client of this address.

@@ -50,15 +50,10 @@ impl ClientLimits {
         let zoo_cfg = zookeeper.and_then(|port| port.zoo_cfg.as_ref());
         let sync_limit = zoo_cfg.and_then(|zoo_cfg| zoo_cfg.sync_limit);
         let limits = Limits { max_clients: connections, ..configured };
-        let mut service = Service::new(limits, RequestId::new(0));
-        let fair_share = zoo_cfg.and_then(|zoo_cfg| zoo_cfg.fair_share);
-        if let Some(conn_count) = fair_share {
-            service.set_fair_share(conn_count);
-        }
         Self {
             connections,
-            connections_per_address: service.max_clients_per_addr(),
-            fair_share,
+            connections_per_address: Service::new(limits, RequestId::new(0)).max_clients_per_addr(),
+            fair_share: zoo_cfg.and_then(|zoo_cfg| zoo_cfg.fair_share),
             watches: watch_bytes / WATCH_BYTES,
             lacks_descriptors: connections < wanted_clients(options),
             lacks_memory: watch_bytes == resources::fit_watch_bytes_to_host(usize::MAX),

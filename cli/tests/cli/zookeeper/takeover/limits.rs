@@ -157,7 +157,8 @@ fn clients_wait_for_the_sync_limit_and_no_longer() {
 #[ignore = "needs time"]
 fn other_servers_do_not_count_towards_max_cnxns() {
     let mut machines = machines::<3>();
-    machines.iter_mut().for_each(|machine| machine.append("maxCnxns=20"));
+    // All clients have one address, which by default must leave a sixteenth to the others.
+    machines.iter_mut().for_each(|machine| machine.append("maxCnxns=20\nmaxClientCnxns=20"));
     run_all(&mut machines, 3);
     for machine in &machines {
         let addr = machine.node.addr(Port::ZooKeeper);
