@@ -6,9 +6,9 @@
 
 use crate::error::FrameError;
 use crate::frame::{self, Frame, HEADER_BYTES, Kind, OwnedFrame};
+use std::mem;
 use std::sync::Arc;
-use std::{iter, mem};
-use zabkeeper_core::types::{Payload, Version};
+use zabkeeper_core::types::{Payload, Version, zeroed_buffer};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::fragments::*;
@@ -119,13 +119,6 @@ impl Reassembler {
         self.received_bytes = end;
         Ok(())
     }
-}
-
-/// Allocates `len` zeros.
-fn zeroed_buffer(len: usize) -> Arc<[u8]> {
-    // The iterator saves a copy, but without optimisation it takes 30 ms per MiB, which would stall
-    // a node in tests.
-    if cfg!(debug_assertions) { vec![0; len].into() } else { iter::repeat_n(0, len).collect() }
 }
 
 fn write_at(buffer: &mut Arc<[u8]>, offset: usize, bytes: &[u8]) {

@@ -52,6 +52,8 @@ pub use session::{Session, SessionConfig, SessionState};
 pub use sessionless::Client;
 pub use sessionless::ensemble::ENSEMBLE_REPLACED_MESSAGE;
 pub use types::{Action, Config, Event};
+#[doc(hidden)]
+pub use watch::MAX_PROTECTED_KEYS;
 pub use watch::{WatchEvent, Watcher};
 
 #[doc(hidden)]

@@ -29,7 +29,7 @@ const MAX_TIMEOUT_DOUBLINGS: usize = 6;
 const MAX_KEYS_PER_PAGE: u32 = 1000;
 
 /// Maximum length of [`Watcher::protected_keys`].
-const MAX_PROTECTED_KEYS: usize = 100;
+pub const MAX_PROTECTED_KEYS: usize = 100;
 
 /// What a watch reports to its caller.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -19,6 +19,8 @@ pub use ids::{
     RequestId, Revision, Round, SessionId, Txid, WriteId,
 };
 pub use payload::Payload;
+#[doc(hidden)]
+pub use payload::zeroed_buffer;
 pub use request::{Operation, ReadLevel, RefuseReason, ReplicaResult};
 pub use rng::Rng;
 #[cfg(feature = "rng-ext")]

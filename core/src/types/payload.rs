@@ -55,7 +55,8 @@ impl Payload {
 }
 
 /// Allocates `len` zeros.
-fn zeroed_buffer(len: usize) -> Arc<[u8]> {
+#[inline]
+pub fn zeroed_buffer(len: usize) -> Arc<[u8]> {
     // The iterator saves a copy, but without optimisation it takes 30 ms per MiB, which would stall
     // a node in tests.
     if cfg!(debug_assertions) { vec![0; len].into() } else { iter::repeat_n(0, len).collect() }

@@ -7,13 +7,12 @@ use crate::output;
 use std::thread;
 use std::time::Duration;
 use zabkeeper_core::api::Path;
+use zabkeeper_core::client::MAX_PROTECTED_KEYS;
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{
     Client, ClientError, MemberCache, Operations, Options, WatchStream,
 };
 
-/// [`WatchStream::protected_keys`] ends after this many keys.
-const MAX_PROTECTED_KEYS: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) struct DeletionCheck {
