@@ -7,6 +7,8 @@ mod explore_sessions;
 mod machine_depth;
 mod machines;
 #[cfg(feature = "cli")]
+mod output;
+#[cfg(feature = "cli")]
 mod readme;
 mod schedules;
 mod slow_disk;

@@ -8,7 +8,7 @@ mod single_run;
 mod sweeps;
 
 use crate::args::{Cli, Command};
-use crate::output::print_error;
+use crate::output::{end_quietly_on_broken_pipe, print_error};
 use crate::single_run::{OutputOptions, read_plan, run_plan, run_seed, run_shrink};
 use crate::sweeps::{read_known_seeds, run_bench, run_hashes, run_mutants, run_sweep};
 use clap::Parser;
@@ -23,6 +23,7 @@ use zabkeeper_sim::run::sweep::SweepOptions;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    end_quietly_on_broken_pipe();
     suppress_panic_output();
     let succeeded = match Cli::parse().command {
         Command::Run { seed, trace, timeline, last, mutant, diagram } => run_seed(

@@ -1,7 +1,20 @@
 //! Prints the results of runs and sweeps.
 
+use std::panic;
 use zabkeeper_sim::report::RunReport;
 use zabkeeper_sim::run::sweep::{Peak, SweepSummary};
+
+/// Hides the panic of `println!` after a reader such as `head` has left. Unlike SIGPIPE, the panic
+/// lets the command `real` stop its nodes.
+pub(crate) fn end_quietly_on_broken_pipe() {
+    let previous_hook = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        let message = info.payload_as_str().unwrap_or_default();
+        if !message.starts_with("failed printing to stdout: Broken pipe") {
+            previous_hook(info);
+        }
+    }));
+}
 
 pub(crate) fn print_error(error: &str) -> bool {
     eprintln!("{error}");
