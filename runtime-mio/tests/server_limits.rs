@@ -9,7 +9,7 @@ mod zookeeper_client;
 #[path = "server/zookeeper_floods.rs"]
 mod zookeeper_floods;
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -27,6 +27,15 @@ use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operatio
 
 fn is_refused(result: &RequestResult<Response>, why: Refusal) -> bool {
     *result == RequestResult::Refused(why)
+}
+
+/// Waits until the node closes the connection. Fails if the read times out.
+#[track_caller]
+fn expect_closed(stream: &mut impl Read) {
+    match stream.read(&mut [0; 1]) {
+        Ok(count) => assert_eq!(count, 0, "the node has sent data"),
+        Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset, "it is still open"),
+    }
 }
 
 #[test]
@@ -80,7 +89,7 @@ fn idle_clients_over_limit_are_disconnected() {
     ));
     for stream in &mut idle {
         stream.set_read_timeout(Some(support::STEP_TIMEOUT)).unwrap();
-        assert_eq!(stream.read(&mut [0; 1]).unwrap_or(0), 0, "it is closed");
+        expect_closed(stream);
     }
     assert!(matches!(
         first.call(2, set_op("k", b"v")),
@@ -98,7 +107,7 @@ fn idle_clients_are_disconnected() {
     let addr = ensemble.addrs[0].request;
     let mut idle = RawClient::connect(addr);
     idle.call(1, Op::Status);
-    assert_eq!(idle.stream.read(&mut [0; 1]).unwrap_or(0), 0);
+    expect_closed(&mut idle.stream);
     eventually("there is a place", || {
         let mut conn = RawClient::connect(addr);
         matches!(
@@ -118,7 +127,7 @@ fn incomplete_request_times_out() {
     for bytes in [encode_request(1, set_op("k", &[1; 500 << 10])), encode_request(1, Op::Status)] {
         let mut incomplete = RawClient::connect(addr);
         incomplete.stream.write_all(&bytes[..bytes.len() - 1]).unwrap();
-        assert_eq!(incomplete.stream.read(&mut [0; 1]).unwrap_or(0), 0, "it is closed");
+        expect_closed(&mut incomplete.stream);
     }
     eventually("both are counted", || ensemble.counter_value(0, "client.unfinished") == 2);
     let mut slow = RawClient::connect(addr);
