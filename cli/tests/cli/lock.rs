@@ -322,3 +322,22 @@ fn single_attempt_gets_an_explicit_timeout() {
     assert_eq!(output.exit_code, 3, "{output:#?}");
     assert!(started_at.elapsed() >= Duration::from_secs(2), "{:?}", started_at.elapsed());
 }
+
+#[test]
+fn a_standby_reports_an_outage_after_it_has_named_the_holder() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let hold = ["lock", "job", "--session", "60s", "--", "sh", "-c", "echo held; exec cat"];
+    let holder = start_command(&dev, &hold);
+    holder.wait_for_line(|line| line == "held");
+    let standbys = [[].as_slice(), &["--fair"]].map(|options| {
+        let args = [&["elect", "job", "--timeout", "2s"], options, &["--", "cat"]].concat();
+        TestProcess::start_reading_stderr(&mut dev.command(&args))
+    });
+    for standby in &standbys {
+        standby.wait_for_line(|line| line.starts_with("zabkeeper: waiting: /job is held by"));
+    }
+    drop(dev);
+    for standby in &standbys {
+        standby.wait_for_line(|line| line.starts_with("zabkeeper: waiting: /job: "));
+    }
+}
