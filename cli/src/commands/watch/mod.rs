@@ -48,7 +48,8 @@ ZABKEEPER_POSITION also reveals if the ensemble was set up again meanwhile. The 
 signal that ends the watch. If a command failed, the watch ends with exit code 1 after --count.
 
 If changes are missing, the command gets `present` for the current keys, and `deleted` for those
-that it got earlier in this run and that no longer exist. Use --initial to cover all keys.")]
+that it got earlier in this run and that no longer exist. Use --initial to cover all keys. If
+another ensemble answers, as after a restore, the watch warns, and reports no such deletions.")]
 pub(crate) struct WatchArgs {
     /// The key: names joined by / [default: all keys]
     pub(crate) key: Option<String>,
@@ -210,7 +211,9 @@ impl<'a> WatchHandler<'a> {
         start: Position,
         stream: &WatchStream,
     ) -> Result<(), Failure> {
-        self.reported_keys.set_ensemble(start.ensemble());
+        if self.reported_keys.set_ensemble(start.ensemble()) {
+            self.report_other_ensemble();
+        }
         let position_at = |revision| Position::new(revision, start.ensemble());
         match event {
             WatchEvent::Changes(changes) => self.on_changes(changes, start)?,
@@ -236,6 +239,18 @@ impl<'a> WatchHandler<'a> {
             }
         }
         Ok(())
+    }
+
+    fn report_other_ensemble(&self) {
+        let remedy = if self.exec.is_some() {
+            "; the command gets no `deleted` for the keys that this one lacks, so empty any copy \
+             of them, and watch again with --initial"
+        } else {
+            ""
+        };
+        output::print_stderr(format_args!(
+            "zabkeeper: another ensemble answers now, as after a restore{remedy}"
+        ));
     }
 
     fn on_lost(&mut self, position: Position) -> Result<(), Failure> {

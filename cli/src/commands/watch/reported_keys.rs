@@ -20,11 +20,14 @@ pub(super) struct ReportedKeys {
 
 impl ReportedKeys {
     /// Forgets the keys of any other ensemble. A node that has started without its volume lacks
-    /// them, although nobody has deleted them.
-    pub(super) fn set_ensemble(&mut self, ensemble: Option<ClusterId>) {
-        if ensemble != self.ensemble {
-            *self = Self { ensemble, ..Self::default() };
+    /// them, although nobody has deleted them. Returns true if one ensemble has replaced another.
+    pub(super) fn set_ensemble(&mut self, ensemble: Option<ClusterId>) -> bool {
+        if ensemble == self.ensemble {
+            return false;
         }
+        let is_replaced = self.ensemble.is_some() && ensemble.is_some();
+        *self = Self { ensemble, ..Self::default() };
+        is_replaced
     }
 
     pub(super) fn insert(&mut self, key: Path) {

@@ -3,6 +3,7 @@
 use crate::cli_support::{DevEnsemble, TestProcess};
 use crate::support::Addresses;
 use crate::zookeeper::acls;
+use std::fs;
 use zabkeeper_zookeeper::client::{AclItem, Request};
 
 const PRINT_EVENT: &str = "echo $ZABKEEPER_EVENT $ZABKEEPER_KEY";
@@ -84,15 +85,23 @@ fn keys_that_another_ensemble_lacks_are_not_reported_as_deleted() {
         dev
     };
     let first = start_with("app/old");
-    let watch = start_watch(&first, &["--exec", PRINT_EVENT], "/app/old");
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let warnings = || fs::read_to_string(&log).unwrap().matches("another ensemble answers").count();
+    let mut command = first.command(&["watch", "app", "--initial", "--exec", PRINT_EVENT]);
+    let watch = TestProcess::start(command.stderr(log.reopen().unwrap()));
+    expect_lines(&watch, &["present /app", "present /app/old"]);
+    assert_eq!(warnings(), 0);
+
     watch.signal("STOP");
     drop(first);
     let second = start_with("app/new");
     watch.signal("CONT");
     expect_lines(&watch, &["present /app", "present /app/new"]);
+    assert_eq!(warnings(), 1);
 
     during_gap(&second, &watch, || change(&second, &["delete", "app/new"]));
     expect_lines(&watch, &["present /app", "deleted /app/new"]);
+    assert_eq!(warnings(), 1);
 }
 
 #[test]
