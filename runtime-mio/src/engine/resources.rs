@@ -5,6 +5,7 @@ use crate::memory::{client_share_bytes, memory_limit_bytes};
 use crate::storage;
 use crate::tls::HANDSHAKE_RESERVED_FDS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use zabkeeper_core::zab::Limits;
 
 /// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
 /// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
@@ -16,6 +17,8 @@ const DISK_SIZE_DIVISOR: u64 = 64;
 /// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this
 /// number of bytes.
 const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
+/// While checkpoints lag behind the writes, the core lets its log grow to this many intervals.
+const MAX_UNSAVED_INTERVALS: u64 = 4;
 /// Limits for the number of clients that may wait for a TLS handshake.
 const MAX_WAITING_HANDSHAKES: usize = 8192;
 const MIN_WAITING_HANDSHAKES: usize = 16;
@@ -59,6 +62,28 @@ pub(crate) fn fit_state_to_host(config: &mut ServerConfig) {
         limits.checkpoint_bytes = limits.checkpoint_bytes.min(disk_share.max(MIN_CHECKPOINT_BYTES));
         config.storage.journal.limit_segment_bytes(disk_bytes / DISK_SIZE_DIVISOR);
     }
+    if let Some(memory_bytes) = memory_limit_bytes() {
+        let interval_bytes = limits.checkpoint_bytes as u64;
+        let max_bytes = max_checkpoint_bytes(memory_bytes, limits.state_bytes as u64);
+        if interval_bytes > max_bytes {
+            log::warn!(
+                "this node might run out of memory when it restarts: it then loads its data and up \
+                 to {} MiB of log, but may use only {} MiB. Set Limits.CheckpointBytes to at most \
+                 {max_bytes}, or give the node more memory",
+                interval_bytes.saturating_mul(MAX_UNSAVED_INTERVALS) >> 20,
+                memory_bytes >> 20
+            );
+        }
+    }
+}
+
+/// The longest interval between checkpoints with which a restart fits into the memory, but at least
+/// the default. A restart holds both the state and the whole log. A quarter of what a full state
+/// leaves is for buffers and the rest of the process.
+fn max_checkpoint_bytes(memory_bytes: u64, max_state_bytes: u64) -> u64 {
+    let spare_bytes = memory_bytes.saturating_sub(max_state_bytes);
+    let log_bytes = spare_bytes - spare_bytes / 4;
+    (log_bytes / MAX_UNSAVED_INTERVALS).max(Limits::default().checkpoint_bytes as u64)
 }
 
 /// The value of `Limits.TreeBytes` that a node on this machine has by default. `None` if the size of
@@ -197,6 +222,19 @@ mod tests {
         assert_eq!(max_clients(4096, Some(1024)), 752);
         assert_eq!(max_clients(4096, Some(64)), 32);
         assert_eq!(max_clients(8, Some(1024)), 8);
+    }
+
+    #[test]
+    fn longest_log_fits_beside_a_full_state() {
+        assert_eq!(max_checkpoint_bytes(2 << 30, (2 << 30) / 3), 256 << 20);
+        assert_eq!(max_checkpoint_bytes(1 << 30, (1 << 30) / 3), 128 << 20);
+        assert_eq!(max_checkpoint_bytes(1 << 30, 512 << 20), 96 << 20);
+    }
+
+    #[test]
+    fn default_interval_causes_no_warning() {
+        assert_eq!(max_checkpoint_bytes(64 << 20, 20 << 20), 16 << 20);
+        assert_eq!(max_checkpoint_bytes(1 << 30, u64::MAX), 16 << 20);
     }
 
     #[test]

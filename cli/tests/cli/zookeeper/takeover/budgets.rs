@@ -145,3 +145,22 @@ fn node_in_512_mib_survives_with_all_budgets_full() {
     println!("the resident memory reached {peak_mib} MiB");
     assert!(peak_mib < 448, "too little remains for the kernel's sockets");
 }
+
+/// A file system of 2 GiB or less would lower the interval.
+#[test]
+#[ignore = "needs time"]
+fn node_warns_if_its_longest_log_does_not_fit_into_its_memory() {
+    for (interval_mib, expects_warning) in [(256, true), (32, false)] {
+        let [mut machine] = machines();
+        let settings = json!({
+            "AdminAddr": machine.node.admin_addr.as_str(),
+            "Limits": {"CheckpointBytes": interval_mib * MIB},
+        });
+        machine.node.write("settings.json", &settings.to_string());
+        start_within(&mut machine, 256, 1024);
+        machine.node.wait_for_log(&["memory limits"]);
+        let log = machine.node.log();
+        let has_warned = log.contains("Set Limits.CheckpointBytes to at most 33554432");
+        assert_eq!(has_warned, expects_warning, "{log}");
+    }
+}
