@@ -35,7 +35,7 @@ def measure(
         for program, own_recorder in zip(programs, recorders):
             root = stack.enter_context(tempfile.TemporaryDirectory(dir=data_dir))
             nodes = MultiPortZabkeeper(
-                root, os.path.abspath(program), systems, plan.hosts
+                root, os.path.abspath(program), systems, plan.hosts, plan.settings
             )
             stack.enter_context(nodes)
             sides.append(EnsembleMeasurement(plan, own_recorder, nodes, systems, keys))

@@ -31,6 +31,7 @@ class Generator:
     nodes: list[str]
     keys: int
     value_bytes: int
+    large_data_bytes: int
 
     def fill(self) -> None:
         # A request creates 100 keys, except for etcd.
@@ -86,6 +87,8 @@ class Generator:
             f"--seconds={timing.seconds}",
             f"--pids={','.join(map(str, pids))}",
         ]
+        if load.value_bytes:
+            options.append(f"--large-data={self.large_data_bytes}")
         sized = replace(self, value_bytes=load.value_bytes or self.value_bytes)
         return sized._command("load", options)
 

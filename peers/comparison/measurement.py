@@ -54,6 +54,10 @@ class Plan:
     has_default_heap: bool
     # The role of the node with a slow disk.
     slow_disk: str | None
+    # The size of all large values together.
+    large_data_bytes: int
+    # Further settings of Zabkeeper.
+    settings: Record
 
 
 @dataclass
@@ -259,6 +263,7 @@ class EnsembleMeasurement:
             nodes=servers.client_addresses(self.ensemble, system),
             keys=self.keys,
             value_bytes=self.plan.value_bytes,
+            large_data_bytes=self.plan.large_data_bytes,
         )
 
     def label(self, system: str, step: str) -> str:

@@ -26,6 +26,9 @@ class Results:
     has_default_heap: bool = False
     # The role of the node with a slow disk.
     slow_disk: str | None = None
+    large_data_bytes: int = 50_000_000
+    # Further settings of Zabkeeper.
+    settings: Record = field(default_factory=dict)
     versions: dict[str, str] = field(default_factory=dict)
     limits: dict[str, Record] = field(default_factory=dict)
     runs: list[Record] = field(default_factory=list)

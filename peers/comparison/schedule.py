@@ -95,6 +95,8 @@ class Schedule:
         if not plan.has_default_heap:
             large_bytes = max(LOADS[name].value_bytes or 0 for name in plan.loads)
             heap_bytes = ample_heap_bytes(keys, plan.value_bytes, large_bytes)
+            if large_bytes:
+                heap_bytes += 2 * plan.large_data_bytes
         if ZOOKEEPER in systems:
             return SizedZooKeeper(root, heap_bytes, plan.hosts)
         if ZOOKEEPER_3_9 in systems:
@@ -102,7 +104,9 @@ class Schedule:
         if ETCD in systems:
             return Etcd(root)
         assert self.zabkeeper_program
-        return MultiPortZabkeeper(root, self.zabkeeper_program, systems, plan.hosts)
+        return MultiPortZabkeeper(
+            root, self.zabkeeper_program, systems, plan.hosts, plan.settings
+        )
 
 
 def raise_file_limit(load_names: list[str]) -> None:

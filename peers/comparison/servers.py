@@ -44,23 +44,30 @@ REQUEST_PORTS = iter(range(15_003, 30_000, 100))
 
 
 class MultiPortZabkeeper(ZooCfgEnsemble):
-    """Zabkeeper with ZooKeeper's zoo.cfg. Its own settings only concern its other ports."""
+    """Zabkeeper with ZooKeeper's zoo.cfg, its other ports, and any further settings."""
 
     name = NATIVE
     ports_each = 4
 
     def __init__(
-        self, root: str, program: str, systems: list[str], hosts: list[Host]
+        self,
+        root: str,
+        program: str,
+        systems: list[str],
+        hosts: list[Host],
+        settings: Record,
     ) -> None:
         super().__init__(root, hosts)
         self.program = program
         self.systems = systems
+        self.settings = settings
         self.request_port = free_request_port(hosts)
         for ports, port in zip(self.ports, native_ports(hosts, self.request_port)):
             ports.append(port)
 
     def command(self, node: int) -> list[str]:
         settings: Record = {
+            **self.settings,
             "AdminAddr": client_addresses(self, HTTP)[node],
             "AdminKeyApi": HTTP in self.systems,
         }

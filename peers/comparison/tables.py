@@ -1,5 +1,6 @@
 """Formats the results as Markdown for docs/reference/performance.md."""
 
+import json
 import statistics
 import textwrap
 from collections.abc import Callable, Iterator
@@ -56,6 +57,10 @@ def introduction(results: Results) -> str:
         f"Values have {results.value_bytes} bytes. Unless a row says otherwise, "
         "64 connections have one unanswered request each, and reads are local."
     )
+    if any(LOADS[run["load"]].value_bytes for run in results.runs):
+        text += f" The large values have up to {results.large_data_bytes / 1e6:g} MB in all."
+    if results.settings:
+        text += f" Zabkeeper has the settings `{json.dumps(results.settings)}`."
     return textwrap.fill(text, LINE_WIDTH, break_on_hyphens=False)
 
 

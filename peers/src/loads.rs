@@ -25,8 +25,6 @@ const FAILOVER_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 /// As in ZooKeeper's clients, an idle session sends three pings per timeout.
 const PING_INTERVAL_SECONDS: u32 = DriverConfig::SESSION_TIMEOUT_MILLIS as u32 / 3_000;
 const FIXED_REQUESTS_PER_SECOND: u32 = 7_000;
-/// The size of all large values together.
-const LARGE_DATA_BYTES: u32 = 50_000_000;
 /// The names of further keys could be those of groups.
 const MAX_LARGE_KEYS: u32 = 10_000;
 const CLEANUP_CONNECTIONS: u32 = 12;
@@ -56,6 +54,10 @@ pub(crate) struct TargetArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 256,
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     value_size: u32,
+    /// Size of all values together, for large-write and large-read
+    #[arg(long, value_name = "BYTES", default_value_t = 50_000_000,
+          value_parser = clap::value_parser!(u32).range(1_000_000..))]
+    large_data: u32,
 }
 
 /// A client protocol.
@@ -94,7 +96,7 @@ pub(crate) enum LoadKind {
     WriteList,
     /// 50 % set, 50 % get 10 keys with a multiRead
     WriteMultiRead,
-    /// Set further keys with 50 MB in all, which are emptied after the measurement
+    /// Set further keys with --large-data in all, which are emptied after the measurement
     LargeWrite,
     /// Get such keys
     LargeRead,
@@ -184,7 +186,7 @@ impl TargetArgs {
         let is_linearizable = matches!(kind, LoadKind::Read | LoadKind::Write);
         let is_large = matches!(kind, LoadKind::LargeWrite | LoadKind::LargeRead);
         let keys = if is_large {
-            KeySpace::Flat { key_count: (LARGE_DATA_BYTES / self.value_size).min(MAX_LARGE_KEYS) }
+            KeySpace::Flat { key_count: (self.large_data / self.value_size).min(MAX_LARGE_KEYS) }
         } else {
             KeySpace::Grouped { group_count: self.keys / KEYS_PER_GROUP }
         };
