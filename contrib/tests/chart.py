@@ -190,7 +190,7 @@ def upgrade_from_0_5_0() -> None:
     shell = new_namespace("upgrade")
     chart = released_chart(shell, RELEASE_0_5_0)
     values = (
-        "image.repository=registry.example.com/zabkeeper-zookeeper,image.tag=0.8.1,"
+        "image.repository=registry.example.com/zabkeeper-zookeeper,image.tag=NEW_VERSION,"
         "commonLabels.team=a,commonAnnotations.owner=b,persistence.size=8192Mi,"
         "extraEnvVars[0].name=ZOO_LOG_LEVEL,extraEnvVars[0].value=INFO,heapSize=256"
     )

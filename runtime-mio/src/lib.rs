@@ -40,7 +40,8 @@
 //!
 //! This crate defines the C function `sync_file_range`, so a shared library needs the option
 //! `-C link-arg=-Wl,-Bsymbolic-functions`. The page `docs/machines.md` of Zabkeeper's repository
-//! explains this, and lists all effects on the whole process.
+//! explains this, and lists all effects on the whole process. An embedded node leaves it to the
+//! program to call `malloc_trim`.
 
 // The print macros panic if the output is closed, so avoid them.
 #![warn(clippy::print_stdout, clippy::print_stderr)]

@@ -35,7 +35,7 @@ effect.
 Conditions: absent, present, version N, revision N, value TEXT, children N.
 Steps: get KEY, add KEY VALUE, set KEY VALUE, delete KEY, check KEY CONDITION, and
   next KEY PREFIX VALUE            adds the next key below KEY: PREFIX and a number
-  add KEY VALUE container          deletes the key together with its last child
+  add KEY VALUE container          deletes the key soon after its last child
   add KEY VALUE ttl TIME           deletes it when its value was not set for this time, such as 12h
 Put words with spaces between \" or '. Write binary values in base64: set KEY /wA= base64
 

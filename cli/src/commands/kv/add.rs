@@ -19,7 +19,7 @@ Examples:
   zabkeeper add lock me || echo taken      # exit code 1 if the key exists
   zabkeeper add jobs/job- 'send mail' --numbered   # prints /jobs/job-0000000000, then ...01
   zabkeeper add token x --ttl 10m          # deleted ten minutes after its last change
-  zabkeeper add workers --container        # deleted with its last child
+  zabkeeper add workers --container        # deleted soon after its last child
 
 Keys can also end with the session of a client: see `zabkeeper register --help`.")]
 pub(crate) struct AddArgs {
@@ -33,7 +33,7 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime,
           conflicts_with = "container")]
     pub(crate) ttl: Option<Duration>,
-    /// Delete the key when its last child is deleted
+    /// Delete the key soon after its last child is deleted
     #[arg(long)]
     pub(crate) container: bool,
 }
