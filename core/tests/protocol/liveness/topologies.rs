@@ -49,8 +49,20 @@ fn check_topology(voters: u32, cuts: &Topology, stable_seconds: u64) -> Result<u
                 format!("n{old_leader} led, write: {has_write}, cuts: {cuts:?}: {error}")
             })?;
         longest_millis = longest_millis.max(millis);
+        if stable_seconds == BEYOND_PENALTIES_SECONDS {
+            assert_reachable_nodes_follow(&net, cuts);
+        }
     }
     Ok(longest_millis)
+}
+
+fn assert_reachable_nodes_follow(net: &TestNetwork, cuts: &Topology) {
+    let (epoch, leader) = net.newest_leader().unwrap();
+    for (id, node) in &net.nodes {
+        if !cuts.contains(&(*id, leader)) && !cuts.contains(&(leader, *id)) {
+            assert_eq!(node.status().current, epoch, "n{id} ignores n{leader}; cuts: {cuts:?}");
+        }
+    }
 }
 
 /// Tests one in `stride` networks, and returns their number. `FIRST_SEED` selects them.
@@ -84,6 +96,24 @@ fn every_network_of_four_voters_elects_a_leader() {
 fn networks_of_five_voters_elect_a_leader() {
     let stride = number_from_env("NETWORK_STRIDE", 211);
     assert!(check_topologies(5, stride).unwrap() >= 136_516 / stride as usize);
+}
+
+#[test]
+fn nodes_join_a_leader_whose_followers_they_cannot_reach() {
+    let mut net = TestNetwork::new(&[3, 2, 2, 2, 2]);
+    for (from, to) in [(1, 4), (1, 5), (2, 4), (2, 5), (3, 4), (3, 5)] {
+        net.cut(from, to, Cut::All);
+    }
+    net.advance(CUT_AT_MICROS);
+    assert_eq!(net.leader(), Some(1));
+
+    net.heal_links();
+    let cuts = vec![(2, 4), (2, 5), (3, 4), (3, 5)];
+    for (from, to) in &cuts {
+        net.cut(*from, *to, Cut::All);
+    }
+    assert!(net.keeps_leader(1, 6));
+    assert_reachable_nodes_follow(&net, &cuts);
 }
 
 #[cfg(feature = "mutants")]

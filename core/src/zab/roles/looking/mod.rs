@@ -44,6 +44,8 @@ pub(crate) struct Looking {
     round_votes: BTreeMap<NodeId, ReceivedVote>,
     /// The latest vote of each node that leads or follows a leader, from any round.
     out_of_election_votes: BTreeMap<NodeId, Vote>,
+    /// The epoch of the leader that has answered last.
+    observed_epoch: Option<ObservedEpoch>,
     /// True if the ensemble is known to have formed, even if this node's log does not show it yet.
     /// Before an ensemble has formed, a candidate needs the votes of all voters. After that, a
     /// majority suffices.
@@ -95,6 +97,14 @@ struct ReceivedVote {
     membership_version: Txid,
 }
 
+/// The times of the first and the latest vote in which a leader has named this epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct ObservedEpoch {
+    epoch: Epoch,
+    first_at: Instant,
+    latest_at: Instant,
+}
+
 /// A connection that asks a member whether this node belongs to the ensemble.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct MembershipQuery {
@@ -127,6 +137,7 @@ impl Looking {
             vote,
             round_votes: BTreeMap::new(),
             out_of_election_votes: BTreeMap::new(),
+            observed_epoch: None,
             is_ensemble_formed: cx.state.cfg.joined.is_some(),
             pending_winner: None,
             join_at: None,
@@ -155,6 +166,7 @@ impl Looking {
             .values_mut()
             .for_each(|query| rebase.shift_instant(&mut query.started_at));
         self.replied_at.clear();
+        self.observed_epoch = None;
         self.resend_count = 0;
         self.resend_at = rebase.now().after(resend);
         self.resend_interval = resend;
@@ -263,6 +275,9 @@ impl Looking {
                 if vote.round == cx.state.round {
                     self.round_votes.insert(vote.from, ReceivedVote::from_vote(&vote));
                     self.update_vote(cx);
+                }
+                if let PeerState::Leading(Some(epoch)) = vote.stance {
+                    self.observe_epoch(epoch, cx.now.at);
                 }
                 self.out_of_election_votes.insert(vote.from, vote);
                 self.join_at = cx.state.backoff.backoff_deadline(cx.now.at);

@@ -75,6 +75,42 @@ fn newer_membership_replaces_the_majority_unless_the_node_has_none() {
 }
 
 #[test]
+fn leader_without_visible_followers_is_joined_once_it_has_outlasted_its_timeouts() {
+    let mut election = Election::new(1);
+    election.receive_leader(5, 5, 2);
+    election.test.advance(election.test.state.cfg.timeouts.init);
+    assert_eq!(election.receive_leader(5, 5, 2), Transition::Stay);
+    election.test.advance(Micros::new(1));
+    assert_eq!(followed(&election.receive_leader(5, 5, 2)), Some(5));
+}
+
+#[test]
+fn neither_silence_nor_another_epoch_proves_a_quorum() {
+    let mut election = Election::new(1);
+    election.receive_leader(4, 4, 2);
+    assert_eq!(election.tick_after(MINUTE), Transition::Stay);
+    assert_eq!(election.receive_leader(5, 5, 3), Transition::Stay);
+    election.test.advance(MINUTE);
+    assert_eq!(followed(&election.receive_leader(5, 5, 3)), Some(5));
+}
+
+#[test]
+fn lasting_leader_is_not_joined_with_an_outdated_membership_or_by_a_forming_node() {
+    for (mut election, version) in [(Election::new(1), Txid::ZERO), (Election::forming(), txid(1))]
+    {
+        for _ in 0..2 {
+            election.test.advance(MINUTE);
+            let next = election.receive_with(5, 5, |vote| {
+                vote.stance = PeerState::Leading(Some(Epoch::new(2)));
+                vote.round = Round::new(0);
+                vote.membership = version;
+            });
+            assert_eq!(next, Transition::Stay);
+        }
+    }
+}
+
+#[test]
 fn known_leader_is_joined_at_the_first_deadline_after_a_backoff_or_its_own_delay() {
     let delay_rejoin = |state: &mut NodeState| {
         state.backoff.delay_rejoin(node(5), Epoch::new(2), Instant::default(), Micros::new(1));
