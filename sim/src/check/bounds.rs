@@ -174,6 +174,11 @@ impl ActionRates {
         *count += 1;
         *count
     }
+
+    /// The number of a node's actions of this kind in the second of the latest recorded action.
+    pub(crate) fn count(&self, node: NodeId, action: RateLimitedAction) -> u64 {
+        self.counts.get(&(node, action)).copied().unwrap_or(0)
+    }
 }
 
 /// Maximum number of answers that a node sends to one peer in an interval of `resend_min`, however

@@ -158,6 +158,11 @@ impl World {
             limit += self.net.conn_breaks_in_second(self.now);
         }
         let count = self.action_rates.record(node, action, self.now);
+        if action == RateLimitedAction::Datagram {
+            // In each election, a node answers a peer's challenge, and replies to the peer's answer.
+            let peers = u64::from(self.options_with_spares.nodes) - 1;
+            limit += 2 * peers * self.action_rates.count(node, RateLimitedAction::Election);
+        }
         let name = match action {
             RateLimitedAction::Datagram if has_forgeries => "datagrams a second among false ones",
             RateLimitedAction::Datagram => "datagrams a second",
