@@ -67,10 +67,11 @@ pub(crate) fn fit_state_to_host(config: &mut ServerConfig) {
         let max_bytes = max_checkpoint_bytes(memory_bytes, limits.state_bytes as u64);
         if interval_bytes > max_bytes {
             log::warn!(
-                "this node might run out of memory when it restarts: it then loads its data and up \
-                 to {} MiB of log, but may use only {} MiB. Set Limits.CheckpointBytes to at most \
-                 {max_bytes}, or give the node more memory",
+                "this node might run out of memory when it restarts: up to {} MiB of log, {} MiB of \
+                 data (Limits.TreeBytes) and its buffers must fit into {} MiB. Set \
+                 Limits.CheckpointBytes to at most {max_bytes}, or give the node more memory",
                 interval_bytes.saturating_mul(MAX_UNSAVED_INTERVALS) >> 20,
+                limits.state_bytes >> 20,
                 memory_bytes >> 20
             );
         }

@@ -190,7 +190,7 @@ impl<'a> WatchHandler<'a> {
             resync_position: None,
             is_initial_state_pending: args.initial,
             changes_during_resync: BTreeMap::new(),
-            reported_keys: ReportedKeys::default(),
+            reported_keys: ReportedKeys::new(args.from.and_then(|from| from.ensemble())),
             deletion_check,
         })
     }
@@ -243,13 +243,13 @@ impl<'a> WatchHandler<'a> {
 
     fn report_other_ensemble(&self) {
         let remedy = if self.exec.is_some() {
-            "; the command gets no `deleted` for the keys that this one lacks, so empty any copy \
-             of them, and watch again with --initial"
+            ". The command gets no `deleted` for the keys that it lacks. If this ensemble is the \
+             right one, empty the command's copy of the keys, and watch again with --initial"
         } else {
             ""
         };
         output::print_stderr(format_args!(
-            "zabkeeper: another ensemble answers now, as after a restore{remedy}"
+            "zabkeeper: another ensemble answers now, as after a restore or an empty start{remedy}"
         ));
     }
 

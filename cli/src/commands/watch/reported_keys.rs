@@ -19,6 +19,10 @@ pub(super) struct ReportedKeys {
 }
 
 impl ReportedKeys {
+    pub(super) fn new(ensemble: Option<ClusterId>) -> Self {
+        Self { ensemble, ..Self::default() }
+    }
+
     /// Forgets the keys of any other ensemble. A node that has started without its volume lacks
     /// them, although nobody has deleted them. Returns true if one ensemble has replaced another.
     pub(super) fn set_ensemble(&mut self, ensemble: Option<ClusterId>) -> bool {
@@ -26,7 +30,7 @@ impl ReportedKeys {
             return false;
         }
         let is_replaced = self.ensemble.is_some() && ensemble.is_some();
-        *self = Self { ensemble, ..Self::default() };
+        *self = Self::new(ensemble);
         is_replaced
     }
 

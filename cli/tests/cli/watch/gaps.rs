@@ -102,6 +102,10 @@ fn keys_that_another_ensemble_lacks_are_not_reported_as_deleted() {
     during_gap(&second, &watch, || change(&second, &["delete", "app/new"]));
     expect_lines(&watch, &["present /app", "deleted /app/new"]);
     assert_eq!(warnings(), 1);
+
+    let resumed = second.command(&["watch", "app", "--from", "1@1", "--count", "1"]).output();
+    let stderr = String::from_utf8(resumed.unwrap().stderr).unwrap();
+    assert!(stderr.contains("another ensemble answers"), "{stderr}");
 }
 
 #[test]

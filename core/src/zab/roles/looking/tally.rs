@@ -132,7 +132,8 @@ impl Looking {
         self.observed_epoch = Some(ObservedEpoch { epoch, first_at, latest_at: now });
     }
 
-    /// True if the leader of this epoch has led for longer than it could without a quorum.
+    /// True if the leader of this epoch has outlasted the timeouts after which a silent quorum
+    /// makes it step down.
     fn has_kept_quorum(&self, state: &NodeState, epoch: Epoch) -> bool {
         let timeout = state.cfg.timeouts.init.max(state.cfg.timeouts.sync);
         self.observed_epoch.is_some_and(|observed| {
