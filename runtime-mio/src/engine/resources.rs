@@ -69,10 +69,11 @@ pub(crate) fn fit_state_to_host(config: &mut ServerConfig) {
             log::warn!(
                 "this node might run out of memory when it restarts: up to {} MiB of log, {} MiB of \
                  data (Limits.TreeBytes) and its buffers must fit into {} MiB. Set \
-                 Limits.CheckpointBytes to at most {max_bytes}, or give the node more memory",
+                 Limits.CheckpointBytes to at most {}, or give the node more memory",
                 interval_bytes.saturating_mul(MAX_UNSAVED_INTERVALS) >> 20,
                 limits.state_bytes >> 20,
-                memory_bytes >> 20
+                memory_bytes >> 20,
+                fixed_checkpoint_bytes(max_bytes)
             );
         }
     }
@@ -85,6 +86,12 @@ fn max_checkpoint_bytes(memory_bytes: u64, max_state_bytes: u64) -> u64 {
     let spare_bytes = memory_bytes.saturating_sub(max_state_bytes);
     let log_bytes = spare_bytes - spare_bytes / 4;
     (log_bytes / MAX_UNSAVED_INTERVALS).max(Limits::default().checkpoint_bytes as u64)
+}
+
+/// A setting that keeps the interval within `max_bytes`. The default would not, because a node
+/// extends that interval for large states and values.
+fn fixed_checkpoint_bytes(max_bytes: u64) -> u64 {
+    if max_bytes == Limits::default().checkpoint_bytes as u64 { max_bytes - 1 } else { max_bytes }
 }
 
 /// The value of `Limits.TreeBytes` that a node on this machine has by default. `None` if the size of
@@ -236,6 +243,12 @@ mod tests {
     fn default_interval_causes_no_warning() {
         assert_eq!(max_checkpoint_bytes(64 << 20, 20 << 20), 16 << 20);
         assert_eq!(max_checkpoint_bytes(1 << 30, u64::MAX), 16 << 20);
+    }
+
+    #[test]
+    fn warning_never_recommends_the_default_interval() {
+        assert_eq!(fixed_checkpoint_bytes(16 << 20), (16 << 20) - 1);
+        assert_eq!(fixed_checkpoint_bytes(32 << 20), 32 << 20);
     }
 
     #[test]
