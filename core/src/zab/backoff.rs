@@ -93,6 +93,11 @@ impl ElectionBackoff {
         self.backoff_until = self.backoff_until.max(now.after(self.last_backoff));
     }
 
+    /// True if the attempt before the current one made no progress.
+    pub(crate) fn has_last_attempt_failed(&self) -> bool {
+        self.last_backoff != Micros::default()
+    }
+
     /// Records that a leader does not accept this node before `delay` has passed.
     pub(crate) fn delay_rejoin(
         &mut self,

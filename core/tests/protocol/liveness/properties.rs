@@ -141,6 +141,28 @@ fn connected_majority_elects_a_leader_and_keeps_its_commits() {
     check(4);
 }
 
+/// Only node 4 can lead: nodes 1, 2 and 5 lack entries, and the others lack connections. It fails its
+/// first attempt, and the nodes that are behind must not keep it from another one.
+#[test]
+fn only_possible_leader_gets_another_attempt() {
+    let first_cuts =
+        [(6, 5), (3, 7), (4, 5), (2, 5), (1, 5), (2, 7), (2, 6), (1, 2), (4, 1), (1, 6), (3, 6)];
+    let last_cuts = [(6, 5), (2, 7), (7, 4), (3, 1), (3, 7), (1, 6), (3, 6)];
+    let mut last_cuts = Vec::from(last_cuts.map(|(from, to)| (from, to, Cut::All)));
+    last_cuts.extend([(4, 3, Cut::Tcp), (7, 6, Cut::Tcp)]);
+    let scenario = Scenario {
+        voters: 7,
+        learners: 0,
+        majority: vec![1, 2, 4, 5],
+        lagging: vec![5, 1, 2],
+        crashed: Vec::new(),
+        first_cuts: first_cuts.map(|(from, to)| (from, to, Cut::All)).into(),
+        events_between: 54,
+        last_cuts,
+    };
+    run(&scenario).unwrap();
+}
+
 #[test]
 #[ignore = "needs time"]
 fn connected_majority_elects_a_leader_in_many_cases() {

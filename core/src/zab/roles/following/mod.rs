@@ -275,6 +275,14 @@ impl Following {
         if was_unanswered {
             return self.on_connect_refused(cx, self.leader);
         }
+        // A winner gives up if its quorum depends on a longer history than its own. That quorum may
+        // then be unable to elect anybody but this node. The first failure proves too little,
+        // because another voter may only have connected late.
+        let own = own_candidate(cx.state);
+        let is_ahead = (own.epoch, own.txid) > (self.candidate.epoch, self.candidate.txid);
+        if is_ahead && cx.state.backoff.has_last_attempt_failed() {
+            cx.state.backoff.stop_abstaining();
+        }
         Transition::StartElection(LeaveReason::Disconnected)
     }
 

@@ -1,6 +1,9 @@
 //! When an election ends.
 
 use super::*;
+use crate::zab::config::Timeouts;
+use crate::zab::message::Message;
+use crate::zab::roles::following::Following;
 
 fn back_off(state: &mut NodeState) {
     state.backoff.end_attempt(Instant::default(), &state.cfg.timeouts);
@@ -133,5 +136,42 @@ fn node_stops_abstaining_only_if_the_winner_abstains_too() {
             assert_eq!(followed(&next).is_some(), from == winner);
         }
         assert_eq!(election.test.cx().abstains(), !winner_abstains);
+    }
+}
+
+#[test]
+fn node_stops_abstaining_only_if_a_winner_with_a_shorter_history_gives_up() {
+    for (winner_end, proposes_epoch, has_failed_before, keeps_abstaining) in [
+        (LOG_END - 1, true, true, false),
+        (LOG_END, true, true, true),
+        (LOG_END - 1, false, true, true),
+        (LOG_END - 1, true, false, true),
+    ] {
+        let mut election = Election::new(1);
+        if has_failed_before {
+            back_off(&mut election.test.state);
+        }
+        let mut vote = election.vote(2, 2);
+        vote.candidate.txid = txid(winner_end);
+        let cx = &mut election.test.cx();
+        cx.abstain();
+        let mut following = Following::start(cx, &vote);
+        following.on_connected(cx, conn(2), node(2));
+        if proposes_epoch {
+            let Timeouts { ping, sync, .. } = cx.state.cfg.timeouts;
+            let info = Message::LeaderInfo {
+                epoch: Epoch::new(2),
+                version: cx.state.cfg.versions.newest(),
+                commit: txid(1),
+                client_addr: "host:3".into(),
+                ping,
+                sync,
+            };
+            assert_eq!(following.on_message(cx, info), Transition::Stay);
+        }
+        assert!(cx.abstains());
+        let _ = following.on_closed(cx, conn(2));
+        let case = (winner_end, proposes_epoch, has_failed_before);
+        assert_eq!(cx.abstains(), keeps_abstaining, "{case:?}");
     }
 }
