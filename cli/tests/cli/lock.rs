@@ -1,7 +1,8 @@
 //! Tests `zabkeeper lock`, `elect` and `register`, which run a command while they own a key.
 
 use crate::cli_support::{
-    DevEnsemble, TEST_TIMEOUT, TestProcess, run, wait_until, wrap_command, zabkeeper_command,
+    DevEnsemble, TEST_TIMEOUT, TestProcess, run, send_signal, wait_until, wrap_command,
+    zabkeeper_command,
 };
 use crate::support::{timed, unused_addr};
 use std::process::{Command, Stdio};
@@ -336,8 +337,10 @@ fn a_standby_reports_an_outage_after_it_has_named_the_holder() {
     for standby in &standbys {
         standby.wait_for_line(|line| line.starts_with("zabkeeper: waiting: /job is held by"));
     }
-    drop(dev);
+    // A node that ends would free its port, on which the standbys could reach another test's node.
+    send_signal(dev.pids()[0], "STOP");
     for standby in &standbys {
         standby.wait_for_line(|line| line.starts_with("zabkeeper: waiting: /job: "));
     }
+    send_signal(dev.pids()[0], "CONT");
 }
