@@ -6,7 +6,6 @@
 //! - sled never flushes large values, so callers keep them small, and each write checks that.
 //! - Incomplete snapshot files of sled are removed after a crash.
 //! - Panics of sled on damaged data are caught.
-//! - A file that ends within a segment is extended, because sled could otherwise loop forever.
 //! - sled evicts pages only after many accesses, so reads of large values count as several.
 
 use super::sled_fsync;
@@ -52,9 +51,6 @@ impl SledDb {
                 );
             }
         }
-        let file = dir.join("db");
-        retry_on_disk_full(|| pad_last_segment(&file, sizes.segment_bytes as u64))
-            .map_err(OpenError::io("extend", &file))?;
         Self::open_or_create(dir, name, sizes)
     }
 
@@ -245,20 +241,6 @@ fn open_sled(dir: &Path, name: &str, sizes: SledSizes) -> Result<sled::Db, OpenE
     }
 }
 
-/// Extends the file with zeros to a whole number of segments.
-///
-/// If a record is cut off by the end of the file, sled discards all newer segments. But these may
-/// have overwritten pages of the state to which it goes back, and a lookup in such a tree can loop
-/// forever. A record that ends in zeros is merely damaged, so sled goes on with the next segment.
-fn pad_last_segment(path: &Path, segment_bytes: u64) -> io::Result<()> {
-    let file = retry_on_fd_limit(|| File::options().write(true).open(path))?;
-    let length = file.metadata()?.len();
-    if length.is_multiple_of(segment_bytes) {
-        return Ok(());
-    }
-    file.set_len(length.next_multiple_of(segment_bytes))
-}
-
 /// Removes incomplete snapshot files, which remain after a crash. sled does not need these files,
 /// but cannot open the store while they exist.
 fn remove_incomplete_snapshots(dir: &Path) -> io::Result<()> {
@@ -312,32 +294,5 @@ mod tests {
         check_no_blobs(dir.path()).unwrap();
         fs::write(dir.path().join("blobs"), "").unwrap();
         assert!(matches!(check_no_blobs(dir.path()), Err(OpenError::Io { .. })));
-    }
-
-    const SIZES: SledSizes = SledSizes { segment_bytes: 16 << 10, cache_bytes: 1 << 20 };
-
-    /// sled reuses segments, so the file's last one is often older than others. Here it loses only
-    /// its padding, so all data is still there.
-    #[test]
-    fn truncated_segment_does_not_hide_newer_ones() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut original = SledDb::open_or_create(dir.path(), "original", SIZES).unwrap();
-        for round in 1..=100_u8 {
-            let value = vec![round; 3_000];
-            original.write_and_flush(|db| db.insert("key", value.as_slice()).map(drop)).unwrap();
-
-            let copy = tempfile::tempdir().unwrap();
-            let copy_dir = copy.path().join("store");
-            copy_for_reading(dir.path(), &copy_dir).unwrap();
-            let mut bytes = fs::read(copy_dir.join("db")).unwrap();
-            while bytes.last() == Some(&0) {
-                bytes.pop();
-            }
-            fs::write(copy_dir.join("db"), bytes).unwrap();
-
-            let mut truncated = SledDb::open(&copy_dir, "copy", SIZES).unwrap();
-            let found = truncated.get(b"key").unwrap();
-            assert!(found.as_deref() == Some(&value), "round {round} is lost");
-        }
     }
 }
