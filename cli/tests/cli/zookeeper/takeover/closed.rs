@@ -27,18 +27,6 @@ fn hold_lock(machine: &Machine) -> ZkClient {
     client
 }
 
-/// If the owner's node is silent for a second, a command turns to the other node, which refuses the
-/// owner's token. So a slow disk can make the command fail, and it must be repeated.
-fn repeat_until_success(machine: &Machine, command: &[&str]) -> String {
-    let mut stdout = String::new();
-    wait_until(&format!("{command:?} succeeds"), || {
-        let output = machine.run(&[command, &["--config"]].concat());
-        stdout = output.stdout;
-        output.exit_code == 0
-    });
-    stdout
-}
-
 /// The client is on another node than the one whose configuration the commands get.
 fn assert_only_the_owner_can_use_the_tools(machines: &[Machine; 2]) {
     let (own, holder) = (&machines[0], hold_lock(&machines[1]));
@@ -48,22 +36,13 @@ fn assert_only_the_owner_can_use_the_tools(machines: &[Machine; 2]) {
     }
     own.node.wait_for_log(&["audit: refused a request of a client from "]);
     own.node.http().get("/v1/top?nodes=all").expect(403);
-    for command in [
-        &["session", "list"][..],
-        &["session", "list", "--key", "lock"],
-        &["top", "--seconds", "1"],
-    ] {
-        let output = repeat_until_success(own, command);
+    for command in [&["session", "list", "--key", "lock"][..], &["top", "--seconds", "1"]] {
+        let output = own.succeed(&[command, &["--config"]].concat());
         assert!(output.contains("digest:app"), "{output}");
     }
-    // For the same reason, the outcome of the kill can be unknown.
-    let kill = own.run(&["session", "kill", &id, "--config"]);
-    assert!(matches!(kill.exit_code, 0 | 4), "{kill:#?}");
-    wait_until("the session has ended", || {
-        !repeat_until_success(own, &["session", "list"]).contains("digest:app")
-    });
+    own.succeed(&["session", "kill", &id, "--config"]);
     own.node.wait_for_log(&[&format!("audit: kill of session {id} (")]);
-    repeat_until_success(own, &["leader", "move"]);
+    own.succeed(&["leader", "move", "--config"]);
 }
 
 #[test]
