@@ -4,6 +4,7 @@
 mod admission;
 pub(crate) mod endpoints;
 mod failures;
+mod local_token;
 pub(crate) mod node_socket;
 mod probe;
 mod replies;
@@ -73,6 +74,9 @@ pub(super) struct SocketSet {
     /// A denial at one address of the connection that is being opened. If the other addresses fail,
     /// too, it explains more than their errors.
     pending_denial: Option<(ConnId, EndpointFailure)>,
+    /// True if the first endpoint was sent the local token, and has not failed to connect since.
+    can_return_to_own_node: bool,
+    has_session: bool,
     /// Time limit for opening a connection.
     connect_timeout: Duration,
     conns: BTreeMap<ConnId, NodeSocket>,
@@ -123,6 +127,8 @@ impl SocketSet {
             ),
             candidate: None,
             pending_denial: None,
+            can_return_to_own_node: false,
+            has_session: options.session.is_some(),
             connect_timeout,
             conns: BTreeMap::new(),
             pending_events: Vec::new(),
@@ -373,6 +379,10 @@ impl SocketSet {
             Ok(Some(())) => {
                 socket.set_socket_options();
                 socket.send_status_request();
+                if socket.has_token() {
+                    let endpoint = socket.endpoint_index;
+                    self.record_token_sent(endpoint);
+                }
                 return;
             }
             // The attempt to connect is still in progress.

@@ -104,6 +104,10 @@ impl NodeSocket {
         }
     }
 
+    pub(crate) const fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
     /// Sets the options that only a connected socket accepts.
     pub(crate) fn set_socket_options(&self) {
         // Ignore errors, because the connection works without these options. They only reduce

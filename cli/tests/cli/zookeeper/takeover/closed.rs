@@ -57,6 +57,29 @@ fn owner_of_a_node_keeps_the_tools_if_logins_are_required() {
 }
 
 #[test]
+fn owner_waits_for_a_silent_node_but_not_for_a_stopped_one() {
+    let mut machines = machines::<2>();
+    machines
+        .iter()
+        .for_each(|it| it.append("enforce.auth.enabled=true\nenforce.auth.schemes=digest"));
+    run_all(&mut machines, 2);
+    let [own, other] = &mut machines;
+    let config = own.node.config_file.clone();
+    let list = || run(&["session", "list", "--timeout", "50s", "--config", &config]);
+    own.node.pause();
+    let output = thread::scope(|scope| {
+        let listing = scope.spawn(list);
+        other.node.wait_for_log(&["audit: refused a request of a client from "]);
+        own.node.resume();
+        listing.join().unwrap()
+    });
+    assert_eq!(output.exit_code, 0, "{output:#?}");
+    own.node.kill();
+    let output = list();
+    assert!(output.exit_code == 1 && output.stderr.contains("permission"), "{output:#?}");
+}
+
+#[test]
 #[ignore = "needs time"]
 fn owner_of_a_node_keeps_the_tools_if_the_quorum_is_secured_and_anonymous_access_is_off() {
     let certs = Certificates::new();

@@ -1,0 +1,163 @@
+//! Leads a client back to the only node at which its local token is valid.
+//!
+//! That node is the first endpoint. The client leaves it like any node that is slow or has no
+//! leader, because most requests work elsewhere. If another node then denies a request, this says
+//! nothing about the client's permissions.
+
+use super::SocketSet;
+use super::endpoints::EndpointFailure;
+use zabkeeper_core::api::{Refusal, RequestResult, Response, SessionError};
+
+const OWN_ENDPOINT: usize = 0;
+
+impl SocketSet {
+    /// Called when a handshake with a token is sent to an endpoint.
+    pub(super) const fn record_token_sent(&mut self, endpoint: usize) {
+        // With TLS, the token is that of a user, which all nodes treat alike.
+        if endpoint == OWN_ENDPOINT && !self.connector.has_tls() {
+            self.can_return_to_own_node = true;
+        }
+    }
+
+    /// Keeps the client from waiting for its own node if that has stopped.
+    pub(super) const fn record_token_unusable(
+        &mut self,
+        endpoint: usize,
+        failure: &EndpointFailure,
+    ) {
+        if endpoint == OWN_ENDPOINT && !matches!(failure, EndpointFailure::Refused(_)) {
+            self.can_return_to_own_node = false;
+        }
+    }
+
+    /// Replaces another node's denial with a refusal after which the client tries the next endpoint.
+    pub(super) fn retry_denial_at_own_node(
+        &self,
+        endpoint: usize,
+        result: RequestResult<Response>,
+    ) -> RequestResult<Response> {
+        let is_denial = match &result {
+            RequestResult::Refused(Refusal::PermissionDenied) => true,
+            // A client with a session shows its secret instead, which works at every node.
+            RequestResult::Done {
+                response: Response::Session(Err(SessionError::Denied)), ..
+            } => !self.has_session,
+            _ => false,
+        };
+        if is_denial && endpoint != OWN_ENDPOINT && self.can_return_to_own_node {
+            RequestResult::Refused(Refusal::TimedOut)
+        } else {
+            result
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::connector::Connector;
+    use crate::sockets::tests::serve_with;
+    use crate::{Client, ClientError, Operations, Options};
+    use std::net::TcpListener;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::thread;
+    use std::time::Duration;
+    use zabkeeper_core::api::{
+        AccessResponse, Attachment, Authentication, Command, Op, SessionCommand, Token,
+    };
+    use zabkeeper_core::types::{Revision, SessionId};
+
+    const DENIED: RequestResult<Response> = RequestResult::Refused(Refusal::PermissionDenied);
+    const ENDED: Response = Response::Session(Err(SessionError::Gone));
+
+    fn done(response: Response) -> RequestResult<Response> {
+        RequestResult::Done { revision: Revision::new(1), response }
+    }
+
+    /// Starts a node that accepts every token, and answers writes with `respond`.
+    fn start_node(
+        respond: impl Fn() -> Option<RequestResult<Response>> + Send + Sync + 'static,
+    ) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let respond = Arc::new(move |op: &Op| match op {
+            Op::Write(_) => respond(),
+            _ => {
+                let accepted = AccessResponse::Authenticated(Authentication::default());
+                Some(done(Response::Access(Box::new(accepted))))
+            }
+        });
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let respond = Arc::clone(&respond);
+                thread::spawn(move || serve_with(stream, &*respond));
+            }
+        });
+        address
+    }
+
+    /// Starts two nodes. The first gives the answer `at_first` until the second has been asked.
+    fn start_nodes(
+        at_first: Option<RequestResult<Response>>,
+        later: RequestResult<Response>,
+        of_other: RequestResult<Response>,
+    ) -> [String; 2] {
+        let was_other_asked = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&was_other_asked);
+        let own = start_node(move || {
+            if flag.load(Ordering::SeqCst) { Some(later.clone()) } else { at_first.clone() }
+        });
+        let other = start_node(move || {
+            was_other_asked.store(true, Ordering::SeqCst);
+            Some(of_other.clone())
+        });
+        [own, other]
+    }
+
+    fn end_session(endpoints: [String; 2], has_token: bool) -> Result<Response, ClientError> {
+        let token = has_token.then(|| Token::new([1; 32]));
+        let options = Options::from_endpoints(endpoints.to_vec())
+            .in_order()
+            .timeout(Duration::from_secs(50))
+            .connector(Connector::default().with_local_token(move || token));
+        let attachment = Attachment { session: SessionId::new(1), since: Revision::new(1) };
+        let end = Op::Write(Command::Session(SessionCommand::End(attachment)));
+        Client::open(options)?.execute(end).map(|completion| completion.response)
+    }
+
+    fn no_leader() -> Option<RequestResult<Response>> {
+        Some(RequestResult::Refused(Refusal::NoLeader))
+    }
+
+    #[test]
+    fn client_returns_to_its_own_node_after_a_denial_elsewhere() {
+        for at_first in [None, no_leader()] {
+            for denial in [DENIED, done(Response::Session(Err(SessionError::Denied)))] {
+                let nodes = start_nodes(at_first.clone(), done(ENDED), denial);
+                assert_eq!(end_session(nodes, true), Ok(ENDED));
+            }
+        }
+    }
+
+    #[test]
+    fn denial_is_final_without_a_token() {
+        let nodes = start_nodes(no_leader(), done(ENDED), DENIED);
+        assert_eq!(end_session(nodes, false), Err(ClientError::PermissionDenied));
+    }
+
+    #[test]
+    fn denial_of_the_own_node_is_final() {
+        let nodes = start_nodes(no_leader(), DENIED, DENIED);
+        assert_eq!(end_session(nodes, true), Err(ClientError::PermissionDenied));
+    }
+
+    #[test]
+    fn denial_is_final_once_the_own_node_has_stopped() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let own = listener.local_addr().unwrap().to_string();
+        thread::spawn(move || listener.incoming().for_each(drop));
+        let nodes = [own, start_node(|| Some(DENIED))];
+        assert_eq!(end_session(nodes, true), Err(ClientError::PermissionDenied));
+    }
+}
