@@ -8,6 +8,7 @@ use crate::options::{ClientOptions, Options, SessionOptions, to_micros};
 use crate::prefix::Prefix;
 use crate::random;
 use crate::results::{CompletedRequest, Completion};
+use crate::sockets::own_node::OwnNode;
 use crate::sockets::{SocketEvent, SocketSet};
 use crate::trace::{Counters, TraceEvent};
 use rand::RngExt;
@@ -237,6 +238,7 @@ impl Client {
         };
         let op = Op::Write(Command::Session(SessionCommand::End(attachment)));
         let (id, deadline) = self.register_request(timeout, &op);
+        self.sockets.own_node = OwnNode::NotNeeded;
         self.run_state_machine(|state_machine, now, out| {
             state_machine.end_session(now, id, deadline, out)
         });

@@ -63,7 +63,7 @@ impl SocketSet {
             Some(reason) => SocketEvent::Denied(conn, reason),
             None => SocketEvent::Event(Event::ConnectFailed(conn)),
         };
-        self.record_token_unusable(endpoint, &failure);
+        self.own_node.on_failure(endpoint);
         self.record_failure(endpoint, failure);
         self.pending_events.push(event);
     }

@@ -4,8 +4,8 @@
 mod admission;
 pub(crate) mod endpoints;
 mod failures;
-mod local_token;
 pub(crate) mod node_socket;
+pub(crate) mod own_node;
 mod probe;
 mod replies;
 
@@ -22,6 +22,7 @@ use admission::{CandidateNode, NodeAdmission};
 use endpoints::{EndpointFailure, Endpoints};
 use mio::{Events, Poll, Token, Waker};
 use node_socket::NodeSocket;
+use own_node::OwnNode;
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
@@ -74,9 +75,7 @@ pub(super) struct SocketSet {
     /// A denial at one address of the connection that is being opened. If the other addresses fail,
     /// too, it explains more than their errors.
     pending_denial: Option<(ConnId, EndpointFailure)>,
-    /// True if the first endpoint was sent the local token, and has not failed to connect since.
-    can_return_to_own_node: bool,
-    has_session: bool,
+    pub(super) own_node: OwnNode,
     /// Time limit for opening a connection.
     connect_timeout: Duration,
     conns: BTreeMap<ConnId, NodeSocket>,
@@ -127,8 +126,7 @@ impl SocketSet {
             ),
             candidate: None,
             pending_denial: None,
-            can_return_to_own_node: false,
-            has_session: options.session.is_some(),
+            own_node: OwnNode::Unusable,
             connect_timeout,
             conns: BTreeMap::new(),
             pending_events: Vec::new(),
@@ -379,9 +377,9 @@ impl SocketSet {
             Ok(Some(())) => {
                 socket.set_socket_options();
                 socket.send_status_request();
-                if socket.has_token() {
-                    let endpoint = socket.endpoint_index;
-                    self.record_token_sent(endpoint);
+                // With TLS, the token is that of a user, which all nodes treat alike.
+                if socket.has_token() && !self.connector.has_tls() {
+                    self.own_node.on_token_sent(socket.endpoint_index);
                 }
                 return;
             }

@@ -94,7 +94,7 @@ impl SocketSet {
             Some(ReplyAction::Deliver(_)) if !protocol.is_open() => return Ok(true),
             Some(ReplyAction::Deliver(_)) if id == HANDSHAKE_ID => {}
             Some(ReplyAction::Deliver(result)) => {
-                let result = self.retry_denial_at_own_node(endpoint, result);
+                let result = self.own_node.on_result(endpoint, result);
                 self.pending_events.push(SocketEvent::Event(Event::Received { conn, result }))
             }
             Some(ReplyAction::Open) => self.on_handshake_reply(conn, report),

@@ -4,50 +4,52 @@
 //! leader, because most requests work elsewhere. If another node then denies a request, this says
 //! nothing about the client's permissions.
 
-use super::SocketSet;
-use super::endpoints::EndpointFailure;
 use zabkeeper_core::api::{Refusal, RequestResult, Response, SessionError};
 
 const OWN_ENDPOINT: usize = 0;
 
-impl SocketSet {
-    /// Called when a handshake with a token is sent to an endpoint.
-    pub(super) const fn record_token_sent(&mut self, endpoint: usize) {
-        // With TLS, the token is that of a user, which all nodes treat alike.
-        if endpoint == OWN_ENDPOINT && !self.connector.has_tls() {
-            self.can_return_to_own_node = true;
+/// Whether the client returns to its own node after a denial elsewhere.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum OwnNode {
+    /// The client has no token, or the node has stopped or is full.
+    Unusable,
+    Usable,
+    /// The client ends its session, which also expires without the node.
+    NotNeeded,
+}
+
+impl OwnNode {
+    pub(super) fn on_token_sent(&mut self, endpoint: usize) {
+        if endpoint == OWN_ENDPOINT && *self == Self::Unusable {
+            *self = Self::Usable;
         }
     }
 
-    /// Keeps the client from waiting for its own node if that has stopped.
-    pub(super) const fn record_token_unusable(
-        &mut self,
-        endpoint: usize,
-        failure: &EndpointFailure,
-    ) {
-        if endpoint == OWN_ENDPOINT && !matches!(failure, EndpointFailure::Refused(_)) {
-            self.can_return_to_own_node = false;
+    /// Handles a failure for which waiting is no remedy.
+    pub(super) fn on_failure(&mut self, endpoint: usize) {
+        if endpoint == OWN_ENDPOINT && *self == Self::Usable {
+            *self = Self::Unusable;
         }
     }
 
     /// Replaces another node's denial with a refusal after which the client tries the next endpoint.
-    pub(super) fn retry_denial_at_own_node(
-        &self,
+    pub(super) fn on_result(
+        &mut self,
         endpoint: usize,
         result: RequestResult<Response>,
     ) -> RequestResult<Response> {
-        let is_denial = match &result {
-            RequestResult::Refused(Refusal::PermissionDenied) => true,
-            // A client with a session shows its secret instead, which works at every node.
-            RequestResult::Done {
+        match result {
+            RequestResult::Refused(Refusal::NoSpace) => {
+                self.on_failure(endpoint);
+                result
+            }
+            RequestResult::Refused(Refusal::PermissionDenied)
+            | RequestResult::Done {
                 response: Response::Session(Err(SessionError::Denied)), ..
-            } => !self.has_session,
-            _ => false,
-        };
-        if is_denial && endpoint != OWN_ENDPOINT && self.can_return_to_own_node {
-            RequestResult::Refused(Refusal::TimedOut)
-        } else {
-            result
+            } if endpoint != OWN_ENDPOINT && *self == Self::Usable => {
+                RequestResult::Refused(Refusal::TimedOut)
+            }
+            result => result,
         }
     }
 }
@@ -159,5 +161,23 @@ mod tests {
         thread::spawn(move || listener.incoming().for_each(drop));
         let nodes = [own, start_node(|| Some(DENIED))];
         assert_eq!(end_session(nodes, true), Err(ClientError::PermissionDenied));
+    }
+
+    #[test]
+    fn denial_is_final_if_the_own_node_has_no_space() {
+        let no_space = Some(RequestResult::Refused(Refusal::NoSpace));
+        let nodes = start_nodes(no_space, done(ENDED), DENIED);
+        assert_eq!(end_session(nodes, true), Err(ClientError::PermissionDenied));
+    }
+
+    #[test]
+    fn denial_is_final_once_the_session_is_being_ended() {
+        let options = Options::from_endpoints(vec![start_node(|| None)]);
+        let mut client = Client::open(options).unwrap();
+        client.submit_end_session(Duration::ZERO);
+        let own_node = &mut client.sockets.own_node;
+        own_node.on_failure(OWN_ENDPOINT);
+        own_node.on_token_sent(OWN_ENDPOINT);
+        assert_eq!(own_node.on_result(1, DENIED), DENIED);
     }
 }
