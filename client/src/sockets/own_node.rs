@@ -39,7 +39,7 @@ impl OwnNode {
         result: RequestResult<Response>,
     ) -> RequestResult<Response> {
         match result {
-            RequestResult::Refused(Refusal::NoSpace) => {
+            RequestResult::Refused(Refusal::NoSpace | Refusal::Full) => {
                 self.on_failure(endpoint);
                 result
             }
@@ -164,10 +164,11 @@ mod tests {
     }
 
     #[test]
-    fn denial_is_final_if_the_own_node_has_no_space() {
-        let no_space = Some(RequestResult::Refused(Refusal::NoSpace));
-        let nodes = start_nodes(no_space, done(ENDED), DENIED);
-        assert_eq!(end_session(nodes, true), Err(ClientError::PermissionDenied));
+    fn denial_is_final_if_the_own_node_is_full() {
+        for reason in [Refusal::NoSpace, Refusal::Full] {
+            let nodes = start_nodes(Some(RequestResult::Refused(reason)), done(ENDED), DENIED);
+            assert_eq!(end_session(nodes, true), Err(ClientError::PermissionDenied));
+        }
     }
 
     #[test]
