@@ -71,7 +71,7 @@ mod tests {
     use zabkeeper_core::types::{Revision, SessionId};
 
     const DENIED: RequestResult<Response> = RequestResult::Refused(Refusal::PermissionDenied);
-    const ENDED: Response = Response::Session(Err(SessionError::Gone));
+    const SESSION_GONE: Response = Response::Session(Err(SessionError::Gone));
 
     fn done(response: Response) -> RequestResult<Response> {
         RequestResult::Done { revision: Revision::new(1), response }
@@ -136,15 +136,15 @@ mod tests {
     fn client_returns_to_its_own_node_after_a_denial_elsewhere() {
         for at_first in [None, no_leader()] {
             for denial in [DENIED, done(Response::Session(Err(SessionError::Denied)))] {
-                let nodes = start_nodes(at_first.clone(), done(ENDED), denial);
-                assert_eq!(end_session(nodes, true), Ok(ENDED));
+                let nodes = start_nodes(at_first.clone(), done(SESSION_GONE), denial);
+                assert_eq!(end_session(nodes, true), Ok(SESSION_GONE));
             }
         }
     }
 
     #[test]
     fn denial_is_final_without_a_token() {
-        let nodes = start_nodes(no_leader(), done(ENDED), DENIED);
+        let nodes = start_nodes(no_leader(), done(SESSION_GONE), DENIED);
         assert_eq!(end_session(nodes, false), Err(ClientError::PermissionDenied));
     }
 
@@ -166,7 +166,8 @@ mod tests {
     #[test]
     fn denial_is_final_if_the_own_node_is_full() {
         for reason in [Refusal::NoSpace, Refusal::Full] {
-            let nodes = start_nodes(Some(RequestResult::Refused(reason)), done(ENDED), DENIED);
+            let nodes =
+                start_nodes(Some(RequestResult::Refused(reason)), done(SESSION_GONE), DENIED);
             assert_eq!(end_session(nodes, true), Err(ClientError::PermissionDenied));
         }
     }
