@@ -14,6 +14,7 @@ pub(crate) mod sled_db;
 mod sled_entries;
 mod sled_fsync;
 mod sled_manifest;
+mod sled_pages;
 mod sled_store;
 pub(crate) mod store;
 pub(crate) mod table;

@@ -1,4 +1,4 @@
-//! A database of sled 0.34.7. No other module knows its files.
+//! A database of sled 0.34.7. Only this module and `sled_pages` know its files.
 //!
 //! sled alone is not reliable enough, so this module takes precautions:
 //!
@@ -6,9 +6,11 @@
 //! - sled never flushes large values, so callers keep them small, and each write checks that.
 //! - Incomplete snapshot files of sled are removed after a crash.
 //! - Panics of sled on damaged data are caught.
+//! - The `sled_pages` module finds the damage on which a lookup would never return.
 //! - sled evicts pages only after many accesses, so reads of large values count as several.
 
 use super::sled_fsync;
+use super::sled_pages::find_merge_of_free_page;
 use super::table::parse_table_name;
 use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
@@ -218,7 +220,7 @@ fn open_sled(dir: &Path, name: &str, sizes: SledSizes) -> Result<sled::Db, OpenE
     let deadline = Instant::now() + Duration::from_secs(5);
     loop {
         match catch_unwind(AssertUnwindSafe(|| config.open())) {
-            Ok(Ok(db)) => return Ok(db),
+            Ok(Ok(db)) => return check_pages(&db, dir, name).map(|()| db),
             // This process has locked the data directory, so no other process uses the store. But
             // sled releases its own lock only when its last background job ends. So if this process
             // has just closed the store, wait until sled releases the lock.
@@ -238,6 +240,14 @@ fn open_sled(dir: &Path, name: &str, sizes: SledSizes) -> Result<sled::Db, OpenE
             Ok(Err(error)) => return Err(Corruption::new(error.to_string(), name).into()),
             Err(_) => return Err(Corruption::new("sled gave up reading it", name).into()),
         }
+    }
+}
+
+fn check_pages(db: &sled::Db, dir: &Path, name: &str) -> Result<(), OpenError> {
+    let found = catch_sled_panic(|| find_merge_of_free_page(db));
+    match found.map_err(|error| read_error(error, dir, name))? {
+        Some(id) => Err(Corruption::new(format!("page {id} is lost"), format!("{name}/db")).into()),
+        None => Ok(()),
     }
 }
 
@@ -280,6 +290,7 @@ pub(crate) fn failed_flush_count() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::ops::Range;
 
     #[test]
     fn full_disk_is_no_damage_although_sled_drops_its_code() {
@@ -294,5 +305,68 @@ mod tests {
         check_no_blobs(dir.path()).unwrap();
         fs::write(dir.path().join("blobs"), "").unwrap();
         assert!(matches!(check_no_blobs(dir.path()), Err(OpenError::Io { .. })));
+    }
+
+    const SIZES: SledSizes = SledSizes { segment_bytes: 16 << 10, cache_bytes: 1 << 20 };
+    /// What follows the checksum in the message with which the root page ends a merge.
+    const MERGE_CONFIRMATION: [u8; 5] = [10, 1, 0, 3, 3];
+    const CHECKSUM_BYTES: usize = 4;
+
+    /// A store in which sled has split a page, and has merged the halves again.
+    struct MergedStore {
+        dir: tempfile::TempDir,
+        file: Vec<u8>,
+        /// The place of the message that ends the merge.
+        confirmation: Range<usize>,
+    }
+
+    impl MergedStore {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let mut store = SledDb::open_or_create(dir.path(), "merged", SIZES).unwrap();
+            let split_and_merge = |db: &sled::Db| {
+                (0..20_u8).try_for_each(|key| db.insert([key], "value").map(drop))?;
+                (1..20_u8).rev().try_for_each(|key| db.remove([key]).map(drop))
+            };
+            store.write_and_flush(split_and_merge).unwrap();
+            let file = fs::read(dir.path().join("db")).unwrap();
+            let mut windows = file.windows(MERGE_CONFIRMATION.len());
+            let offset = windows.position(|bytes| bytes == MERGE_CONFIRMATION).unwrap();
+            let confirmation = offset - CHECKSUM_BYTES..offset + MERGE_CONFIRMATION.len();
+            Self { dir, file, confirmation }
+        }
+
+        /// Returns a copy of the store whose file `db` has the given content.
+        fn copy_with(&self, file: &[u8]) -> tempfile::TempDir {
+            let copy = tempfile::tempdir().unwrap();
+            fs::copy(self.dir.path().join("conf"), copy.path().join("conf")).unwrap();
+            fs::write(copy.path().join("db"), file).unwrap();
+            copy
+        }
+    }
+
+    #[test]
+    fn merge_of_a_free_page_is_reported_at_every_start() {
+        let store = MergedStore::new();
+        let mut file = store.file.clone();
+        file.drain(store.confirmation.clone());
+        let copy = store.copy_with(&file);
+        for _ in 0..2 {
+            let Err(OpenError::Damaged(damage)) = SledDb::open(copy.path(), "copy", SIZES) else {
+                panic!("the damage is not reported, so a lookup would never return");
+            };
+            assert_eq!(damage.to_string(), "copy/db: page 4 is lost");
+        }
+    }
+
+    #[test]
+    fn merge_that_a_crash_has_interrupted_is_no_damage() {
+        let store = MergedStore::new();
+        let Range { start, end } = store.confirmation;
+        for length in [start - 1, start, end, store.file.len()] {
+            let copy = store.copy_with(&store.file[..length]);
+            let mut opened = SledDb::open(copy.path(), "copy", SIZES).unwrap();
+            assert_eq!(opened.get(&[0]).unwrap().unwrap(), "value", "with {length} bytes");
+        }
     }
 }
