@@ -6,7 +6,7 @@
 //! - sled never flushes large values, so callers keep them small, and each write checks that.
 //! - Incomplete snapshot files of sled are removed after a crash.
 //! - Panics of sled on damaged data are caught.
-//! - The `sled_pages` module finds the damage on which a lookup would never return.
+//! - The `sled_pages` module finds a kind of damage on which a lookup would never return.
 //! - sled evicts pages only after many accesses, so reads of large values count as several.
 
 use super::sled_fsync;
@@ -308,9 +308,16 @@ mod tests {
     }
 
     const SIZES: SledSizes = SledSizes { segment_bytes: 16 << 10, cache_bytes: 1 << 20 };
-    /// What follows the checksum in the message with which the root page ends a merge.
+    // What follows the checksum in the messages with which the root page begins and ends a merge.
+    // The last byte of the first is the child.
+    const MERGE_INTENTION: [u8; 6] = [10, 2, 0, 3, 2, 4];
     const MERGE_CONFIRMATION: [u8; 5] = [10, 1, 0, 3, 3];
     const CHECKSUM_BYTES: usize = 4;
+
+    fn find_message(file: &[u8], message: &[u8]) -> Range<usize> {
+        let offset = file.windows(message.len()).position(|bytes| bytes == message).unwrap();
+        offset - CHECKSUM_BYTES..offset + message.len()
+    }
 
     /// A store in which sled has split a page, and has merged the halves again.
     struct MergedStore {
@@ -330,9 +337,7 @@ mod tests {
             };
             store.write_and_flush(split_and_merge).unwrap();
             let file = fs::read(dir.path().join("db")).unwrap();
-            let mut windows = file.windows(MERGE_CONFIRMATION.len());
-            let offset = windows.position(|bytes| bytes == MERGE_CONFIRMATION).unwrap();
-            let confirmation = offset - CHECKSUM_BYTES..offset + MERGE_CONFIRMATION.len();
+            let confirmation = find_message(&file, &MERGE_CONFIRMATION);
             Self { dir, file, confirmation }
         }
 
@@ -368,5 +373,18 @@ mod tests {
             let mut opened = SledDb::open(copy.path(), "copy", SIZES).unwrap();
             assert_eq!(opened.get(&[0]).unwrap().unwrap(), "value", "with {length} bytes");
         }
+    }
+
+    #[test]
+    fn damaged_id_of_a_child_is_not_taken_for_a_lost_page() {
+        let store = MergedStore::new();
+        let copy = store.copy_with(&store.file[..store.confirmation.start]);
+        let opened = SledDb::open(copy.path(), "copy", SIZES).unwrap();
+        // This stands for an old message, which sled's recovery does not verify again.
+        let mut file = fs::read(copy.path().join("db")).unwrap();
+        let intention = find_message(&file, &MERGE_INTENTION);
+        file[intention.end - 1] = 200;
+        fs::write(copy.path().join("db"), file).unwrap();
+        check_pages(opened.handle().unwrap(), copy.path(), "copy").unwrap();
     }
 }

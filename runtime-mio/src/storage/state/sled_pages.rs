@@ -1,4 +1,4 @@
-//! Finds the damage on which a lookup in sled would loop forever, and fill the memory.
+//! Finds a kind of damage on which a lookup in sled would loop forever, and fill the memory.
 //!
 //! If a part of its file is lost, sled silently combines pages of different ages. A page may then
 //! be about to merge a child that is free. Each lookup tries to complete that merge, and cannot be
@@ -15,7 +15,9 @@ use std::os::unix::fs::FileExt;
 /// The length and the checksum at the end of a snapshot file.
 const SNAPSHOT_TRAILER_BYTES: usize = 12;
 /// Enough for the header of a message, and the first two fields of its content.
-const MESSAGE_PREFIX_BYTES: usize = 64;
+const MESSAGE_PREFIX_BYTES: u64 = 64;
+/// The largest segment that sled allows. A damaged length can exceed it.
+const MAX_MESSAGE_BYTES: u64 = 16 << 20;
 // The kinds of messages.
 const INLINE_NODE: u8 = 8;
 const INLINE_LINK: u8 = 10;
@@ -31,7 +33,7 @@ type Page = Vec<u64>;
 ///
 /// A crash cannot cause this state, because sled ends a merge before it frees the child.
 pub(super) fn find_merge_of_free_page(db: &sled::Db) -> sled::Result<Option<PageId>> {
-    // sled ends its recovery by writing a snapshot, unless the database is empty.
+    // After sled's recovery, the newest snapshot is up to date. An empty database has none.
     let Some(snapshot) = db.context.get_snapshot_files()?.into_iter().max() else {
         return Ok(None);
     };
@@ -69,31 +71,44 @@ fn decode_page_table(snapshot: &[u8]) -> sled::Result<Vec<Page>> {
 }
 
 /// Returns the child that the page has begun to merge. sled completes such a merge before it
-/// changes the page in another way, so the newest message tells.
+/// changes the page in another way, so only the newest message matters.
 fn read_merging_child(file: &File, page: &Page) -> sled::Result<Option<PageId>> {
     for &offset in page.iter().rev() {
-        let bytes = &mut &read_message_prefix(file, offset)?[..];
-        let (_checksum, kind) = <(u32, u8)>::deserialize(bytes)?;
-        let (_length, _segment, _page_id) = <(u64, u64, PageId)>::deserialize(bytes)?;
-        return match kind {
+        let prefix = read_padded(file, offset, MESSAGE_PREFIX_BYTES)?;
+        let bytes = &mut &prefix[..];
+        let (checksum, kind) = <(u32, u8)>::deserialize(bytes)?;
+        let (length, _segment, _page_id) = <(u64, u64, PageId)>::deserialize(bytes)?;
+        let header = &prefix[..prefix.len() - bytes.len()];
+        let child = match kind {
             INLINE_NODE => {
                 let _next = Option::<NonZeroU64>::deserialize(bytes)?;
-                Ok(Option::<NonZeroU64>::deserialize(bytes)?.map(NonZeroU64::get))
+                Option::<NonZeroU64>::deserialize(bytes)?.map(NonZeroU64::get)
             }
             INLINE_LINK => match u8::deserialize(bytes)? {
-                PARENT_MERGE_INTENTION => PageId::deserialize(bytes).map(Some),
+                PARENT_MERGE_INTENTION => Some(PageId::deserialize(bytes)?),
+                // The page is being merged into its sibling, which does not end a merge of its own.
                 CHILD_MERGE_CAP => continue,
-                _ => Ok(None),
+                _ => None,
             },
-            _ => Ok(None),
+            _ => None,
         };
+        if child.is_none() {
+            break;
+        }
+        // A damaged message is no evidence of a merge. sled reports it if it needs the page.
+        let body = read_padded(file, offset + header.len() as u64, length.min(MAX_MESSAGE_BYTES))?;
+        return Ok(child.filter(|_| message_checksum(header, &body) == checksum));
     }
     Ok(None)
 }
 
-/// Bytes behind the end of the file count as zeros. If a message is cut off, sled reports that.
-fn read_message_prefix(file: &File, offset: u64) -> io::Result<[u8; MESSAGE_PREFIX_BYTES]> {
-    let mut prefix = [0; MESSAGE_PREFIX_BYTES];
-    file.read_at(&mut prefix, offset)?;
-    Ok(prefix)
+fn message_checksum(header: &[u8], body: &[u8]) -> u32 {
+    !crc32fast::hash(&[body, &header[size_of::<u32>()..]].concat())
+}
+
+/// Bytes behind the end of the file count as zeros.
+fn read_padded(file: &File, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length as usize];
+    file.read_at(&mut bytes, offset)?;
+    Ok(bytes)
 }
