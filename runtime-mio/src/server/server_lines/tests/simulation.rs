@@ -399,13 +399,24 @@ impl Scenario {
             self.world.machine(id).file.clone_from(&self.wanted);
         }
         let failure = "the members differ from the lines";
-        self.run_until(failure, |it| it.is_settled() || it.find_displaced_original().is_some())?;
+        self.run_until(failure, |it| {
+            it.is_settled()
+                || it.find_displaced_original().is_some()
+                || it.find_outdated_original().is_some()
+        })?;
         if let Some((original, copy)) = self.find_displaced_original() {
             self.world.excuses.insert(Excuse::DisplacedOriginal);
             // The operator follows the warning, and starts the server without its data.
             self.world.stop(original);
             self.world.machine(original).disk = Disk::empty(self.world.next_id());
             self.world.machine(copy).disk.is_copy = false;
+            self.run_until(failure, Self::is_settled)?;
+        } else if let Some((original, newest)) = self.find_outdated_original() {
+            self.world.excuses.insert(Excuse::DisplacedOriginal);
+            // The operator follows the warning, and brings the newest directory back.
+            self.world.stop(original);
+            self.world.machine(original).disk =
+                Disk { is_copy: false, new_directory: None, ..newest };
             self.run_until(failure, Self::is_settled)?;
         }
         (1..STRANGER).for_each(|id| self.world.stop(TEST_OFFSET + id));
@@ -425,6 +436,20 @@ impl Scenario {
         let warnings = original.answer()?.report.warnings;
         let has_remedy = warnings.iter().any(|text| text.contains("start them without it"));
         has_remedy.then_some((*original_id, *copy_id))
+    }
+
+    /// Such a copy may have been taken out after it has served, and then has the newest data of its
+    /// member. Returns an original that waits with the remedy for that, and the copy.
+    fn find_outdated_original(&self) -> Option<(u32, Disk)> {
+        let old_disks = self.servers().flat_map(|(_, machine)| &machine.old_disks);
+        let copies = old_disks.filter(|disk| disk.has_had_members_address);
+        let copy = copies.max_by_key(|disk| disk.last().txid)?;
+        let (original_id, original) = self.servers().find(|(_, Machine { disk, .. })| {
+            disk.directory == copy.directory && !disk.is_copy && disk.last().txid < copy.last().txid
+        })?;
+        let warnings = original.answer()?.report.warnings;
+        let has_remedy = warnings.iter().any(|text| text.contains("bring their newest ones back"));
+        has_remedy.then(|| (*original_id, copy.clone()))
     }
 
     /// Like a supervisor, starts the servers again whenever they have ended.
@@ -613,4 +638,11 @@ fn rare_orders_of_edits_and_faults_end_well() {
     assert_eq!(simulate(2_006_340, None).err(), None);
     // After a swap of addresses, a clone with `0.0.0.0` gets the address of its member.
     assert_eq!(simulate(5_016_707, None).err(), None);
+}
+
+#[test]
+#[ignore = "needs time"]
+fn servers_go_on_once_a_copy_that_has_served_is_brought_back() {
+    let world = simulate(1_798_989_175, None).unwrap();
+    assert!(world.excuses.contains(&Excuse::DisplacedOriginal));
 }
