@@ -90,8 +90,8 @@ pub enum StorageCompletion {
         /// The entries after the position `from`.
         entries: Vec<Entry>,
     },
-    /// Number of bytes of a checkpoint that have become durable since the last report. A report of
-    /// 0 bytes only shows that the state store does not hang.
+    /// Number of bytes of a checkpoint that were written since the last report. A report of 0 bytes
+    /// only shows that the state store does not hang.
     Progress(u64),
     /// True if the file system has less free space than it should have. False once there is enough
     /// space again.

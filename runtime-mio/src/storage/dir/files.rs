@@ -1,4 +1,4 @@
-//! Creates files and directories durably.
+//! Creates files and directories durably, and advises the page cache.
 
 use super::io_error::{is_unsupported, with_path};
 use super::permissions::{private_dir_builder, private_open_options};
@@ -6,7 +6,19 @@ use super::retry::{retry_on_disk_full, retry_on_fd_limit};
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io::{self, Write};
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+/// Asks the kernel to read a part of a file in the background.
+pub(crate) fn prefetch(file: &File, offsets: Range<u64>) {
+    // Linux cuts a longer request down to the device's limit for readahead.
+    const STEP_BYTES: usize = 128 << 10;
+    for offset in offsets.step_by(STEP_BYTES) {
+        // If the advice fails, the reads are only slower.
+        let _ = fadvise(file, offset, NonZeroU64::new(STEP_BYTES as u64), Advice::WillNeed);
+    }
+}
 
 /// Creates a directory and its missing parents, accessible only to this process's user. The new
 /// directories survive a power cut. Leaves an existing directory unchanged.

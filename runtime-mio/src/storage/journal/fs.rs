@@ -2,14 +2,13 @@
 //! directory in memory that simulates power cuts.
 
 use super::direct_io::{AlignedWriter, BLOCK_BYTES, BlockFile};
-use crate::storage::dir::files::sync_dir;
+use crate::storage::dir::files::{prefetch, sync_dir};
 use crate::storage::dir::io_error::{is_unsupported, with_path};
 use crate::storage::dir::permissions::private_open_options;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
@@ -135,12 +134,8 @@ impl JournalFs for DirFs {
     }
 
     fn prefetch(&self, name: &str, offsets: Range<u64>) {
-        // Linux cuts a longer request down to the device's limit for readahead.
-        const STEP_BYTES: usize = 128 << 10;
-        let Ok(file) = File::open(self.dir.join(name)) else { return };
-        for offset in offsets.step_by(STEP_BYTES) {
-            // If the advice fails, the reads are only slower.
-            let _ = fadvise(&file, offset, NonZeroU64::new(STEP_BYTES as u64), Advice::WillNeed);
+        if let Ok(file) = File::open(self.dir.join(name)) {
+            prefetch(&file, offsets);
         }
     }
 

@@ -43,6 +43,13 @@ impl MergeIter {
         self.readers.get(*self.readers_at_current_key.first()?)?.record()
     }
 
+    /// Total size of the elements with the current key, including those that are overridden.
+    pub(crate) fn current_bytes(&self) -> usize {
+        let readers =
+            self.readers_at_current_key.iter().filter_map(|index| self.readers.get(*index));
+        readers.map(TableReader::record_bytes).sum()
+    }
+
     /// The readers, in the order of the tables.
     pub(crate) fn readers(&self) -> &[TableReader] {
         &self.readers

@@ -11,6 +11,7 @@
 //! returned exactly the original content.
 
 use super::flush_size::FlushPacer;
+use crate::storage::dir::files::prefetch;
 use crate::storage::dir::io_error::with_path;
 use crate::storage::dir::permissions::private_open_options;
 use crate::storage::dir::retry::retry_on_fd_limit;
@@ -30,6 +31,9 @@ const HEADER_BYTES: usize = 16;
 const CHUNK_BYTES: usize = 32 << 10;
 /// Size in bytes from which copying a value costs more than a system call of its own.
 const LARGE_VALUE_BYTES: usize = 64 << 10;
+/// On a saturated disk, each read waits behind the journal's writes. A compaction that read only
+/// a chunk at a time would be left with little of the disk's bandwidth.
+const PREFETCH_BYTES: u64 = 2 << 20;
 const CHUNK_HEADER_BYTES: usize = 8;
 const RECORD_HEADER_BYTES: usize = 8;
 const TOMBSTONE_LENGTH: u32 = u32::MAX;
@@ -208,6 +212,8 @@ pub(crate) struct TableReader {
     name: String,
     /// Number of bytes read so far.
     offset: u64,
+    /// The offset up to which the kernel was asked to read ahead.
+    prefetched_upto: u64,
     records_read: u64,
     checksum: u32,
     chunk: Vec<u8>,
@@ -252,6 +258,7 @@ impl TableReader {
             table,
             name,
             offset: HEADER_BYTES as u64,
+            prefetched_upto: 0,
             records_read: 0,
             checksum: crc32c::crc32c(&header),
             chunk: Vec::new(),
@@ -274,6 +281,16 @@ impl TableReader {
             None => None,
         };
         Some((self.chunk.get(self.key.clone())?, value))
+    }
+
+    /// Size of the current element in the file.
+    pub(crate) const fn record_bytes(&self) -> usize {
+        self.next_record_offset - self.key.start + RECORD_HEADER_BYTES
+    }
+
+    /// Number of bytes read so far.
+    pub(crate) const fn offset(&self) -> u64 {
+        self.offset
     }
 
     /// True if the whole table was read and verified.
@@ -324,6 +341,7 @@ impl TableReader {
             self.file = None;
             return Ok(false);
         }
+        self.maybe_prefetch();
         self.previous_chunk_last_key.clear();
         self.previous_chunk_last_key
             .extend_from_slice(self.chunk.get(self.key.clone()).unwrap_or_default());
@@ -346,6 +364,18 @@ impl TableReader {
         self.chunk = chunk;
         self.next_record_offset = 0;
         Ok(true)
+    }
+
+    /// The first chunk does not count, because a merge reads that of every table at its start.
+    fn maybe_prefetch(&mut self) {
+        if self.records_read > 0
+            && self.offset + PREFETCH_BYTES / 2 > self.prefetched_upto
+            && let Some(file) = &self.file
+        {
+            let end = (self.offset + PREFETCH_BYTES).min(self.table.file_bytes);
+            prefetch(file, self.prefetched_upto.max(self.offset)..end);
+            self.prefetched_upto = end;
+        }
     }
 
     fn read_exact(&mut self, bytes: &mut [u8]) -> Result<(), OpenError> {

@@ -123,10 +123,8 @@ fn interrupted_compaction_needs_space_for_only_one_part() {
     );
     assert_eq!(table_names(dir.path()).len(), 5, "parts of 4 MiB");
     let bytes_before = overwrite(&mut generations, &mut model, 5..=7);
-    // End with a small checkpoint. After a large one, compaction steps are larger, and a single
-    // step would merge everything.
     write_checkpoint(&mut generations, &mut model, 8, ModelChanges::from([(key(0), None)]));
-    (0..4).for_each(|_| assert!(generations.compact_step().unwrap()));
+    (0..40).for_each(|_| assert!(generations.compact_step().unwrap()));
     assert!(table_names(dir.path()).len() > 5, "the merge has not ended");
     assert_state_after_kill(dir.path(), 8, &model);
     drop(generations);

@@ -7,6 +7,7 @@ mod compaction;
 mod crash_fs;
 mod golden;
 mod journal;
+mod progress;
 mod random;
 mod record_cache;
 mod state;
