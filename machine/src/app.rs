@@ -12,6 +12,13 @@ use zabkeeper_core::replica::{LoadError, SaveError, StateMachineApp};
 use zabkeeper_core::types::{ConnId, Digest, EntryMeta, Payload, Revision};
 use zabkeeper_core::zab::{ItemChange, SnapshotItem};
 
+/// With the default limits, a step applies 20 commands. A turn of the event loop can have four steps,
+/// and must end well within `SyncMs` if each command and read takes 5 ms. The costs are not
+/// measured, because a seed must determine a simulation.
+const APPLY_COST: usize = 500;
+/// A read runs a closure of the user's, so a step answers only 10 of them.
+const READ_COST: usize = 100;
+
 type Inner<M> = StateMachineApp<MachineState<M>>;
 type Loan<M> = Task<MachineState<M>, (MachineState<M>, Encoded)>;
 type Decoding<M> = Task<(Inner<M>, Revision), Result<Inner<M>, LoadError>>;
@@ -106,7 +113,11 @@ impl<M: Machine> Application for MachineApp<M> {
     }
 
     fn response_cost(_: &Self::Response) -> usize {
-        1
+        READ_COST
+    }
+
+    fn last_apply_cost(&self) -> usize {
+        APPLY_COST
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {

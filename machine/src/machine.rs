@@ -59,6 +59,10 @@ pub trait Machine: Clone + Default + Debug + Serialize + DeserializeOwned + Send
     /// The new state and the response may depend only on the state and the arguments: not on a
     /// clock, on random numbers, or on the order of a `HashMap`. `meta.time` is the leader's clock.
     ///
+    /// **Return within 5 ms.** This runs on the thread that sends heartbeats, up to 80 times between
+    /// two of them. A node that is silent for `Timeouts.SyncMs`, by default 0.8 s, loses its leader
+    /// or its followers. If commands take longer, raise that timeout in proportion on all nodes.
+    ///
     /// **A panic stops every node,** also after a restart, until you deploy a version without it.
     fn apply(&mut self, meta: EntryMeta, command: Self::Command) -> Self::Response;
 

@@ -7,8 +7,9 @@ mod runtime;
 
 use runtime::Runtime;
 use serde::{Deserialize, Serialize};
-use zabkeeper_core::replica::Request;
-use zabkeeper_core::types::{NodeId, ReadLevel, ReplicaResult};
+use zabkeeper_core::Input;
+use zabkeeper_core::replica::{ClientOutput, ClientRequest, Outputs, Request};
+use zabkeeper_core::types::{Micros, NodeId, ReadLevel, ReplicaResult, RequestId, Revision};
 use zabkeeper_machine::adapter::{MachineApp, encode_command, new_proposal_id};
 use zabkeeper_machine::{EntryMeta, Machine};
 
@@ -68,6 +69,37 @@ fn machine_and_its_responses_survive_a_snapshot_and_crashes() {
         add_once(&mut runtime, node);
         assert_eq!(read_count(&mut runtime, node), Some(100));
     }
+}
+
+/// Sends 500 requests at once. Returns the most commands or replies that a step of any node handles.
+fn largest_step(request: &Request<()>) -> usize {
+    let nodes = [1, 2, 3].map(NodeId::new);
+    let mut runtime = Runtime::new(nodes);
+    nodes.into_iter().for_each(|node| runtime.start(node));
+    let leader = runtime.wait_for_leader();
+    let deadline = runtime.now.at.after(Micros::millis(5_000));
+    let tickets = (1_000..1_500).map(RequestId::new);
+    let burst = tickets.map(|ticket| ClientRequest { ticket, deadline, request: request.clone() });
+    runtime.inputs.push_back((leader, Input::Requests(burst.collect())));
+    let mut largest_step = 0;
+    while let Some((node, input)) = runtime.inputs.pop_front() {
+        let replica = runtime.replicas.get_mut(&node).unwrap();
+        let count_before = replica.app().machine().get().0;
+        let mut outputs = Outputs::new();
+        replica.handle(runtime.now, input, &mut outputs);
+        let applied_count = (replica.app().machine().get().0 - count_before) as usize;
+        let replies = outputs.news.into_iter().filter_map(ClientOutput::into_reply);
+        largest_step = largest_step.max(applied_count).max(replies.count());
+        outputs.actions.into_iter().for_each(|action| runtime.perform(node, action));
+    }
+    largest_step
+}
+
+#[test]
+fn a_step_applies_or_reads_only_a_small_part_of_a_burst() {
+    assert_eq!(largest_step(&increment()), 20);
+    let level = ReadLevel::Local(Revision::ZERO);
+    assert_eq!(largest_step(&Request::Read { query: (), level }), 10);
 }
 
 #[test]

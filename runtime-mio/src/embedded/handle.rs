@@ -66,8 +66,8 @@ impl<M: Machine> NodeHandle<M> {
     }
 
     /// Runs `read` on a state that contains every command that any node had acknowledged before
-    /// this call. The node does nothing else meanwhile, so keep it short. A panic in it reaches the
-    /// caller, and does not harm the node.
+    /// this call. The node does nothing else meanwhile, so return within 5 ms. A panic in it reaches
+    /// the caller, and does not harm the node.
     pub fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,

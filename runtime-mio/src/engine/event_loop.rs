@@ -223,7 +223,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
         self.maybe_trim_heap();
         self.continue_shutdown();
         self.end_phase(LoopPhase::Write);
-        self.cx.telemetry.end_iteration(self.cx.now);
+        self.cx.telemetry.end_iteration(self.cx.now, F::RUNS_USER_CODE);
         Ok(())
     }
 

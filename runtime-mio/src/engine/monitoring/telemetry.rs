@@ -40,6 +40,9 @@ struct RoleLine {
     repeat_pause: Micros,
 }
 
+/// The user's code runs in whichever phase finds work for it, so the phase does not show the cause.
+const SLOW_USER_CODE_ADVICE: &str = ". These times include your `apply` and the closures of your \
+    reads. Keep each call below 5 ms, or raise Timeouts.SyncMs";
 const MAX_RECENT_LINES: usize = 50;
 /// Time for which the status shows votes from an unexpected address, measured from the arrival of
 /// the last one.
@@ -236,10 +239,11 @@ impl Telemetry {
     }
 
     /// Ends the loop iteration. The caller must have ended the last phase.
-    pub(crate) fn end_iteration(&mut self, now: Now) {
+    pub(crate) fn end_iteration(&mut self, now: Now, runs_user_code: bool) {
         self.metrics.record_duration(Timer::Turn, self.loop_timer.elapsed());
         if let Some(slow) = self.loop_timer.end_iteration() {
-            let text = format!("{}: {slow}", self.node);
+            let advice = if runs_user_code { SLOW_USER_CODE_ADVICE } else { "" };
+            let text = format!("{}: {slow}{advice}", self.node);
             self.log_and_count(Counter::TurnLong, Level::Warn, now, &text);
         }
     }
@@ -290,6 +294,20 @@ impl MisaddressedRecord {
 mod tests {
     use super::*;
     use zabkeeper_core::types::WallTime;
+
+    #[test]
+    fn a_long_turn_names_apply_only_if_the_node_runs_user_code() {
+        for runs_user_code in [false, true] {
+            let mut telemetry = Telemetry::new(NodeId::new(1), Arc::default());
+            let end = Now { at: Instant::from_micros(2_000_000), wall: WallTime::default() };
+            telemetry.begin_iteration(Now::default());
+            telemetry.end_phase(LoopPhase::Peers, end);
+            telemetry.end_iteration(end, runs_user_code);
+            let line = format!("{:?}", telemetry.recent_lines);
+            assert!(line.contains("took 2.00s"), "{line}");
+            assert_eq!(line.contains("`apply`"), runs_user_code, "{line}");
+        }
+    }
 
     #[test]
     fn votes_from_other_addresses_are_shown_for_ten_minutes() {
