@@ -441,4 +441,10 @@ pub enum Mutant {
     CountOneWayVotes,
     /// M243: a leader that has lost its quorum keeps its rank in the next election.
     ReelectIsolatedLeader,
+    /// M244: a leader refuses a forwarded write that has waited for the `disk` timeout.
+    RefuseWaitingWrites,
+    /// M245: a node admits the same amount of bulk writes, however long they take.
+    FixedBulkWindow,
+    /// M246: a follower accepts entries only as fast as its own checkpoint advances.
+    PaceEveryFollower,
 }

@@ -8,7 +8,7 @@ use zabkeeper_core::mutants::Mutant;
 /// needs a restored backup, and is left to the service's tests. M239 and M240 need a slow disk as
 /// the only fault, and are left to `tests/simulated/slow_disk.rs`. M241 needs saturated disks, and
 /// is left to `tests/simulated/catch_up.rs`. M242 and M243 are left to the core's tests in
-/// `protocol/liveness/`.
+/// `protocol/liveness/`. M244 to M246 need an overload, and are left to `tests/simulated/overload.rs`.
 pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::AckAtAppend, "M1"),
     (Mutant::AckHistoryUnflushed, "M2"),

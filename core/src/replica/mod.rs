@@ -301,9 +301,10 @@ impl<A: Application> Replica<A> {
         self.checkpoints_paused = paused;
     }
 
-    /// Lets large entries extend the default interval between checkpoints by up to `max_bytes`, so
-    /// that values which are soon replaced are never saved. The log needs that much more disk
-    /// space, and a restart that much more memory. Each call replaces the previous limit.
+    /// Lets large entries extend the default interval between checkpoints, so that values which are
+    /// soon replaced are never saved. The log needs up to `max_bytes` more disk space, and a restart
+    /// that much more memory. One interval gets half of it, because the log holds two during a
+    /// checkpoint. Each call replaces the previous limit.
     pub fn extend_checkpoint_interval(&mut self, max_bytes: usize) {
         self.node.extend_checkpoint_interval(max_bytes);
     }

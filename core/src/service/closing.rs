@@ -26,6 +26,8 @@ struct SweepFindings {
     /// Connections whose waiting request was refused, because its deadline has passed.
     timed_out_conns: Vec<ConnId>,
     conns_to_probe: Vec<ConnId>,
+    /// Size of all writes in progress, whether or not they are bulk writes.
+    write_bytes: usize,
 }
 
 impl Service {
@@ -77,6 +79,8 @@ impl Service {
             self.sweep_schedule.next_idle_check_at =
                 now.after(Micros::new(self.limits.idle_timeout.get() / 8 + 1));
         }
+        let bulk_bytes = self.budget.total.bulk_write_bytes;
+        self.bulk_window.set_other_write_bytes(findings.write_bytes.saturating_sub(bulk_bytes));
         self.resume_timed_out_conns(&findings.timed_out_conns);
         for conn_id in findings.conns_to_probe {
             self.queue_for_writing(conn_id);
@@ -130,6 +134,7 @@ impl Service {
         let mut findings = SweepFindings::default();
         let leaderless_for = self.zookeeper_availability.leaderless_for(self.now);
         for (conn_id, conn) in self.conns.iter_mut() {
+            findings.write_bytes += conn.pipeline.unanswered().write_bytes;
             if let Some(duration) = leaderless_for
                 && findings.conn_and_watch_close_count < MAX_CLOSED_PER_SWEEP
                 && conn.has_waited_too_long_for_leader(self.now, duration, &self.limits)

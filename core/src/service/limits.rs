@@ -116,8 +116,8 @@ impl Limits {
             || backlog.pending_write_bytes > self.max_disk_backlog_bytes / 2
     }
 
-    /// Size of the bulk writes in progress above which further ones must wait. By default, this is
-    /// the replica's flow-control window. More would only queue in front of other clients' writes.
+    /// The largest window for bulk writes. By default, this is the replica's flow-control window.
+    /// More would only queue in front of other clients' writes.
     pub(super) const fn max_bulk_write_bytes(&self) -> usize {
         self.max_disk_backlog_bytes / 16
     }

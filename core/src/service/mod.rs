@@ -35,6 +35,7 @@
 mod access;
 mod admission;
 mod budget;
+mod bulk_window;
 mod closing;
 mod conn;
 mod costly_writes;
@@ -73,6 +74,7 @@ use access::state::ServiceAccess;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use budget::MemoryBudget;
+use bulk_window::BulkWindow;
 use conn::{Conn, Protocol, ServiceLevel};
 use core::net::IpAddr;
 use local_requests::LocalRequests;
@@ -112,6 +114,7 @@ pub struct Service {
     budget: MemoryBudget,
     memory_waiters: MemoryWaiters,
     throttle: WriteThrottle,
+    bulk_window: BulkWindow,
     /// Connections that may have unread requests, each with the time at which it was queued.
     read_queue: VecDeque<(ConnId, Instant)>,
     write_queue: WriteQueue,
@@ -143,6 +146,7 @@ impl Service {
         Self {
             slots,
             budget: MemoryBudget::new(limits.memory_bytes),
+            bulk_window: BulkWindow::new(limits.max_bulk_write_bytes()),
             outbox: ReplicaOutbox::new(last_request_id),
             limits,
             ..Self::default()

@@ -195,6 +195,9 @@ impl Service {
                 self.work_units_done += coding_work;
             }
             if outcome == RequestStartOutcome::Blocked {
+                if !is_new {
+                    self.throttle.restore_place(conn_id);
+                }
                 return ReadStopReason::Waiting;
             }
         }

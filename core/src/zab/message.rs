@@ -21,6 +21,10 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+/// The `room` in a [`Message::Pong`] of a follower that only wants to keep up with the others. A
+/// leader of an earlier release proposes one more write for it, which the follower can take.
+pub(crate) const ROOM_TO_KEEP_UP: u64 = 1;
+
 /// The protocol versions that this release supports. They are also the feature levels of an
 /// ensemble ([`Membership::level`]).
 pub const SUPPORTED_VERSIONS: VersionRange = VersionRange::upto(Version::new(5));
@@ -344,7 +348,8 @@ pub enum Message {
         /// Identifies the heartbeat round.
         nonce: u64,
         /// Flow control: the size in bytes of the entries that the follower can accept before its
-        /// disk catches up. `None` if no limit is needed.
+        /// disk catches up. `None` if no limit is needed. 1 asks for no new writes, but accepts
+        /// those for which a quorum has room.
         room: Option<u64>,
         /// True if the follower's disk or memory has no space for more data.
         full: bool,

@@ -6,6 +6,7 @@ use crate::zab::checkpoint::{Checkpointer, interval_factor};
 use crate::zab::context::Context;
 use crate::zab::event::Action;
 use crate::zab::history::record::{LogBase, Record, Retention};
+use crate::zab::message::ROOM_TO_KEEP_UP;
 use crate::zab::note::Note;
 use crate::zab::state::{NodeState, RetentionHold};
 
@@ -53,10 +54,13 @@ impl NodeState {
         self.apply_budget_bytes() == 0
     }
 
-    /// The budget grows with the interval, or writes would stop before a checkpoint is due.
     fn apply_budget_bytes(&self) -> usize {
-        let factor = interval_factor(&self.cfg.limits, self.state_bytes);
-        self.checkpointer.apply_budget_bytes(self.max_unsaved_bytes().saturating_mul(factor))
+        self.checkpointer.apply_budget_bytes(self.scaled_max_unsaved_bytes())
+    }
+
+    /// The budget grows with the interval, or writes would stop before a checkpoint is due.
+    fn scaled_max_unsaved_bytes(&self) -> usize {
+        self.max_unsaved_bytes().saturating_mul(interval_factor(&self.cfg.limits, self.state_bytes))
     }
 
     fn unapplied_bytes(&self) -> usize {
@@ -65,8 +69,15 @@ impl NodeState {
 
     /// Flow control: the size in bytes of the entries that this node can accept, as reported to its
     /// leader. `None` if no limit is needed.
+    ///
+    /// The nodes write their checkpoints at different times. A follower that kept to the pace of
+    /// its own would fall behind the others, and its clients would wait until it had caught up.
     pub(crate) fn advertised_budget_bytes(&self) -> Option<u64> {
         let budget = self.apply_budget_bytes().saturating_sub(self.unapplied_bytes());
+        let max_budget = self.checkpointer.max_apply_budget_bytes(self.scaled_max_unsaved_bytes());
+        if budget == 0 && mutant!(PaceEveryFollower, max_budget > self.unapplied_bytes() => false) {
+            return Some(ROOM_TO_KEEP_UP);
+        }
         (budget < self.max_unsaved_bytes() / 4).then_some(budget as u64)
     }
 

@@ -1,9 +1,9 @@
 //! Decides how far large values may extend the interval between checkpoints. The history writes
 //! each value a second time, and rarer checkpoints make up for that.
 
-/// A restart must read and apply this much more of the log. A disk with 125 MB/s reads it within a
-/// second.
-const MAX_EXTRA_BYTES: u64 = 112 << 20;
+/// A restart must read and apply up to this much more of the log, but usually at most half of it.
+/// A disk with 125 MB/s reads that half within a second.
+const MAX_EXTRA_BYTES: u64 = 224 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) struct Headroom {
@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn the_scarcest_resource_limits_the_log() {
         let ample = Headroom { history_bytes: 1 << 30, disk_bytes: 1 << 40, memory_bytes: 1 << 33 };
-        assert_eq!(ample.extra_log_bytes(), 112 << 20);
+        assert_eq!(ample.extra_log_bytes(), 224 << 20);
         assert_eq!(Headroom { history_bytes: 1000, ..ample }.extra_log_bytes(), 1000);
         assert_eq!(Headroom { disk_bytes: 0, ..ample }.extra_log_bytes(), 0);
         assert_eq!(Headroom { memory_bytes: 120 << 20, ..ample }.extra_log_bytes(), 60 << 20);

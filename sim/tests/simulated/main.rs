@@ -8,6 +8,7 @@ mod machine_depth;
 mod machines;
 #[cfg(feature = "cli")]
 mod output;
+mod overload;
 #[cfg(feature = "cli")]
 mod readme;
 mod schedules;

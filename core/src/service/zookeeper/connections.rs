@@ -47,6 +47,7 @@ impl Service {
         if self.backlog.is_leaderless {
             self.zookeeper_availability.leaderless_since.get_or_insert(self.now);
             self.zookeeper_availability.stalls.on_stall(self.now);
+            self.bulk_window.on_leader_lost();
             return;
         }
         self.zookeeper_availability.leaderless_since = None;

@@ -322,6 +322,69 @@ fn forwarded_write_that_arrives_during_a_flush_is_proposed_after_it() {
     assert_eq!(harness.node.log().last().txid, t(2, 2));
 }
 
+fn report_room(harness: &mut NodeHarness, bytes: u64) {
+    let pong = Message::Pong {
+        epoch: e(2),
+        nonce: 0,
+        room: Some(bytes),
+        full: false,
+        activated: Txid::ZERO,
+    };
+    harness.receive(CONN1, pong);
+}
+
+fn forward_write(harness: &mut NodeHarness, seq: u64, bytes: usize) {
+    let origin = RequestOrigin { boot: 2, seq };
+    let requests = vec![ForwardedWrite { origin, body: vec![b'a'; bytes].into() }];
+    harness.receive(CONN1, Message::Forward { requests });
+}
+
+#[test]
+fn forwarded_writes_wait_for_room_until_their_queue_is_full() {
+    let mut config = Config::new(n(3));
+    config.limits.pending_bytes = 2_000;
+    let mut harness = NodeHarness::established_leader_with(config);
+    let is_refusal = |msg: &Message| matches!(msg, Message::ForwardRefused { .. });
+    report_room(&mut harness, 0);
+    forward_write(&mut harness, 1, 1_000);
+    forward_write(&mut harness, 2, 1_000);
+    for _ in 0..200 {
+        harness.advance(Micros::millis(100));
+        report_room(&mut harness, 0);
+    }
+    assert!(!harness.has_sent(is_refusal));
+    forward_write(&mut harness, 3, 1_000);
+    assert!(harness.has_sent(is_refusal));
+    report_room(&mut harness, 1 << 20);
+    harness.advance(Micros::millis(100));
+    assert_eq!(harness.node.log().last().txid, t(2, 2));
+}
+
+#[test]
+fn a_follower_that_only_keeps_up_gives_the_quorum_no_room() {
+    let mut harness = NodeHarness::established_leader();
+    report_room(&mut harness, 1);
+    forward_write(&mut harness, 1, 1_000);
+    assert_eq!(harness.node.log().last().txid, t(1, 2));
+    report_room(&mut harness, 2);
+    harness.advance(Micros::millis(100));
+    assert_eq!(harness.node.log().last().txid, t(2, 1));
+}
+
+#[test]
+fn a_large_forwarded_write_leaves_room_for_the_leaders_clients() {
+    let mut harness = NodeHarness::established_leader();
+    report_room(&mut harness, 0);
+    forward_write(&mut harness, 1, 1_000);
+    forward_write(&mut harness, 2, 1_000);
+    harness.handle_event(Event::Submit(vec![submission(1)]));
+    report_room(&mut harness, 100);
+    harness.advance(Micros::millis(100));
+    let is_forwarded = |entry: &Entry| entry.size() >= 1_000;
+    let proposed = harness.node.log().entries_after(t(1, 2)).map(is_forwarded);
+    assert_eq!(Vec::from_iter(proposed), [true, false]);
+}
+
 #[test]
 fn queued_writes_of_a_closed_connection_are_not_proposed() {
     let mut harness = NodeHarness::leader_with_two_followers(Config::new(n(3)));

@@ -15,7 +15,7 @@ use crate::violation::{CheckResult, ensure};
 use crate::world::World;
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
-use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_core::api::{Refusal, VerifiedIdentity};
 use zabkeeper_core::service::{ClientFault, NodeBacklog};
 use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Revision, RngExt};
 use zabkeeper_zookeeper::MAX_PACKET_BYTES;
@@ -277,6 +277,12 @@ impl World {
                 "{node} drops a client as {fault:?}, which does all it should: it takes {:?} bytes a second, and \
                  answers of {unread_sizes:?} bytes wait",
                 connection.read_bytes_per_second
+            );
+            let is_only_slow = self.plan.options.wide.as_ref().is_some_and(|wide| wide.fair);
+            ensure!(
+                !is_only_slow || fault != ClientFault::Refused(Refusal::Busy),
+                "overload only makes clients wait",
+                "nothing is worse than slow, but {node} refuses a client and closes its connection"
             );
         }
         if let Some(connections) = self.connections_mut(node) {

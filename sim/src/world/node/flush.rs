@@ -98,7 +98,8 @@ impl World {
         self.checks.on_disk_changed(&self.hosts, &self.hosts[host_index(node)])?;
         self.begin_flushes(node);
         if file == DiskFile::Store {
-            self.deliver(node, Event::StateProgress(written * self.plan.options.scale()))?;
+            // The core compares this with the size of its entries, so it has the same scale.
+            self.deliver(node, Event::StateProgress(written))?;
         }
         for completion in completions {
             if let FlushCompletion::Persisted(id) = completion {

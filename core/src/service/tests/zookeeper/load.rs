@@ -156,7 +156,7 @@ fn small_write_and_handshake_overtake_bulk_writes() {
         harness.send_sized(loader, set_data(1), 1_000_000);
     }
     let bulk_writes = harness.read_all();
-    assert_eq!(bulk_writes.len(), 5);
+    assert_eq!(bulk_writes.len(), 2, "the first window has 1 MiB");
     assert_eq!(harness.submit(modest, [set_data(1)]).len(), 1);
     harness.open_zookeeper_session();
 
@@ -164,7 +164,67 @@ fn small_write_and_handshake_overtake_bulk_writes() {
     harness.deliver_result(&bulk_writes[0], reply(ZkResponse::Empty));
     harness.packets(loader);
     assert!(harness.service.has_work(NO_BACKLOG));
-    assert_eq!(harness.read_all().len(), 1);
+    assert_eq!(harness.read_all().len(), 2, "a fast write also enlarges the window");
+}
+
+#[test]
+fn slow_writes_shrink_the_window_for_bulk_writes_but_refusals_do_not() {
+    for (result, next_count) in
+        [(reply(ZkResponse::Empty), 1), (RequestResult::Refused(Refusal::NoSpace), 2)]
+    {
+        let mut harness = ServiceHarness::new(|_| ());
+        let [first, second] = [(); 2].map(|()| harness.open_zookeeper_session());
+        for _ in 0..2 {
+            harness.send_sized(first, set_data(1), 1_000_000);
+        }
+        let writes = harness.read_all();
+        harness.now_millis += 3_000;
+        harness.deliver_result_to_all(&writes, &result);
+        harness.packets(first);
+        for _ in 0..5 {
+            harness.send_sized(second, set_data(1), 1_000_000);
+        }
+        assert_eq!(harness.read_all().len(), next_count, "{result:?}");
+    }
+}
+
+#[test]
+fn bulk_writes_may_have_twice_as_much_as_the_others_but_no_more_than_the_largest_window() {
+    for (other_count, bulk_count) in [(0, 2), (20, 3), (150, 5)] {
+        let mut harness = ServiceHarness::new(|_| ());
+        let loader = harness.open_zookeeper_session();
+        let others = Vec::from_iter((0..other_count).map(|_| harness.open_zookeeper_session()));
+        for conn in others {
+            harness.send_sized(conn, set_data(1), 60_000);
+        }
+        assert_eq!(harness.read_all().len(), other_count);
+        harness.advance_and_sweep(1);
+        for _ in 0..10 {
+            harness.send_sized(loader, set_data(1), 1_000_000);
+        }
+        assert_eq!(harness.read_all().len(), bulk_count);
+    }
+}
+
+#[test]
+fn a_pipeline_does_not_starve_a_single_large_write() {
+    let mut harness = ServiceHarness::new(|limits| limits.max_disk_backlog_bytes = 4 << 20);
+    let [loader, modest] = [(); 2].map(|()| harness.open_zookeeper_session());
+    for _ in 0..100 {
+        harness.send_sized(loader, set_data(1), 10_000);
+    }
+    let writes = harness.read_all();
+    harness.send_sized(modest, set_data(1), 100_000);
+    assert_eq!(harness.read_all(), []);
+    let mut origins = Vec::new();
+    for write in &writes[..2] {
+        harness.deliver_result(write, reply(ZkResponse::Empty));
+        harness.packets(loader);
+        for request in harness.read_all() {
+            origins.push(harness.service.request_origin(request.ticket).unwrap().0);
+        }
+    }
+    assert_eq!(origins.last(), Some(&Some(modest)));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::{FollowerStorage, Leading, MessageResult};
 use crate::types::{ConnId, Epoch, NodeId, Txid};
 use crate::zab::context::{Context, Transition};
 use crate::zab::error::PeerFault;
-use crate::zab::message::Message;
+use crate::zab::message::{Message, ROOM_TO_KEEP_UP};
 use crate::zab::roles::leading::read_index::ReadOrigin;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -58,7 +58,9 @@ impl Leading {
     ) -> MessageResult {
         let node = self.check_epoch_and_record_contact(cx, conn, epoch)?;
         let follower = self.follower_mut(conn)?;
-        follower.write_budget_bytes = storage.write_budget_bytes;
+        follower.write_budget_bytes = storage
+            .write_budget_bytes
+            .map(|bytes| if bytes == ROOM_TO_KEEP_UP { 0 } else { bytes });
         follower.is_paused = storage.write_budget_bytes == Some(0);
         follower.is_out_of_space = storage.is_out_of_space;
         follower.durable_membership_version = storage.durable_membership_version;
