@@ -10,6 +10,8 @@ pub(super) struct Headroom {
     /// The size of the history on the journal's file system. The free space does not show a quota.
     /// If the node hits one, deleting the history must free all that the longer journal has taken.
     pub(super) history_bytes: u64,
+    /// The size up to which the history can grow.
+    pub(super) max_history_bytes: u64,
     /// The free disk space that nothing else needs.
     pub(super) disk_bytes: u64,
     /// The unused part of the tree's share of the memory. A restart holds the whole log in memory.
@@ -18,7 +20,11 @@ pub(super) struct Headroom {
 
 impl Headroom {
     pub(super) fn extra_log_bytes(self) -> u64 {
-        MAX_EXTRA_BYTES.min(self.history_bytes).min(self.disk_bytes / 2).min(self.memory_bytes / 2)
+        // The second of two intervals is only filled by entries that a growing history records too.
+        let later_history_bytes =
+            self.history_bytes.saturating_mul(2).min(self.max_history_bytes / 2);
+        let history_bytes = self.history_bytes.max(later_history_bytes);
+        MAX_EXTRA_BYTES.min(history_bytes).min(self.disk_bytes / 2).min(self.memory_bytes / 2)
     }
 }
 
@@ -28,9 +34,17 @@ mod tests {
 
     #[test]
     fn the_scarcest_resource_limits_the_log() {
-        let ample = Headroom { history_bytes: 1 << 30, disk_bytes: 1 << 40, memory_bytes: 1 << 33 };
+        let ample = Headroom {
+            history_bytes: 1 << 30,
+            max_history_bytes: 1 << 31,
+            disk_bytes: 1 << 40,
+            memory_bytes: 1 << 33,
+        };
         assert_eq!(ample.extra_log_bytes(), 224 << 20);
-        assert_eq!(Headroom { history_bytes: 1000, ..ample }.extra_log_bytes(), 1000);
+        let young = Headroom { history_bytes: 1000, ..ample };
+        assert_eq!(young.extra_log_bytes(), 2000);
+        assert_eq!(Headroom { max_history_bytes: 1200, ..young }.extra_log_bytes(), 1000);
+        assert_eq!(Headroom { history_bytes: 0, ..ample }.extra_log_bytes(), 0);
         assert_eq!(Headroom { disk_bytes: 0, ..ample }.extra_log_bytes(), 0);
         assert_eq!(Headroom { memory_bytes: 120 << 20, ..ample }.extra_log_bytes(), 60 << 20);
     }

@@ -246,6 +246,7 @@ impl Recorder {
         }
         let headroom = Headroom {
             history_bytes: if shares_disk { dir.used_bytes() } else { 0 },
+            max_history_bytes: dir.allowed_bytes(),
             disk_bytes: dir.surplus_bytes(),
             memory_bytes: self.tree_memory_bytes.saturating_sub(self.state_bytes),
         };
