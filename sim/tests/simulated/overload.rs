@@ -159,7 +159,7 @@ fn longest_write_millis(world: &World, is_large: bool) -> u64 {
 #[ignore = "needs time"]
 fn a_small_write_does_not_wait_long_behind_bulk_writes() {
     for (scenario, seed, max_millis) in
-        [(SLOW_JOURNALS, 1, 3_000), (SLOW_JOURNALS, 2, 3_000), (SLOW_STORES, 3, 6_000)]
+        [(SLOW_JOURNALS, 1, 2_500), (SLOW_JOURNALS, 2, 2_500), (SLOW_STORES, 3, 6_000)]
     {
         let world = scenario.run(seed, None).unwrap();
         // The simulated clients abandon and move their sessions on purpose.

@@ -17,7 +17,7 @@ const VALUE_BYTES: u64 = 256 << 10;
 const MIB: u64 = 1 << 20;
 
 #[derive(Default, Debug)]
-struct Measurements {
+struct StoreUsage {
     reported_bytes: u64,
     io_bytes_at_last_report: u64,
     max_io_bytes_between_reports: u64,
@@ -25,7 +25,7 @@ struct Measurements {
     max_table_bytes: u64,
 }
 
-impl Measurements {
+impl StoreUsage {
     fn record(&mut self, dir: &Path, reported_bytes: u64) {
         self.reported_bytes += reported_bytes;
         let io_bytes = thread_io_bytes() - self.io_bytes_at_last_report;
@@ -49,7 +49,7 @@ fn thread_io_bytes() -> u64 {
 struct SaturatedStore {
     generations: Generations,
     dir: TempDir,
-    measurements: Arc<Mutex<Measurements>>,
+    usage: Arc<Mutex<StoreUsage>>,
     checkpoint_count: u64,
 }
 
@@ -59,16 +59,16 @@ impl SaturatedStore {
         let mut store = create_store(dir.path(), 0, engine, FlushPacer::default()).unwrap();
         store.publish().unwrap();
         let generations = Generations::new(dir.path(), store, 0);
-        let measurements = Arc::new(Mutex::new(Measurements::default()));
-        let shared = Arc::clone(&measurements);
+        let usage = Arc::new(Mutex::new(StoreUsage::default()));
+        let shared = Arc::clone(&usage);
         let path = dir.path().to_owned();
         generations.pacer().set_progress_callback(move |bytes| {
             if bytes > 0 {
                 shared.lock().unwrap().record(&path, bytes);
             }
         });
-        measurements.lock().unwrap().io_bytes_at_last_report = thread_io_bytes();
-        Self { generations, dir, measurements, checkpoint_count: 0 }
+        usage.lock().unwrap().io_bytes_at_last_report = thread_io_bytes();
+        Self { generations, dir, usage, checkpoint_count: 0 }
     }
 
     /// Like the state's thread if the next checkpoint always waits, takes one step after each.
@@ -88,10 +88,10 @@ impl SaturatedStore {
         self.checkpoint(keys.map(|number| (key(number), None)).collect());
     }
 
-    fn finish(self) -> Measurements {
-        let mut measurements = self.measurements.lock().unwrap();
-        measurements.record(self.dir.path(), 0);
-        std::mem::take(&mut measurements)
+    fn finish(self) -> StoreUsage {
+        let mut usage = self.usage.lock().unwrap();
+        usage.record(self.dir.path(), 0);
+        std::mem::take(&mut usage)
     }
 }
 
@@ -107,16 +107,16 @@ fn ten_rewrites_advance_steadily_and_keep_the_tables_bounded() {
                 store.write((first..KEY_COUNT).step_by(checkpoints_per_rewrite as usize), version);
             }
         }
-        let measurements = store.finish();
+        let usage = store.finish();
         let checkpoint_bytes = DATA_BYTES / checkpoints_per_rewrite;
         // Before a compaction, the tables have 2 D + 32 MiB and one checkpoint. While it runs, its
         // output and two further checkpoints can join them.
         let max_bytes = 3 * DATA_BYTES + 32 * MIB + 3 * checkpoint_bytes;
-        assert!(measurements.max_table_bytes <= max_bytes, "{measurements:?}");
-        assert!(measurements.max_table_count <= 64, "{measurements:?}");
+        assert!(usage.max_table_bytes <= max_bytes, "{usage:?}");
+        assert!(usage.max_table_count <= 64, "{usage:?}");
         // A compaction ends by reading the first value of each table.
-        assert!(measurements.max_io_bytes_between_reports <= 8 * MIB, "{measurements:?}");
-        assert_eq!(measurements.reported_bytes / MIB, 11 * DATA_BYTES / MIB);
+        assert!(usage.max_io_bytes_between_reports <= 8 * MIB, "{usage:?}");
+        assert_eq!(usage.reported_bytes / MIB, 11 * DATA_BYTES / MIB);
     }
 }
 
@@ -141,8 +141,8 @@ fn sled_advances_steadily_whether_or_not_the_values_change() {
         // This exceeds sled's cache, so that each pass of the checkpoint must read.
         store.write(0..192, version);
     }
-    let measurements = store.finish();
-    let io_bytes = measurements.max_io_bytes_between_reports;
+    let usage = store.finish();
+    let io_bytes = usage.max_io_bytes_between_reports;
     assert!((MIB..16 * MIB).contains(&io_bytes), "{io_bytes}");
-    assert_eq!(measurements.reported_bytes / MIB, 48 + 48 + 48 / 3);
+    assert_eq!(usage.reported_bytes / MIB, 48 + 48 + 48 / 3);
 }
