@@ -350,7 +350,12 @@ impl Watcher {
     /// Sets the watch at the node. The watch begins after the last change that was reported to the
     /// caller.
     fn send_watch_request(&mut self, conn: ConnId, out: &mut Vec<Action<Op, Response>>) {
-        let level = self.last_revision.map_or(ReadLevel::Linearizable, ReadLevel::Local);
+        // A node without a leader accepts a local watch, and then sends no heartbeats. So after a
+        // silence, the read is linearizable. Such a node refuses it, which tells the caller why.
+        let level = match self.last_revision {
+            Some(revision) if self.silence_timeout_count == 0 => ReadLevel::Local(revision),
+            _ => ReadLevel::Linearizable,
+        };
         let query = Query::Watch { watch: self.watch.clone(), after: self.last_revision };
         self.send_query(conn, query, level, out);
     }
@@ -374,6 +379,14 @@ impl Watcher {
                 return self.switch_endpoint();
             }
         };
+        let is_behind =
+            matches!(response, Response::Changes(_)) && Some(revision) < self.last_revision;
+        if is_behind && self.silence_timeout_count > 0 {
+            // The ensemble has not reached the watch's position. Only a local read waits for that.
+            self.silence_timeout_count = 0;
+            out.push(Action::Close(conn));
+            return self.switch_endpoint();
+        }
         self.last_refusal = None;
         if matches!(response, Response::KeyValue(_) | Response::List(_))
             && let Some(replacement) = self.superseding_state_read.take()

@@ -3,11 +3,11 @@
 use super::ms;
 use super::sessions::{done_result, path};
 use crate::api::{
-    Effect, KeyValue, Op, Page, Query, Response, RevisionChanges, Stat, Watch, WatchReport,
-    WatchScope, WatchStatus,
+    Effect, KeyValue, Op, Page, Query, Refusal, RequestResult, Response, RevisionChanges, Stat,
+    Watch, WatchReport, WatchScope, WatchStatus,
 };
 use crate::client::{Action, Config, Event, WatchEvent, Watcher};
-use crate::types::{ConnId, Revision};
+use crate::types::{ConnId, ReadLevel, Revision};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -107,4 +107,83 @@ fn watch_connect_timeout_grows_for_slow_nodes() {
         now = watcher.deadline();
     }
     assert_eq!(timeouts_ms, [500, 1000, 1000, 1000, 1000]);
+}
+
+/// A watch at revision 5, with one endpoint.
+struct ResumedWatch {
+    watcher: Watcher,
+    conn: ConnId,
+    events: Vec<WatchEvent>,
+}
+
+impl ResumedWatch {
+    const LOCAL: ReadLevel = ReadLevel::Local(Revision::new(5));
+
+    fn new() -> Self {
+        let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
+        let watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(5)), 7, ms(0));
+        Self { watcher, conn: ConnId::new(0), events: Vec::new() }
+    }
+
+    /// Lets time pass until the watch connects, and returns the level of its request.
+    fn reconnect(&mut self) -> ReadLevel {
+        let mut out = Vec::new();
+        loop {
+            let now = self.watcher.deadline();
+            self.watcher.handle(now, Event::Tick, &mut out, &mut self.events);
+            if let Some(Action::Connect { conn, .. }) = out.pop() {
+                self.conn = conn;
+                break;
+            }
+        }
+        let Some(Action::Send { op: Op::Read { query, level }, .. }) =
+            self.handle(Event::Connected(self.conn))
+        else {
+            panic!("the watch sends no request");
+        };
+        assert!(matches!(query, Query::Watch { after, .. } if after == Some(Revision::new(5))));
+        level
+    }
+
+    fn handle(&mut self, event: Event<Op, Response>) -> Option<Action<Op, Response>> {
+        let mut out = Vec::new();
+        self.watcher.handle(ms(0), event, &mut out, &mut self.events);
+        out.pop()
+    }
+
+    fn accept_at(&mut self, revision: u64) -> Option<Action<Op, Response>> {
+        let report = WatchReport { changes: vec![], status: WatchStatus::Live };
+        let result = done_result(revision, Response::Changes(report));
+        self.handle(Event::Received { conn: self.conn, result })
+    }
+}
+
+#[test]
+fn watch_needs_a_leader_only_after_a_silence() {
+    let mut watch = ResumedWatch::new();
+    assert_eq!(watch.reconnect(), ResumedWatch::LOCAL);
+    watch.accept_at(5);
+
+    let refusal = RequestResult::Refused(Refusal::NoLeader);
+    for _ in 0..2 {
+        assert_eq!(watch.reconnect(), ReadLevel::Linearizable);
+        watch.handle(Event::Received { conn: watch.conn, result: refusal.clone() });
+        assert_eq!(watch.watcher.last_refusal(), Some(&refusal));
+    }
+    assert_eq!(watch.reconnect(), ReadLevel::Linearizable);
+    assert_eq!(watch.accept_at(5), None);
+    assert_eq!(watch.watcher.last_refusal(), None);
+
+    watch.handle(Event::Closed(watch.conn));
+    assert_eq!(watch.reconnect(), ResumedWatch::LOCAL);
+    assert_eq!(watch.events, []);
+}
+
+#[test]
+fn silence_does_not_start_a_watch_before_its_position() {
+    let mut watch = ResumedWatch::new();
+    assert_eq!(watch.reconnect(), ResumedWatch::LOCAL);
+    assert_eq!(watch.reconnect(), ReadLevel::Linearizable);
+    assert_eq!(watch.accept_at(4), Some(Action::Close(watch.conn)));
+    assert_eq!(watch.reconnect(), ResumedWatch::LOCAL);
 }
