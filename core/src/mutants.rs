@@ -227,9 +227,6 @@ pub enum Mutant {
     /// M115: a part of a snapshot is lost if the follower's connection breaks while the part is
     /// being read.
     LoseParkedPart,
-    /// M116: after a candidate has refused a connection once, all later elections prefer other
-    /// candidates.
-    ShunForever,
     /// M121: a leader transfers its leadership to a follower that lacks entries.
     TransferBeforeCatchUp,
     /// M122: a leader still proposes entries after it has named its successor.
@@ -447,4 +444,7 @@ pub enum Mutant {
     FixedBulkWindow,
     /// M246: a follower accepts entries only as fast as its own checkpoint advances.
     PaceEveryFollower,
+    /// M247: a follower that is still connecting votes for its leader in a later round, even if that
+    /// leader abstains.
+    VoteWhileConnecting,
 }

@@ -7,7 +7,7 @@ use zabkeeper_core::mutants::Mutant;
 /// and M224 need grants or ACLs that few runs have, and are left to the store's property test. M225
 /// needs a restored backup, and is left to the service's tests. M239 and M240 need a slow disk as
 /// the only fault, and are left to `tests/simulated/slow_disk.rs`. M241 needs saturated disks, and
-/// is left to `tests/simulated/catch_up.rs`. M242 and M243 are left to the core's tests in
+/// is left to `tests/simulated/catch_up.rs`. M242, M243 and M247 are left to the core's tests in
 /// `protocol/liveness/`. M244 to M246 need an overload, and are left to `tests/simulated/overload.rs`.
 pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::AckAtAppend, "M1"),
@@ -61,7 +61,6 @@ pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::AnswerWithoutEnd, "M76"),
     (Mutant::KeepNothing, "M78"),
     (Mutant::LoseParkedPart, "M115"),
-    (Mutant::ShunForever, "M116"),
     (Mutant::TransferBeforeCatchUp, "M121"),
     (Mutant::ProposeAfterTransfer, "M122"),
     (Mutant::InstallUnsealed, "M79"),

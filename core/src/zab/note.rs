@@ -14,7 +14,7 @@ pub enum LeaveReason {
     /// The leader did not hear from a quorum, or the follower did not hear from its leader, for too
     /// long.
     Silence,
-    /// The connection to the leader broke.
+    /// The connection to the leader broke, or the leader gave up before it answered.
     Disconnected,
     /// A follower's log is more up to date than the leader's.
     Behind(NodeId),

@@ -57,7 +57,7 @@ pub(crate) struct NodeState {
     /// leader transfers its leadership to the node.
     pub(crate) own_candidate: Candidate,
     pub(crate) replay_guard: ReplayGuard,
-    /// Back-off times after failed attempts to lead or follow, and nodes to avoid as leaders.
+    /// The back-off and the abstention after failed attempts to lead or follow.
     pub(crate) backoff: ElectionBackoff,
     pub(crate) rejections: Rejections,
     /// The version of the newest membership that a probed node has reported as committed.

@@ -44,8 +44,15 @@ fn check_references(document: &str, folders: &[&str]) -> usize {
 
 #[test]
 fn references_in_protocol_document_exist() {
-    let folders =
-        [".", "core/src", "core/tests", "core/tests/testdata", "client/src", "runtime-mio/src"];
+    let folders = [
+        ".",
+        "core/src",
+        "core/src/zab/roles",
+        "core/tests",
+        "core/tests/testdata",
+        "client/src",
+        "runtime-mio/src",
+    ];
     let checked = check_references("docs/internals/protocol.md", &folders);
     assert!(checked > 80, "only {checked} references were found");
 }

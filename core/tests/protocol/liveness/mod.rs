@@ -47,6 +47,13 @@ impl TestNetwork {
         }
     }
 
+    /// Like a cut of TCP, but `follower` notices at once that its connection has ended.
+    fn close_and_cut_tcp(&mut self, follower: u32, leader: u32) {
+        let (&conn, _) = self.conns.iter().find(|(_, ends)| **ends == (follower, leader)).unwrap();
+        self.cut(follower, leader, Cut::Tcp);
+        self.handle_event(follower, Event::Closed(conn));
+    }
+
     fn heal_links(&mut self) {
         self.blocked_udp.clear();
         self.blocked_tcp.clear();

@@ -2,7 +2,7 @@
 //! other link is either cut or intact.
 
 use super::{BEYOND_PENALTIES_SECONDS, Cut, SETTLE_SECONDS, number_from_env};
-use crate::network::TestNetwork;
+use crate::network::{MICROS_PER_SECOND, TestNetwork};
 
 const MAX_ELECTION_SECONDS: u64 = 2;
 /// By this time, the nodes have answered each other's challenges, and have served for a while.
@@ -98,22 +98,19 @@ fn networks_of_five_voters_elect_a_leader() {
     assert!(check_topologies(5, stride).unwrap() >= 136_516 / stride as usize);
 }
 
+/// n5 hears only the leader, and these two are no majority.
 #[test]
-fn nodes_join_a_leader_whose_followers_they_cannot_reach() {
-    let mut net = TestNetwork::new(&[3, 2, 2, 2, 2]);
-    for (from, to) in [(1, 4), (1, 5), (2, 4), (2, 5), (3, 4), (3, 5)] {
-        net.cut(from, to, Cut::All);
-    }
+fn node_joins_a_leader_whose_followers_it_cannot_reach() {
+    let mut net = TestNetwork::with_faults(&[3, 2, 2, 2, 2], &[], &[(2, 5), (3, 5), (4, 5)]);
     net.advance(CUT_AT_MICROS);
     assert_eq!(net.leader(), Some(1));
 
-    net.heal_links();
-    let cuts = vec![(2, 4), (2, 5), (3, 4), (3, 5)];
-    for (from, to) in &cuts {
-        net.cut(*from, *to, Cut::All);
-    }
-    assert!(net.keeps_leader(1, 6));
-    assert_reachable_nodes_follow(&net, &cuts);
+    net.close_and_cut_tcp(5, 1);
+    net.blocked_tcp.remove(&(5, 1));
+    assert!(!net.nodes[&5].is_serving());
+    net.advance(MICROS_PER_SECOND / 10);
+    assert!(net.nodes[&5].is_serving());
+    assert!(net.keeps_leader(1, SETTLE_SECONDS));
 }
 
 #[cfg(feature = "mutants")]

@@ -16,6 +16,11 @@ fn leader_steps_down_if_follower_has_longer_log() {
         harness.has_note(&Note::SteppedDown { epoch: Some(e(2)), why: LeaveReason::Behind(n(2)) })
     );
     assert_eq!(harness.role(), RoleStatus::Looking);
+    let last_vote = harness.actions.iter().rev().find_map(|action| match action {
+        Action::Notify { vote, .. } => Some(vote),
+        _ => None,
+    });
+    assert!(last_vote.unwrap().abstains);
 }
 
 #[test]

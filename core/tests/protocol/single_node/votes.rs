@@ -108,33 +108,6 @@ fn own_vote_of_candidate_replaces_older_claims() {
 }
 
 #[test]
-fn an_unreachable_candidate_is_the_last_choice() {
-    let mut harness = NodeHarness::new(1, 0);
-    let better = Candidate { epoch: e(1), txid: t(1, 1), node: n(2) };
-    harness.receive_vote(2, better, 1, PeerState::Looking);
-    harness.advance(Micros::millis(60));
-    assert_eq!(harness.role(), RoleStatus::Following { leader: n(2), serving: false });
-    for _ in 0..3 {
-        harness.handle_event(Event::ConnectRefused(n(2)));
-    }
-    assert_eq!(harness.role(), RoleStatus::Looking);
-    let last_voted_for = |harness: &NodeHarness| {
-        let votes = harness.actions.iter().rev().filter_map(|action| match action {
-            Action::Notify { vote, .. } => Some(vote.candidate.node),
-            _ => None,
-        });
-        votes.into_iter().next()
-    };
-    harness.receive_vote(2, better, 2, PeerState::Looking);
-    assert_eq!(last_voted_for(&harness), Some(n(1)), "another may get a majority");
-    harness.advance(Micros::millis(200));
-    assert_eq!(last_voted_for(&harness), Some(n(2)));
-    harness.take_actions();
-    harness.receive_vote(2, better, 2, PeerState::Looking);
-    assert_ne!(last_voted_for(&harness), Some(n(1)), "no vote for n1 follows");
-}
-
-#[test]
 fn node_votes_for_voter_known_only_from_newer_membership() {
     let mut harness = NodeHarness::new(1, 1);
     let mut members = members(true);
@@ -248,24 +221,6 @@ fn established_leader_is_preferred_after_backoff() {
     assert_eq!(harness.role(), following);
 }
 
-#[test]
-fn follower_repeats_vote_in_later_round_of_its_leader() {
-    let mut harness = NodeHarness::new(1, 0);
-    let elected = Candidate { epoch: e(1), txid: t(1, 1), node: n(2) };
-    harness.receive_vote(2, elected, 1, PeerState::Looking);
-    harness.advance(Micros::millis(60));
-    assert_eq!(harness.role(), RoleStatus::Following { leader: n(2), serving: false });
-    harness.take_actions();
-    harness.receive_vote(2, elected, 7, PeerState::Looking);
-    harness.receive_vote(3, elected, 7, PeerState::Looking);
-    let replies = harness.take_actions().into_iter().filter_map(|action| match action {
-        Action::Notify { to, vote } => Some((to, vote.candidate.node, vote.round)),
-        _ => None,
-    });
-    let replies: Vec<_> = replies.collect();
-    assert_eq!(replies, [(n(2), n(2), Round::new(7)), (n(3), n(2), Round::new(1))]);
-}
-
 /// Node 1, whose log ends with the entry 1.2, which makes nodes 4 and 5 voters.
 fn node_with_five_voters(committed: Txid) -> NodeHarness {
     let (initial, mut entries) = initial_history(0);
@@ -297,18 +252,6 @@ fn last_choice(harness: &NodeHarness) -> Option<NodeId> {
         Action::Notify { vote, .. } => Some(vote.candidate.node),
         _ => None,
     })
-}
-
-#[test]
-fn leader_without_a_known_majority_is_joined_only_if_its_membership_is_newer() {
-    let following = RoleStatus::Following { leader: n(3), serving: false };
-    for (membership, role) in [(t(1, 2), RoleStatus::Looking), (t(2, 1), following)] {
-        let mut harness = node_with_five_voters(t(1, 2));
-        let leader = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
-        let vote = make_vote(3, leader, 4, PeerState::Leading(Some(e(2))));
-        receive_first_vote(&mut harness, Vote { membership, ..vote });
-        assert_eq!(harness.role(), role);
-    }
 }
 
 #[test]
@@ -344,19 +287,6 @@ fn replayed_vote_gets_no_reply() {
     let stamp = ReplayStamp { boot: 2, seq: 1, asks: 1, answers: 0 };
     harness.handle_event(Event::Notified(Vote { stamp, ..vote }));
     assert_eq!(last_choice(&harness), None);
-}
-
-#[test]
-fn isolated_candidate_ranks_last_after_a_long_round() {
-    for (round_millis, choice) in [(0, n(2)), (1000, n(1))] {
-        let mut harness = NodeHarness::new(1, 0);
-        harness.advance(Micros::millis(round_millis));
-        harness.take_actions();
-        let isolated = Candidate { epoch: e(1), txid: t(1, 1), node: n(2) };
-        let vote = Vote { hears: false, ..make_vote(2, isolated, 9, PeerState::Looking) };
-        receive_first_vote(&mut harness, vote);
-        assert_eq!(last_choice(&harness), Some(choice), "{round_millis} ms");
-    }
 }
 
 #[test]

@@ -62,12 +62,17 @@ impl Election {
         self.looking.on_vote(&mut self.test.cx(), vote, Freshness::Fresh)
     }
 
-    /// Receives the vote of a node that has ended an earlier election.
-    fn receive_leader(&mut self, from: u32, leader: u32, epoch: u64) -> Transition {
+    /// The vote of a node that has ended an earlier election.
+    fn leader_vote(&mut self, from: u32, leader: u32, epoch: u64) -> Vote {
         let epoch = Some(Epoch::new(epoch));
         let stance =
             if from == leader { PeerState::Leading(epoch) } else { PeerState::Following(epoch) };
-        self.receive_with(from, leader, |vote| (vote.stance, vote.round) = (stance, Round::new(0)))
+        Vote { stance, round: Round::new(0), ..self.vote(from, leader) }
+    }
+
+    fn receive_leader(&mut self, from: u32, leader: u32, epoch: u64) -> Transition {
+        let vote = self.leader_vote(from, leader, epoch);
+        self.looking.on_vote(&mut self.test.cx(), vote, Freshness::Fresh)
     }
 
     /// Also checks that the tick leaves nothing due, because the runtime would then spin.

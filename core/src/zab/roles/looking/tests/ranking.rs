@@ -4,26 +4,6 @@ use super::*;
 use proptest::prelude::*;
 
 #[test]
-fn refusals_count_only_until_it_is_clear_that_no_other_candidate_wins() {
-    for has_winner in [false, true] {
-        let mut election = Election::with(3, |state| {
-            state.cfg.timeouts.finalize = MINUTE;
-            state.backoff.avoid_candidate(node(5), Instant::default().after(MINUTE));
-        });
-        election.receive(5, 5);
-        if has_winner {
-            election.receive(1, 3);
-            election.receive(2, 3);
-        }
-        for resends in 0..MAX_RESENDS_PER_ROUND {
-            let is_avoided = has_winner || resends < RESENDS_BEFORE_IGNORING_REFUSALS;
-            assert_eq!(election.voted_for(), if is_avoided { 3 } else { 5 });
-            election.tick();
-        }
-    }
-}
-
-#[test]
 fn isolated_candidate_ranks_last_once_a_round_has_taken_long() {
     for resends in 0..=RESENDS_BEFORE_DEMOTING_ISOLATED_NODES {
         let expected = if resends < RESENDS_BEFORE_DEMOTING_ISOLATED_NODES { 5 } else { 2 };
@@ -31,12 +11,9 @@ fn isolated_candidate_ranks_last_once_a_round_has_taken_long() {
         for _ in 0..resends {
             election.tick();
         }
-        for round in 1..=3 {
-            election
-                .receive_with(5, 5, |vote| (vote.hears, vote.round) = (false, Round::new(round)));
-            election.receive(2, 2);
-            assert_eq!(election.voted_for(), expected, "{resends} resends, round {round}");
-        }
+        election.receive_with(5, 5, |vote| vote.hears = false);
+        election.receive(2, 2);
+        assert_eq!(election.voted_for(), expected, "{resends} resends");
     }
 }
 

@@ -1,7 +1,7 @@
 //! When a node sends its vote, changes its round, and says why it has no leader.
 
 use super::*;
-use crate::zab::message::Rejection;
+use crate::zab::message::{Rejection, ReplayStamp};
 
 const OTHER_MEMBERS: usize = 5;
 
@@ -171,10 +171,39 @@ fn only_the_first_answer_of_a_member_prolongs_a_round() {
 fn only_a_stuck_round_makes_a_node_forget_whom_it_has_reached() {
     for (resend_count, is_stuck) in [(2, false), (3, true)] {
         let mut election = Election::new(1);
+        verify_member(&mut election.test.state);
         let _ = election.receive_leader(2, 3, 2);
         election.looking.resend_count = resend_count;
         let _ = election.receive_with(3, 3, |vote| vote.round = vote.round.next());
         let missing = election.looking.missing_voters(&election.test.state);
         assert_eq!(missing.contains(&node(2)), is_stuck);
+        assert_eq!(check_stamp(&mut election.test.state, 2, 0) == Freshness::Unverified, is_stuck);
+    }
+}
+
+/// Node 2 answers the challenge of this node.
+fn verify_member(state: &mut NodeState) {
+    let answers = state.replay_guard.next_stamp(node(2), None).asks;
+    assert_eq!(check_stamp(state, 1, answers), Freshness::NewlyVerified);
+}
+
+fn check_stamp(state: &mut NodeState, seq: u64, answers: u64) -> Freshness {
+    let stamp = ReplayStamp { boot: 7, seq, asks: 1, answers };
+    state.replay_guard.check_stamp(node(2), stamp, Instant::default(), MINUTE)
+}
+
+#[test]
+fn members_are_challenged_again_for_each_election() {
+    let mut election = Election::with(1, verify_member);
+    assert_eq!(check_stamp(&mut election.test.state, 2, 0), Freshness::Unverified);
+}
+
+#[test]
+fn later_round_forgets_the_votes_of_the_earlier_one() {
+    for (round, expected) in [(1, Transition::StartDiscovery), (2, Transition::Stay)] {
+        let mut election = Election::new(5);
+        election.receive(1, 5);
+        election.receive_with(2, 5, |vote| vote.round = Round::new(round));
+        assert_eq!(election.tick_after(MINUTE), expected);
     }
 }

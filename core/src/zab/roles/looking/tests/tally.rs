@@ -20,6 +20,19 @@ fn all_voters_elect_at_once_a_majority_after_a_wait_and_a_minority_never() {
 }
 
 #[test]
+fn node_leads_without_its_own_vote_if_a_majority_misses_the_better_candidate() {
+    for (supporters, expected) in [(2..=3, Transition::Stay), (2..=4, Transition::StartDiscovery)] {
+        let mut election = Election::new(1);
+        election.receive(5, 5);
+        for from in supporters {
+            election.receive(from, 1);
+        }
+        assert_eq!(election.voted_for(), 5);
+        assert_eq!(election.tick_after(MINUTE), expected);
+    }
+}
+
+#[test]
 fn only_another_winner_restarts_the_wait_for_better_votes() {
     for (winner, expected) in [(4, Transition::StartDiscovery), (5, Transition::Stay)] {
         let mut election = Election::new(4);
@@ -50,11 +63,15 @@ fn winner_must_have_the_required_entry() {
 }
 
 #[test]
-fn leader_is_joined_if_a_majority_names_both_it_and_its_epoch() {
+fn outdated_leader_is_joined_only_if_a_majority_names_both_it_and_its_epoch() {
     for (leader, epoch, expected) in [(5, 2, Some(5)), (5, 3, None), (4, 2, None)] {
         let mut election = Election::new(1);
-        assert_eq!(election.receive_leader(5, 5, 2), Transition::Stay);
-        assert_eq!(followed(&election.receive_leader(2, leader, epoch)), expected);
+        let mut receive_outdated = |from, leader, epoch| {
+            let vote = Vote { membership: Txid::ZERO, ..election.leader_vote(from, leader, epoch) };
+            election.looking.on_vote(&mut election.test.cx(), vote, Freshness::Fresh)
+        };
+        assert_eq!(receive_outdated(5, 5, 2), Transition::Stay);
+        assert_eq!(followed(&receive_outdated(2, leader, epoch)), expected);
     }
 }
 
@@ -68,48 +85,16 @@ fn leader_must_speak_for_itself() {
 }
 
 #[test]
-fn newer_membership_replaces_the_majority_unless_the_node_has_none() {
-    for (mut election, expected) in [(Election::new(1), Some(5)), (Election::forming(), None)] {
-        let stance = PeerState::Leading(Some(Epoch::new(2)));
-        let next =
-            election.receive_with(5, 5, |vote| (vote.stance, vote.membership) = (stance, txid(2)));
-        assert_eq!(followed(&next), expected);
-    }
-}
-
-#[test]
-fn leader_without_visible_followers_is_joined_once_it_has_outlasted_its_timeouts() {
-    let mut election = Election::new(1);
-    election.receive_leader(5, 5, 2);
-    election.test.advance(election.test.state.cfg.timeouts.init);
-    assert_eq!(election.receive_leader(5, 5, 2), Transition::Stay);
-    election.test.advance(Micros::new(1));
-    assert_eq!(followed(&election.receive_leader(5, 5, 2)), Some(5));
-}
-
-#[test]
-fn neither_silence_nor_another_epoch_proves_a_quorum() {
-    let mut election = Election::new(1);
-    election.receive_leader(4, 4, 2);
-    assert_eq!(election.tick_after(MINUTE), Transition::Stay);
-    assert_eq!(election.receive_leader(5, 5, 3), Transition::Stay);
-    election.test.advance(MINUTE);
-    assert_eq!(followed(&election.receive_leader(5, 5, 3)), Some(5));
-}
-
-#[test]
-fn lasting_leader_is_not_joined_with_an_outdated_membership_or_by_a_forming_node() {
-    for (mut election, version) in [(Election::new(1), Txid::ZERO), (Election::forming(), txid(1))]
-    {
-        for _ in 0..2 {
-            election.test.advance(MINUTE);
-            let next = election.receive_with(5, 5, |vote| {
-                vote.stance = PeerState::Leading(Some(Epoch::new(2)));
-                vote.round = Round::new(0);
-                vote.membership = version;
-            });
-            assert_eq!(next, Transition::Stay);
-        }
+fn leader_is_joined_at_once_unless_its_membership_is_outdated_or_the_node_is_forming() {
+    for (mut election, version, expected) in [
+        (Election::new(1), txid(1), Some(5)),
+        (Election::new(1), txid(2), Some(5)),
+        (Election::new(1), Txid::ZERO, None),
+        (Election::forming(), txid(1), None),
+    ] {
+        let vote = Vote { membership: version, ..election.leader_vote(5, 5, 2) };
+        let next = election.looking.on_vote(&mut election.test.cx(), vote, Freshness::Fresh);
+        assert_eq!(followed(&next), expected, "{version}");
     }
 }
 
@@ -119,8 +104,7 @@ fn known_leader_is_joined_at_the_first_deadline_after_a_backoff_or_its_own_delay
         state.backoff.delay_rejoin(node(5), Epoch::new(2), Instant::default(), Micros::new(1));
     };
     for mut election in [Election::with(1, back_off), Election::with(1, delay_rejoin)] {
-        election.receive_leader(5, 5, 2);
-        assert_eq!(election.receive_leader(2, 5, 2), Transition::Stay);
+        assert_eq!(election.receive_leader(5, 5, 2), Transition::Stay);
         assert_eq!(followed(&election.tick()), Some(5));
     }
 }
@@ -158,20 +142,55 @@ fn node_stops_abstaining_only_if_a_winner_with_a_shorter_history_gives_up() {
         let mut following = Following::start(cx, &vote);
         following.on_connected(cx, conn(2), node(2));
         if proposes_epoch {
-            let Timeouts { ping, sync, .. } = cx.state.cfg.timeouts;
-            let info = Message::LeaderInfo {
-                epoch: Epoch::new(2),
-                version: cx.state.cfg.versions.newest(),
-                commit: txid(1),
-                client_addr: "host:3".into(),
-                ping,
-                sync,
-            };
-            assert_eq!(following.on_message(cx, info), Transition::Stay);
+            receive_leader_info(&mut following, cx);
         }
         assert!(cx.abstains());
         let _ = following.on_closed(cx, conn(2));
         let case = (winner_end, proposes_epoch, has_failed_before);
         assert_eq!(cx.abstains(), keeps_abstaining, "{case:?}");
+    }
+}
+
+fn receive_leader_info(following: &mut Following, cx: &mut Context<'_>) {
+    let Timeouts { ping, sync, .. } = cx.state.cfg.timeouts;
+    let info = Message::LeaderInfo {
+        epoch: Epoch::new(2),
+        version: cx.state.cfg.versions.newest(),
+        commit: txid(1),
+        client_addr: "host:3".into(),
+        ping,
+        sync,
+    };
+    assert_eq!(following.on_message(cx, info), Transition::Stay);
+}
+
+#[test]
+fn connecting_follower_supports_its_leader_in_a_later_round_unless_that_abstains() {
+    for (from, round, is_connected, has_answer, is_affected) in [
+        (2, 2, false, false, true),
+        (2, 2, true, false, true),
+        (2, 2, true, true, false),
+        (2, 1, false, false, false),
+        (3, 2, false, false, false),
+    ] {
+        let mut election = Election::new(1);
+        let winner = election.vote(2, 2);
+        let vote = Vote { round: Round::new(round), ..election.vote(from, from) };
+        let cx = &mut election.test.cx();
+        let mut following = Following::start(cx, &winner);
+        if is_connected {
+            following.on_connected(cx, conn(2), node(2));
+        }
+        if has_answer {
+            receive_leader_info(&mut following, cx);
+        }
+        for abstains in [false, true] {
+            let case = (from, round, is_connected, has_answer, abstains);
+            let vote = Vote { abstains, ..vote.clone() };
+            let gives_up = following.on_looking_vote(&vote) != Transition::Stay;
+            assert_eq!(gives_up, is_affected && abstains, "{case:?}");
+            let supports = following.build_vote_reply(cx, &vote).round == Round::new(2);
+            assert_eq!(supports, is_affected && !abstains, "{case:?}");
+        }
     }
 }
