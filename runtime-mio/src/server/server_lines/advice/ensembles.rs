@@ -46,7 +46,7 @@ pub(crate) fn describe_replacement(id: u32, paths: &ServerPaths) -> String {
     )
 }
 
-/// Why a restored node does not serve alone. `serving_source` is a listed voter that serves the
+/// Why a restored node does not serve alone. `serving_source` is a listed voter that has served the
 /// ensemble from which the backup was taken.
 pub(crate) fn describe_suspension(
     own: &Inventory,
@@ -62,8 +62,9 @@ pub(crate) fn describe_suspension(
         format!("until {} of the {count} voters run in its ensemble", count / 2 + 1);
     if let Some(name) = serving_source.map(server_name) {
         condition += &format!(
-            ", and as long as {name} serves the ensemble from which the backup was taken. For a \
-             test, remove that ensemble's hosts from the lines, and restart this node"
+            ", and until {name} answers without the ensemble from which the backup was taken. If \
+             that ensemble is lost or has stopped for good, restart this node. For a test, remove \
+             its hosts from the lines, and restart this node"
         );
     }
     format!(

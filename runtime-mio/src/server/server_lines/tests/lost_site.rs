@@ -164,6 +164,10 @@ impl Scenario {
         if self.world.rng.random_bool(0.3) {
             self.world.restart(STRANGER)?;
         }
+        self.wait(DEADLINE_TICKS / 5)?;
+        for _ in 0..self.world.rng.random_range(0..3) {
+            self.disturb_production(&main)?;
+        }
         self.wait(DEADLINE_TICKS / 2)?;
         self.world.log_machines();
         if self.world.accepted_changes.contains("stepping") {
@@ -172,7 +176,43 @@ impl Scenario {
         if self.world.serves(STRANGER) && !self.world.is_in_production(STRANGER) {
             return Err("a drill serves beside its source".into());
         }
-        self.await_writes(1)
+        self.await_writes(1)?;
+        if self.world.rng.random_bool(0.5) {
+            self.lose_production_during_drill(&main)?;
+        }
+        Ok(())
+    }
+
+    /// For up to 4 s, the spare machine misses some or all of production's servers.
+    fn disturb_production(&mut self, main: &[u32]) -> Checked {
+        let id = *main.choose(&mut self.world.rng).unwrap();
+        let ticks = self.world.rng.random_range(1..4 * TICKS_PER_SECOND);
+        match self.world.rng.random_range(0..4) {
+            0 => self.world.stop(id),
+            1 => self.world.process(id).paused_ticks = ticks,
+            2 => self.world.isolate(BTreeSet::from([id])),
+            _ => self.world.isolate(main.iter().copied().collect()),
+        }
+        self.wait(ticks)?;
+        self.world.isolate(BTreeSet::new());
+        self.world.start(id)
+    }
+
+    /// The restored server waits for a silent source only until it restarts.
+    fn lose_production_during_drill(&mut self, main: &[u32]) -> Checked {
+        let lines = self.world.machines[&STRANGER].file.clone();
+        let standby: Vec<u32> = lines.keys().copied().filter(|id| !main.contains(id)).collect();
+        // Production may have taken the empty servers back.
+        if standby.iter().any(|id| self.world.is_in_production(*id)) {
+            return Ok(());
+        }
+        main.iter().for_each(|id| self.world.stop(*id));
+        self.world.restart(STRANGER)?;
+        self.run_until("the drill still waits for a lost source", |run| {
+            run.world.serves(STRANGER)
+        })?;
+        self.world.accepted_changes.insert("completing".into());
+        Ok(())
     }
 
     /// Three further machines run production's backup. One then takes the line of a lost server.
@@ -240,7 +280,7 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
 #[ignore = "needs time"]
 fn one_ensemble_serves_after_a_lost_site_returns() {
     let done = simulate_all(seeds(), simulate);
-    assert!(done.contains("outlasting"), "{done:?}");
+    assert!(done.contains("outlasting") && done.contains("completing"), "{done:?}");
 }
 
 #[test]
@@ -250,6 +290,7 @@ fn simulation_finds_planted_bugs() {
         (PlantedBug::IgnoresCompleteRestore, BOTH_SERVE),
         (PlantedBug::OnlyLeaderAsks, BOTH_SERVE),
         (PlantedBug::IgnoresServingSource, DRILL_STOPS_PRODUCTION),
+        (PlantedBug::ForgetsServingSource, DRILL_STOPS_PRODUCTION),
     ] {
         let is_found = |seed| simulate(seed, Some(bug)).is_err_and(|error| error == violation);
         assert!((0..100).any(is_found), "{bug:?}");

@@ -89,6 +89,9 @@ impl World {
         while self.machines[&id].process.is_some() && !self.maybe_crash(id)? {
             let Machine { disk, process, is_slow, .. } = self.machines.get_mut(&id).unwrap();
             let process = process.as_mut().unwrap();
+            if bug == Some(ForgetsServingSource) {
+                process.startup.serving_source = None;
+            }
             let action = process.startup.next_action(process.age, &process.results);
             let Startup { servers, inputs, .. } = &mut process.startup;
             process.has_written = !matches!(action, Action::Effect(_) | Action::Poll { .. });

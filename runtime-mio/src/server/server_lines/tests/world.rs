@@ -71,6 +71,8 @@ pub(super) enum PlantedBug {
     OnlyLeaderAsks,
     /// A suspended backup starts with empty servers, although a probe shows that its source serves.
     IgnoresServingSource,
+    /// A suspended backup starts as soon as its source misses a probe.
+    ForgetsServingSource,
 }
 
 /// A situation in which the manual admits that an invariant does not hold.
