@@ -46,8 +46,11 @@ impl Directory {
     pub(super) fn open(path: &Path, retention: Retention, owner: &Owner) -> io::Result<Self> {
         create_private_dir(path)?;
         let lock = File::open(path)?;
-        // Other errors mean that the file system cannot lock directories.
-        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+        // Other errors mean that the file system cannot lock directories. A shared lock is that of a
+        // data directory, which may hold the history too.
+        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock))
+            && lock.try_lock_shared().is_err()
+        {
             return Err(io::Error::other("another node records there; change History.Dir"));
         }
         owner.claim(path)?;

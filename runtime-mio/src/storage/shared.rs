@@ -64,6 +64,10 @@ impl StorageShared {
         }
     }
 
+    pub(super) fn exclude_cleaner(&self) {
+        self.lock.exclude_cleaner();
+    }
+
     pub(super) fn is_dir_lost(&self) -> bool {
         self.lock.is_gone_or_replaced(&self.dir)
     }

@@ -324,8 +324,11 @@ fn run_space_monitor(
             let _ = journal_jobs.send(JournalJob::PurgeArchive(purge));
         }
     };
-    if let Err(failure) = monitor.run(stop, || shared.is_dir_lost(), report_shortage, purge_archive)
-    {
+    let check_dir = || {
+        shared.exclude_cleaner();
+        shared.is_dir_lost()
+    };
+    if let Err(failure) = monitor.run(stop, check_dir, report_shortage, purge_archive) {
         // Report the failure here, because `spawn_worker` would add the name of the thread to the
         // message.
         shared.push_completion(StorageCompletion::Failed(failure));

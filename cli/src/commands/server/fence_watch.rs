@@ -1,8 +1,10 @@
 //! Stops a node if ZooKeeper writes behind its fence, because both systems then serve. Also restores
-//! a fence that a job for old logs has deleted.
+//! a fence that a job for old logs has deleted, and keeps `systemd-tmpfiles` out of `dataDir`.
 
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::files::fence::Fence;
+use std::fs::File;
+use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
@@ -12,11 +14,21 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The receiver has the error if the node was stopped. The check has its own thread, because
 /// ZooKeeper's disk may hang.
-pub(super) fn spawn(fence: Fence, node: Handle) -> Result<Receiver<String>, Failure> {
+pub(super) fn spawn(
+    fence: Fence,
+    data_dir: PathBuf,
+    node: Handle,
+) -> Result<Receiver<String>, Failure> {
     let (sender, receiver) = mpsc::channel();
     let watch = move || {
         let (mut checked_at, mut has_failed) = (None, false);
+        let data_dir = File::open(data_dir);
         loop {
+            // The cleaner skips a locked directory, in which it would otherwise delete `myid`. The
+            // attempt is repeated, because it fails while the cleaner holds the lock itself.
+            if let Ok(dir) = &data_dir {
+                let _ = dir.try_lock_shared();
+            }
             let changed_at = fence.log_changed_at();
             let is_deleted = fence.is_deleted();
             if (changed_at != checked_at || is_deleted && !has_failed)

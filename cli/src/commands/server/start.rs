@@ -90,7 +90,7 @@ pub(super) fn start_in_place_of(
     let server = Server::start_bound(options, sockets).map_err(to_failure)?;
     let reconciler =
         Some(ReconcilerThread::spawn(server.handle(), replaced.servers, paths, reloader)?);
-    let fence_breach = Some(fence_watch::spawn(fence, server.handle())?);
+    let fence_breach = Some(fence_watch::spawn(fence, replaced.layout.data_dir, server.handle())?);
     Ok(StartedNode { server, config, zookeeper_http, reconciler, fence_breach })
 }
 

@@ -128,6 +128,7 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
             report.remarks.extend(comparison::compare_ports(process, options, server));
         }
         report.remarks.extend(comparison::unit_remarks(server));
+        report.remarks.extend(comparison::temporary_dir_remark(&server.layout.data_dir));
         if options.zookeeper().is_some_and(|port| port.skips_acls()) {
             report.remarks.push(ACLS_ARE_OFF.to_owned());
         }

@@ -22,6 +22,8 @@ const HIDDEN_DIRS: [(&str, &str); 5] = [
     ("/tmp", "PrivateTmp=no"),
     ("/var/tmp", "PrivateTmp=no"),
 ];
+/// The directories that a reboot or a cleaner may empty.
+const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/var/tmp"];
 
 fn port_of(addr: &str) -> Option<u16> {
     addr.rsplit(':').next()?.parse().ok()
@@ -127,10 +129,28 @@ pub(super) fn unit_remarks(server: &ReplacedServer) -> Vec<String> {
     remarks.into_iter().collect()
 }
 
+/// ZooKeeper's sample configuration has `dataDir=/tmp/zookeeper`.
+pub(super) fn temporary_dir_remark(data_dir: &Path) -> Option<String> {
+    let dir = TEMPORARY_DIRS.iter().find(|dir| data_dir.starts_with(dir))?;
+    Some(format!(
+        "a reboot or a cleaner of old files can empty {dir}; move dataDir to a place such as \
+         /var/lib/zookeeper"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use zabkeeper_runtime_mio::server::takeover::Position;
+
+    #[test]
+    fn only_a_temporary_data_dir_gets_a_remark() {
+        let remark = |dir| temporary_dir_remark(Path::new(dir));
+        assert!(remark("/tmp/zookeeper").unwrap().contains("can empty /tmp; move dataDir"));
+        assert!(remark("/var/tmp/zookeeper").is_some());
+        assert_eq!(remark("/tmpdisk/zookeeper"), None);
+        assert_eq!(remark("/var/lib/zookeeper"), None);
+    }
 
     #[test]
     fn a_log_that_catches_up_is_no_obstacle() {

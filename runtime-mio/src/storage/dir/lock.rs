@@ -18,6 +18,8 @@ pub(crate) const LOCK_FILE_NAME: &str = "LOCK";
 #[derive(Debug)]
 pub(crate) struct DirLock {
     file: File,
+    /// The directory itself. `None` for a shared lock, or if it cannot be opened.
+    dir: Option<File>,
 }
 
 impl DirLock {
@@ -45,7 +47,17 @@ impl DirLock {
             }
             _ => {}
         }
-        Ok(Self { file })
+        let lock = Self { file, dir: File::open(dir).ok() };
+        lock.exclude_cleaner();
+        Ok(lock)
+    }
+
+    /// Makes `systemd-tmpfiles` skip the directory, in which it would delete old files if that is in
+    /// `/tmp`. This fails while the cleaner holds the lock itself, so a running node repeats it.
+    pub(crate) fn exclude_cleaner(&self) {
+        if let Some(dir) = &self.dir {
+            let _ = flock(dir, FlockOperation::NonBlockingLockShared);
+        }
     }
 
     /// Takes a shared lock, so that no node can use the directory while it is read. Never creates
@@ -58,7 +70,7 @@ impl DirLock {
             file => file.map_err(OpenError::io("open", &path))?,
         };
         try_lock(&mut file, FlockOperation::NonBlockingLockShared, dir)?;
-        Ok(Some(Self { file }))
+        Ok(Some(Self { file, dir: None }))
     }
 
     /// True if `dir` no longer contains this lock file, because the directory was deleted, moved or
@@ -137,7 +149,9 @@ impl Drop for DirLock {
         // Unlock explicitly. Closing the file is not enough, because a forked child holds a copy of
         // the descriptor until it executes another program. Ignore errors, since nothing else can
         // be done.
-        let _ = flock(&self.file, FlockOperation::Unlock);
+        for file in self.dir.iter().chain([&self.file]) {
+            let _ = flock(file, FlockOperation::Unlock);
+        }
     }
 }
 
@@ -155,6 +169,22 @@ mod tests {
         let other_pid = std::os::unix::process::parent_id();
         fs::write(dir.path().join(LOCK_FILE_NAME), other_pid.to_string()).unwrap();
         assert_eq!(lock_holder_pid(dir.path()), None);
+    }
+
+    #[test]
+    fn cleaner_is_excluded_but_cannot_prevent_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let cleaner = File::open(dir.path()).unwrap();
+        let try_to_clean = || flock(&cleaner, FlockOperation::NonBlockingLockExclusive).is_ok();
+        let lock = DirLock::acquire_exclusive(dir.path()).unwrap();
+        assert!(!try_to_clean());
+        drop(lock);
+        assert!(try_to_clean());
+
+        let lock = DirLock::acquire_exclusive(dir.path()).unwrap();
+        flock(&cleaner, FlockOperation::Unlock).unwrap();
+        lock.exclude_cleaner();
+        assert!(!try_to_clean());
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub(super) fn lock(dir: &Path) -> io::Result<Option<File>> {
         file => file.map_err(path_error("open", dir))?,
     };
     match file.try_lock() {
+        // A running node holds a shared lock, and the caller reports that node.
+        Err(TryLockError::WouldBlock) if file.try_lock_shared().is_ok() => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => {
             Err(path_error("lock", dir)(io::Error::other("another revert is running")))
         }

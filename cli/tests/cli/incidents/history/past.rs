@@ -67,6 +67,19 @@ fn protected_and_large_values_are_read_saved_and_restored() {
     assert!(changes(&restored[0], "large")[0]["old"]["value"] == large);
 }
 
+/// Both the node and its recorder lock their directory.
+#[test]
+fn history_can_be_in_the_data_directory_itself() {
+    let mut ensemble = recording_ensemble();
+    let node = &mut ensemble[0];
+    node.stop();
+    node.configure(json!({"History": {"Dir": "data"}}));
+    node.restart();
+    node.succeed(&["set", "color", "red"]);
+    let revision = wait_until_recorded_in(node, &node.data_dir());
+    assert_eq!(value_at(node, "color", &revision), "red");
+}
+
 #[test]
 fn the_history_before_a_restore_is_set_aside_and_never_mixed() {
     let mut ensemble = ensemble(1, json!({"History": {"Dir": "elsewhere"}}));

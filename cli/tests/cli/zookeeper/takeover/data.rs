@@ -222,3 +222,24 @@ fn renamed_snapshot_without_logs_is_not_taken_for_an_empty_tree() {
     }
     machine.assert_start_fails("dataLogDir");
 }
+
+/// `systemd-tmpfiles` cleans a directory only if it can lock it.
+#[test]
+fn running_server_locks_out_the_cleaner_but_does_not_wait_for_it() {
+    let mut machines = machines::<1>();
+    run_all(&mut machines, 1);
+    machines[0].node.stop();
+    let dirs = ["", "zabkeeper"].map(|name| fs::File::open(machines[0].node.path(name)).unwrap());
+    for dir in &dirs {
+        dir.try_lock().unwrap();
+    }
+    run_all(&mut machines, 1);
+    for dir in &dirs {
+        dir.unlock().unwrap();
+        wait_until("the node locks the directory", || {
+            let is_locked = dir.try_lock().is_err();
+            dir.unlock().unwrap();
+            is_locked
+        });
+    }
+}
