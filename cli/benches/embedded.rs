@@ -1,6 +1,7 @@
 //! Measures three embedded nodes with a counter, three daemons under the same load, and the
 //! simulation of the counter. Run it with `cargo bench -p zabkeeper --bench embedded`.
 
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -63,25 +64,34 @@ fn propose_until(handle: &NodeHandle<Counter>, end: Instant) {
     }
 }
 
-fn proposals_per_second() -> Result<f64, Box<dyn Error>> {
+/// The CPU time of this process: that of all nodes, and of the threads that call them.
+fn cpu_time() -> Result<Duration, Box<dyn Error>> {
+    Ok(clock_gettime(ClockId::ProcessCPUTime).try_into()?)
+}
+
+fn measure_embedded_nodes() -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let nodes = start_nodes(dir.path())?;
     for node in &nodes {
         node.handle().propose(0).wait()?;
     }
     let started_at = Instant::now();
+    let cpu_time_before = cpu_time()?;
     thread::scope(|scope| {
         for handle in nodes.iter().map(Node::handle) {
             scope.spawn(move || propose_until(&handle, started_at + DURATION));
         }
     });
     let count = nodes[0].handle().read(|counter| counter.0).wait()?;
-    Ok(count as f64 / started_at.elapsed().as_secs_f64())
+    let rate = count as f64 / started_at.elapsed().as_secs_f64();
+    let cpu_micros = (cpu_time()? - cpu_time_before).as_secs_f64() * 1e6 / count as f64;
+    println!("embedded nodes: {rate:.0} proposals per second, {cpu_micros:.1} µs of CPU time each");
+    Ok(())
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
     for _ in 0..3 {
-        println!("embedded nodes: {:.0} proposals per second", proposals_per_second()?);
+        measure_embedded_nodes()?;
         let status = Command::new(env!("CARGO_BIN_EXE_zabkeeper"))
             .args(["bench", "--local=3", "--keys=100", "--value-size=8", "--connections=3"])
             .arg(format!("--outstanding={CALLS_IN_FLIGHT_PER_NODE}"))

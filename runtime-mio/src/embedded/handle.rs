@@ -36,7 +36,8 @@ impl<M: Machine> NodeHandle<M> {
     /// The ensemble remembers the last 10,000 of these commands. A call whose id is older than all
     /// of them is not applied, and always fails with [`Refusal::IdExpired`]. If the command was
     /// applied but its response is gone, the call fails with [`Refusal::ResponseLost`]. Stop
-    /// retrying after either.
+    /// retrying after either. So keep fewer than about 5,000 of these calls in flight in the whole
+    /// ensemble, or even first attempts can expire.
     ///
     /// [`Unknown`]: super::CallError::Unknown
     /// [`Refused`]: super::CallError::Refused
@@ -101,6 +102,9 @@ impl<M: Machine> NodeHandle<M> {
 
     /// Returns the node's state as soon as it differs from `last`, without a time limit. Begin with
     /// [`NodeState::default`], and then pass each result to the next call.
+    ///
+    /// States between two calls are skipped, so the node may have lost the leadership and regained it.
+    /// To detect that, compare the epoch in the field `current` of [`Self::status`].
     pub fn changed(&self, last: NodeState) -> Pending<NodeState> {
         self.0.changed(last)
     }
