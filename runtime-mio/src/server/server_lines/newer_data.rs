@@ -192,16 +192,16 @@ pub(crate) fn must_suspend(
     servers: &ServerList,
     results: &PollResults,
 ) -> bool {
-    find_suspending_voter(point, has_run, servers, results).is_some()
+    !suspending_voters(point, has_run, servers, results).is_empty()
 }
 
-/// The first listed voter because of which [`must_suspend`] is true.
-pub(crate) fn find_suspending_voter(
+/// The listed voters because of which [`must_suspend`] is true.
+pub(crate) fn suspending_voters(
     point: &RestorePoint,
     has_run: bool,
     servers: &ServerList,
     results: &PollResults,
-) -> Option<u32> {
+) -> Vec<u32> {
     // The steps of a restore stop all servers, so a new backup beside a running one is a mistake.
     let is_new_backup = point.is_from_backup() && !has_run;
     let yields_to_source = point.is_from_backup() || !has_run;
@@ -209,7 +209,7 @@ pub(crate) fn find_suspending_voter(
         (is_new_backup && cluster != point.cluster)
             || (yields_to_source && serves && point.source_cluster == Some(cluster))
     };
-    servers.other_voters().find_map(|(id, line)| {
+    let voters = servers.other_voters().filter_map(|(id, line)| {
         let result = results.get(&line.request_addr())?;
         let suspends = match (&result.answer, result.probe_replies.first()) {
             (Some(answer), _) if answer.inventory().is_some_and(|data| !data.has_writes) => false,
@@ -221,5 +221,6 @@ pub(crate) fn find_suspending_voter(
             (None, None) => is_new_backup && result.is_unlisted,
         };
         suspends.then_some(id)
-    })
+    });
+    voters.collect()
 }

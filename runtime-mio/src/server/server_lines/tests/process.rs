@@ -90,7 +90,7 @@ impl World {
             let Machine { disk, process, is_slow, .. } = self.machines.get_mut(&id).unwrap();
             let process = process.as_mut().unwrap();
             if bug == Some(ForgetsServingSource) {
-                process.startup.serving_source = None;
+                process.startup.serving_sources.clear();
             }
             let action = process.startup.next_action(process.age, &process.results);
             let Startup { servers, inputs, .. } = &mut process.startup;
