@@ -60,8 +60,8 @@ fn small_searches_are_exhausted_without_violations() {
     assert_eq!(search_counts(&scenario(0, 0, 0, 0)), (1, 0, 0), "without a cause nothing happens");
     assert_eq!(search_counts(&scenario(2, 0, 0, 0)), (1169, 3854, 18));
     assert_eq!(search_counts(&scenario(1, 0, 1, 0)), (10915, 32996, 23));
-    assert_eq!(search_counts(&scenario(0, 1, 0, 0)), (77710, 310283, 42));
-    assert_eq!(search_counts(&scenario(0, 0, 0, 1)), (36400, 146140, 36));
+    assert_eq!(search_counts(&scenario(0, 1, 0, 0)), (76462, 306234, 42));
+    assert_eq!(search_counts(&scenario(0, 0, 0, 1)), (35769, 144098, 36));
     let boot = Scenario { initial_state: InitialState::Boot, ..scenario(1, 0, 0, 0) };
     assert_eq!(search_counts(&boot), (9659, 40789, 45));
 }
