@@ -1,7 +1,7 @@
 //! What nodes with a JSON configuration say after most of their disks were reset to snapshots.
 
 use crate::cli_support::{run, wait_until};
-use crate::support::TestEnsemble;
+use crate::support::{TestEnsemble, kill_leader_last};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -22,8 +22,8 @@ fn reset_ensemble(node_count: usize, intact_count: usize) -> TestEnsemble {
     ensemble.succeed(&["set", "later", "1"]);
     ensemble.wait_until_converged();
     let (intact, reset) = ensemble.nodes_mut().split_at_mut(intact_count);
-    for node in reset.iter_mut() {
-        node.kill();
+    kill_leader_last(reset.iter_mut());
+    for node in reset.iter() {
         fs::remove_dir_all(node.data_dir()).unwrap();
         fs::rename(node.path("snapshot"), node.data_dir()).unwrap();
     }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 use tempfile::TempDir;
-use zabkeeper_client::{Client, Operations, Options, Status, Tls};
+use zabkeeper_client::{Client, Operations, Options, RoleStatus, Status, Tls};
 
 /// The process is killed, and its files are deleted, when this value is dropped.
 pub(crate) struct TestNode {
@@ -335,4 +335,11 @@ fn merge(target: &mut Value, patch: Value) {
             merge(&mut target[name], value);
         }
     }
+}
+
+/// Kills these nodes. The leader comes last, or the survivors could begin to follow one of them.
+pub(crate) fn kill_leader_last<'a>(nodes: impl IntoIterator<Item = &'a mut TestNode>) {
+    let mut nodes: Vec<&mut TestNode> = nodes.into_iter().collect();
+    nodes.sort_by_cached_key(|node| matches!(node.status().role, RoleStatus::Leading { .. }));
+    nodes.into_iter().for_each(TestNode::kill);
 }

@@ -5,6 +5,7 @@ use super::lines::erase;
 use super::machine::{Machine, machines, run_all};
 use crate::cli_support::{BUILT, run, wait_until};
 use crate::security::certificates::Certificates;
+use crate::support::kill_leader_last;
 use serde_json::json;
 use std::fs;
 use std::process::Command;
@@ -39,8 +40,8 @@ fn reset_two_machines(machines: &mut [Machine; 3]) {
         run_all(&mut machines[index..=index], 3);
     }
     machines[0].node.succeed(&["set", "later", "1"]);
-    for machine in &mut machines[1..] {
-        machine.node.kill();
+    kill_leader_last(machines[1..].iter_mut().map(|machine| &mut machine.node));
+    for machine in &machines[1..] {
         shell(machine, "rm -r zabkeeper && cp -a snapshot zabkeeper");
     }
     wait_until("the quorum is lost", || !machines[0].node.status().role.is_serving());
