@@ -11,7 +11,7 @@
 //! The outcome of a sent write is unknown only if its deadline passes, if this node stops, or if a
 //! snapshot replaces the log entries that would show the outcome.
 
-use crate::types::{Instant, Micros, Payload, RefuseReason, RequestId, Revision, Txid};
+use crate::types::{Instant, Payload, RefuseReason, RequestId, Revision, Txid};
 use crate::zab::event::{Actions, Submission, Upcall};
 use crate::zab::history::entry::{Position, RequestOrigin};
 use crate::zab::message::ForwardedWrite;
@@ -31,9 +31,6 @@ struct PendingWrite {
     next_check_at: Instant,
     is_sent: bool,
     grows_state: bool,
-    /// True if the write was sent, and its client's deadline has passed. See
-    /// [`PendingRequests::expire_requests`].
-    is_overdue: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -164,7 +161,6 @@ impl PendingRequests {
             next_check_at,
             is_sent: false,
             grows_state,
-            is_overdue: false,
         };
         self.writes.insert(seq, write);
     }
@@ -426,25 +422,18 @@ impl PendingRequests {
     /// both can be refused earlier, as [`RefuseReason::NoLeader`]. Sent writes always wait until
     /// their deadline, and then have an unknown outcome.
     ///
-    /// With a leader, an overdue write that was sent still counts towards the flow-control window
-    /// for up to `linger`, because it may still be on its way. Otherwise, clients with short
-    /// timeouts could fill a slow link, and this node's acknowledgements would wait behind them.
-    pub(crate) fn expire_requests(
-        &mut self,
-        now: Instant,
-        has_leader: bool,
-        linger: Micros,
-        out: &mut Actions,
-    ) {
+    /// With a leader, such a write counts towards the flow-control window until it is applied,
+    /// refused or lost. Otherwise, clients with short timeouts could fill a slow link, and the
+    /// leader's queue.
+    pub(crate) fn expire_requests(&mut self, now: Instant, has_leader: bool, out: &mut Actions) {
         let why = if has_leader { RefuseReason::Busy } else { RefuseReason::NoLeader };
         while let Some((at, key)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
             self.deadlines.remove(&(at, key));
             match key {
                 RequestKey::Write(seq) => {
                     let Some(write) = self.writes.get_mut(&seq) else { continue };
-                    if write.deadline <= now && write.is_sent && has_leader && !write.is_overdue {
-                        write.is_overdue = true;
-                        write.deadline = now.after(linger);
+                    if write.deadline <= now && write.is_sent && has_leader {
+                        write.deadline = Instant::UNTIL_CANCELLED;
                         if let Some(request_id) = write.request_id.take() {
                             out.upcall(Upcall::Unknown(request_id));
                         }

@@ -27,7 +27,7 @@ impl NodeHarness {
     }
 
     /// Reconnects a follower to its leader, which is still in epoch 2.
-    fn rejoin_leader(&mut self, conn: ConnId) {
+    pub(super) fn rejoin_leader(&mut self, conn: ConnId) {
         let leader = Candidate { epoch: e(1), txid: t(1, 1), node: n(3) };
         self.receive_vote(3, leader, 4, PeerState::Leading(Some(e(2))));
         self.receive_vote(2, leader, 4, PeerState::Following(Some(e(2))));

@@ -1,6 +1,7 @@
 //! Messages that a follower accepts or rejects, and the writes that it forwards.
 
 use super::*;
+use zabkeeper_core::types::RefuseReason;
 use zabkeeper_core::zab::{RequestOrigin, Upcall};
 
 #[test]
@@ -170,15 +171,27 @@ fn expired_write_occupies_window_until_applied() {
 }
 
 #[test]
-fn expired_write_frees_window_after_disk_timeout() {
-    let (mut harness, _) = follower_with_expired_write();
-    let until = harness.now_micros + Config::new(n(1)).timeouts.disk.get();
+fn expired_write_occupies_window_while_a_slow_leader_queues_it() {
+    let (mut harness, origin) = follower_with_expired_write();
+    let until = harness.now_micros + 3 * Config::new(n(1)).timeouts.disk.get();
     while harness.now_micros < until {
-        assert!(!has_forwarded(&harness));
         harness.handle_event(Event::Heard(CONN1));
         harness.advance(Micros::millis(500));
+        assert!(!has_forwarded(&harness));
     }
+    harness.receive(CONN1, Message::ForwardRefused { seqs: vec![origin], why: RefuseReason::Busy });
     assert!(has_forwarded(&harness));
+}
+
+#[test]
+fn expired_write_that_the_leader_has_lost_frees_window_and_is_not_sent_again() {
+    let (mut harness, _) = follower_with_expired_write();
+    harness.handle_event(Event::Closed(CONN1));
+    harness.advance(Micros::millis(100));
+    harness.rejoin_leader(CONN2);
+    harness.finish_sync(CONN2);
+    assert!(has_forwarded(&harness));
+    assert_eq!(harness.node.status().waiting, 1, "only the second write remains");
 }
 
 #[test]
