@@ -5,6 +5,7 @@
 //!
 //! CurrentPermissions (95): only `admin` and nodes read a state that a node replays after its start.
 
+use super::model::is_revocation_notice;
 use super::reads::{is_correct_read, is_refused_keepalive};
 use super::state::AccessState;
 use super::{
@@ -19,8 +20,8 @@ use crate::violation::{CheckResult, Violation, ensure, fail};
 use std::collections::BTreeMap;
 use zabkeeper_core::api::{
     ACCESS_FEATURE_LEVEL, AccessCommand, AccessError, AccessMode, AccessResponse, CallerId,
-    Command, Credential, Op, Query, Refusal, RequestResult, Response, Watch, WatchReport,
-    WatchStatus,
+    Command, Credential, Op, Query, Refusal, RequestResult, Response, SessionSeq, Watch,
+    WatchReport, WatchStatus,
 };
 use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::types::{NodeId, Operation, ReadLevel, Revision};
@@ -193,6 +194,12 @@ impl ReplyChecker {
             (Refusal::AuthenticationRequired, Op::Authenticate(Some(_))) => {
                 log.access.states_in(request.acknowledged..=LATEST_REVISION).any(is_locked_out)
             }
+            // A session answers a repeated command with its first result, whoever repeats it.
+            (Refusal::AuthenticationRequired, Op::Write(Command::Sequenced(seq, _)))
+                if was_sent_with_revoked_credential(seq, log) =>
+            {
+                true
+            }
             (Refusal::AuthenticationRequired | Refusal::PermissionDenied, _) => {
                 // A request is also refused if its sender changes before it is executed.
                 let sender = |state| (self.admitted_caller(state), self.credential(state));
@@ -317,6 +324,17 @@ fn is_authenticated_as(callers: &[CallerId], response: &Response) -> bool {
 
 /// Checks that the reply to a write is that of a committed command of one of the `callers`. The
 /// model has checked that command.
+fn was_sent_with_revoked_credential(seq: &SessionSeq, log: &GlobalLog) -> bool {
+    let has_same_number = |command: Command| {
+        matches!(command.split_caller().1, Command::Sequenced(first, _)
+            if (first.attachment.session, first.sequence) == (seq.attachment.session, seq.sequence))
+    };
+    log.entries().iter().map(|entry| entry.revision).any(|at| {
+        log.response(at).is_some_and(is_revocation_notice)
+            && log.command_at(at).is_some_and(has_same_number)
+    })
+}
+
 fn check_write(
     request: &PendingRequest,
     command: &Command,
