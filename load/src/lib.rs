@@ -21,6 +21,7 @@ mod schedule;
 mod socket;
 mod stats;
 mod usage;
+mod values;
 mod workload;
 
 pub use driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage, generate_value};
@@ -32,4 +33,5 @@ pub use protocols::{ConnSetup, DriverConfig, NativeDriver, ReadMode, ZooKeeperDr
 pub use socket::LoadTls;
 pub use stats::{ErrorCounts, PERCENTILES, RequestStats};
 pub use usage::{own_cpu_time, process_cpu_time};
+pub use values::ValuePool;
 pub use workload::OpMix;

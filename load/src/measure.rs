@@ -68,6 +68,18 @@ impl<D: Driver> Engine<D> {
         nodes: &[NodeProcess],
         print_progress: &dyn Fn(fmt::Arguments<'_>),
     ) -> Result<Measurement, Error> {
+        self.measure_at_least(0, timing, nodes, print_progress)
+    }
+
+    /// Like [`Self::measure`], but continues after the duration until `request_count` requests have
+    /// succeeded, or one has failed.
+    pub fn measure_at_least(
+        &mut self,
+        request_count: u64,
+        timing: &MeasurementTiming,
+        nodes: &[NodeProcess],
+        print_progress: &dyn Fn(fmt::Arguments<'_>),
+    ) -> Result<Measurement, Error> {
         self.start(timing.requests_per_second);
         self.run_for(timing.warmup)?;
         let mut stats = RequestStats::default();
@@ -81,6 +93,13 @@ impl<D: Driver> Engine<D> {
             &mut stats,
             print_progress,
         )?;
+        while stats.success_count() < request_count
+            && stats.errors.total() == 0
+            && !self.is_stopped()
+        {
+            let now = self.now_micros();
+            self.run_measured_phase(now, now + 1_000_000, &mut stats, print_progress)?;
+        }
         let end = self.now_micros();
         let backlog = self.overdue_request_count(end);
         let generator_cpu = usage::own_cpu_time().saturating_sub(generator_cpu_before);

@@ -1,6 +1,7 @@
 """Runs the load generator, the program in peers/src."""
 
 import json
+import math
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -14,12 +15,20 @@ from .results import Record
 
 # The time that a command may need beyond its measurement, for example to create its keys.
 OVERHEAD_SECONDS = 240
+MIN_LARGE_WRITES_PER_SECOND = 5
 
 
 @dataclass(frozen=True)
 class Timing:
     warmup_seconds: float
     seconds: float
+    # A load that writes large values continues until it has written this much.
+    large_write_bytes: int = 0
+
+    def min_requests(self, load: Load) -> int:
+        if load.kind != "large-write" or not load.value_bytes:
+            return 0
+        return math.ceil(self.large_write_bytes / load.value_bytes)
 
 
 @dataclass(frozen=True)
@@ -41,6 +50,7 @@ class Generator:
 
     def measure(self, load: Load, timing: Timing, pids: list[int]) -> Record:
         timeout = OVERHEAD_SECONDS + 2 * (timing.warmup_seconds + timing.seconds)
+        timeout += timing.min_requests(load) / MIN_LARGE_WRITES_PER_SECOND
         return run_json(self._load_command(load, timing, pids), timeout)
 
     @contextmanager
@@ -89,6 +99,8 @@ class Generator:
         ]
         if load.value_bytes:
             options.append(f"--large-data={self.large_data_bytes}")
+        if min_requests := timing.min_requests(load):
+            options.append(f"--min-requests={min_requests}")
         sized = replace(self, value_bytes=load.value_bytes or self.value_bytes)
         return sized._command("load", options)
 

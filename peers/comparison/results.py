@@ -27,6 +27,7 @@ class Results:
     # The role of the node with a slow disk.
     slow_disk: str | None = None
     large_data_bytes: int = 50_000_000
+    large_write_bytes: int = 0
     # Further settings of Zabkeeper.
     settings: Record = field(default_factory=dict)
     versions: dict[str, str] = field(default_factory=dict)

@@ -59,6 +59,11 @@ def introduction(results: Results) -> str:
     )
     if any(LOADS[run["load"]].value_bytes for run in results.runs):
         text += f" The large values have up to {results.large_data_bytes / 1e6:g} MB in all."
+    has_large_writes = any(
+        LOADS[run["load"]].kind == "large-write" for run in results.runs
+    )
+    if has_large_writes and results.large_write_bytes:
+        text += f" A run writes at least {results.large_write_bytes / 1e6:g} MB of them."
     if results.settings:
         text += f" Zabkeeper has the settings `{json.dumps(results.settings)}`."
     return textwrap.fill(text, LINE_WIDTH, break_on_hyphens=False)

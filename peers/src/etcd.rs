@@ -2,7 +2,9 @@
 //! because the measured servers run on the same machine.
 
 use std::collections::HashMap;
-use zabkeeper_load::{ConnError, Driver, KEYS_PER_GROUP, Op, RequestOutcome, ServerMessage};
+use zabkeeper_load::{
+    ConnError, Driver, KEYS_PER_GROUP, Op, RequestOutcome, ServerMessage, ValuePool,
+};
 
 // Types and flags of HTTP/2 frames (RFC 9113).
 const DATA: u8 = 0;
@@ -36,7 +38,7 @@ pub(crate) struct EtcdDriver {
     /// True if reads are serializable: the contacted node answers them without the leader.
     serializable: bool,
     /// Value that all writes use.
-    value: Vec<u8>,
+    values: ValuePool,
     next_stream_id: u32,
     /// Unanswered requests by HTTP/2 stream: the slot in the load generator, the operation, and the
     /// number of bytes received so far.
@@ -50,12 +52,12 @@ pub(crate) struct EtcdDriver {
 }
 
 impl EtcdDriver {
-    /// Creates a client that writes this value. With `serializable`, the contacted node answers
+    /// Creates a client that writes these values. With `serializable`, the contacted node answers
     /// reads without the leader.
-    pub(crate) fn new(value: Vec<u8>, serializable: bool) -> Self {
+    pub(crate) fn new(values: ValuePool, serializable: bool) -> Self {
         Self {
             serializable,
-            value,
+            values,
             next_stream_id: 1,
             in_flight: HashMap::new(),
             send_window_bytes: i64::from(DEFAULT_WINDOW_BYTES),
@@ -108,7 +110,7 @@ impl EtcdDriver {
                 // A failed call has no message, only a status in its trailers. The server may still
                 // have executed the request.
                 None => RequestOutcome::Unknown,
-                Some(bytes) if op == Op::Read && bytes < self.value.len() => {
+                Some(bytes) if op == Op::Read && bytes < self.values.value_bytes() => {
                     RequestOutcome::Missing
                 }
                 Some(_) => RequestOutcome::Success,
@@ -137,7 +139,7 @@ impl Driver for EtcdDriver {
 
     fn has_send_window(&self) -> bool {
         usize::try_from(self.send_window_bytes)
-            .is_ok_and(|send_window| send_window >= self.value.len() + PUT_OVERHEAD_BYTES)
+            .is_ok_and(|send_window| send_window >= self.values.value_bytes() + PUT_OVERHEAD_BYTES)
     }
 
     fn encode_request(&mut self, slot: u32, op: Op, key_index: u32, out: &mut Vec<u8>) {
@@ -155,7 +157,7 @@ impl Driver for EtcdDriver {
         message.extend_from_slice(&[0; GRPC_HEADER_BYTES]);
         put_field(message, 1, key_name(key_index).as_bytes());
         if op != Op::Read {
-            put_field(message, 2, &self.value);
+            put_field(message, 2, self.values.next_value());
         } else if self.serializable {
             message.extend_from_slice(&[7 << 3, 1]);
         }
@@ -268,7 +270,7 @@ mod tests {
 
     #[test]
     fn replies_match_requests_when_received_byte_by_byte() {
-        let mut etcd = EtcdDriver::new(vec![1; 256], false);
+        let mut etcd = EtcdDriver::new(ValuePool::new(256), false);
         let mut sent = Vec::new();
         for slot in 0..3 {
             etcd.encode_request(slot, Op::Read, 7, &mut sent);
@@ -308,7 +310,7 @@ mod tests {
 
     #[test]
     fn requests_respect_flow_control_window() {
-        let mut etcd = EtcdDriver::new(vec![0; 10_000], false);
+        let mut etcd = EtcdDriver::new(ValuePool::new(10_000), false);
         let mut sent = 0;
         while etcd.has_send_window() {
             etcd.encode_request(0, Op::Write, 7, &mut Vec::new());

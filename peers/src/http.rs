@@ -1,26 +1,27 @@
 //! Reads and writes keys through Zabkeeper's HTTP API, one request at a time on each connection.
 
-use std::rc::Rc;
 use zabkeeper_load::{
-    ConnError, Driver, KEYS_PER_GROUP, Op, ROOT_PATH, RequestOutcome, ServerMessage,
+    ConnError, Driver, KEYS_PER_GROUP, Op, ROOT_PATH, RequestOutcome, ServerMessage, ValuePool,
 };
 
 const END_OF_HEAD: &[u8] = b"\r\n\r\n";
 
 #[derive(Clone, Debug)]
 pub(crate) struct HttpDriver {
-    value: Rc<[u8]>,
+    values: ValuePool,
     is_reading: bool,
 }
 
 impl HttpDriver {
-    pub(crate) fn new(value: Vec<u8>) -> Self {
-        Self { value: value.into(), is_reading: false }
+    pub(crate) fn new(values: ValuePool) -> Self {
+        Self { values, is_reading: false }
     }
 
     fn classify(&self, status: u16, body: &[u8]) -> RequestOutcome {
         match status {
-            200 if self.is_reading && body != &*self.value => RequestOutcome::Missing,
+            200 if self.is_reading && body.len() != self.values.value_bytes() => {
+                RequestOutcome::Missing
+            }
             200 => RequestOutcome::Success,
             // 201 means that a write has created its key, which should have existed.
             201 | 404 => RequestOutcome::Missing,
@@ -34,7 +35,8 @@ impl HttpDriver {
 impl Driver for HttpDriver {
     fn encode_request(&mut self, _slot: u32, op: Op, key: u32, out: &mut Vec<u8>) {
         self.is_reading = op.is_read();
-        let (method, body) = if self.is_reading { ("GET", &[][..]) } else { ("PUT", &*self.value) };
+        let (method, body) =
+            if self.is_reading { ("GET", &[][..]) } else { ("PUT", self.values.next_value()) };
         let head = format!(
             "{method} /v1/kv{ROOT_PATH}/{:05}/{key:08} HTTP/1.1\r\n\
              Host: localhost\r\nContent-Length: {}\r\n\r\n",
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     fn read(response: &str) -> Option<ServerMessage> {
-        let mut driver = HttpDriver::new(b"red".to_vec());
+        let mut driver = HttpDriver::new(ValuePool::new(3));
         driver.encode_request(0, Op::Read, 7, &mut Vec::new());
         let mut message = None;
         driver.receive(response.as_bytes(), &mut Vec::new(), &mut |it| message = Some(it)).unwrap();
@@ -95,7 +97,10 @@ mod tests {
             assert_eq!(read(&response[..length]), None);
         }
         assert_eq!(read(response), reply(RequestOutcome::Success));
-        assert_eq!(read(&response.replace("red", "tan")), reply(RequestOutcome::Missing));
+        assert_eq!(
+            read(&response.replace('3', "2").replace("red", "re")),
+            reply(RequestOutcome::Missing)
+        );
         assert_eq!(read(&response.replace("200", "503")), reply(RequestOutcome::Refused));
     }
 }

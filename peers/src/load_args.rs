@@ -16,6 +16,9 @@ pub(crate) struct LoadArgs {
     /// Duration of the measurement
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
     seconds: f64,
+    /// Measure longer if fewer requests have succeeded
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    min_requests: u64,
     /// Duration of the load before the measurement
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     warmup: f64,
@@ -41,7 +44,12 @@ impl LoadArgs {
             thread::sleep(warmup);
             written_bytes(&pids)
         });
-        let measurement = engine.measure(&timing, &nodes.collect::<Vec<_>>(), &|_| ())?;
+        let measurement = engine.measure_at_least(
+            self.min_requests,
+            &timing,
+            &nodes.collect::<Vec<_>>(),
+            &|_| (),
+        )?;
         let mut fields = measurement.to_json();
         fields.insert("broken_connections".to_owned(), engine.broken_conn_count().into());
         if let (Ok(Some(before)), Some(after)) = (after_warmup.join(), written_bytes(&self.pids)) {

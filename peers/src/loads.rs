@@ -13,7 +13,7 @@ use std::time::Duration;
 use std::{io, thread};
 use zabkeeper_load::{
     ConnSetup, Driver, DriverConfig, Engine, KEYS_PER_GROUP, KeySpace, LoadPlan, NativeDriver, Op,
-    OpMix, ReadMode, ZooKeeperDriver, generate_value,
+    OpMix, ReadMode, ValuePool, ZooKeeperDriver,
 };
 
 /// Time limit for an answer. ZooKeeper may pause for seconds while it collects garbage.
@@ -226,10 +226,10 @@ impl TargetArgs {
                 _ => self.execute(action, plan, ZooKeeperDriver::new(config)),
             },
             Protocol::Http => {
-                self.execute(action, plan, HttpDriver::new(generate_value(self.value_size)))
+                self.execute(action, plan, HttpDriver::new(ValuePool::new(self.value_size)))
             }
             Protocol::Etcd => {
-                let driver = EtcdDriver::new(generate_value(self.value_size), !is_linearizable);
+                let driver = EtcdDriver::new(ValuePool::new(self.value_size), !is_linearizable);
                 self.execute(action, plan, driver)
             }
         }

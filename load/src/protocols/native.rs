@@ -1,15 +1,16 @@
 //! Encodes and decodes Zabkeeper's native client protocol.
 
 use super::config::{ConnSetup, DriverConfig, ReadMode};
-use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage, generate_value};
+use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
 use crate::keys::{KEYS_PER_GROUP, ROOT_PATH, WATCHED_KEY};
 use crate::socket::denial_error;
+use crate::values::ValuePool;
 use std::collections::VecDeque;
 use zabkeeper_core::api::{
     Attachment, Command, Op as StoreOp, ParentPolicy, Path, Query, Refusal, RequestResult,
     Response, Secret, SessionCommand, Step, Txn, Watch, WatchScope, WatchStatus,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_proto::client::{
     ClientRequest, ReplyKind, decode_reply, decode_reply_kind, encode_request,
 };
@@ -22,7 +23,7 @@ const SETUP_REQUEST_ID: u64 = 1 << 32;
 #[derive(Clone, Debug)]
 pub struct NativeDriver {
     config: DriverConfig,
-    value: Payload,
+    values: ValuePool,
     is_ready: bool,
     session: Option<Attachment>,
     /// The slot and operation of each unanswered request, oldest first.
@@ -34,7 +35,7 @@ impl NativeDriver {
     pub fn new(config: DriverConfig) -> Self {
         Self {
             config,
-            value: generate_value(config.value_bytes).into(),
+            values: ValuePool::new(config.value_bytes),
             is_ready: false,
             session: None,
             pending_requests: VecDeque::new(),
@@ -70,17 +71,19 @@ impl NativeDriver {
 
     fn store_op(&self, op: Op, key: u32) -> StoreOp {
         let keys = self.config.keys;
-        let value = self.value.clone();
         let command = match op {
             Op::Create | Op::Write | Op::WatchedWrite => {
-                Command::Set { path: to_path(&keys.path(key)), value }
+                Command::Set { path: to_path(&keys.path(key)), value: self.values.next_payload() }
             }
             Op::CreateGroup => {
                 let first_key = key * KEYS_PER_GROUP;
                 self.set_all(first_key..first_key + KEYS_PER_GROUP)
             }
             Op::Multi => self.set_all(keys.multi_keys(key)),
-            Op::Insert => Command::Add { path: to_path(&keys.inserted_path(key)), value },
+            Op::Insert => Command::Add {
+                path: to_path(&keys.inserted_path(key)),
+                value: self.values.next_payload(),
+            },
             Op::Delete => {
                 Command::Delete { path: to_path(&keys.inserted_path(key)), recursive: false }
             }
@@ -111,7 +114,7 @@ impl NativeDriver {
     fn set_all(&self, keys: impl Iterator<Item = u32>) -> Command {
         let set = |key| Step::Set {
             path: to_path(&self.config.keys.path(key)),
-            value: self.value.clone(),
+            value: self.values.next_payload(),
             parents: ParentPolicy::Make,
         };
         Command::Txn(Txn { then: keys.map(set).collect(), ..Txn::default() })

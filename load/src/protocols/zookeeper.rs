@@ -1,11 +1,11 @@
 //! Sends the requests of a load in ZooKeeper's protocol, and checks their replies.
 
 use super::config::{ConnSetup, DriverConfig, ReadMode};
-use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage, generate_value};
+use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
 use crate::keys::{KEYS_PER_GROUP, KEYS_PER_MULTI, ROOT_PATH, WATCHED_KEY};
+use crate::values::ValuePool;
 use std::collections::VecDeque;
 use std::iter::once;
-use std::rc::Rc;
 use zabkeeper_core::api::{ZkError, ZkEventKind};
 use zabkeeper_zookeeper::client::{
     ConnectRequest, ConnectResponse, Create, CreateFlags, Event, ReplyHeader, Request, Response,
@@ -26,7 +26,7 @@ const MAX_REPLY_BYTES: usize = 2 * MAX_PACKET_BYTES;
 #[derive(Clone, Debug)]
 pub struct ZooKeeperDriver {
     config: DriverConfig,
-    value: Rc<[u8]>,
+    values: ValuePool,
     uses_multi_read: bool,
     has_session: bool,
     last_xid: i32,
@@ -58,7 +58,7 @@ impl ZooKeeperDriver {
     pub fn new(config: DriverConfig) -> Self {
         Self {
             config,
-            value: generate_value(config.value_bytes).into(),
+            values: ValuePool::new(config.value_bytes),
             uses_multi_read: false,
             has_session: false,
             last_xid: 0,
@@ -82,10 +82,10 @@ impl ZooKeeperDriver {
 
     fn request(&self, op: Op, key: u32) -> Request {
         let keys = self.config.keys;
-        let create_key = |key| create(keys.path(key), &self.value);
+        let create_key = |key| create(keys.path(key), self.values.next_value());
         let set_key = |key| Request::SetData {
             path: keys.path(key),
-            data: Some(self.value.to_vec()),
+            data: Some(self.values.next_value().to_vec()),
             version: ANY_VERSION,
         };
         let get_key = |key| Request::GetData { path: keys.path(key), watch: false };
@@ -104,7 +104,7 @@ impl ZooKeeperDriver {
                 Request::MultiRead(keys.multi_keys(key).map(get_key).collect())
             }
             Op::Multi => Request::Multi(keys.multi_keys(key).map(set_key).collect()),
-            Op::Insert => create(keys.inserted_path(key), &self.value),
+            Op::Insert => create(keys.inserted_path(key), self.values.next_value()),
             Op::Delete => Request::Delete { path: keys.inserted_path(key), version: ANY_VERSION },
             Op::Ping => Request::Ping,
             Op::CloseSession => Request::CloseSession,
@@ -173,7 +173,9 @@ impl ZooKeeperDriver {
             Response::Error(NO_NODE) if op.is_read() => false,
             Response::Error(_) => return RequestOutcome::Rejected,
             Response::Multi(results) => return classify_multi(op, results),
-            Response::Data(data, _) => data.as_ref().map(Vec::len) == Some(self.value.len()),
+            Response::Data(data, _) => {
+                data.as_ref().map(Vec::len) == Some(self.values.value_bytes())
+            }
             Response::Children(names, _) => names.len() == self.config.keys.sibling_count(),
             _ => true,
         };
