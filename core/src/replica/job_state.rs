@@ -25,6 +25,8 @@ pub(super) struct JobState {
     pub(super) failed_snapshots: BTreeSet<ConnId>,
     pub(super) error: Option<SaveError>,
     pub(super) retry_at: Option<Instant>,
+    /// See [`Replica::request_checkpoint`](super::Replica::request_checkpoint).
+    pub(super) is_checkpoint_requested: bool,
 }
 
 impl JobState {

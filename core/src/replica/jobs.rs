@@ -27,6 +27,12 @@ impl<A: Application> Replica<A> {
         self.app.allow_lending();
     }
 
+    /// Makes the next [`Event::Tick`] begin a checkpoint, unless one is running or nothing is unsaved.
+    #[doc(hidden)]
+    pub const fn request_checkpoint(&mut self) {
+        self.jobs.is_checkpoint_requested = true;
+    }
+
     /// The next job to run on another thread. Pass an [`Event::Tick`] when it has ended.
     pub fn take_job(&mut self) -> Option<Job> {
         self.app.take_job().or_else(|| self.incoming_snapshot.as_mut()?.app.take_job())
@@ -71,7 +77,8 @@ impl<A: Application> Replica<A> {
         if let Some(event) = self.poll_verification(now, actions) {
             self.node.handle(now, event, actions);
         }
-        if self.jobs.retry_at.is_some_and(|at| at <= now.at) {
+        let is_requested = mem::take(&mut self.jobs.is_checkpoint_requested);
+        if is_requested || self.jobs.retry_at.is_some_and(|at| at <= now.at) {
             self.node.begin_checkpoint_early(now, actions);
         }
     }

@@ -2,6 +2,7 @@
 //! `takeover` and `server_lines` write it, and all ports read it, before and after the node has started.
 
 use crate::backup::restore_point::RestorePoint;
+use crate::storage::PageCache;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -83,6 +84,7 @@ pub(crate) struct PublishedState {
     pub(crate) pending_line_count: usize,
     pub(crate) lists_other_voters: bool,
     pub(crate) startup: StartupResult,
+    pub(crate) page_cache: PageCache,
     /// The only addresses that a node may contact after it has moved. Its directory may be a copy
     /// for tests, whose log still has the addresses of the real servers.
     pub(crate) allowed_addresses: Option<BTreeSet<String>>,

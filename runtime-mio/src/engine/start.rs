@@ -136,7 +136,8 @@ pub(crate) fn prepare<A: Application + 'static, F: Frontend<A>, H>(
     let handshakes = start_tls(&handle, &tls, has_plain_zookeeper_port)?;
     let free_space = store.space_monitor.latest_free_space();
     let journal = LogReader::new(store.journal.fs.clone(), store.journal.segment_map.clone())
-        .with_cache(store.journal.record_cache.clone());
+        .with_cache(store.journal.record_cache.clone())
+        .with_pressure(store.journal.pressure.clone());
     let incarnation = replica.node().status().incarnation;
     let jobs = F::RUNS_USER_CODE.then(|| JobThread::spawn(notify.clone())).transpose();
     let jobs = jobs.map_err(StartError::spawn_failed)?;
@@ -246,7 +247,8 @@ fn restore_node<A: Application>(
     clock: &Clock,
 ) -> Result<RestoredNode<A>, StartError> {
     let runs_from_zoo_cfg = sockets.published.runs_from_zoo_cfg();
-    let opened = open_data_dir(config, storage_engine, runs_from_zoo_cfg)?;
+    let page_cache = std::mem::take(&mut sockets.published.lock().page_cache);
+    let opened = open_data_dir(config, storage_engine, runs_from_zoo_cfg, page_cache)?;
     let OpenedStorage { store, recovered, digest, items, created, joined } = opened;
     config.core.joined = joined;
     join::remove_id_files(&config.data_dir);
@@ -284,13 +286,14 @@ fn open_data_dir(
     config: &ServerConfig,
     engine: Option<StorageEngine>,
     runs_from_zoo_cfg: bool,
+    page_cache: storage::PageCache,
 ) -> Result<OpenedStorage, StartError> {
     let bootstrap = if storage::has_node_data(&config.data_dir) {
         bootstrap_config_for_data(config, runs_from_zoo_cfg)
     } else {
         bootstrap_config(config, check_first_start(config, config.membership.cluster().is_some())?)
     };
-    Ok(storage::open_with_engine(&config.data_dir, &config.storage, &bootstrap, engine)?)
+    Ok(storage::open_for_node(&config.data_dir, &config.storage, &bootstrap, engine, page_cache)?)
 }
 
 /// Checks that a node without data may start. Returns the id with which it has waited to be added.

@@ -117,22 +117,23 @@ impl Directory {
         Ok(())
     }
 
-    /// Deletes the pairs that are too old, or whose space the node may need.
-    pub(super) fn prune(&mut self, state_bytes: u64) -> Result<(), RecordError> {
+    /// Deletes the pairs that are too old, or whose space the node may need. The journal occupies
+    /// `lent_bytes` of the history's space.
+    pub(super) fn prune(&mut self, state_bytes: u64, lent_bytes: u64) -> Result<(), RecordError> {
         self.scan()?;
         let Retention { max_age, max_bytes, min_free_bytes } = self.retention;
         self.allowed_bytes = max_bytes - OWNER_FILE_BYTES;
         if let Some(space) = query_free_space(&self.path)? {
             let reserve = 2 * (space.required_bytes(min_free_bytes) + state_bytes);
-            let room = space.free_bytes.saturating_add(self.used_bytes).saturating_sub(reserve);
+            let own_bytes = self.used_bytes + lent_bytes;
+            let room = space.free_bytes.saturating_add(own_bytes).saturating_sub(reserve);
             self.allowed_bytes = self.allowed_bytes.min(room);
             self.surplus_bytes = room.saturating_sub(max_bytes);
         }
         while self.remove_oldest_if(|pair| pair.age() >= max_age)? {}
-        while self.used_bytes > self.allowed_bytes {
-            if !self.remove_oldest()? {
-                return Err(RecordError::DiskShort);
-            }
+        while self.used_bytes + lent_bytes > self.allowed_bytes && self.remove_oldest()? {}
+        if self.used_bytes > self.allowed_bytes {
+            return Err(RecordError::DiskShort);
         }
         Ok(())
     }

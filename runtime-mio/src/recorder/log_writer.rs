@@ -144,7 +144,7 @@ mod tests {
         let owner = Owner::new(&ServerOptions::local(1, root.path()).unwrap()[0], None);
         let retention = Retention { max_age: Duration::MAX, max_bytes: 1 << 30, min_free_bytes: 0 };
         let mut dir = Directory::open(&root.path().join("history"), retention, &owner).unwrap();
-        dir.prune(0).unwrap();
+        dir.prune(0, 0).unwrap();
         let base = Mark { position: Position::ZERO, time: WallTime::default(), digest: None };
         let mut log = LogWriter::create(&mut dir, "ensemble", base).unwrap();
         append_command(&mut log, &mut dir, 1);

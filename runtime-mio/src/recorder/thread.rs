@@ -4,8 +4,10 @@ use super::checkpoint_interval::Headroom;
 use super::directory::{Directory, PAIR_DIVISOR, Retention};
 use super::error::RecordError;
 use super::files::list_pairs;
+use super::flood::Phase;
+use super::journal_control::{Demand, JournalControl, MIN_LONG_BURST_BYTES};
 use super::owner::Owner;
-use super::recording::{Recording, ensemble_id};
+use super::recording::{CopyLimit, Recording, ensemble_id};
 use super::resume::{read_newest_log, set_aside_other_ensembles};
 use crate::config::{DEFAULT_HISTORY_DIR, ServerOptions};
 use crate::engine::resources::default_tree_bytes;
@@ -19,7 +21,7 @@ use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
-use std::{io, thread};
+use std::{io, mem, thread};
 use zabkeeper_core::api::{Op, Query, RequestResult};
 use zabkeeper_core::types::{ReadLevel, WallTime};
 use zabkeeper_core::zab::{HealthIssue, Status};
@@ -35,6 +37,9 @@ const CACHE_DIVISOR: usize = 16;
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Each attempt may copy the whole state, which an overloaded node should rarely do.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The journal's flushes wait behind each step with which the history catches up.
+const MIN_CATCH_UP_BYTES: u64 = 1 << 20;
+const MAX_CATCH_UP_BYTES: u64 = 16 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Nobody joins the thread, because its directory may hang. It ends soon after the node.
@@ -51,6 +56,7 @@ pub(crate) fn spawn(
     let recorder = Recorder {
         node: node.clone(),
         journal,
+        control: JournalControl::new(&options.node().core.limits),
         path: config.dir.clone().map_or(default_dir, absolute_path),
         data_dir,
         owner,
@@ -84,6 +90,7 @@ fn warn_of_leftovers(node: &Handle, dir: &Path) {
 struct Recorder {
     node: Handle,
     journal: LogReader<DirFs>,
+    control: JournalControl,
     path: PathBuf,
     data_dir: PathBuf,
     owner: Owner,
@@ -116,8 +123,9 @@ impl Recorder {
                 |_| Err(io::Error::other("the recorder has a bug; please report it").into());
             let Err(error) = result.unwrap_or_else(panicked);
             // A gap says nothing about the disk, and an overloaded node needs no further checkpoint.
-            if !matches!(error, RecordError::Gap(_)) {
+            if !matches!(error, RecordError::Gap(_) | RecordError::Flood) {
                 self.node.extend_checkpoint_interval(0);
+                self.control.end_flood(&self.journal);
             }
             self.journal.reset_cache(0);
             self.gauges.is_recording = false;
@@ -139,11 +147,16 @@ impl Recorder {
     fn record_until_error(&mut self) -> Result<Infallible, RecordError> {
         let mut dir = Directory::open(&self.path, self.retention, &self.owner)?;
         let mut recording = self.wait_to_begin(&mut dir)?;
+        self.control.on_recording_begun();
         let cache_bytes = default_tree_bytes().unwrap_or(usize::MAX) / CACHE_DIVISOR;
         self.journal.reset_cache(cache_bytes.min(MAX_CACHE_BYTES));
         self.prune(&mut dir)?;
         recording.check_files(&dir)?;
+        let backlog_bytes =
+            self.journal.segments().finished_bytes_after(recording.end().position.txid);
+        let mut has_resumed_burst = backlog_bytes >= MIN_LONG_BURST_BYTES;
         let mut maintained_at = Instant::now();
+        let mut journal_lsn = self.journal.pressure().lock().durable_lsn;
         loop {
             let mut time = WallTime::default();
             if maintained_at.elapsed() >= MAINTENANCE_INTERVAL {
@@ -151,16 +164,45 @@ impl Recorder {
                 recording.flush()?;
                 self.prune(&mut dir)?;
                 recording.check_files(&dir)?;
-                time = self.catch_up()?.unwrap_or_default();
+                let caught_up_at = self.catch_up()?;
+                self.control.is_behind = caught_up_at.is_none();
+                time = caught_up_at.unwrap_or_default();
             }
+            let phase =
+                self.control.update(&self.journal, Demand::After(recording.end().position.txid));
+            let previous_lsn =
+                mem::replace(&mut journal_lsn, self.journal.pressure().lock().durable_lsn);
+            // After a restart, the journal keeps all old segments until the first checkpoint.
+            if phase == Phase::Calm && mem::take(&mut has_resumed_burst) {
+                self.node.request_checkpoint().map_err(|_| RecordError::NodeStopped)?;
+            }
+            let limit = match phase {
+                Phase::Flood | Phase::Shrinking { .. } => return Err(RecordError::Flood),
+                Phase::Burst { .. } if !recording.has_state_copy() => {
+                    thread::sleep(POLL_INTERVAL);
+                    continue;
+                }
+                // The history must grow faster than the journal.
+                Phase::CatchingUp => CopyLimit::Bytes(
+                    (2 * (journal_lsn - previous_lsn))
+                        .clamp(MIN_CATCH_UP_BYTES, MAX_CATCH_UP_BYTES),
+                ),
+                Phase::Calm | Phase::Burst { .. } => {
+                    CopyLimit::Until(Instant::now() + POLL_INTERVAL)
+                }
+            };
             self.node.unpark_on_change();
             let status = self.status()?;
             let has_news = recording.end().revision() != status.revision.get();
             let started_at = Instant::now();
-            let deadline = started_at + POLL_INTERVAL;
             let previous_bytes = recording.log_bytes();
-            let lags =
-                recording.copy_entries(&mut dir, &mut self.journal, &status, time, deadline)?;
+            let lags = recording.copy_entries(&mut dir, &mut self.journal, &status, time, limit)?;
+            if lags && phase == Phase::CatchingUp {
+                recording.flush()?;
+                if !self.control.is_waiting_useless() {
+                    thread::sleep(started_at.elapsed() / 2);
+                }
+            }
             let writes_base = recording.write_base(&mut dir, Instant::now() + POLL_INTERVAL)?;
             self.gauges.revision = Some(recording.end().revision());
             self.gauges.is_recording |= !writes_base;
@@ -183,7 +225,20 @@ impl Recorder {
                 return Err(RecordError::DiskShort);
             }
             let now = Instant::now();
-            if self.state_bytes > self.max_state_bytes || self.next_attempt_at > Some(now) {
+            let is_too_large = self.state_bytes > self.max_state_bytes;
+            let may_resume = self.may_resume && !is_too_large;
+            let demand = if may_resume { Demand::Unknown } else { Demand::Nothing };
+            self.control.is_behind =
+                self.control.is_waiting_useless() && self.catch_up()?.is_none();
+            let phase = self.control.update(&self.journal, demand);
+            match phase {
+                Phase::Flood if may_resume => return Err(RecordError::Flood),
+                Phase::Shrinking { .. } => {
+                    self.node.request_checkpoint().map_err(|_| RecordError::NodeStopped)?;
+                }
+                _ => {}
+            }
+            if is_too_large || phase != Phase::Calm || self.next_attempt_at > Some(now) {
                 thread::sleep(MAINTENANCE_INTERVAL);
             } else if self.catch_up()?.is_some() {
                 // The first attempt does not count, because a restart often ends in a snapshot.
@@ -199,7 +254,7 @@ impl Recorder {
     /// Continues the newest log, or begins a pair. The node must have caught up.
     fn begin(&mut self, dir: &mut Directory) -> Result<Recording, RecordError> {
         let status = self.status()?;
-        let may_resume = std::mem::replace(&mut self.may_resume, true);
+        let may_resume = mem::replace(&mut self.may_resume, true);
         self.last_warning.clear();
         if let Some(earlier) = set_aside_other_ensembles(dir, &ensemble_id(&status))? {
             self.warn_of_earlier_history(&earlier);
@@ -236,7 +291,7 @@ impl Recorder {
 
     fn prune(&mut self, dir: &mut Directory) -> Result<(), RecordError> {
         self.state_bytes = self.node.state_bytes().map_err(|_| RecordError::NodeStopped)?;
-        dir.prune(self.state_bytes)?;
+        dir.prune(self.state_bytes, self.control.lent_bytes())?;
         self.publish_gauges(dir);
         let shares_disk = self.path.metadata()?.dev() == self.data_dir.metadata()?.dev();
         // The node can lack inodes or quota although enough bytes are free.
@@ -245,12 +300,14 @@ impl Recorder {
             return Err(RecordError::DiskShort);
         }
         let headroom = Headroom {
-            history_bytes: if shares_disk { dir.used_bytes() } else { 0 },
+            history_bytes: dir.used_bytes(),
             max_history_bytes: dir.allowed_bytes(),
             disk_bytes: dir.surplus_bytes(),
             memory_bytes: self.tree_memory_bytes.saturating_sub(self.state_bytes),
+            state_bytes: self.state_bytes,
         };
-        self.node.extend_checkpoint_interval(headroom.extra_log_bytes());
+        let bytes = self.control.extra_log_bytes(shares_disk.then_some(headroom), &self.data_dir);
+        self.node.extend_checkpoint_interval(bytes);
         Ok(())
     }
 
@@ -281,8 +338,13 @@ impl Recorder {
     }
 
     fn on_error(&mut self, error: &RecordError) {
+        // The next attempt waits for the end of the flood anyway.
+        if matches!(error, RecordError::Flood) {
+            self.next_attempt_at = None;
+        }
         match error {
-            RecordError::Gap(_) | RecordError::NoRoom => {
+            RecordError::DiskShort => self.control.on_lack_of_space(),
+            RecordError::Gap(_) | RecordError::Flood | RecordError::NoRoom => {
                 self.may_resume = false;
                 self.node.metrics().increment(Counter::HistoryGaps);
             }

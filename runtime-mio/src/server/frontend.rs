@@ -19,6 +19,7 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Replica};
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{RequestId, SessionId};
+use zabkeeper_core::zab::Event;
 
 pub(super) struct TreeFrontend {
     clients: ClientHandler,
@@ -69,6 +70,10 @@ impl TreeFrontend {
             }
             LoopRequest::ExtendCheckpointInterval(max_bytes) => {
                 cx.replica.extend_checkpoint_interval(max_bytes);
+            }
+            LoopRequest::BeginCheckpoint => {
+                cx.replica.request_checkpoint();
+                cx.pending_events.push_back(Event::Tick);
             }
             LoopRequest::NodeState(reply_sender) => {
                 let _ = reply_sender.try_send(NodeState {

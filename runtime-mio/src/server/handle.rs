@@ -48,6 +48,7 @@ pub(super) enum LoopRequest {
     Copy(CopyPurpose, CopyRequest),
     StateBytes(SyncSender<u64>),
     ExtendCheckpointInterval(usize),
+    BeginCheckpoint,
     HistoryWarning(String),
     SampleLoad(SampleRequest),
     NodeState(SyncSender<NodeState>),
@@ -250,6 +251,10 @@ impl Handle {
         let max_bytes = usize::try_from(max_bytes).unwrap_or(0);
         // A node that has stopped needs no limit.
         let _ = self.send_request(LoopRequest::ExtendCheckpointInterval(max_bytes));
+    }
+
+    pub(crate) fn request_checkpoint(&self) -> Result<(), NotRunningError> {
+        self.send_request(LoopRequest::BeginCheckpoint)
     }
 
     pub(super) fn node_state(&self) -> Result<NodeState, NotRunningError> {

@@ -33,6 +33,9 @@ const FLUSH_CONFIRM_DELAY: Duration = Duration::from_millis(100);
 /// with this number old segments still go faster than new ones come.
 const MAX_ARCHIVED_SEGMENTS_PER_BATCH: usize = 2;
 
+/// How often an idle journal checks whether the history still needs old segments.
+const HISTORY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
 /// A job for the journal thread.
 pub(super) enum JournalJob {
     /// Write a record of `bytes` bytes.
@@ -104,6 +107,14 @@ impl<F: JournalFs> JournalWorker<F> {
                 }
             }
         }
+        while self.journal.holds_segments_for_history {
+            let has_released = self.journal.release_held_segments(1)?;
+            let pause = if has_released { Duration::ZERO } else { HISTORY_POLL_INTERVAL };
+            match jobs.recv_timeout(pause) {
+                Err(RecvTimeoutError::Timeout) => {}
+                result => return Ok(result.ok()),
+            }
+        }
         Ok(jobs.recv().ok())
     }
 
@@ -112,6 +123,7 @@ impl<F: JournalFs> JournalWorker<F> {
         let mut batch = UnflushedRecords::default();
         let mut next = Some(first);
         self.preallocate_segment();
+        self.journal.maybe_leave_bulk_segment()?;
         while let Some(job) = next {
             match job {
                 JournalJob::SetRetention(retention) => self.journal.set_retention(retention),
@@ -168,6 +180,7 @@ impl<F: JournalFs> JournalWorker<F> {
             // ignore the error.
             let _ = self.state_jobs.send(StateJob::RemoveOlderThan { generation });
         }
+        self.journal.release_held_segments(1)?;
         self.journal.archive_segments(MAX_ARCHIVED_SEGMENTS_PER_BATCH)
     }
 

@@ -44,6 +44,7 @@ pub(crate) use dir::free_space::{file_system_bytes, query_free_space};
 pub use dir::identity::BootstrapConfig;
 pub(crate) use dir::lock::DirLock;
 pub use dir::lock::lock_holder_pid;
+pub(crate) use dir::log_reserve::LogReserve;
 #[doc(hidden)]
 pub use dir::markers::REVERTING_DIR;
 pub(crate) use dir::markers::has_unfinished_restore;
@@ -52,8 +53,8 @@ pub use dir::open::{
     OpenedStorage, Options, StorageContents, open, open_with_engine, open_with_fs,
 };
 pub(crate) use dir::open::{
-    check_no_orphaned_data, clear_dir_if_never_joined, discard_restore, finish_restore,
-    has_node_data, open_for_restore,
+    PageCache, check_no_orphaned_data, clear_dir_if_never_joined, discard_restore,
+    drop_cached_files, finish_restore, has_node_data, open_for_node, open_for_restore,
 };
 pub(crate) use dir::permissions::private_open_options;
 pub(crate) use dir::space_monitor::LatestFreeSpace;
@@ -66,11 +67,13 @@ pub use heap::enable_heap_trim;
 pub(crate) use heap::trim_heap;
 pub(crate) use journal::codec::{position_from_numbers, position_to_numbers};
 pub(crate) use journal::log_reader::{LogReadRequest, LogReader};
+pub(crate) use journal::pressure::FlushTotals;
 pub use journal::recovery::inspect_journal;
 pub(crate) use journal::span::read_span;
 pub use journal::writer::{Journal, JournalOptions};
 pub use journal::{fs, segment};
 pub use state::element::Element;
+pub(crate) use state::flush_size::FlushPacer;
 pub use state::generations::Generations;
 pub use state::items::StateIter;
 pub use state::key_store::StorageEngine;

@@ -4,7 +4,7 @@
 use super::author::split_session;
 use super::point::{earlier_by, format_time, now};
 use super::progress::monitor_replay;
-use super::source::open_history;
+use super::source::{describe_ranges, early_end, open_history};
 use crate::exit::Failure;
 use crate::output::{pluralize, print_stderr};
 use std::collections::HashSet;
@@ -114,8 +114,15 @@ pub(crate) fn find_run(
     point: Option<Point>,
 ) -> Result<Option<DeletionRun>, Failure> {
     let history = open_history(dir, Point::Time(now()))?;
+    // The search goes backwards, and warns once, when it has first passed changes that it lacks.
+    let first_range_before_gap = usize::from(early_end(&history, Point::Time(now())).is_none());
     let ranges = history.ranges().iter().rev();
-    for range in ranges.filter(|range| point.is_none_or(|it| !it.is_before(range.start))) {
+    let ranges = ranges.filter(|range| point.is_none_or(|it| !it.is_before(range.start)));
+    for (index, range) in ranges.enumerate() {
+        if point.is_none() && index == first_range_before_gap {
+            let ranges = describe_ranges(&history);
+            print_stderr(format_args!("zabkeeper: {ranges}, so it may miss a later deletion"));
+        }
         let mut seconds = FIRST_SEARCH_SECONDS;
         loop {
             let since = earlier(point.unwrap_or(Point::Time(range.end.time)), seconds);

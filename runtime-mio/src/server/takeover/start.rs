@@ -66,6 +66,8 @@ pub fn prepare(
     on_wait: impl Fn(),
 ) -> Result<Sockets, StartError> {
     sockets.published.lock().origin = Some(paths.origin.clone());
+    let page_cache = storage::drop_cached_files(&options.node().data_dir);
+    sockets.published.lock().page_cache = page_cache;
     let dir = read_data_dir(&options.node().data_dir, servers, files)?;
     let endpoints = options.join_endpoints().to_vec();
     let mut driver = Driver {

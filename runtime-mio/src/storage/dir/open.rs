@@ -88,19 +88,45 @@ pub fn open_with_engine(
     bootstrap: &BootstrapConfig,
     engine: Option<StorageEngine>,
 ) -> Result<OpenedStorage, OpenError> {
+    open_for_node(dir, options, bootstrap, engine, PageCache::Untrusted)
+}
+
+/// Whether the page cache can have data of a directory whose flush has failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum PageCache {
+    #[default]
+    Untrusted,
+    /// No node has run in the directory since [`drop_cached_files`].
+    Dropped,
+}
+
+/// For a caller that reads the journal before it opens the directory, so that the disk is read only
+/// once. After an error, opening the directory tries again, and reports it.
+pub(crate) fn drop_cached_files(dir: &Path) -> PageCache {
+    drop_page_cache(dir, is_node_file).map_or(PageCache::Untrusted, |()| PageCache::Dropped)
+}
+
+/// Like [`open_with_engine`].
+pub(crate) fn open_for_node(
+    dir: &Path,
+    options: &Options,
+    bootstrap: &BootstrapConfig,
+    engine: Option<StorageEngine>,
+    page_cache: PageCache,
+) -> Result<OpenedStorage, OpenError> {
     if has_unfinished_restore(dir) {
         return Err(OpenError::Partial(dir.to_path_buf()));
     }
-    open_dir(DirFs::new(dir), dir, options, bootstrap, engine).map(|(store, contents)| {
-        OpenedStorage {
+    open_dir(DirFs::new(dir), dir, options, bootstrap, engine, page_cache).map(
+        |(store, contents)| OpenedStorage {
             store,
             recovered: contents.recovered,
             digest: contents.digest,
             items: contents.items,
             created: contents.created,
             joined: contents.joined,
-        }
-    })
+        },
+    )
 }
 
 /// The contents of an opened directory.
@@ -124,7 +150,7 @@ pub fn open_with_fs<F: JournalFs>(
     options: &Options,
     bootstrap: &BootstrapConfig,
 ) -> Result<(DiskStorage<F>, StorageContents), OpenError> {
-    open_dir(fs, dir, options, bootstrap, None)
+    open_dir(fs, dir, options, bootstrap, None, PageCache::Untrusted)
 }
 
 fn open_dir<F: JournalFs>(
@@ -133,6 +159,7 @@ fn open_dir<F: JournalFs>(
     options: &Options,
     bootstrap: &BootstrapConfig,
     engine: Option<StorageEngine>,
+    page_cache: PageCache,
 ) -> Result<(DiskStorage<F>, StorageContents), OpenError> {
     create_private_dir(dir).map_err(OpenError::io("create", dir))?;
     let lock = DirLock::acquire_exclusive(dir)?;
@@ -148,7 +175,12 @@ fn open_dir<F: JournalFs>(
     // The node needs the data in this directory. So wait for disk space and file descriptors
     // instead of failing.
     let scope = RetryScope::new(dir, DiskReservePurpose::Startup, Arc::default(), || true);
-    scope.run(|| open_locked(fs, dir, options, bootstrap, engine, lock))
+    scope.run(|| {
+        if page_cache == PageCache::Untrusted {
+            drop_page_cache(dir, is_node_file).map_err(OpenError::io("read", dir))?;
+        }
+        open_locked(fs, dir, options, bootstrap, engine, lock)
+    })
 }
 
 fn open_locked<F: JournalFs>(
@@ -159,7 +191,6 @@ fn open_locked<F: JournalFs>(
     engine: Option<StorageEngine>,
     lock: DirLock,
 ) -> Result<(DiskStorage<F>, StorageContents), OpenError> {
-    drop_page_cache(dir, is_node_file).map_err(OpenError::io("read", dir))?;
     let names = fs.names().map_err(OpenError::io("list", dir))?;
     let mut created = !recovery::has_journal(&names);
     if created {

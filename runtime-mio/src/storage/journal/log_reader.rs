@@ -10,6 +10,7 @@
 
 use super::file_names::{archive_name, segment_name};
 use super::fs::JournalFs;
+use super::pressure::SharedPressure;
 use super::record_cache::RecordCache;
 use super::segment::{self, HEADER_BYTES, SegmentHeader};
 use super::segment_map::{SegmentInfo, SegmentMap, SharedSegmentMap};
@@ -79,6 +80,7 @@ pub(crate) struct LogReader<F> {
     fs: F,
     segment_map: SharedSegmentMap,
     record_cache: RecordCache,
+    pressure: SharedPressure,
     cached_part: Option<SegmentPart>,
     /// Cursors at which the next requests of followers resume, least recently used first. Each is
     /// stored with the last entry that was read for the follower. A truncation clears the list.
@@ -101,6 +103,7 @@ impl<F: JournalFs> LogReader<F> {
             fs,
             segment_map,
             record_cache: RecordCache::default(),
+            pressure: SharedPressure::default(),
             cached_part: None,
             cursors: Vec::new(),
             truncations: Truncations::default(),
@@ -110,6 +113,18 @@ impl<F: JournalFs> LogReader<F> {
     /// Only one reader can use the writer's cache, because it evicts what it has read.
     pub(crate) fn with_cache(self, record_cache: RecordCache) -> Self {
         Self { record_cache, ..self }
+    }
+
+    pub(crate) fn with_pressure(self, pressure: SharedPressure) -> Self {
+        Self { pressure, ..self }
+    }
+
+    pub(crate) const fn pressure(&self) -> &SharedPressure {
+        &self.pressure
+    }
+
+    pub(crate) fn segments(&self) -> SegmentMap {
+        self.segment_map.get()
     }
 
     /// Lets the writer keep up to `max_bytes` of the following records for this reader.

@@ -8,6 +8,7 @@ pub mod fs;
 pub(crate) mod log_reader;
 mod new_segment;
 pub(crate) mod prealloc;
+pub(crate) mod pressure;
 pub(crate) mod record_cache;
 pub(crate) mod recovery;
 pub mod segment;

@@ -12,6 +12,7 @@
 
 use super::file_names::{is_spare_segment_name, parse_segment_name, segment_name};
 use super::fs::{JournalFile, JournalFs};
+use super::pressure::{LargeEntries, SharedPressure};
 use super::record_cache::RecordCache;
 use super::segment::{
     self, HEADER_BYTES, HeaderError, RECORD_ALIGN_BYTES, RecordKind, SegmentHeader,
@@ -196,6 +197,9 @@ impl JournalScan {
                 durable_lsn: self.tail_header.start_lsn + self.end_offset as u64,
                 header: self.tail_header,
                 record_cache: RecordCache::default(),
+                pressure: SharedPressure::default(),
+                unflushed_large_entries: LargeEntries::default(),
+                holds_segments_for_history: false,
                 has_progress: Arc::default(),
                 buffer: Vec::new(),
                 has_records_to_ack: false,

@@ -3,6 +3,7 @@
 use super::segment::JournalId;
 use super::truncations::Truncations;
 use std::sync::{Arc, Mutex, PoisonError};
+use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Position, Record};
 
 /// A segment that exists on disk.
@@ -35,9 +36,29 @@ pub(crate) fn mark_truncated_segments(segments: &mut [SegmentInfo], record: &Rec
 pub(crate) struct SegmentMap {
     /// The segments, oldest first and without gaps. The last segment is being written.
     pub segments: Vec<SegmentInfo>,
+    /// The number of segments at the start of the list that the log no longer needs.
+    pub archived_count: usize,
     pub truncations: Truncations,
     /// The journal to which the segments belong.
     pub journal_id: JournalId,
+}
+
+impl SegmentMap {
+    /// The disk space of the segments that a restart reads.
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.segments.iter().skip(self.archived_count).map(|segment| segment.file_bytes).sum()
+    }
+
+    pub(crate) fn log_start_lsn(&self) -> u64 {
+        self.segments.get(self.archived_count).map_or(0, |segment| segment.start_lsn)
+    }
+
+    /// The disk space of the segments that have entries after `txid`, except for the last segment.
+    pub(crate) fn finished_bytes_after(&self, txid: Txid) -> u64 {
+        let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
+        let later = pairs.filter(|(_, next)| next.log_start.txid > txid);
+        later.map(|(segment, _)| segment.file_bytes).sum()
+    }
 }
 
 /// The list of segments, shared by the writer and the reader.

@@ -18,7 +18,10 @@ use super::codec;
 use super::direct_io::{BLOCK_BYTES, MAX_WRITE_BYTES, RETAINED_BUFFER_BYTES};
 use super::file_names::{archive_name, preallocated_name, segment_name, spare_segment_name};
 use super::fs::{JournalFile, JournalFs};
-use super::new_segment::{NewSegment, SegmentSpec, prepare_segment};
+use super::new_segment::{
+    NewSegment, SegmentSpec, bulk_segment_bytes, create_bulk_file, prepare_segment,
+};
+use super::pressure::{LargeEntries, SharedPressure};
 use super::record_cache::RecordCache;
 use super::segment::{self, FRAME_HEADER_BYTES, HEADER_BYTES, RecordKind, SegmentHeader};
 use super::segment_head::{HeadRecord, HeadTracker};
@@ -29,6 +32,7 @@ use crate::storage::error::OpenError;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 use std::{io, mem};
 use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Entry, Record, Retention};
@@ -70,7 +74,7 @@ pub struct Journal<F: JournalFs> {
     pub(crate) head_tracker: HeadTracker,
     /// The segments that recovery needs, oldest first. The last segment is being written.
     pub(crate) segments: Vec<SegmentInfo>,
-    /// Older segments that are kept for followers, oldest first.
+    /// Older segments that are kept for followers or for the history, oldest first.
     pub(crate) archived: Vec<SegmentInfo>,
     /// Limits for the pruned log entries that are kept for followers.
     pub(crate) retention: Retention,
@@ -80,6 +84,10 @@ pub struct Journal<F: JournalFs> {
     pub(crate) file: F::File,
     pub(crate) header: SegmentHeader,
     pub(crate) record_cache: RecordCache,
+    pub(crate) pressure: SharedPressure,
+    pub(crate) unflushed_large_entries: LargeEntries,
+    /// True if `archived` may have segments that no follower needs.
+    pub(crate) holds_segments_for_history: bool,
     /// Set after each step of a task that needs the disk several times, so that a slow disk does not
     /// count as hung.
     pub(crate) has_progress: Arc<AtomicBool>,
@@ -144,6 +152,7 @@ impl<F: JournalFs> Journal<F> {
             Record::Append { entries, .. } => entries.as_slice(),
             _ => &[],
         };
+        self.unflushed_large_entries.add(entries);
         self.finish_record(RecordKind::Record, start, entries);
         Ok(())
     }
@@ -170,12 +179,15 @@ impl<F: JournalFs> Journal<F> {
         if self.buffer.is_empty() {
             return Ok(());
         }
+        let started_at = Instant::now();
+        self.pressure.lock().begin_flush(mem::take(&mut self.unflushed_large_entries), started_at);
         // Repeated attempts on a full disk are no progress.
         let mut is_first_attempt = true;
         self.retry_with_archive_purge(|journal| {
             journal.write_buffer(mem::take(&mut is_first_attempt))
         })?;
         self.durable_lsn = self.end_lsn();
+        self.measure_flush(self.buffer.len(), started_at);
         self.durable_log_base = self.log_base;
         self.has_unconfirmed_flush = mem::take(&mut self.has_records_to_ack);
         // The last flush before a pause is small, because it only confirms the one before it.
@@ -184,6 +196,12 @@ impl<F: JournalFs> Journal<F> {
         }
         self.buffer.clear();
         Ok(())
+    }
+
+    fn measure_flush(&self, bytes: usize, started_at: Instant) {
+        let mut pressure = self.pressure.lock();
+        pressure.end_flush(bytes, started_at, Instant::now());
+        pressure.durable_lsn = self.durable_lsn;
     }
 
     fn write_buffer(&mut self, reports_progress: bool) -> io::Result<()> {
@@ -220,6 +238,8 @@ impl<F: JournalFs> Journal<F> {
 
     /// Sets which pruned log entries are kept for followers.
     pub fn set_retention(&mut self, retention: Retention) {
+        // A restart does not know for whom the archive was kept.
+        self.holds_segments_for_history |= self.retention == archive::retain_everything();
         self.retention = retention;
     }
 
@@ -248,14 +268,7 @@ impl<F: JournalFs> Journal<F> {
         self.pruned_segment_count = if obsolete_count > max_count { pruned_count } else { 0 };
         let already_archived = self.archived.len();
         self.archived.extend(self.segments.drain(..obsolete_count.min(max_count)));
-        let Some(next) = self.segments.first() else { return Ok(()) };
-        let expired_count = archive::count_expired_segments(
-            &self.archived,
-            next,
-            self.retention,
-            &self.head_tracker.head().truncations,
-        );
-        let expired: Vec<SegmentInfo> = self.archived.drain(..expired_count).collect();
+        let expired = self.take_expired_segments(usize::MAX);
         self.publish_segment_map();
         // The next interval is probably about as long as the last. Each segment that it lacks is
         // written twice, because a new file is first filled with zeros.
@@ -270,6 +283,37 @@ impl<F: JournalFs> Journal<F> {
             self.sync_names()?;
         }
         Ok(())
+    }
+
+    /// Removes up to `max_count` segments that were only kept for the history, and that it no longer
+    /// needs. Returns true if there were any.
+    pub(crate) fn release_held_segments(&mut self, max_count: usize) -> io::Result<bool> {
+        if !self.holds_segments_for_history {
+            return Ok(false);
+        }
+        let expired = self.take_expired_segments(max_count);
+        if !expired.is_empty() {
+            self.publish_segment_map();
+        }
+        for segment in &expired {
+            self.recycle_segment(segment, true, USUAL_SPARE_FILES)?;
+        }
+        Ok(!expired.is_empty())
+    }
+
+    /// Takes the oldest archived segments, as far as neither followers nor the history need them.
+    fn take_expired_segments(&mut self, max_count: usize) -> Vec<SegmentInfo> {
+        let Some(next) = self.segments.first() else { return Vec::new() };
+        let truncations = &self.head_tracker.head().truncations;
+        let count_expired = |retention| {
+            archive::count_expired_segments(&self.archived, next, retention, truncations)
+        };
+        let unneeded_by_followers = count_expired(self.retention);
+        let unneeded_by_history =
+            self.pressure.lock().history_hold.map_or(usize::MAX, count_expired);
+        let count = unneeded_by_followers.min(unneeded_by_history).min(max_count);
+        self.holds_segments_for_history = count < unneeded_by_followers;
+        self.archived.drain(..count).collect()
     }
 
     fn trim_spare_files(&mut self, max_spares: usize) {
@@ -340,15 +384,34 @@ impl<F: JournalFs> Journal<F> {
         let segments = self.archived.iter().chain(&self.segments).cloned().collect();
         let truncations = self.head_tracker.head().truncations.clone();
         let journal_id = self.header.journal_id();
-        self.segment_map.publish(SegmentMap { segments, truncations, journal_id });
+        let archived_count = self.archived.len();
+        self.segment_map.publish(SegmentMap { segments, archived_count, truncations, journal_id });
     }
 
     /// Name and size of the spare file to create now, or `None`. No spare is created until half of
     /// the current segment is used, so that little-used directories stay small.
     pub(crate) fn next_spare_segment_to_create(&self) -> Option<(String, u64)> {
         let midpoint_lsn = self.header.start_lsn + self.header.file_bytes / 2;
-        let needs_spare = self.spare_files.is_empty() && self.end_lsn() > midpoint_lsn;
+        let is_due = self.end_lsn() > midpoint_lsn || self.is_in_bulk_segment();
+        let needs_spare = self.spare_files.is_empty() && is_due && !self.wants_bulk_segments();
         needs_spare.then(|| (preallocated_name(self.header.number + 1), self.options.segment_bytes))
+    }
+
+    fn wants_bulk_segments(&self) -> bool {
+        self.pressure.lock().wants_bulk_segments(Instant::now())
+    }
+
+    fn is_in_bulk_segment(&self) -> bool {
+        self.header.file_bytes == bulk_segment_bytes(self.options.segment_bytes)
+    }
+
+    /// Ends a bulk segment early once the large values have ended, and a spare file is ready.
+    pub(crate) fn maybe_leave_bulk_segment(&mut self) -> io::Result<()> {
+        if self.is_in_bulk_segment() && !self.spare_files.is_empty() && !self.wants_bulk_segments()
+        {
+            self.roll_segment(0)?;
+        }
+        Ok(())
     }
 
     /// Accepts a finished and flushed spare file.
@@ -434,10 +497,13 @@ impl<F: JournalFs> Journal<F> {
         let seed = self.header.checksum_seed();
         let end_lsn = self.durable_lsn;
         segment::write_frame(seed, RecordKind::Seal, end_lsn, end_lsn, &[], &mut seal);
+        let started_at = Instant::now();
         self.retry_with_archive_purge(|journal| {
             journal.file.write_at(&seal, end_lsn - old_header.start_lsn)?;
             journal.file.sync()
         })?;
+        // Under a steady load of large values, this is the only small flush.
+        self.measure_flush(seal.len(), started_at);
         self.report_progress();
         self.file = next.file;
         self.header = next.header;
@@ -484,6 +550,14 @@ impl<F: JournalFs> Journal<F> {
             secret: self.header.secret,
             record_bytes,
         };
+        let bulk_bytes = bulk_segment_bytes(self.options.segment_bytes);
+        // If space is short, a smaller segment may still fit. Any other error recurs with that one.
+        if spare.is_none()
+            && self.wants_bulk_segments()
+            && let Ok(name) = create_bulk_file(&self.fs, spec.number, bulk_bytes)
+        {
+            return prepare_segment(&self.fs, bulk_bytes, &spec, Some(name));
+        }
         prepare_segment(&self.fs, self.options.segment_bytes, &spec, spare)
     }
 }

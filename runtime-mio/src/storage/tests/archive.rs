@@ -199,6 +199,39 @@ fn archive_retains_follower_entries_up_to_byte_limit() {
 }
 
 #[test]
+fn archive_keeps_entries_for_the_history_until_it_has_them_or_space_is_short() {
+    let hold = |after| Some(Retention { after: Some(after), most: u64::MAX, bytes: 0 });
+    let mut fixture = long_journal();
+    let [early, middle, late] = [10, 100, 200].map(|index| fixture.log[index].txid);
+    fixture.set_retention(None, 0);
+    fixture.journal.pressure.lock().history_hold = hold(early);
+    prune_whole_log(&mut fixture);
+    assert!(!fixture.journal.release_held_segments(usize::MAX).unwrap());
+    assert!(can_read_after(&mut fixture, early));
+
+    fixture.journal.pressure.lock().history_hold = hold(middle);
+    while fixture.journal.release_held_segments(1).unwrap() {}
+    assert!(can_read_after(&mut fixture, middle) && !can_read_after(&mut fixture, early));
+
+    fixture.journal.purge_archive(ArchivePurge::Unpinned).unwrap();
+    assert!(!can_read_after(&mut fixture, late));
+    assert!(!fixture.journal.release_held_segments(1).unwrap());
+    assert!(!fixture.journal.holds_segments_for_history);
+}
+
+#[test]
+fn history_releases_no_entries_that_a_follower_needs() {
+    let mut fixture = long_journal();
+    let [early, middle] = [10, 100].map(|index| fixture.log[index].txid);
+    fixture.set_retention(Some(middle), 0);
+    fixture.journal.pressure.lock().history_hold = Some(archive::retain_everything());
+    prune_whole_log(&mut fixture);
+    fixture.journal.pressure.lock().history_hold = None;
+    while fixture.journal.release_held_segments(1).unwrap() {}
+    assert!(can_read_after(&mut fixture, middle) && !can_read_after(&mut fixture, early));
+}
+
+#[test]
 fn archive_survives_restart_without_being_replayed() {
     let mut fixture = long_journal();
     prune_whole_log(&mut fixture);

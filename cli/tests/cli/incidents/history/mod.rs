@@ -5,6 +5,7 @@ mod changed_files;
 mod changes;
 mod disk_writes;
 mod faults;
+mod floods;
 mod past;
 mod retention;
 mod slow_disk;
