@@ -426,3 +426,8 @@ fn crash_keeps_or_loses_a_record_that_the_disk_has_not_confirmed() {
 fn restored_server_that_has_learned_an_outdated_host_prints_a_remedy() {
     assert!(simulate_all(126_000_991..126_000_992, simulate).contains("run `mv "));
 }
+
+#[test]
+fn intact_server_may_halt_if_an_old_copy_has_voted_while_it_was_down() {
+    assert!(simulate(27_111_677, None).unwrap().excuses.contains(&Excuse::UndetectableCopy));
+}

@@ -196,6 +196,10 @@ impl World {
 
     pub(super) fn halt(&mut self, id: u32, reason: &HaltReason) -> Checked {
         log::debug!("machine {id} halts: {reason:?}");
+        // This node has met a second history before its leader has committed anything to it.
+        if matches!(reason, HaltReason::CommittedLost { .. }) {
+            return Err("two histories".into());
+        }
         if self.has_original(id) {
             return Err("an original has halted".into());
         }
