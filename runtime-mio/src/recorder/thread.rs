@@ -191,6 +191,7 @@ impl Recorder {
                     CopyLimit::Until(Instant::now() + POLL_INTERVAL)
                 }
             };
+            self.journal.prefetches = !matches!(limit, CopyLimit::Bytes(MIN_CATCH_UP_BYTES));
             self.node.unpark_on_change();
             let status = self.status()?;
             let has_news = recording.end().revision() != status.revision.get();

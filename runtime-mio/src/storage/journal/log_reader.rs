@@ -81,6 +81,8 @@ pub(crate) struct LogReader<F> {
     segment_map: SharedSegmentMap,
     record_cache: RecordCache,
     pressure: SharedPressure,
+    /// True to read whole segments at once, which holds up small writes.
+    pub(crate) prefetches: bool,
     cached_part: Option<SegmentPart>,
     /// Cursors at which the next requests of followers resume, least recently used first. Each is
     /// stored with the last entry that was read for the follower. A truncation clears the list.
@@ -104,6 +106,7 @@ impl<F: JournalFs> LogReader<F> {
             segment_map,
             record_cache: RecordCache::default(),
             pressure: SharedPressure::default(),
+            prefetches: true,
             cached_part: None,
             cursors: Vec::new(),
             truncations: Truncations::default(),
@@ -235,7 +238,7 @@ impl<F: JournalFs> LogReader<F> {
         // On a saturated disk, each small read would wait behind megabytes of writes. The last
         // segment is left out, because its direct writes would discard the prefetched pages.
         let is_finished = map.segments.last().is_some_and(|last| last.number != info.number);
-        if cached.is_none() && is_finished {
+        if self.prefetches && cached.is_none() && is_finished {
             for name in [segment_name(info.number), archive_name(info.number)] {
                 self.fs.prefetch(&name, offset as u64..info.file_bytes);
             }
