@@ -13,7 +13,7 @@ from harness.credentials import Authority, key_of
 
 CONTROL_TIMEOUT_SECONDS = 180
 OUT_OF_SCOPE = {
-    "TestReadOnlyMode": "needs read-only mode",
+    "TestReadOnlyMode": "needs nodes that run from zoo.cfg; see drop-in/read-only",
     "TestSASLGSSAPIAuthentication": "needs Kerberos",
     "TestBuildEnvironment": "checks kazoo's own build",
     "test_connection_dropped": "races a reply against the client's own disconnect",

@@ -129,6 +129,11 @@ def key_stores(kind: str, version: str) -> Suite:
     return replace(suite, debian_packages=(*suite.debian_packages, JDK))
 
 
+def read_only(name: str, version: str) -> Suite:
+    suite = drop_in(name, "read_only", version)
+    return replace(suite, debian_packages=(*suite.debian_packages, JDK))
+
+
 def chaos(name: str) -> Suite:
     command = (*network.UNSHARE, sys.executable, "-m", "chaos", "{zabkeeper}", name)
     return Suite(f"chaos/{name}", command, (packages.KAZOO,), network.DEBIAN_PACKAGES)
@@ -334,6 +339,7 @@ DROP_IN_SUITES = [
         drop_in("drop-in/stalls", "stalls", "3.8.0"),
         debian_packages=(*network.DEBIAN_PACKAGES, *CURATOR, "gcc", "libc6-dev"),
     ),
+    *(read_only(f"drop-in/read-only-{version}", version) for version in VERSIONS),
     key_stores("jks", "3.8.0"),
     key_stores("pkcs12", "3.9.4"),
     drop_in("drop-in/ports", "ports", "3.8.0"),
@@ -378,6 +384,7 @@ QUICK_SUITES = [
         replace(MANUAL, name="quick/manual"),
         drop_in("quick/round-trip", "round_trip", "3.8.0"),
         drop_in("quick/replacement", "server_lines", "3.8.0", "--only-replace"),
+        read_only("quick/read-only", "3.8.0"),
         replace(chaos("kazoo"), name="quick/chaos"),
     )
 ]

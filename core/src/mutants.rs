@@ -447,4 +447,8 @@ pub enum Mutant {
     /// M247: a follower that is still connecting votes for its leader in a later round, even if that
     /// leader abstains.
     VoteWhileConnecting,
+    /// M248: a node in read-only mode accepts the handshake of a session that holds a lock.
+    ResumeWithoutQuorum,
+    /// M249: a read-only connection stays open when its node finds a leader.
+    ReadOnlyWithLeader,
 }

@@ -205,6 +205,12 @@ fn add_remarks_on_defaults(
              depend on its volume, for example with systemd's RequiresMountsFor",
         ));
     }
+    if server.config.has_read_only_mode {
+        remarks.push(file.diagnostic(
+            "JSON has no read-only mode, so a node without a majority serves nobody; to keep the \
+             mode, run the node from zoo.cfg",
+        ));
+    }
     if let Some(path) = &server.settings {
         remarks.push(file.diagnostic(format!("add the fields of {} yourself", path.display())));
     }

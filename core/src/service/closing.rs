@@ -68,6 +68,7 @@ impl Service {
     pub fn sweep(&mut self, now: Instant, transport: &mut impl Transport) {
         self.now = now;
         self.refresh_access(transport);
+        self.update_read_only_mode(transport);
         self.keep_delayed_sessions_alive();
         self.sweep_schedule.last_sweep_at = now;
 

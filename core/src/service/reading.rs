@@ -78,6 +78,7 @@ impl Service {
         self.refresh_access(transport);
         self.submit_delayed_local_writes();
         self.track_leader();
+        self.update_read_only_mode(transport);
         self.resume_disk_waiters();
         self.resume_costly_writes();
         self.grant_reservations();

@@ -9,7 +9,7 @@ use crate::api::{
 use crate::replica::Replica;
 use crate::store::{AccessTable, AclChanges, Store};
 use crate::types::{ClusterId, ConnId, Instant, Micros, Payload, Revision, SessionId, Version};
-use crate::zab::Status;
+use crate::zab::{RoleStatus, Status};
 use alloc::boxed::Box;
 
 /// Longest timeout that a client may set for a request.
@@ -123,6 +123,24 @@ pub trait Transport {
     /// [`ZOOKEEPER_FEATURE_LEVEL`](crate::api::ZOOKEEPER_FEATURE_LEVEL).
     fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
         ZkNodeState::of(self.replica()?)
+    }
+
+    /// The result of `Replica::applied_revision`.
+    fn applied_revision(&self) -> Revision {
+        self.replica().map_or(Revision::ZERO, Replica::applied_revision)
+    }
+
+    /// True if this node belongs to an ensemble that has formed, and is looking for its leader.
+    fn is_looking(&self) -> bool {
+        self.replica().map(Replica::node).is_some_and(|node| {
+            !node.ensemble().is_forming() && node.status().role == RoleStatus::Looking
+        })
+    }
+
+    /// True if the runtime holds back all requests, because the node's data may be a restored
+    /// backup that the other servers do not share.
+    fn awaits_majority(&self) -> bool {
+        false
     }
 
     /// The node, address and logins of a connection that uses `session`.

@@ -95,7 +95,7 @@ fn build_client_handler(
     now: Instant,
 ) -> io::Result<ClientHandler> {
     let mut limits = service_limits(config);
-    let (Some(zookeeper), Some(codec_config)) = (&sockets.zookeeper, codec_config) else {
+    let (Some(zookeeper), Some(mut codec_config)) = (&sockets.zookeeper, codec_config) else {
         return Ok(ClientHandler::new(Service::new(limits, RequestId::new(0)), None, shared));
     };
     limits.max_list_bytes = memory.max_list_bytes();
@@ -122,6 +122,10 @@ fn build_client_handler(
     if let Some(zoo_cfg) = &zookeeper.zoo_cfg {
         if let Some(limit) = zoo_cfg.sync_limit {
             service.set_zookeeper_sync_limit(limit);
+        }
+        if zoo_cfg.has_read_only_mode {
+            service.allow_zookeeper_read_only_mode();
+            codec_config.allows_read_only = true;
         }
         if let Some(conn_count) = zoo_cfg.fair_share {
             service.set_fair_share(conn_count);

@@ -226,6 +226,9 @@ pub enum Fault {
     /// The node that triggers this fault is paused for the time `pause`. The answers to its last
     /// messages still arrive, and then it is isolated.
     PauseAndIsolate { pause: u64, duration: u64 },
+    /// Isolates every node. In a plan with this fault, the nodes have ZooKeeper's read-only mode from
+    /// the start, and their clients accept it.
+    ForceReadOnlyMode { duration: u64 },
 }
 
 impl Fault {
@@ -265,6 +268,7 @@ impl Fault {
             Self::RaiseFeatureLevel => "raise of the feature level",
             Self::IsolateZooKeeperNode { .. } => "isolation of a ZooKeeper client's node",
             Self::PauseAndIsolate { .. } => "pause and isolation",
+            Self::ForceReadOnlyMode { .. } => "isolation of all nodes",
         }
     }
 }

@@ -47,6 +47,10 @@ impl Plan {
         let spares = if self.faults.iter().any(changes_members) { SPARE_MACHINES } else { 0 };
         self.options.nodes + spares
     }
+
+    pub(crate) fn has_read_only_mode(&self) -> bool {
+        self.faults.iter().any(|planned| matches!(planned.fault, Fault::ForceReadOnlyMode { .. }))
+    }
 }
 
 #[cfg(test)]

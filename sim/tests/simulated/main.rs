@@ -9,6 +9,7 @@ mod machines;
 #[cfg(feature = "cli")]
 mod output;
 mod overload;
+mod read_only;
 #[cfg(feature = "cli")]
 mod readme;
 mod schedules;

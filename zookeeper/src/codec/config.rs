@@ -30,6 +30,8 @@ pub struct CodecConfig {
     pub accepts_x509: bool,
     /// The limit for packets after the handshake and any required login.
     pub max_packet_bytes: usize,
+    /// True if the server has a read-only mode, and so must know which clients accept it.
+    pub allows_read_only: bool,
 }
 
 impl CodecConfig {
@@ -51,6 +53,7 @@ impl Default for CodecConfig {
             accepts_gssapi: false,
             accepts_x509: false,
             max_packet_bytes: MAX_PACKET_BYTES,
+            allows_read_only: false,
         }
     }
 }

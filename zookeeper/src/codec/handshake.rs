@@ -3,7 +3,7 @@
 use super::config::CodecConfig;
 use crate::jute::{MalformedRecord, Reader, Writer, saturating_int};
 use crate::records::PROTOCOL_VERSION;
-use zabkeeper_core::api::{Secret, ZkConnect, ZkIds, ZkResponse};
+use zabkeeper_core::api::{Secret, ZkConnect, ZkIds, ZkRequest, ZkResponse};
 use zabkeeper_core::types::{Revision, SessionId};
 
 /// The words that ZooKeeper accepts in place of a handshake. None of them is a valid length.
@@ -48,13 +48,14 @@ impl Handshake {
         reader: &mut Reader<'_>,
         config: &CodecConfig,
         ids: &ZkIds,
-    ) -> Result<ZkConnect, MalformedRecord> {
+    ) -> Result<ZkRequest, MalformedRecord> {
         let _protocol_version = reader.int()?;
         let last_zxid_seen = revision_of(reader.long()?);
         let requested_millis = u64::try_from(reader.int()?).unwrap_or(0);
         let session_id = reader.long()?.cast_unsigned();
         let password = reader.buffer_or_empty()?;
-        self.has_read_only_field = reader.bool().is_ok();
+        let accepts_read_only = reader.bool().ok();
+        self.has_read_only_field = accepts_read_only.is_some();
         self.timeout_millis =
             requested_millis.max(config.min_session_millis).min(config.max_session_millis);
         let session = match (session_id, password.try_into()) {
@@ -66,13 +67,17 @@ impl Handshake {
             // Padding or cutting the password could make it right.
             (_, Err(_)) => Some(UNKNOWN_SESSION),
         };
-        Ok(ZkConnect {
+        let connect = ZkConnect {
             last_zxid_seen,
             timeout_millis: self.timeout_millis,
             session,
             secret: self.password,
             ids: ids.clone(),
-        })
+        };
+        if config.allows_read_only && accepts_read_only == Some(true) {
+            return Ok(ZkRequest::ConnectAcceptingReadOnly(connect));
+        }
+        Ok(ZkRequest::Connect(connect))
     }
 
     pub(super) fn reply(&mut self, writer: &mut Writer<'_>, response: &ZkResponse) {
@@ -85,13 +90,17 @@ impl Handshake {
                 self.session = Some(*session);
                 (self.timeout_millis, session.get(), *password.reveal())
             }
+            // A client that presents this id later learns that it must open a session.
+            ZkResponse::ConnectedReadOnly => {
+                (self.timeout_millis, UNKNOWN_SESSION.get(), *self.password.reveal())
+            }
             _ => (0, 0, [0; Secret::BYTES]),
         };
         writer.packet(|writer| {
             writer.int(PROTOCOL_VERSION).int(saturating_int(timeout_millis));
             writer.long(session_id.cast_signed()).buffer(Some(&password));
             if self.has_read_only_field {
-                writer.bool(false);
+                writer.bool(matches!(response, ZkResponse::ConnectedReadOnly));
             }
         });
     }

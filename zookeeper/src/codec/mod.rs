@@ -179,7 +179,7 @@ impl Codec {
                 .parse(&mut reader, &self.config, self.identity.ids())
                 .map_err(|MalformedRecord| ProtocolError::InvalidHandshake)?;
             self.phase = Phase::Requests;
-            let parsed = ParsedRequest::new(ZkRequest::Connect(connect), ReplyFormat::Handshake);
+            let parsed = ParsedRequest::new(connect, ReplyFormat::Handshake);
             return Ok(self.accept(parsed, None, Some(Opcode::CreateSession), packet_bytes));
         }
         let (Ok(xid), Ok(code)) = (reader.int(), reader.int()) else {

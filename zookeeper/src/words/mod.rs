@@ -81,8 +81,9 @@ const fn reply_without_state(word: Word) -> &'static str {
 fn write_reply(word: Word, source: &impl WordSource, out: &mut String) -> fmt::Result {
     match (word, source.summary()) {
         (Word::Envi, _) => summaries::write_environment(source, out),
+        (Word::Isro, None) if source.is_read_only() => out.write_str("ro"),
         (Word::Ruok, _) | (_, None) => out.write_str(reply_without_state(word)),
-        // Clients send this word only during a read-only session, which this server never opens.
+        // A client in read-only mode sends this word to find a server at which it can write.
         (Word::Isro, Some(_)) if source.refuses_writes() => out.write_str("ro"),
         (Word::Isro, Some(_)) => out.write_str("rw"),
         (Word::Srvr, Some(summary)) => {

@@ -30,6 +30,11 @@ pub trait WordSource {
         false
     }
 
+    /// True while the node has no quorum, but serves reads.
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
     /// The time for which the node has been the leader.
     fn leader_uptime(&self) -> Duration {
         Duration::ZERO

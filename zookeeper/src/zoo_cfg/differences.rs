@@ -31,7 +31,11 @@ const DIFFERENCES: [(&[&str], &str); 15] = [
     ),
     (&["observerMasterPort"], "observers get the writes from the leader, at its quorum port"),
     (&["dataLogDir"], "the log is in DataDir, with the other data; put that on the faster disk"),
-    (&["readonlymode."], "there is no read-only mode, so a node without a majority serves nobody"),
+    (
+        &["readonlymode."],
+        "a node without a majority serves nobody, because read-only mode needs several servers, \
+         localSessionsEnabled=true in the file, and -Dreadonlymode.enabled=true in SERVER_JVMFLAGS",
+    ),
     (&["localSessions"], "there are no local sessions, so opening a session is always a write"),
     (
         &["reconfigEnabled"],

@@ -328,10 +328,13 @@ impl JavaFlags {
         remarks
     }
 
-    /// Adds each `-Dzookeeper.KEY` to `main` as `KEY`, unless that has the key.
+    /// Adds each `-Dzookeeper.KEY` to `main` as `KEY`, unless that has the key. A setting that
+    /// ZooKeeper reads only from a flag replaces the key.
     pub fn apply_to(&self, main: &mut Properties) {
         for flag in self.by_name.values() {
-            if let Some(key) = key_in_file(&flag.key).filter(|key| main.get(key).is_none()) {
+            if let Some(key) = key_in_file(&flag.key)
+                && (main.get(key).is_none() || starts_with_any(&flag.key, &UNPREFIXED_KEYS))
+            {
                 main.insert(Property { key: key.to_owned(), ..flag.clone() });
             }
         }

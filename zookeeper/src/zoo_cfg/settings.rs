@@ -24,6 +24,8 @@ use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
 /// The key that names the file with the `server.N` lines.
 pub const DYNAMIC_FILE_KEY: &str = "dynamicConfigFile";
 
+const READ_ONLY_KEY: &str = "readonlymode.enabled";
+
 /// ZooKeeper's default, although its sample file has 2,000.
 const DEFAULT_TICK_MILLIS: i64 = 3_000;
 const MIN_SESSION_TICKS: i64 = 2;
@@ -40,6 +42,8 @@ pub struct ZooConfig {
     pub data_dir: Property,
     /// `-Dznode.container.checkIntervalMs`.
     pub container_delay_millis: Option<u64>,
+    /// True for an ensemble with `-Dreadonlymode.enabled` and `localSessionsEnabled`.
+    pub has_read_only_mode: bool,
     /// `clientPortAddress`.
     pub client_host: Option<Host>,
     /// `clientPort`.
@@ -161,9 +165,7 @@ impl ZooConfig {
             main.take("syncLimit");
         }
         let http = HttpSettings::take(&mut main, &mut remarks)?;
-        let has_read_only_mode = main
-            .get("readonlymode.enabled")
-            .is_some_and(|flag| flag.value.eq_ignore_ascii_case("true"));
+        let allows_isro = main.get(READ_ONLY_KEY).is_some_and(is_true);
         let mut config = Self {
             data_dir,
             client_host: client_host.transpose()?,
@@ -179,7 +181,8 @@ impl ZooConfig {
                 .get("clientPortListenBacklog")
                 .and_then(|property| property.value.parse().ok()),
             container_delay_millis: take_container_delay(&mut main),
-            words: whitelist.map(|it| parse_words(&it, has_read_only_mode, &mut remarks)),
+            has_read_only_mode: servers.len() > 1 && take_read_only_mode(&mut main),
+            words: whitelist.map(|it| parse_words(&it, allows_isro, &mut remarks)),
             max_clients_per_address,
             has_max_clients_per_address,
             max_clients,
@@ -353,9 +356,25 @@ fn take_container_delay(main: &mut Properties) -> Option<u64> {
     Some(millis.unsigned_abs().into())
 }
 
+/// ZooKeeper reads the first setting only from a flag, and the second only from the file.
+fn take_read_only_mode(main: &mut Properties) -> bool {
+    let is_in_file = |property: &Property| property.location.is_in(main.file());
+    let flag = main.get(READ_ONLY_KEY).filter(|flag| !is_in_file(flag));
+    let local_sessions = main.get("localSessionsEnabled").filter(|line| is_in_file(line));
+    let is_enabled = flag.is_some_and(is_true) && local_sessions.is_some_and(is_true);
+    if is_enabled {
+        main.take(READ_ONLY_KEY);
+    }
+    is_enabled
+}
+
+fn is_true(property: &Property) -> bool {
+    property.value.eq_ignore_ascii_case("true")
+}
+
 fn parse_words(
     property: &Property,
-    has_read_only_mode: bool,
+    allows_isro: bool,
     remarks: &mut Vec<Diagnostic>,
 ) -> Vec<String> {
     let names = property.value.split(',').map(str::trim).filter(|name| !name.is_empty());
@@ -377,7 +396,7 @@ fn parse_words(
     }
     // ZooKeeper always allows srvr, because its start script needs it.
     let is_allowed =
-        |word: &&str| *word == "srvr" || (*word == "isro" && has_read_only_mode) || is_listed(word);
+        |word: &&str| *word == "srvr" || (*word == "isro" && allows_isro) || is_listed(word);
     FOUR_LETTER_WORDS.into_iter().filter(is_allowed).map(str::to_owned).collect()
 }
 
@@ -567,6 +586,36 @@ mod tests {
         ] {
             let remarks = texts(&parse(line, None).unwrap().remarks);
             assert!(matches!(&remarks[..], [only] if only.contains(expected)), "{remarks:?}");
+        }
+    }
+
+    #[test]
+    fn read_only_mode_needs_an_ensemble_the_flag_and_local_sessions_in_the_file() {
+        const FLAG: &str = "-Dreadonlymode.enabled=true";
+        let ensemble = "server.1=a:2888:3888\nserver.2=b:2888:3888";
+        for (servers, lines, flag_text, is_enabled) in [
+            (ensemble, "localSessionsEnabled=true", FLAG, true),
+            ("", "localSessionsEnabled=true", FLAG, false),
+            (ensemble, "localSessionsEnabled=false", FLAG, false),
+            (ensemble, "localSessionsEnabled=true\nreadonlymode.enabled=true", "", false),
+            (
+                ensemble,
+                "",
+                "-Dreadonlymode.enabled=true -Dzookeeper.localSessionsEnabled=true",
+                false,
+            ),
+            // ZooKeeper's flag does not depend on the file.
+            (ensemble, "localSessionsEnabled=true\nreadonlymode.enabled=true", FLAG, true),
+        ] {
+            let text = format!("dataDir=/d\n{servers}\n{lines}");
+            let mut main = Properties::parse("f", text.as_bytes()).unwrap();
+            let mut flags = crate::zoo_cfg::JavaFlags::default();
+            flags.add("SERVER_JVMFLAGS", flag_text);
+            flags.apply_to(&mut main);
+            let config = ZooConfig::new(main, None).unwrap();
+            assert_eq!(config.has_read_only_mode, is_enabled, "{text} {flag_text}");
+            let names_remedy = texts(&config.remarks).concat().contains("read-only mode needs");
+            assert_eq!(names_remedy, !is_enabled, "{text} {flag_text}");
         }
     }
 

@@ -6,7 +6,9 @@ use crate::connection::{
 use zabkeeper_core::api::{Secret, ZkConnect, ZkError, ZkOp, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_core::types::{Revision, SessionId};
 use zabkeeper_zookeeper::client::{ConnectRequest, ConnectResponse, Request, Response, SetWatches};
-use zabkeeper_zookeeper::{Decoded, FOUR_LETTER_WORDS, MAX_PACKET_BYTES, Opcode, ProtocolError};
+use zabkeeper_zookeeper::{
+    CodecConfig, Decoded, FOUR_LETTER_WORDS, MAX_PACKET_BYTES, Opcode, ProtocolError,
+};
 
 fn parse_handshake(request: &ConnectRequest) -> ZkConnect {
     match Connection::before_handshake().connect(request) {
@@ -35,6 +37,29 @@ fn handshake_reply_has_the_read_only_field_only_if_the_request_has_it() {
         };
         assert_eq!(ConnectResponse::decode(only_frame(&output)), Ok(expected));
         assert_eq!(connection.codec.session(), Some((SESSION, 10_000)));
+    }
+}
+
+#[test]
+fn read_only_flag_counts_only_if_the_server_has_that_mode() {
+    for (allows_read_only, read_only, is_accepted) in [
+        (true, Some(true), true),
+        (true, Some(false), false),
+        (true, None, false),
+        (false, Some(true), false),
+    ] {
+        let mut config = CodecConfig::default();
+        config.allows_read_only = allows_read_only;
+        let mut connection = Connection::accept(config, "10.0.0.1");
+        let request =
+            connection.connect(&ConnectRequest { read_only, ..ConnectRequest::new(9_000) });
+        assert_eq!(matches!(request, ZkRequest::ConnectAcceptingReadOnly(_)), is_accepted);
+        if is_accepted {
+            let output = connection.encode(ZkResponse::ConnectedReadOnly);
+            let reply = ConnectResponse::decode(only_frame(&output)).unwrap();
+            assert_eq!((reply.timeout_millis, reply.session_id), (9_000, -1));
+            assert_eq!((reply.read_only, connection.codec.session()), (Some(true), None));
+        }
     }
 }
 

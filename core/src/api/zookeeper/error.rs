@@ -34,10 +34,12 @@ pub enum ZkError {
     NoWatcher = -121,
     /// The members cannot be changed through this protocol.
     ReconfigDisabled = -123,
+    /// The request needs a leader, but the connection is read-only.
+    NotReadOnly = -119,
 }
 
 impl ZkError {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::RuntimeInconsistency,
         Self::Marshalling,
         Self::Unimplemented,
@@ -53,6 +55,7 @@ impl ZkError {
         Self::AuthFailed,
         Self::NoWatcher,
         Self::ReconfigDisabled,
+        Self::NotReadOnly,
     ];
 
     /// The code in ZooKeeper's protocol.

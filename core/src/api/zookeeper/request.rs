@@ -46,6 +46,9 @@ pub enum ZkRequest {
     /// Closes the connection but keeps its session, for example after an unknown opcode: `Empty`,
     /// as the last reply.
     Disconnect,
+    /// Like `Connect`, for a client that accepts a server in read-only mode. It can also get
+    /// `ConnectedReadOnly`.
+    ConnectAcceptingReadOnly(ZkConnect),
 }
 
 /// The handshake of a ZooKeeper client.

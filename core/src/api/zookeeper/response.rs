@@ -87,6 +87,8 @@ pub enum ZkResponse {
     Text(Payload),
     /// The handshake has opened this session with another password than the one in the request.
     ConnectedWithPassword(SessionId, Secret),
+    /// The handshake has opened a read-only connection, which has no session.
+    ConnectedReadOnly,
 }
 
 impl ZkResponse {

@@ -10,16 +10,20 @@ use crate::service::transport::Freshness;
 use crate::types::{ConnId, ReadLevel};
 
 impl Service {
+    /// True if the node cannot tell yet what the roles of its users allow.
+    pub(in crate::service) fn may_have_outdated_roles(&self) -> bool {
+        self.access.authenticates_members && self.access.freshness != Freshness::CaughtUp
+    }
+
     /// True if the node cannot tell yet what the caller's roles allow.
     pub(super) fn has_outdated_roles(&self, caller: CallerId) -> bool {
-        self.access.authenticates_members
-            && self.access.freshness != Freshness::CaughtUp
-            && !needs_no_record(caller)
+        self.may_have_outdated_roles() && !needs_no_record(caller)
     }
 
     /// True if a request must wait until the node has caught up.
     pub(super) fn needs_catch_up(&self, conn_id: ConnId, op: &Op) -> bool {
-        // A ZooKeeper client begins with a write, after which the node is up to date.
+        // A ZooKeeper client begins with a write, after which the node is up to date. Read-only mode
+        // begins only if the node could answer a native client's local reads.
         let Some(conn) = self.conns.get(conn_id).filter(|conn| !conn.protocol.is_zookeeper())
         else {
             return false;

@@ -392,6 +392,9 @@ impl Conn {
     ) -> bool {
         mutant!(PingWithoutLeader => return false);
         let Protocol::ZooKeeper(conn) = &self.protocol else { return false };
+        if conn.is_read_only() {
+            return false;
+        }
         if matches!(conn.stage, ZkStage::Established(_)) && conn.is_session_in_doubt(now) {
             return true;
         }

@@ -48,6 +48,10 @@ impl Protocol {
         matches!(self, Self::ZooKeeper(conn) if matches!(conn.stage, ZkStage::Established(_)))
     }
 
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.zookeeper().is_some_and(ZkConn::is_read_only)
+    }
+
     /// True while the handshake of a ZooKeeper client is in progress.
     pub(crate) const fn is_connecting(&self) -> bool {
         matches!(self, Self::ZooKeeper(conn) if matches!(conn.stage, ZkStage::Connecting))

@@ -15,6 +15,7 @@ pub(crate) enum ZkStage {
     Accepted(Instant),
     /// The command that opens or resumes the session is in progress.
     Connecting,
+    /// With [`Attachment::READ_ONLY`], the connection has no session.
     Established(Attachment),
 }
 
@@ -24,6 +25,8 @@ pub(crate) enum ResultAction {
     Establish {
         has_derived_password: bool,
     },
+    /// Answers the handshake of a read-only connection.
+    ConfirmReadOnly,
     /// Tells the client that its session, which the request has ended, has expired.
     ReportExpiry,
     /// Sets a watch if the read succeeds. [`ZkWatchKind::Exists`] is set on a missing node too.
@@ -118,6 +121,10 @@ impl ZkConn {
             events: VecDeque::new(),
             event_bytes: 0,
         }
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.stage == ZkStage::Established(Attachment::READ_ONLY)
     }
 
     /// The interval in which a client pings. It gives up on a node after two such intervals.

@@ -147,6 +147,9 @@ struct FakeTransport {
     replica: Option<Replica<Store>>,
     /// `None` once the node has caught up.
     freshness: Option<Freshness>,
+    is_looking: bool,
+    awaits_majority: bool,
+    applied_revision: Revision,
 }
 
 impl FakeTransport {
@@ -244,6 +247,18 @@ impl Transport for FakeTransport {
 
     fn freshness(&self) -> Freshness {
         self.freshness.unwrap_or(Freshness::CaughtUp)
+    }
+
+    fn is_looking(&self) -> bool {
+        self.is_looking
+    }
+
+    fn awaits_majority(&self) -> bool {
+        self.awaits_majority
+    }
+
+    fn applied_revision(&self) -> Revision {
+        self.applied_revision
     }
 
     fn digest_token(&self, token: &Token) -> Option<TokenDigest> {

@@ -14,6 +14,8 @@ pub(in crate::service) struct ZkAvailability {
     pub(super) leaderless_since: Option<Instant>,
     pub(super) sync_limit: Option<Micros>,
     pub(super) stalls: StallDetector,
+    pub(super) allows_read_only: bool,
+    pub(super) is_read_only: bool,
 }
 
 impl ZkAvailability {

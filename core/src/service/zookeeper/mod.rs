@@ -7,13 +7,14 @@
 //! 3. If a request has no certain result, the connection is closed after the replies to the earlier
 //!    requests. Applications act on error codes, so an invented one would be worse.
 //! 4. Without a leader, no request starts. Otherwise, a client could rely on a session that the
-//!    other nodes have ended.
+//!    other nodes have ended. The exception is read-only mode, whose connections have no session.
 
 pub(super) mod availability;
 mod connections;
 mod events;
 mod lease;
 pub(super) mod lists;
+mod read_only;
 mod renewal;
 pub(super) mod requests;
 mod results;

@@ -1,5 +1,6 @@
 //! Translates the requests of ZooKeeper's clients into commands and queries.
 
+use super::read_only;
 use crate::api::{
     AccessMode, Attachment, Command, DERIVED_PASSWORDS_FEATURE_LEVEL, LARGE_VALUES_FEATURE_LEVEL,
     Op, Query, Refusal, RequestResult, Response, SessionCommand, SessionSeq, ZkCommand, ZkConnect,
@@ -40,7 +41,7 @@ impl Service {
         let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.protocol.zookeeper_mut());
         let Some(conn) = conn else { return Ok(()) };
         let Ok(op) = &mut request.inbound.op else { return Ok(()) };
-        let must_wait_for_leader = self.backlog.is_leaderless;
+        let must_wait_for_leader = self.backlog.is_leaderless && !conn.is_read_only();
         mutant!(PingWithoutLeader: must_wait_for_leader = false);
         match conn.stage {
             ZkStage::Connecting => return Err(ZkInterruption::Blocked(BlockedOn::Handshake)),
@@ -51,6 +52,13 @@ impl Service {
         }
         let Op::ZooKeeper(packet) = op else { return Ok(()) };
         match (conn.stage, mem::replace(packet, ZkRequest::Disconnect)) {
+            (ZkStage::Established(Attachment::READ_ONLY), packet) => {
+                let packet = read_only::restrict_request(packet);
+                *op = translate_in_session(conn, Attachment::READ_ONLY, packet, &self.limits);
+                if self.access.policy.mode != AccessMode::Off {
+                    self.check_zookeeper_watches(conn_id, op, transport.access());
+                }
+            }
             (ZkStage::Established(attachment), packet) => {
                 *op = translate_in_session(conn, attachment, packet, &self.limits);
                 if self.limits.allows_large_values()
@@ -71,7 +79,14 @@ impl Service {
                     self.check_zookeeper_watches(conn_id, op, transport.access());
                 }
             }
-            (_, ZkRequest::Connect(connect)) => {
+            (_, ZkRequest::ConnectAcceptingReadOnly(connect))
+                if self.zookeeper_availability.is_read_only =>
+            {
+                let read = read_only::accept_handshake(conn, connect, transport)
+                    .map_err(ZkInterruption::Failed)?;
+                *op = translate_in_session(conn, Attachment::READ_ONLY, read, &self.limits);
+            }
+            (_, ZkRequest::Connect(connect) | ZkRequest::ConnectAcceptingReadOnly(connect)) => {
                 *op = translate_handshake(
                     conn,
                     connect,
@@ -273,7 +288,10 @@ fn translate_in_session(
         ZkRequest::RemoveWatches(path, filter) => {
             conn.next_action = Some(ResultAction::RemoveWatches(path, filter));
         }
-        ZkRequest::Disconnect | ZkRequest::Connect(_) | ZkRequest::FourLetterWord(_) => {
+        ZkRequest::Disconnect
+        | ZkRequest::Connect(_)
+        | ZkRequest::ConnectAcceptingReadOnly(_)
+        | ZkRequest::FourLetterWord(_) => {
             conn.next_action = Some(ResultAction::Close);
         }
     }

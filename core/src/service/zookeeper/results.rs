@@ -63,6 +63,12 @@ impl Service {
             return None;
         };
         let response = match response {
+            Response::ZooKeeper(_) if matches!(action, Some(ResultAction::ConfirmReadOnly)) => {
+                if let Some(conn) = self.conns.get_mut(conn_id) {
+                    conn.last_keepalive = self.now;
+                }
+                Ok(ZkResponse::ConnectedReadOnly)
+            }
             Response::ZooKeeper(response) => Ok(self.on_response(conn_id, action, response)),
             Response::Session(Ok(info)) => match action {
                 Some(ResultAction::Establish { has_derived_password }) => {
@@ -196,6 +202,7 @@ impl Service {
             }
             Some(
                 ResultAction::Establish { .. }
+                | ResultAction::ConfirmReadOnly
                 | ResultAction::ReportExpiry
                 | ResultAction::Close
                 | ResultAction::CloseIfTooLarge,

@@ -273,7 +273,9 @@ fn read_op<'a>(
         OP_CHECK => ZkOpRef::Check { path: read_path(reader)?, version: read_version(reader)? },
         OP_FAIL => {
             let code = i32::try_from(reader.varint()?).map_err(|_| DecodeError::Number)?;
-            ZkOpRef::Fail(ZkError::from_code(-code).ok_or(DecodeError::Number)?)
+            // Older releases cannot decode this error, and all nodes must treat an entry alike.
+            let error = ZkError::from_code(-code).filter(|error| *error != ZkError::NotReadOnly);
+            ZkOpRef::Fail(error.ok_or(DecodeError::Number)?)
         }
         kind => return Err(DecodeError::Kind(kind)),
     })

@@ -4,8 +4,8 @@ use super::cost::{ACL_ENTRY_OVERHEAD_BYTES, RESULT_OVERHEAD_BYTES};
 use super::stat::{to_zk_error, zk_stat_of};
 use super::system_nodes::{SYSTEM_NODE_COUNT, SYSTEM_ROOT_NAME, SystemNode, is_reserved};
 use crate::api::{
-    Key, NameListBuilder, Path, Response, SEPARATOR, ZkError, ZkEvent, ZkEventKind, ZkQuery,
-    ZkRead, ZkResponse, ZkStat, ZkWatch, ZkWatchKind,
+    Attachment, Key, NameListBuilder, Path, Response, SEPARATOR, ZkError, ZkEvent, ZkEventKind,
+    ZkQuery, ZkRead, ZkResponse, ZkStat, ZkWatch, ZkWatchKind,
 };
 use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
@@ -61,8 +61,16 @@ struct QueryRunner<'a> {
 }
 
 impl Store {
+    pub(crate) fn has_ephemeral_keys(&self, session: SessionId) -> bool {
+        self.indexes.ephemeral_key_count(session) > 0
+    }
+
     pub(crate) fn answer_zk_query(&self, roles: &RoleChecker, query: &ZkQuery) -> Response {
-        if let Err(error) = self.check_attachment(roles, query.attachment) {
+        if query.attachment == Attachment::READ_ONLY {
+            if roles.require_user(self.access()).is_err() {
+                return Response::PermissionDenied;
+            }
+        } else if let Err(error) = self.check_attachment(roles, query.attachment) {
             return Response::Session(Err(error));
         }
         let tree = AuthorizedTree::new(self, roles, Principal::Reader(&query.ids));

@@ -125,6 +125,7 @@ impl PortHandler<Replica<Store>> for ClientHandler {
         self.write_audit_events(cx);
         if let Some(port) = &mut self.sockets.zookeeper_port {
             port.check_session_passwords(cx);
+            port.set_read_only(self.service.is_zookeeper_read_only(), cx);
         }
     }
 

@@ -73,7 +73,11 @@ impl<'a> ClientTransport<'a> {
 
 impl Transport for ClientTransport<'_> {
     fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
-        ZkNodeState::of(&self.cx.replica).filter(|_| !self.cx.shared.published.awaits_majority())
+        ZkNodeState::of(&self.cx.replica).filter(|_| !self.awaits_majority())
+    }
+
+    fn awaits_majority(&self) -> bool {
+        self.cx.shared.published.awaits_majority()
     }
 
     fn is_subscribed(&mut self, id: ConnId) -> bool {

@@ -113,6 +113,13 @@ impl ZkModel {
         Some(self.tree.node_at(path, LATEST_REVISION)?.stat.ephemeral_owner != 0)
     }
 
+    /// True if the session still owns an ephemeral node that it has created at or before `at`.
+    pub(crate) fn has_held_lock_since(&self, session: SessionId, at: Revision) -> bool {
+        let root = Path::root();
+        let mut nodes = self.tree.subtree_at(&root, LATEST_REVISION);
+        nodes.any(|(_, node)| node.is_owned_by(session) && node.stat.czxid <= at.get() as i64)
+    }
+
     pub(crate) fn next_sequential_path(&self, parent: &Path, prefix: &str) -> Path {
         let stat = self.tree.node_at(parent, LATEST_REVISION).map(|node| node.stat);
         sequential_path(parent, prefix, &stat.unwrap_or_default())

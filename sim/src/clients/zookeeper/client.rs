@@ -4,6 +4,9 @@
 //! ZooKeeperLease (82): if a request was answered, the session lasts for two thirds of its timeout
 //! after the request was sent. The client would not notice an earlier end. The session also lasts
 //! until the client gives up its connection, unless the network or a pause of the client delays that.
+//!
+//! ZooKeeperReadOnly (85): a node in read-only mode resumes no session, executes no write, and does
+//! not tell the holder of a lock that its session has expired.
 
 use super::link::{InboundPacket, Link, LinkState};
 use super::workload::{Workload, probe_write};
@@ -13,12 +16,14 @@ use crate::plan::zookeeper::ZooKeeperOptions;
 use crate::violation::{CheckResult, ensure, fail};
 use std::mem;
 use std::net::Ipv4Addr;
-use zabkeeper_core::api::{ZkError, ZkRead, ZkRequest, ZkResponse};
+use zabkeeper_core::api::{ZkError, ZkOpFailure, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_core::types::{Revision, Rng, RngExt, SessionId};
 use zabkeeper_zookeeper::client::{ConnectRequest, ConnectResponse};
 
 /// Second byte of the addresses of the first client. Native clients have lower ones.
 const FIRST_NETWORK: u8 = 100;
+
+const READ_ONLY_INVARIANT: &str = "ZooKeeperReadOnly (85)";
 
 #[derive(Debug)]
 pub(crate) enum ZkInput {
@@ -64,10 +69,16 @@ impl Session {
     fn id(&self) -> SessionId {
         SessionId::new(self.credentials.session_id as u64)
     }
+
+    /// Like kazoo, the client keeps the id of a read-only connection, and presents it again.
+    fn is_read_only(&self) -> bool {
+        self.credentials.read_only == Some(true)
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct ZkClient {
+    pub(crate) accepts_read_only: bool,
     options: ZooKeeperOptions,
     rng: Rng,
     workload: Workload,
@@ -98,6 +109,7 @@ impl ZkClient {
         }
         let network = FIRST_NETWORK + index;
         Self {
+            accepts_read_only: false,
             options,
             workload: Workload::new(rng.split(0), format!("10.{network}.0.0/16")),
             network,
@@ -120,6 +132,12 @@ impl ZkClient {
 
     pub(crate) fn is_finished(&self) -> bool {
         self.phase == Phase::Finished
+    }
+
+    /// True while the client has a read-only connection.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.state == LinkState::Established)
+            && self.session.as_ref().is_some_and(Session::is_read_only)
     }
 
     pub(crate) fn address(&self) -> Option<Ipv4Addr> {
@@ -163,7 +181,11 @@ impl ZkClient {
     /// Checks that the session has lasted for as long as the client has seemed connected.
     fn check_connected_session(&self, now: u64, log: &mut GlobalLog) -> CheckResult {
         let (Some(link), Some(session)) = (&self.link, &self.session) else { return Ok(()) };
-        if link.state != LinkState::Established || session.is_closing || self.is_finished() {
+        if link.state != LinkState::Established
+            || session.is_closing
+            || session.is_read_only()
+            || self.is_finished()
+        {
             return Ok(());
         }
         let until = now.min(self.give_up_at(link)).min(self.vouched_until);
@@ -289,10 +311,11 @@ impl ZkClient {
         let Some(link) = &mut self.link else { return };
         let last_zxid_seen = self.memory.last_zxid.get() as i64;
         let timeout_millis = self.options.session_timeout.div_ceil(1_000) as i32;
-        let handshake = match &self.session {
+        let mut handshake = match &self.session {
             Some(session) => ConnectRequest::resume(&session.credentials, last_zxid_seen),
             None => ConnectRequest { last_zxid_seen, ..ConnectRequest::new(timeout_millis) },
         };
+        handshake.read_only = Some(self.accepts_read_only);
         link.send_handshake(&handshake, now);
         self.handshake_sent_at = now;
         // The ids do not change later, because the reply to auth has no zxid. So it would be
@@ -346,6 +369,11 @@ impl ZkClient {
             self.actions.push(ZkAction::Count("zookeeper: session expired"));
             return self.on_session_ended(now, log);
         }
+        if response.read_only == Some(true) {
+            let session = &self.session;
+            ensure!(session.is_none(), READ_ONLY_INVARIANT, "{session:?} is resumed as read-only");
+            self.actions.push(ZkAction::Count("zookeeper: read-only connection"));
+        }
         match &self.session {
             Some(session) => {
                 ensure!(
@@ -377,6 +405,9 @@ impl ZkClient {
         if *response == ZkResponse::Error(ZkError::SessionExpired) {
             return self.on_session_ended(now, log);
         }
+        if self.is_read_only() && matches!(pending.request, ZkRequest::Write(_) | ZkRequest::Sync) {
+            return self.on_refusal(now, response, log);
+        }
         if pending.has_raced_with_roles(zxid, log) {
             // The next connection starts with known watches.
             self.link = None;
@@ -396,6 +427,23 @@ impl ZkClient {
         }
     }
 
+    /// Handles the reply to a write or sync on a read-only connection.
+    fn on_refusal(&mut self, now: u64, response: &ZkResponse, log: &GlobalLog) -> CheckResult {
+        let error = ZkError::NotReadOnly;
+        ensure!(
+            *response == ZkResponse::Error(error)
+                || *response == ZkResponse::Written(Err(ZkOpFailure { index: 0, error })),
+            READ_ONLY_INVARIANT,
+            "a write or sync gets {response:?}"
+        );
+        self.actions.push(ZkAction::Count("zookeeper: write refused as read-only"));
+        // The node may stay cut off for ever, so the client looks for one at which it can write.
+        if self.phase == Phase::Probing {
+            return self.end_link(ZkAction::Close, now, log);
+        }
+        Ok(())
+    }
+
     fn finish(&mut self, now: u64, log: &mut GlobalLog) -> CheckResult {
         self.phase = Phase::Finished;
         self.actions.push(ZkAction::Count("zookeeper: recovered"));
@@ -408,7 +456,8 @@ impl ZkClient {
     }
 
     fn renew_lease(&self, sent_at: u64, log: &mut GlobalLog) -> CheckResult {
-        match self.session.as_ref().filter(|session| !session.is_closing) {
+        match self.session.as_ref().filter(|session| !session.is_closing && !session.is_read_only())
+        {
             Some(session) => log.sessions.record_lease(session.id(), sent_at + self.lease_micros()),
             None => Ok(()),
         }
@@ -419,8 +468,11 @@ impl ZkClient {
         let Some(session) = self.session.take() else {
             fail!("ZooKeeperLease (82)", "a request for a new session gets session expired")
         };
+        // A node in read-only mode says this of an open session too, unless it holds a lock.
+        let may_give_up = self.accepts_read_only
+            && !log.zookeeper.has_held_lock_since(session.id(), self.memory.last_zxid);
         ensure!(
-            session.is_from_old_ensemble || !log.sessions.is_open(session.id()),
+            session.is_from_old_ensemble || may_give_up || !log.sessions.is_open(session.id()),
             "ZooKeeperLease (82)",
             "a client gets session expired for its open session {}",
             session.id()

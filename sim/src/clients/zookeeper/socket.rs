@@ -30,6 +30,7 @@ impl ZkSocket {
     pub(crate) fn new(address: IpAddr, rng: &mut Rng) -> Self {
         let mut config = CodecConfig::default();
         config.min_session_millis = MIN_SESSION_MILLIS;
+        config.allows_read_only = true;
         let password = Secret::new(std::array::from_fn(|_| rng.next_u64() as u8));
         Self {
             codec: Codec::new(Arc::new(config), address, password),

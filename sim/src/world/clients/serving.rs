@@ -58,7 +58,10 @@ impl World {
         let changes = transport.changes;
         for change in changes {
             match change {
-                ConnChange::Reply(net_conn, reply) => self.send_reply(net_conn, reply),
+                ConnChange::Reply(net_conn, reply) => {
+                    self.check_read_only_reply(node, net_conn)?;
+                    self.send_reply(net_conn, reply);
+                }
                 ConnChange::SlowReader(conn) => self.schedule_slow_read(node, conn),
                 ConnChange::Closed(connection, fault) => {
                     self.on_client_closed(node, &connection, fault)?

@@ -10,6 +10,7 @@ use crate::world::World;
 use std::net::Ipv4Addr;
 use zabkeeper_core::api::{ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts};
 use zabkeeper_core::types::{ConnId, NodeId, RngExt};
+use zabkeeper_core::zab::RoleStatus;
 
 /// Id of the first ZooKeeper client.
 const FIRST_ZOOKEEPER_CLIENT_ID: u32 = 3_000;
@@ -25,7 +26,8 @@ impl World {
                 let site = rng.between(1, u64::from(self.plan.options.nodes));
                 self.net.place_client(id, NodeId::new(site as u32));
             }
-            let client = ZkClient::new(index as u8, options.clone(), rng.split(0));
+            let mut client = ZkClient::new(index as u8, options.clone(), rng.split(0));
+            client.accepts_read_only = self.plan.has_read_only_mode();
             let attempt_number = rng.below(self.hosts.len() as u64) as usize;
             let process = ZkProcess {
                 client,
@@ -85,6 +87,24 @@ impl World {
                 || connections.service.has_work(backlog),
             "bounded queues (L6)",
             "{node} has no ZooKeeper connections, but {counts:?}"
+        );
+        Ok(())
+    }
+
+    /// ZooKeeperReadOnly (85): a node sends nothing on a read-only connection once it has a leader.
+    pub(crate) fn check_read_only_reply(
+        &mut self,
+        node: NodeId,
+        server_conn: ConnId,
+    ) -> CheckResult {
+        if !self.zookeeper_client_at(server_conn).is_some_and(|client| client.is_read_only()) {
+            return Ok(());
+        }
+        let role = self.host(node).process.as_ref().map(|process| process.status.role);
+        ensure!(
+            role == Some(RoleStatus::Looking),
+            "ZooKeeperReadOnly (85)",
+            "{node} serves a read-only connection in the role {role:?}"
         );
         Ok(())
     }

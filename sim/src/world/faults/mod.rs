@@ -187,6 +187,13 @@ impl World {
                 let isolation = Fault::Isolate { node: 0, inbound: true, outbound: true, duration };
                 self.pause_and_isolate(leader, pause, isolation);
             }
+            Fault::ForceReadOnlyMode { duration } => {
+                for node in 1..=self.plan.machine_count() {
+                    let isolation =
+                        Fault::Isolate { node, inbound: true, outbound: true, duration };
+                    self.pause_and_isolate(NodeId::new(node), 0, isolation);
+                }
+            }
         }
         Ok(())
     }

@@ -87,6 +87,9 @@ impl World {
             // With this limit, only the session timeout ends the wait for a leader.
             connections.service.set_zookeeper_sync_limit(Micros::new(zookeeper.session_timeout));
         }
+        if self.plan.has_read_only_mode() {
+            connections.service.allow_zookeeper_read_only_mode();
+        }
         // A new ensemble reuses the ids of sessions, so only random passwords keep old clients out.
         let mut faults = self.plan.faults.iter();
         let is_recreated = faults.any(|it| matches!(it.fault, Fault::RecreateEnsemble { .. }));

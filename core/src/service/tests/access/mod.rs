@@ -14,6 +14,7 @@ mod catch_up;
 mod credentials;
 mod embedded;
 mod permissions;
+mod read_only;
 mod strangers;
 mod zookeeper;
 
@@ -100,6 +101,7 @@ impl AccessHarness {
     fn apply(&mut self, command: &[u8]) -> Response {
         self.revision += 1;
         let meta = EntryMeta { revision: Revision::new(self.revision), time: WallTime::default() };
+        self.node.transport.applied_revision = meta.revision;
         let store = &mut self.node.transport.store;
         let response = store.apply_audited(meta, &command.into());
         let effects: Vec<Effect> = store.drain_effects().collect();

@@ -20,7 +20,7 @@ fn recursive_watch(key: &str) -> ZkWatch {
 }
 
 impl AccessHarness {
-    fn accept_zookeeper(&mut self, user: Option<&str>) -> ConnId {
+    pub(super) fn accept_zookeeper(&mut self, user: Option<&str>) -> ConnId {
         self.node.service.set_zookeeper_user(user.map(name));
         let conn = self.node.connect();
         self.node.service.mark_zookeeper(conn);

@@ -144,7 +144,8 @@ fn describe_fault(
         ),
         ClientFault::Unavailable if has_feature_level(cx) => (
             Level::Info,
-            "this node has too many clients, has installed a snapshot, or is stopping",
+            "this node has too many clients, has installed a snapshot, has left read-only mode, or \
+             is stopping",
         ),
         ClientFault::Refused(refusal) => describe_refusal(refusal),
         ClientFault::UnknownResult => {

@@ -40,6 +40,7 @@ pub(crate) struct ZooKeeperPort {
     pub(super) started_at: Instant,
     /// `None` once the ensemble has the feature level that the port's settings need.
     pub(crate) next_level_check_at: Option<Instant>,
+    pub(super) is_read_only: bool,
     was_serving_at_last_check: bool,
     was_access_on: bool,
     checked_sasl_users: Option<Arc<SaslUsers>>,
@@ -104,10 +105,24 @@ impl ZooKeeperPort {
             host: Host::inspect(),
             started_at: now,
             next_level_check_at: Some(now),
+            is_read_only: false,
             was_serving_at_last_check: false,
             was_access_on: false,
             checked_sasl_users: None,
         })
+    }
+
+    /// Follows the service into and out of read-only mode.
+    pub(crate) fn set_read_only(&mut self, is_read_only: bool, cx: &Context) {
+        if is_read_only && !self.is_read_only {
+            log::warn!(
+                "{}: read-only mode: until it finds a leader, this node serves reads at zxid {:#x} \
+                 to the ZooKeeper clients that accept this mode; see `zabkeeper status`",
+                cx.shared.node,
+                cx.replica.applied_revision().get()
+            );
+        }
+        self.is_read_only = is_read_only;
     }
 
     /// True once after each reload that has changed the SASL users.

@@ -52,7 +52,9 @@ impl PortStats {
             return;
         }
         match &request.op {
-            Ok(Op::ZooKeeper(ZkRequest::Connect(connect))) => {
+            Ok(Op::ZooKeeper(
+                ZkRequest::Connect(connect) | ZkRequest::ConnectAcceptingReadOnly(connect),
+            )) => {
                 metrics.increment(Counter::ZooKeeperHandshakes);
                 if connect.session.is_some() {
                     metrics.increment(Counter::ZooKeeperResumes);

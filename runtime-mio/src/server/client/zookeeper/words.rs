@@ -28,7 +28,8 @@ pub(crate) fn answer(
     watches: ZkWatchCounts,
 ) -> String {
     let Some(port) = &sockets.zookeeper_port else { return String::new() };
-    if !sockets.shared.is_ready(cx) && word != *b"envi" {
+    let ignores_readiness = word == *b"envi" || (word == *b"isro" && port.is_read_only);
+    if !sockets.shared.is_ready(cx) && !ignores_readiness {
         return words::render_not_ready(word, &port.whitelist);
     }
     words::render(word, &port.whitelist, &NodeFacts { cx, port, sockets, watches })
@@ -95,6 +96,10 @@ impl WordSource for NodeFacts<'_> {
 
     fn refuses_writes(&self) -> bool {
         self.cx.replica.node().is_out_of_space()
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.port.is_read_only
     }
 
     fn leader_uptime(&self) -> Duration {
