@@ -76,10 +76,11 @@ fn all_is_well(cluster: &ClusterStatus) -> Option<String> {
     }
     let voters = members.voters().count();
     let tolerance = match voters.saturating_sub(members.quorum_size()) {
-        0 => "the ensemble tolerates no failure".to_owned(),
-        count => format!("{count} of {voters} voters may fail"),
+        0 => "no failure".to_owned(),
+        1 => "1 failure".to_owned(),
+        count => format!("{count} failures"),
     };
-    Some(format!("all is well: {} leads, and {tolerance}", leader.node))
+    Some(format!("all is well: {} leads, and the ensemble tolerates {tolerance}", leader.node))
 }
 
 /// Prints the status as a table or as a JSON object.

@@ -120,8 +120,10 @@ fn status_finds_all_nodes_from_one_and_names_missing_ones() {
     let leaders: Vec<_> = leaders.map(|node| &node["node"]).collect();
     assert_eq!(leaders, [&status["leader"]]);
 
-    let verdict =
-        format!("all is well: {} leads, and 1 of 3 voters may fail", leaders[0].as_str().unwrap());
+    let verdict = format!(
+        "all is well: {} leads, and the ensemble tolerates 1 failure",
+        leaders[0].as_str().unwrap()
+    );
     // After a pause of this machine, the nodes warn of a blocked event loop instead.
     wait_until("a table without warnings gets the verdict", || {
         let (table, terminal) = status_on_terminal(&dev);

@@ -14,12 +14,12 @@ impl ClusterStatus {
         let available = members.voters().filter(|node| self.is_available(leader, *node)).count();
         let voters = members.voters().count();
         let tolerance = match available.saturating_sub(members.quorum_size()) {
-            0 => "no more nodes".to_owned(),
-            1 => "1 more node".to_owned(),
-            count => format!("{count} more nodes"),
+            0 => "no failure".to_owned(),
+            1 => "1 failure".to_owned(),
+            count => format!("{count} failures"),
         };
         (available < voters).then(|| {
-            format!("degraded: {available} of {voters} voters are available; {tolerance} may fail")
+            format!("degraded: {available} of {voters} voters are available; the ensemble now tolerates {tolerance}")
         })
     }
 
