@@ -5,7 +5,8 @@ use std::path::Path;
 use zabkeeper_sim::mutants;
 use zabkeeper_sim::panics::suppress_panic_output;
 use zabkeeper_sim::plan::Plan;
-use zabkeeper_sim::plan::fault::Fault;
+use zabkeeper_sim::plan::fault::{Fault, PlannedFault};
+use zabkeeper_sim::plan::options::SimOptions;
 use zabkeeper_sim::run::mutant_search::find_killing_seed;
 use zabkeeper_sim::run::shrink::shrink;
 use zabkeeper_sim::run::sweep::{SweepOptions, sweep};
@@ -114,6 +115,19 @@ fn regression_plans_pass() {
         let plan: Plan = serde_json::from_str(&text).expect("the file is a plan");
         let report = run(&plan, false);
         assert_eq!(report.violation, None, "{}", file.display());
+    }
+}
+
+#[test]
+fn delayed_fault_is_dropped_once_the_quiet_period_has_begun() {
+    let mut options = SimOptions::fault_free(3);
+    options.duration = 2_000_000;
+    // The isolation would begin shortly after the pause, and outlast the time for the recovery.
+    let fault = Fault::PauseAndIsolate { pause: 100_000, duration: 3_600_000_000 };
+    let faults = vec![PlannedFault { at: options.duration - 1, trigger: None, fault }];
+    let plan = Plan { seed: 0, mutant: None, options, faults, ops: Vec::new() };
+    for seed in 0..5 {
+        assert_eq!(run(&Plan { seed, ..plan.clone() }, false).violation, None, "seed {seed}");
     }
 }
 

@@ -33,6 +33,28 @@ fn large_requests_reserve_their_memory_in_order() {
 }
 
 #[test]
+fn first_waiter_gets_the_memory_that_a_later_grant_frees() {
+    let mut harness = ServiceHarness::new(|limits| {
+        limits.memory_bytes = 1_000_000;
+        limits.max_unsent_bytes = 1_600;
+    });
+    let [reader, holder, first] = [(); 3].map(|()| harness.connect());
+    harness.send(reader, 1, get());
+    let read = harness.read_all();
+    for (conn, bytes) in [(reader, 100_000), (holder, 620_000), (first, 700_000)] {
+        harness.begin_upload(conn, bytes);
+        harness.read_all();
+    }
+    harness.deliver_result_to_all(&read, &value_reply(80_000));
+    assert_eq!(harness.flush_replies(), []);
+    assert_eq!(Vec::from_iter(harness.service.memory_waiters.iter()), [first, reader]);
+
+    // The reply overtakes, so the reader's reservations no longer delay the first waiter.
+    harness.service.on_closed(holder);
+    assert!(harness.service.memory_waiters.is_empty());
+}
+
+#[test]
 #[ignore = "needs time"]
 fn one_large_request_proceeds_when_budget_is_exhausted() {
     let mut harness = ServiceHarness::new(|_| ());
