@@ -21,7 +21,6 @@ pub(crate) fn remarks_on_options(
         Some(capacity_remark(limits)),
         address_remark(config, options, limits),
         sync_limit_remark(config, options, limits),
-        read_only_remark(config, limits),
     ];
     let value =
         value_remark(server.flags.requested_buffer_bytes()?, options.node().net.value_bytes);
@@ -104,16 +103,6 @@ fn sync_limit_remark(
              on a slow network, raise Timeouts.SyncMs",
             to_millis(limits.leader_wait),
             to_millis(options.node().core.timeouts.sync)
-        )
-    })
-}
-
-fn read_only_remark(config: &ZooConfig, limits: ClientLimits) -> Option<String> {
-    config.has_read_only_mode.then(|| {
-        format!(
-            "read-only mode begins after {} ms without a leader, if the node has \
-             -Dreadonlymode.enabled=true in SERVER_JVMFLAGS too",
-            limits.leader_wait.get() / 1000
         )
     })
 }

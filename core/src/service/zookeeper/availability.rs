@@ -15,6 +15,8 @@ pub(in crate::service) struct ZkAvailability {
     pub(super) sync_limit: Option<Micros>,
     pub(super) stalls: StallDetector,
     pub(super) allows_read_only: bool,
+    /// Only kept up to date if read-only mode is allowed.
+    pub(super) looking_since: Option<Instant>,
     pub(super) is_read_only: bool,
 }
 

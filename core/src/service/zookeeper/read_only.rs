@@ -14,8 +14,8 @@ use crate::types::{ConnId, Micros, SessionId};
 use alloc::vec::Vec;
 
 impl Service {
-    /// Lets the node serve reads to ZooKeeper's clients once it has had no leader for so long that
-    /// it closes the connections of their sessions.
+    /// Lets the node serve reads to ZooKeeper's clients once it has looked for a leader for so long
+    /// that it closes the connections of their sessions.
     pub const fn allow_zookeeper_read_only_mode(&mut self) {
         self.zookeeper_availability.allows_read_only = true;
     }
@@ -31,6 +31,12 @@ impl Service {
         if !self.zookeeper_availability.allows_read_only {
             return;
         }
+        // Each attempt to join a leader restarts the wait. A node whose attempts keep failing would
+        // otherwise end the sessions of clients in exchange for a moment of reads.
+        let is_looking = self.backlog.is_leaderless && transport.is_looking();
+        let since = self.zookeeper_availability.looking_since.unwrap_or(self.now);
+        self.zookeeper_availability.looking_since = is_looking.then_some(since);
+
         let was_read_only = self.zookeeper_availability.is_read_only;
         let is_read_only = self.must_be_read_only(transport);
         self.zookeeper_availability.is_read_only = is_read_only;
@@ -42,12 +48,11 @@ impl Service {
     fn must_be_read_only(&self, transport: &impl Transport) -> bool {
         let availability = &self.zookeeper_availability;
         let delay = availability.sync_limit.unwrap_or(self.limits.leader_wait);
-        availability.leaderless_for(self.now).is_some_and(|duration| duration >= delay)
+        availability.looking_since.is_some_and(|since| self.now.since(since) >= delay)
             && self.access.freshness != Freshness::Outdated
             && !self.may_have_outdated_roles()
             && transport.feature_level() >= ZOOKEEPER_FEATURE_LEVEL
             && !transport.awaits_majority()
-            && transport.is_looking()
     }
 
     fn close_read_only_conns(&mut self) {

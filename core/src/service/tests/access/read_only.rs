@@ -97,14 +97,29 @@ fn mode_begins_after_the_sync_limit_when_sessions_lose_their_connections() {
 }
 
 #[test]
+fn node_that_keeps_failing_to_join_its_leader_is_not_read_only() {
+    let mut harness = AccessHarness::allowing_read_only(AccessMode::Off);
+    for _ in 0..3 {
+        harness.lose_quorum_for(SYNC_LIMIT_MILLIS - 1);
+        assert!(!harness.node.service.is_zookeeper_read_only());
+        harness.node.transport.is_looking = false;
+        harness.pass(1);
+    }
+    harness.lose_quorum_for(SYNC_LIMIT_MILLIS);
+    assert!(harness.node.service.is_zookeeper_read_only());
+}
+
+#[test]
 fn mode_needs_the_setting() {
     let mut harness = AccessHarness::new(AccessMode::Off);
     harness.lose_quorum_for(10 * SYNC_LIMIT_MILLIS);
     assert!(!harness.node.service.is_zookeeper_read_only());
 }
 
+type Change = fn(&mut ServiceHarness);
+
 /// Each change alone must prevent the mode, and end it.
-const OBSTACLES: [(&str, fn(&mut ServiceHarness)); 5] = [
+const OBSTACLES: [(&str, Change); 5] = [
     ("a long catch-up", |node| node.transport.is_looking = false),
     ("a restored backup", |node| node.transport.awaits_majority = true),
     ("ACLs and an unapplied log", |node| node.transport.freshness = Some(Freshness::Outdated)),

@@ -125,6 +125,11 @@ fn describe_fault(
     memory: &MemorySettings,
 ) -> Option<(Level, String)> {
     let (level, reason) = match fault {
+        // Without a leader, a later zxid is no sign of another ensemble.
+        ClientFault::Unavailable | ClientFault::ZxidAhead if !cx.replica.node().is_serving() => (
+            Level::Info,
+            "this node has no leader, or is catching up with it; see `zabkeeper status`",
+        ),
         ClientFault::ZxidAhead => {
             let applied = cx.replica.applied_revision().get();
             let reason = format!(
@@ -134,10 +139,6 @@ fn describe_fault(
             );
             return Some((Level::Warn, reason));
         }
-        ClientFault::Unavailable if !cx.replica.node().is_serving() => (
-            Level::Info,
-            "this node has no leader, or is catching up with it; see `zabkeeper status`",
-        ),
         ClientFault::Unavailable if cx.shared.published.awaits_majority() => (
             Level::Info,
             "this node waits for a majority of the voters in its lines; see `zabkeeper status`",
