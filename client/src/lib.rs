@@ -1,4 +1,4 @@
-#![doc = include_str!("tutorial.md")]
+#![doc = include_str!("overview.md")]
 
 #[macro_use]
 mod v0_1;

@@ -18,8 +18,8 @@ use zabkeeper_core::api::{Command, CreateMode, ExpectedState, ParentPolicy, Path
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 
 /// The async form of [`Client`](super::Client), with the same methods. Those that wait for the
-/// ensemble are `async`. Clones share their connection. The [tutorial](crate#async-programs) has an
-/// example.
+/// ensemble are `async`. Clones share their connection. The page `docs/client.md` of the manual has
+/// an example.
 ///
 /// The client works with any executor, and never blocks it, not even when it is created or dropped.
 /// Its futures are `Send` if their arguments are. One background thread serves all requests of a

@@ -1,6 +1,6 @@
 //! The simple interface of this library: keys are strings, values are bytes, and a write whose
 //! condition does not hold returns an [`Error`]. [`Client`] blocks, and [`AsyncClient`] has the
-//! same methods for async programs. The [front page](crate) is a tutorial.
+//! same methods for async programs. The manual has a tutorial, `docs/client.md`.
 //!
 //! Future releases can add fields and variants to the types of this module without breaking
 //! programs.

@@ -1,4 +1,4 @@
-// The examples of the tutorial use `include!` for this file, which allows no inner doc comment.
+// The example of the front page uses `include!` for this file, which allows no inner doc comment.
 
 use tempfile::TempDir;
 use zabkeeper_core::types::{Micros, NodeId};
