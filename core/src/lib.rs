@@ -1,5 +1,10 @@
 //! Zab, the consensus protocol of ZooKeeper, as a pure state machine.
 //!
+//! **To replicate your own state, you rarely need this crate.** Implement the trait `Machine` of
+//! `zabkeeper-machine`, and run it with the network and storage of `zabkeeper-runtime-mio`, as
+//! `docs/embedding.md` shows. This crate is for those who write a runtime of their own, and its
+//! `README.md` has the whole contract for that, including the optional safeguards.
+//!
 //! The main type is [`Replica`]: a node of an ensemble together with its application, such as the
 //! metadata tree of [`store`]. Give it events (a packet arrived, time passed, a disk write
 //! completed), and perform the actions that it returns (send a message, write a record).
@@ -25,7 +30,8 @@
 //!
 //! * [`store::Store`], the metadata tree of Zabkeeper. Its commands, queries and responses are in
 //!   [`api`].
-//! * A [`StateMachine`] of your own, with four methods, if its state is small. See
+//! * A `Machine`, through `zabkeeper_machine::adapter`.
+//! * A [`StateMachine`] of your own, which works on bytes, if its state is small. See
 //!   `examples/counter.rs`, and `examples/three_nodes/` for a runtime with several nodes.
 //! * An [`Application`](replica::application::Application) of your own, for a large state with
 //!   incremental checkpoints, watches or sessions.
