@@ -9,7 +9,8 @@ use zabkeeper_core::mutants::Mutant;
 /// the only fault, and are left to `tests/simulated/slow_disk.rs`. M241 needs saturated disks, and
 /// is left to `tests/simulated/catch_up.rs`. M242, M243 and M247 are left to the core's tests in
 /// `protocol/liveness/`. M244 to M246 need an overload, and are left to `tests/simulated/overload.rs`.
-/// M248 and M249 need read-only mode, and are left to `tests/simulated/read_only.rs`.
+/// M234 and M235 are left to `machine/tests/lending.rs`. M248 and M249 need read-only mode, and
+/// are left to `tests/simulated/read_only.rs`.
 pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::AckAtAppend, "M1"),
     (Mutant::AckHistoryUnflushed, "M2"),
