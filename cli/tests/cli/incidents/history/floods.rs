@@ -170,9 +170,8 @@ fn flood_does_not_extend_a_journal_whose_limit_is_set() {
     assert!(!ensemble[0].log().contains(WARNING));
 }
 
-#[test]
-#[ignore = "needs mounts"]
-fn node_recovers_if_a_long_log_uses_up_an_invisible_quota() {
+/// Returns the node's log.
+fn check_recovery_from_invisible_quota() -> String {
     // strace overwrites the type, block size and three counts of blocks in each result of `statfs`.
     let fields = [0xef53_u64, 4096, 1 << 26, 1 << 26, 1 << 26];
     let bytes = fields.iter().flat_map(|field| field.to_ne_bytes());
@@ -197,6 +196,21 @@ fn node_recovers_if_a_long_log_uses_up_an_invisible_quota() {
     assert!(command.status().unwrap().success());
 
     flood_until(&ensemble, |bytes| bytes > 300_000_000);
-    assert!(node.log().contains("check the disk quota"), "{}", node.log());
     wait_until("writes are accepted", || node.run(&["set", "app", "1"]).exit_code == 0);
+    node.log()
+}
+
+#[test]
+#[ignore = "needs mounts"]
+fn node_recovers_if_a_long_log_uses_up_an_invisible_quota() {
+    // A node that has made room before its next check of the free space reports no shortage. That
+    // depends on timing, so every attempt must recover, and one must report the shortage.
+    let mut log = String::new();
+    for _ in 0..4 {
+        log = check_recovery_from_invisible_quota();
+        if log.contains("check the disk quota") {
+            return;
+        }
+    }
+    panic!("{log}");
 }
