@@ -16,6 +16,8 @@ from soak.samples import (
     SAMPLE_SECONDS,
     SLED_NODE,
 )
+from soak.verdict import MIN_SECONDS_FOR_GROWTH
+from soak.warm_up import warm_up
 from soak.workload import Workload
 
 PERCENTILES = {"median": 0.5, "p99": 0.99}
@@ -26,6 +28,8 @@ def record(stack: ExitStack, program: Path, seconds: int, path: Path) -> None:
     """Ends early if a node fails."""
     nodes = Nodes(stack, program, sled_node=SLED_NODE)
     workload = Workload(nodes)
+    if seconds >= MIN_SECONDS_FOR_GROWTH:
+        warm_up(nodes)
     file = stack.enter_context(path.open("w", buffering=1))
     writer = csv.DictWriter(file, columns(nodes), lineterminator="\n")
     writer.writeheader()
