@@ -7,7 +7,6 @@ rate of the run, backups need hours to reach all arenas, and the rise looks like
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 
 from soak.nodes import Nodes
 from soak.samples import STEADY_NODES
@@ -23,9 +22,11 @@ PAUSE_SECONDS = 11
 def warm_up(nodes: Nodes) -> None:
     for _ in range(ROUNDS):
         for node in STEADY_NODES:
-            attempt = partial(try_backup, nodes, node)
             with ThreadPoolExecutor(CONCURRENCY) as pool:
-                attempts = [pool.submit(attempt) for _ in range(ATTEMPTS_PER_ROUND)]
+                attempts = [
+                    pool.submit(try_backup, nodes, node)
+                    for _ in range(ATTEMPTS_PER_ROUND)
+                ]
             if sum(future.result() for future in attempts) == 0:
                 raise RuntimeError(f"node {node} refused all backups of a round")
         time.sleep(PAUSE_SECONDS)
