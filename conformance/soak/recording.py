@@ -4,9 +4,11 @@ import csv
 import math
 import os
 import signal
+import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
+from typing import TextIO
 
 from soak.nodes import MEASUREMENTS, Nodes
 from soak.samples import (
@@ -15,8 +17,11 @@ from soak.samples import (
     RESTARTED_NODE,
     SAMPLE_SECONDS,
     SLED_NODE,
+    WARM_UP_SECONDS,
+    WARM_UP_SPEED,
+    Samples,
 )
-from soak.verdict import MIN_SECONDS_FOR_GROWTH
+from soak.verdict import MIN_SECONDS_FOR_GROWTH, check_warm_up
 from soak.warm_up import warm_up
 from soak.workload import Workload
 
@@ -28,14 +33,29 @@ def record(stack: ExitStack, program: Path, seconds: int, path: Path) -> None:
     """Ends early if a node fails."""
     nodes = Nodes(stack, program, sled_node=SLED_NODE)
     workload = Workload(nodes)
+    stack.callback(workload.stopped.set)
     if seconds >= MIN_SECONDS_FOR_GROWTH:
         warm_up(nodes)
-    file = stack.enter_context(path.open("w", buffering=1))
+        workload.speed = WARM_UP_SPEED
+        workload.start()
+        warm_up_path = path.with_name("warm-up.csv")
+        with warm_up_path.open("w", buffering=1) as file:
+            record_samples(nodes, workload, WARM_UP_SECONDS, file)
+        if problems := check_warm_up(Samples.read(warm_up_path)):
+            sys.exit(f"during the warm-up: {'; '.join(problems)}")
+        workload.speed = 1
+    else:
+        workload.start()
+    with path.open("w", buffering=1) as file:
+        record_samples(nodes, workload, seconds, file)
+
+
+def record_samples(
+    nodes: Nodes, workload: Workload, seconds: int, file: TextIO
+) -> None:
     writer = csv.DictWriter(file, columns(nodes), lineterminator="\n")
     writer.writeheader()
     began = time.monotonic()
-    workload.start()
-    stack.callback(workload.stopped.set)
     for due in range(SAMPLE_SECONDS, seconds + SAMPLE_SECONDS, SAMPLE_SECONDS):
         time.sleep(max(0, began + due - time.monotonic()))
         sample = {"seconds": time.monotonic() - began, "planned_seconds": seconds}

@@ -24,6 +24,10 @@ INTERVALS = {
     "abandoned_sessions": 2,
     "backups": 30,
 }
+# sled's file and the allocator's free space grow for hours at the planned rate. A run
+# that began with new nodes would report that as a leak.
+WARM_UP_SECONDS = 15 * 60
+WARM_UP_SPEED = 15
 COUNTS = (*INTERVALS, "restarts", "errors", "lost_connections", "lost_sessions")
 
 

@@ -7,8 +7,16 @@ from xml.etree import ElementTree
 
 from soak.graph import draw
 from soak.report import describe_sled
-from soak.samples import INTERVALS, NODES, RESTART_SECONDS, SAMPLE_SECONDS, Samples
-from soak.verdict import MIB, judge, judge_heavy
+from soak.samples import (
+    INTERVALS,
+    NODES,
+    RESTART_SECONDS,
+    SAMPLE_SECONDS,
+    WARM_UP_SECONDS,
+    WARM_UP_SPEED,
+    Samples,
+)
+from soak.verdict import MIB, check_warm_up, judge, judge_heavy
 
 HOUR = 3600
 LEVELS = {
@@ -85,6 +93,7 @@ class VerdictTest(unittest.TestCase):
     def test_a_slow_leak_of_each_series_fails(self) -> None:
         growth_per_hour = {
             "n1_memory_bytes": 2.5 * MIB,
+            "n3_memory_bytes": 2.5 * MIB,
             "n3_disk_bytes": 5 * MIB,
             "n1_keys": 25,
             "n2_sessions": 12,
@@ -99,8 +108,25 @@ class VerdictTest(unittest.TestCase):
                 samples = healthy_run()
                 for row in samples.rows:
                     if column in row:
-                        row[column] += growth * row["seconds"] / HOUR
+                        age = WARM_UP_SPEED * WARM_UP_SECONDS + row["seconds"]
+                        row[column] += growth * age / HOUR
                 self.expect(samples, f"{column} keeps growing")
+
+    def test_files_that_pile_up_late_on_the_restarted_node_fail(self) -> None:
+        def late_growth(time: float) -> float:
+            return 20 * MIB * max(0, time / HOUR - 1.5)
+
+        self.expect(run_with(n3_disk_bytes=late_growth), "n3_disk_bytes keeps growing")
+
+    def test_the_warm_up_needs_its_rate_and_all_nodes(self) -> None:
+        samples = healthy_run(WARM_UP_SECONDS)
+        self.assertIn("sets stalled after 0 s", check_warm_up(samples))
+        for row in samples.rows:
+            for name in INTERVALS:
+                row[name] *= WARM_UP_SPEED
+        self.assertEqual(check_warm_up(samples), [])
+        samples.rows[-1]["failed_nodes"] = 1
+        self.assertEqual(check_warm_up(samples), ["a node failed after 900 s"])
 
     def test_a_descriptor_or_thread_for_each_fourth_restart_fails(self) -> None:
         def steps(time: float) -> float:

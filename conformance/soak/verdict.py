@@ -12,6 +12,7 @@ from soak.samples import (
     RESTARTED_NODE,
     SAMPLE_SECONDS,
     STEADY_NODES,
+    WARM_UP_SPEED,
     Samples,
 )
 
@@ -58,10 +59,12 @@ SERIES = [
     # A leader has more of these than a follower, and the role may move at any time.
     Series("all_descriptors", 1),
     Series("all_threads", 1),
-    Series("write_median_ms", 1, 0.25, first_decile),
-    Series("write_p99_ms", 5, 0.25, first_decile),
-    Series("read_median_ms", 1, 0.25, first_decile),
-    Series("read_p99_ms", 5, 0.25, first_decile),
+    # A latency that grows with each operation is already high after the warm-up, and
+    # then rises by only about a tenth in a quarter.
+    Series("write_median_ms", 1, 0.05, first_decile),
+    Series("write_p99_ms", 5, 0.05, first_decile),
+    Series("read_median_ms", 1, 0.05, first_decile),
+    Series("read_p99_ms", 5, 0.05, first_decile),
 ]
 HEAVY_SERIES = [
     Series(f"n{node}_{name}", 8 * MIB, 0.05)
@@ -138,7 +141,13 @@ def judge_growth(
     return Verdict(problems, growths)
 
 
-def check_workload(samples: Samples) -> list[str]:
+def check_warm_up(samples: Samples) -> list[str]:
+    if samples.total("failed_nodes"):
+        return [f"a node failed after {samples.seconds:.0f} s"]
+    return check_workload(samples, WARM_UP_SPEED)
+
+
+def check_workload(samples: Samples, speed: int = 1) -> list[str]:
     """An idle node does not leak, so a run counts only if its load lasted."""
     problems = []
     window_count = max(1, int(samples.seconds // PROGRESS_WINDOW_SECONDS))
@@ -146,7 +155,7 @@ def check_workload(samples: Samples) -> list[str]:
     for name, interval in INTERVALS.items():
         for start in (number * length for number in range(window_count)):
             done = samples.between(start, start + length).total(name)
-            if done < MIN_SHARE_OF_PLAN * length / interval:
+            if done < MIN_SHARE_OF_PLAN * speed * length / interval:
                 problems.append(f"{name} stalled after {start:.0f} s")
                 break
     operations = sum(map(samples.total, INTERVALS))

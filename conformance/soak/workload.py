@@ -71,6 +71,8 @@ class Workload:
         self.mutex = threading.Lock()
         self.tally = Tally()
         self.stopped = threading.Event()
+        # The factor by which the operations are more frequent than planned.
+        self.speed = 1
         self.clients = {node: self.connect(node) for node in nodes.service.nodes}
         client = self.clients[1]
         client.ensure_path("/values")
@@ -141,7 +143,8 @@ class Workload:
     def repeat(self, name: str, operation: Callable[[], None]) -> None:
         while not self.stopped.is_set():
             # Random intervals keep the operations from falling into step.
-            due = time.monotonic() + INTERVALS[name] * random.uniform(0.5, 1.5)
+            interval = INTERVALS[name] / self.speed
+            due = time.monotonic() + interval * random.uniform(0.5, 1.5)
             try:
                 operation()
                 self.count(name)
