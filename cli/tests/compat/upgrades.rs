@@ -217,6 +217,36 @@ fn release_0_4_0_refuses_sled_and_opens_the_same_data_in_tables() {
     }
 }
 
+#[test]
+#[ignore = "needs the previous release"]
+fn releases_open_a_state_in_sled_that_this_build_has_cleaned() {
+    for release in built_releases_since("0.5.0") {
+        let settings = json!({"Storage": "sled", "Limits": {"CheckpointEntries": 1}});
+        let mut node = TestNode::new().with(settings).start();
+        let value = |number: usize| format!("{number:04}").repeat(25_000);
+        // The first cleaning creates a tree of this name.
+        let file = node.data_dir().join("state-0000000000/keys/db");
+        let was_cleaned = || fs::read(&file).unwrap().windows(7).any(|bytes| bytes == b"cleaner");
+        let mut writes = 0;
+        while !was_cleaned() {
+            assert!(writes < 2000, "the file is never cleaned");
+            for _ in 0..20 {
+                writes += 1;
+                node.succeed(&["set", &format!("k{}", writes % 5), &value(writes)]);
+                node.succeed(&["set", &format!("small/{writes}"), "lasting"]);
+            }
+        }
+        for program in [released(release), BUILT.into()] {
+            node.kill();
+            node.program = program;
+            node.restart();
+            assert!(node.succeed(&["get", &format!("k{}", writes % 5)]).contains(&value(writes)));
+            writes += 1;
+            node.succeed(&["set", &format!("k{}", writes % 5), &value(writes)]);
+        }
+    }
+}
+
 fn upgrade_with_tls(old: &Path, new: &Path) {
     for order in ORDERS {
         let mut ensemble = TestEnsemble::builder().program(old).build();

@@ -30,6 +30,11 @@ impl FillerFile {
         Self(path)
     }
 
+    fn release(&self, bytes: u64) {
+        let file = File::options().write(true).open(&self.0).unwrap();
+        file.set_len(file.metadata().unwrap().len() - bytes).unwrap();
+    }
+
     fn remove(self) {
         fs::remove_file(self.0).unwrap();
     }
@@ -194,6 +199,38 @@ fn sled_waits_for_space_and_loses_nothing_if_it_is_stopped_meanwhile() {
     drop(opened.store);
     FillerFile::fill(&small_fs.dir);
     assert_eq!(load_elements(open_node(&small_fs.dir).items).len(), 40);
+}
+
+#[test]
+#[ignore = "needs mounts"]
+fn sled_is_not_cleaned_while_space_is_low() {
+    let small_fs = TestMount::tmpfs("sled-cleaning", "size=512m");
+    drop(open_with(&small_fs.dir, StorageEngine::Sled));
+    let mut node = TestStorage::start(&small_fs.dir);
+    let entries = make_entries(Position::ZERO, 1, 5, 10);
+    node.append_entries(1, &entries);
+    let mut checkpoint = |index: usize, bytes: usize| {
+        let change = ("key", Some(vec![index as u8; bytes]));
+        node.submit_checkpoint(entries[index].position(), &[change]);
+        node.wait_for(&checkpointed(entries[index].txid));
+    };
+    // The first cleaning creates a tree of this name.
+    let was_cleaned = || {
+        let file = fs::read(small_fs.dir.join("state-0000000000/keys/db")).unwrap();
+        file.windows(7).any(|bytes| bytes == b"cleaner")
+    };
+    checkpoint(0, 10 << 20);
+    let filler = FillerFile::fill(&small_fs.dir);
+    filler.release(40 << 20);
+    // A step of cleaning follows its checkpoint, so it has ended when the next checkpoint has.
+    checkpoint(1, 100);
+    checkpoint(2, 100);
+    assert!(!was_cleaned());
+    filler.remove();
+    checkpoint(3, 100);
+    checkpoint(4, 100);
+    assert!(was_cleaned());
+    node.stop();
 }
 
 #[test]

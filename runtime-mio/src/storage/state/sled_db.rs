@@ -24,6 +24,10 @@ use std::time::{Duration, Instant};
 
 /// The amount of data that counts as one access to the cache. See [`record_accesses`].
 pub(super) const BYTES_PER_ACCESS: usize = 1 << 10;
+/// The tree that [`SledDb::clean_segments`] changes. Its content has no meaning.
+const CLEANER_TREE: &str = "cleaner";
+/// sled consolidates a page after this many changes.
+const WRITES_PER_CONSOLIDATION: u8 = 10;
 
 #[derive(Clone, Copy)]
 pub(super) struct SledSizes {
@@ -77,6 +81,10 @@ impl SledDb {
         &self.name
     }
 
+    pub(super) fn file_bytes(&self) -> io::Result<u64> {
+        Ok(fs::metadata(self.dir.join("db"))?.len())
+    }
+
     /// For reading. The database stays locked until all clones are dropped.
     pub(super) fn handle(&self) -> Result<&sled::Db, OpenError> {
         let closed = || OpenError::io("read", &self.dir)(io::ErrorKind::NotConnected.into());
@@ -104,6 +112,25 @@ impl SledDb {
         self.retry_with_reopen(|db| write(db).and_then(|()| db.flush()))
             .map_err(|error| OpenError::from_io("write to", &self.dir, error))?;
         check_no_blobs(&self.dir)
+    }
+
+    /// Lets sled move up to `page_count` pages out of segments that are at least half empty, so that
+    /// it can reuse those segments.
+    ///
+    /// sled leaves this work to its flush thread, which must stay off because it only logs a failed
+    /// flush. Apart from that thread, sled moves one page whenever it consolidates another one. So
+    /// this method keeps changing a tiny page that holds no data.
+    pub(super) fn clean_segments(&mut self, page_count: u64) -> Result<(), OpenError> {
+        self.write_and_flush(|db| {
+            let tree = db.open_tree(CLEANER_TREE)?;
+            for _ in 0..page_count {
+                // sled ignores a write that does not change the value.
+                for value in 0..WRITES_PER_CONSOLIDATION {
+                    tree.insert([], &[value])?;
+                }
+            }
+            Ok(())
+        })
     }
 
     /// Runs an operation on sled, and retries while the disk is full. After an error, sled refuses

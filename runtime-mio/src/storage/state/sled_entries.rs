@@ -12,6 +12,7 @@
 //! the key.
 
 use super::element::{Element, element_digest};
+use super::sled_cleaner::DataSize;
 use super::sled_db::{BYTES_PER_ACCESS, catch_sled_panic, read_error, record_accesses};
 use crate::storage::error::{Corruption, OpenError};
 use ring::digest::{SHA256, digest};
@@ -86,6 +87,8 @@ pub(super) struct SledElements {
     name: String,
     expected: Totals,
     found: Totals,
+    found_bytes: u64,
+    data_size: DataSize,
     first_key: sled::IVec,
     content: Vec<u8>,
     /// The bytes of small entries that do not add up to an access to the cache yet.
@@ -95,8 +98,14 @@ pub(super) struct SledElements {
 }
 
 impl SledElements {
-    /// `dir` and `name` are used only in errors.
-    pub(super) fn new(db: sled::Db, expected: Totals, dir: PathBuf, name: String) -> Self {
+    /// Sets `data_size` at the end. `dir` and `name` are used only in errors.
+    pub(super) fn new(
+        db: sled::Db,
+        expected: Totals,
+        data_size: DataSize,
+        dir: PathBuf,
+        name: String,
+    ) -> Self {
         let first_chunks = db.scan_prefix([FIRST_CHUNK_PREFIX]);
         let (found, first_key, content, corruption) = Default::default();
         Self {
@@ -106,6 +115,8 @@ impl SledElements {
             name,
             expected,
             found,
+            found_bytes: 0,
+            data_size,
             first_key,
             content,
             unrecorded_bytes: 0,
@@ -133,6 +144,7 @@ impl SledElements {
                 return Ok(false);
             };
             self.found.add(element_digest(&key, &chunk));
+            self.found_bytes += (key.len() + chunk.len()) as u64;
             self.unrecorded_bytes += key.len() + chunk.len();
             record_accesses(&self.db, &key, self.unrecorded_bytes)?;
             self.unrecorded_bytes %= BYTES_PER_ACCESS;
@@ -143,6 +155,7 @@ impl SledElements {
                 let Some(next) = self.db.get(&next_key)? else { break };
                 record_accesses(&self.db, &next_key, next.len())?;
                 self.found.add(element_digest(&next_key, &next));
+                self.found_bytes += (next_key.len() + next.len()) as u64;
                 self.content.extend_from_slice(&next);
                 chunk = next;
             }
@@ -155,6 +168,9 @@ impl SledElements {
             let description =
                 format!("its {found} entries differ from the {expected} that were stored");
             return Err(Corruption::new(description, &self.name).into());
+        }
+        if !has_element {
+            self.data_size.set(self.found_bytes);
         }
         Ok(has_element)
     }

@@ -10,4 +10,5 @@ mod journal;
 mod progress;
 mod random;
 mod record_cache;
+mod sled_space;
 mod state;

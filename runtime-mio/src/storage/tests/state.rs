@@ -382,7 +382,7 @@ pub(super) fn write_checkpoint(
     apply_to_model(model, changes);
 }
 
-fn to_change_list(changes: &ModelChanges) -> Vec<ItemChange> {
+pub(super) fn to_change_list(changes: &ModelChanges) -> Vec<ItemChange> {
     let change = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| ItemChange {
         key: key.as_slice().into(),
         value: value.as_deref().map(Into::into),
@@ -430,7 +430,7 @@ fn read_table(dir: &Path, table: TableMeta) -> Result<StateModel, String> {
     collect_elements(StateIter::new(merge.map_err(|error| error.to_string())?))
 }
 
-fn collect_elements(mut items: StateIter) -> Result<StateModel, String> {
+pub(super) fn collect_elements(mut items: StateIter) -> Result<StateModel, String> {
     let mut elements = StateModel::new();
     let to_message = |corruption| OpenError::from(corruption).to_string();
     while let Some((key, value)) = items.next_element().map_err(to_message)? {
