@@ -112,9 +112,16 @@ class Nodes:
 
 
 def disk_bytes(directory: Path) -> float:
-    """The allocated space, as `du` counts it."""
+    """The allocated space, as `du` counts it, without one preallocated log segment.
+
+    That file exists only at times, and is four times as large as the tolerance. Any
+    further such file would be a leak, and counts.
+    """
+    paths = list(directory.rglob("*"))
+    if preallocated := [path for path in paths if path.match("spare-ahead-*.zkj")]:
+        paths.remove(preallocated[0])
     blocks = 0
-    for path in directory.rglob("*"):
+    for path in paths:
         with suppress(FileNotFoundError):
             blocks += path.stat().st_blocks
     return 512 * blocks
