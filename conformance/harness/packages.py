@@ -57,7 +57,7 @@ KAZOO = pypi(
     "eventlet==0.41.4",
 )
 KERBEROS = pypi("kerberos", "1.3.1", "kerberos")
-LINTERS = pypi("linters", "0.17.8", "ruff", "mypy==2.5.0")
+LINTERS = pypi("linters", "0.17.9", "ruff", "mypy==2.5.0")
 CHDB = pypi("chdb", "26.9.0", "chdb-core", "--no-deps")
 KAFKA_CLIENT = pypi("kafka-client", "2.11.1", "confluent-kafka")
 NODE_CLIENT = script(
