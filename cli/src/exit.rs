@@ -40,7 +40,7 @@ impl Failure {
     pub(crate) fn usage_of_several(errors: &[impl fmt::Display]) -> Self {
         let Some((last, others)) = errors.split_last() else { return Self::usage("") };
         for error in others {
-            Self::usage(error).report();
+            Self::usage(error).report_code();
         }
         Self::usage(last)
     }

@@ -46,8 +46,8 @@ impl Driver for BytePairDriver {
             self.is_ready = true;
             on_message(ServerMessage::Ready);
         }
-        let answers = input[handshake_len..].chunks_exact(2);
-        let consumed = input.len() - answers.remainder().len();
+        let (answers, remainder) = input[handshake_len..].as_chunks::<2>();
+        let consumed = input.len() - remainder.len();
         for answer in answers {
             self.in_flight -= 1;
             let outcome =

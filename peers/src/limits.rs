@@ -136,9 +136,9 @@ impl Driver for EchoDriver {
         _out: &mut Vec<u8>,
         on_message: &mut impl FnMut(ServerMessage),
     ) -> Result<usize, ConnError> {
-        let messages = input.chunks_exact(MESSAGE_BYTES);
-        let consumed = input.len() - messages.remainder().len();
-        for slot in messages.filter_map(|message| message.first_chunk()) {
+        let (messages, remainder) = input.as_chunks::<MESSAGE_BYTES>();
+        let consumed = input.len() - remainder.len();
+        for slot in messages.iter().filter_map(|message| message.first_chunk()) {
             on_message(ServerMessage::Reply(u32::from_be_bytes(*slot), RequestOutcome::Success));
         }
         Ok(consumed)

@@ -41,66 +41,66 @@ macro_rules! id {
     };
 }
 
-id!(
+id! {
     /// The id of a member of the ensemble. Unlike the member's addresses, it never changes.
     NodeId, u32, "n"
-);
-id!(
+}
+id! {
     /// The period of one leader (Zab paper, section 3), similar to a term in Raft. Each discovery
     /// phase chooses a higher number; 0 means that there was no epoch yet.
     Epoch, u64, "e"
-);
-id!(
+}
+id! {
     /// An election round. Only votes of the same round are counted together.
     Round, u64, "r"
-);
-id!(
+}
+id! {
     /// A TCP connection between nodes. The runtime gives each connection a new id, so that late
     /// events of a closed connection are not mistaken for events of a newer one.
     ConnId, u64, "c"
-);
-id!(
+}
+id! {
     /// The id of a client session: the revision of the log entry that opened the session. A
     /// session that was imported from ZooKeeper keeps its id, which can be any number. Never 0.
     SessionId, u64, "s"
-);
-id!(
+}
+id! {
     /// The id of a disk write. Each write has a higher id than all earlier writes of the process.
     /// When a write is complete, so are all writes with lower ids.
     WriteId, u64, "w"
-);
-id!(
+}
+id! {
     /// Identifies a client request at the node that received the request and must answer it.
     RequestId, u64, "t"
-);
-id!(
+}
+id! {
     /// The id of a node's disk: a random number, chosen when the data directory is initialised. The
     /// ensemble records it, and so recognises a disk that was wiped or replaced.
     Incarnation, u64, "i"
-);
-id!(
+}
+id! {
     /// Identifies a start of a node: a random number that the node chooses and writes to its disk.
     /// Other nodes use it to detect old copies of the disk. It is never sent to nodes outside the
     /// ensemble.
     BootToken, u64, "l"
-);
-id!(
+}
+id! {
     /// The id of an ensemble: a random number that is chosen when the ensemble forms, and logged
     /// with its first membership. The id never changes. Two ensembles that form on the same
     /// addresses have different ids.
     ClusterId, u64, "k"
-);
-id!(
+}
+id! {
     /// Identifies an ensemble that has not formed yet: a digest of the list of members in a node's
     /// initial configuration. Nodes with different digests do not form an ensemble together.
     MemberListDigest, u64, "d"
-);
+}
 
-id!(
+id! {
     /// The id of a membership change: a random number that the client chooses. If the client
     /// repeats its request, the leader recognises the id, and does not make the change again.
     ChangeId, u64, "m"
-);
+}
 
 impl Epoch {
     /// Stands for the absence of an epoch, for example if a node has never promised one.
@@ -142,14 +142,14 @@ impl WriteId {
     }
 }
 
-id!(
+id! {
     /// The number of an entry in the committed history: 1, 2, 3, ... without gaps. It is the same
     /// at every node, and never changes.
     ///
     /// Clients see revisions, but nodes identify entries by [`Txid`]: two leaders may propose
     /// different entries with the same revision, of which at most one is committed.
     Revision, u64, ""
-);
+}
 
 /// The id of a log entry: its epoch, and its number in that epoch, from 1. Txids sort in the order
 /// of the log.

@@ -109,11 +109,11 @@ impl PendingRequests {
 
     #[cfg(feature = "explore")]
     pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
-        for (_, write) in self.writes.iter_mut() {
+        for write in self.writes.values_mut() {
             rebase.shift_instant(&mut write.deadline);
             rebase.shift_instant(&mut write.next_check_at);
         }
-        for (_, (_, deadlines)) in self.reads.iter_mut() {
+        for (_, deadlines) in self.reads.values_mut() {
             rebase.shift_instant(&mut deadlines.deadline);
             rebase.shift_instant(&mut deadlines.next_check_at);
         }

@@ -42,8 +42,8 @@ fn apply_log(mut tree: Store, input: &[u8]) {
 pub fn snapshots(input: &[u8]) {
     let mut tree = Store::empty();
     let parts: Vec<&[u8]> = split_length_prefixed(input).collect();
-    let mut pairs = parts.chunks_exact(2);
-    let loaded = pairs.all(|pair| tree.load(pair[0], pair[1]).is_ok());
+    let (pairs, _) = parts.as_chunks();
+    let loaded = pairs.iter().all(|[key, value]| tree.load(key, value).is_ok());
     if loaded && tree.finish_load(MAX_REVISION).is_ok() {
         let digest = tree.digest();
         let reloaded = reload_from_snapshot(&mut tree).expect("a good tree makes a good snapshot");

@@ -6,6 +6,7 @@
 #![allow(unsafe_code, reason = "the library has a C interface")]
 
 use libloading::Library;
+use std::error::Error;
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::ptr::{null, null_mut};
@@ -175,9 +176,7 @@ impl Functions {
         if cfg!(target_feature = "crt-static") {
             return Err("the static binary cannot load Kerberos; use the ordinary binary".into());
         }
-        LOADED
-            .as_ref()
-            .map_err(|error| format!("{error}; install the package libgssapi-krb5-2 or krb5-libs"))
+        LOADED.as_ref().map_err(describe_load_error)
     }
 
     fn load() -> Result<Self, libloading::Error> {
@@ -237,6 +236,12 @@ impl Functions {
         })?;
         String::from_utf8(text.bytes().to_vec()).map_err(|_| "the principal is not in UTF-8".into())
     }
+}
+
+fn describe_load_error(error: &libloading::Error) -> String {
+    // Only the error's source names the missing file or function.
+    let cause = error.source().unwrap_or(error);
+    format!("{cause}; install the package libgssapi-krb5-2 or krb5-libs")
 }
 
 /// A buffer that the library fills.
@@ -435,5 +440,18 @@ impl Drop for SecurityContext {
             // SAFETY: The library has created the context, and nothing else refers to it.
             unsafe { (self.gss.delete_sec_context)(&mut 0, &mut self.raw, null_mut()) };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn load_error_names_the_missing_file() {
+        // SAFETY: The file does not exist, so no code is run.
+        let error = unsafe { Library::new("libmissing.so.2") }.unwrap_err();
+        let text = describe_load_error(&error);
+        assert!(text.starts_with("libmissing.so.2: "), "{text}");
     }
 }

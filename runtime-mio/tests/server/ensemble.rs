@@ -22,8 +22,8 @@ use zabkeeper_runtime_mio::server::{Handle, Server, Sockets, StartError};
 #[test]
 fn writes_through_any_node_are_readable_on_all_nodes() {
     let ensemble = TestEnsemble::start(3, |_| {});
-    for writer in 0..3 {
-        let mut conn = RawClient::connect(ensemble.addrs[writer].request);
+    for (writer, addrs) in ensemble.addrs.iter().enumerate() {
+        let mut conn = RawClient::connect(addrs.request);
         for number in 0..20 {
             let key = format!("from/{writer}/{number}");
             match conn.call(number, set_op(&key, key.as_bytes())) {

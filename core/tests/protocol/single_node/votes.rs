@@ -175,11 +175,11 @@ fn a_removed_voter_is_no_candidate() {
     let informed_vote =
         Vote { membership: t(1, 2), stamp, ..make_vote(2, last(2), 1, PeerState::Looking) };
     harness.handle_event(Event::Notified(informed_vote));
-    let votes = harness.take_actions().into_iter().filter_map(|action| match action {
+    let last_vote = harness.take_actions().into_iter().rev().find_map(|action| match action {
         Action::Notify { vote, .. } => Some(vote.candidate),
         _ => None,
     });
-    assert_eq!(votes.last(), Some(last(2)));
+    assert_eq!(last_vote, Some(last(2)));
 }
 
 #[test]

@@ -408,7 +408,7 @@ impl Reconciler {
         let progress = planner.members.changes().status.as_ref();
         let is_changing =
             !changes.is_empty() || progress.is_some_and(|it| is_planned_change(it.id));
-        let idle = Some(&planner).filter(|_| survey.is_complete && !is_changing);
+        let idle = (survey.is_complete && !is_changing).then_some(&planner);
         self.update_readiness(status, survey, idle);
         self.follow_takeover(&planner);
         if survey.is_complete {

@@ -233,12 +233,12 @@ fn write_incompressible(file: &File, from: u64, to: u64) -> io::Result<()> {
     let mut offset = from;
     let mut rng_state = to | 1;
     while offset < to {
-        for slot in chunk.chunks_exact_mut(8) {
+        for slot in chunk.as_chunks_mut().0 {
             // Generate random numbers (xorshift), because file systems cannot compress them.
             rng_state ^= rng_state << 13;
             rng_state ^= rng_state >> 7;
             rng_state ^= rng_state << 17;
-            slot.copy_from_slice(&rng_state.to_le_bytes());
+            *slot = rng_state.to_le_bytes();
         }
         let length =
             WRITE_CHUNK_BYTES.min(usize::try_from(to - offset).unwrap_or(WRITE_CHUNK_BYTES));

@@ -125,7 +125,7 @@ fn old_entries_are_read_back_after_truncations_and_removals() {
             for _batch in 0..20 {
                 let bytes = rng.below(8) * 8_000;
                 let pinned = fixture.random_request(&mut rng).after;
-                fixture.set_retention(Some(pinned).filter(|_| rng.below(2) > 0), bytes);
+                fixture.set_retention((rng.below(2) > 0).then_some(pinned), bytes);
                 for _record in 0..1 + rng.below(8) {
                     let record = random::random_record(&fixture.state, 500, &mut rng);
                     installs += usize::from(matches!(record, Record::Install { .. }));
