@@ -242,8 +242,8 @@ fn random_seed() -> u64 {
 #[doc(hidden)]
 pub fn daemon_of_this_build() -> PathBuf {
     let test = std::env::current_exe().expect("the test is a file");
-    // The path of a test executable is target/PROFILE/deps/TEST.
-    let profile = test.ancestors().nth(2).expect("tests lie in deps");
+    // The path of a test executable is target/PROFILE/build/PACKAGE/HASH/out/TEST.
+    let profile = test.ancestors().nth(5).expect("tests lie in the target directory");
     let binary = profile.join("zabkeeper");
     assert!(binary.exists(), "there is no {}: run `cargo test --workspace`", binary.display());
     binary
