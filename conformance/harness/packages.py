@@ -58,8 +58,9 @@ KAZOO = pypi(
 )
 KERBEROS = pypi("kerberos", "1.3.1", "kerberos")
 LINTERS = pypi("linters", "0.17.9", "ruff", "mypy==2.5.0")
+# In 26.12, shared functions do not reach another engine, even with Apache ZooKeeper.
 CHDB = pypi("chdb", "26.9.0", "chdb-core", "--no-deps")
-KAFKA_CLIENT = pypi("kafka-client", "2.11.1", "confluent-kafka")
+KAFKA_CLIENT = pypi("kafka-client", "2.16.2", "confluent-kafka")
 NODE_CLIENT = script(
     "node-client",
     "1.1.3",
@@ -68,7 +69,7 @@ NODE_CLIENT = script(
 # For Debian's Python, because the user who runs PostgreSQL must be able to run it.
 PATRONI = script(
     "patroni",
-    "4.1.5",
+    "4.1.6",
     f""" "$2" -m pip --python /usr/bin/python3 --quiet install --target . \
         "patroni[zookeeper,psycopg2-binary]==$1" kazoo=={KAZOO.version}""",
 )
