@@ -18,6 +18,8 @@ SECURE_PORT = 2281
 ADMIN_PORT = 5004
 METRICS_TIMEOUT_SECONDS = 3
 BACKUP_TIMEOUT_SECONDS = 120
+# This is glibc's initial threshold. If it is set, glibc does not raise it.
+FIXED_MMAP_THRESHOLD = "MALLOC_MMAP_THRESHOLD_=131072"
 SETTINGS = {
     # With the defaults, the history and the journal would take hours to fill.
     "History": {"Hours": 1, "Bytes": HISTORY_BYTES},
@@ -78,7 +80,18 @@ class Nodes:
         self.client_tls.load_cert_chain(
             self.client_certificate, key_of(self.client_certificate)
         )
+        self.default_command_line = self.service.command_line
         self.service.serve()
+
+    def restart(self, node: int) -> None:
+        """Starts a stopped node, so that glibc returns each large block when it is freed.
+
+        By default, the free memory that glibc keeps differs from one start to the next
+        by several times the tolerance. That hides a leak, or looks like one.
+        """
+        command_line = ["env", FIXED_MMAP_THRESHOLD, *self.default_command_line]
+        self.service.command_line = command_line
+        self.service.start(node)
 
     def secure_address(self, node: int) -> str:
         return f"{self.service.names[node]}:{SECURE_PORT}"

@@ -35,7 +35,6 @@ def record(stack: ExitStack, program: Path, seconds: int, path: Path) -> None:
     workload = Workload(nodes)
     stack.callback(workload.stopped.set)
     if seconds >= MIN_SECONDS_FOR_GROWTH:
-        warm_up(nodes)
         workload.speed = WARM_UP_SPEED
         workload.start()
         warm_up_path = path.with_name("warm-up.csv")
@@ -44,6 +43,10 @@ def record(stack: ExitStack, program: Path, seconds: int, path: Path) -> None:
         if problems := check_warm_up(Samples.read(warm_up_path)):
             sys.exit(f"during the warm-up: {'; '.join(problems)}")
         workload.speed = 1
+        with workload.backup_mutex:
+            warm_up(nodes)
+        # The first sample must not count the operations of the warm-up.
+        workload.take_tally()
     else:
         workload.start()
     with path.open("w", buffering=1) as file:
@@ -65,9 +68,10 @@ def record_samples(
             print("; ".join(nodes.failures()))
             return
         if RESTARTED_NODE not in nodes.service.processes:
-            nodes.service.start(RESTARTED_NODE)
+            nodes.restart(RESTARTED_NODE)
             workload.count("restarts")
-        elif due % RESTART_SECONDS == 0:
+        # A node that is stopped after the last sample would stay down.
+        elif due % RESTART_SECONDS == 0 and due < seconds:
             is_crash = due // RESTART_SECONDS % 2 == 0
             nodes.service.stop(
                 RESTARTED_NODE, signal.SIGKILL if is_crash else signal.SIGTERM

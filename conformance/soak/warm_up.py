@@ -2,6 +2,9 @@
 
 Each of glibc's arenas keeps the freed buffer of the last backup that used it. At the
 rate of the run, backups need hours to reach all arenas, and the rise looks like a leak.
+
+This step must follow the load's warm-up. That leaves free blocks in the arenas whose
+pages were never written, and they become resident when a backup first uses them.
 """
 
 import subprocess

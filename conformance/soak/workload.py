@@ -69,6 +69,8 @@ class Workload:
         os.environ["SSL_CERT_FILE"] = str(nodes.service.authority.certificate)
         self.nodes = nodes
         self.mutex = threading.Lock()
+        # The warm-up holds this lock, because a node runs one backup at a time.
+        self.backup_mutex = threading.Lock()
         self.tally = Tally()
         self.stopped = threading.Event()
         # The factor by which the operations are more frequent than planned.
@@ -242,7 +244,8 @@ class Workload:
         session.socket.close()
 
     def back_up(self) -> None:
-        self.nodes.back_up(self.pick_node())
+        with self.backup_mutex:
+            self.nodes.back_up(self.pick_node())
 
 
 def expect_event(event: threading.Event) -> None:
