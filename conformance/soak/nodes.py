@@ -84,7 +84,7 @@ class Nodes:
         self.service.serve()
 
     def restart(self, node: int) -> None:
-        """Starts a stopped node, so that glibc returns each large block when it is freed.
+        """Starts a stopped node with a fixed mmap threshold.
 
         By default, the free memory that glibc keeps differs from one start to the next
         by several times the tolerance. That hides a leak, or looks like one.

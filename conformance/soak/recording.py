@@ -21,7 +21,7 @@ from soak.samples import (
     WARM_UP_SPEED,
     Samples,
 )
-from soak.verdict import MIN_SECONDS_FOR_GROWTH, check_warm_up
+from soak.verdict import MAX_SHARE_OF_ERRORS, MIN_SECONDS_FOR_GROWTH, check_warm_up
 from soak.warm_up import warm_up
 from soak.workload import Workload
 
@@ -46,7 +46,9 @@ def record(stack: ExitStack, program: Path, seconds: int, path: Path) -> None:
         with workload.backup_mutex:
             warm_up(nodes)
         # The first sample must not count the operations of the warm-up.
-        workload.take_tally()
+        counts = workload.take_tally().counts
+        if counts["errors"] > MAX_SHARE_OF_ERRORS * counts.total():
+            sys.exit(f"during the backups: {counts['errors']} operations failed")
     else:
         workload.start()
     with path.open("w", buffering=1) as file:
@@ -70,7 +72,7 @@ def record_samples(
         if RESTARTED_NODE not in nodes.service.processes:
             nodes.restart(RESTARTED_NODE)
             workload.count("restarts")
-        # A node that is stopped after the last sample would stay down.
+        # After the last sample, nothing would start the node again.
         elif due % RESTART_SECONDS == 0 and due < seconds:
             is_crash = due // RESTART_SECONDS % 2 == 0
             nodes.service.stop(
