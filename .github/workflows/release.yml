@@ -1,4 +1,4 @@
-# For a tag such as v0.11.0, builds the static binary, the Debian package, the images and the Helm chart, and attaches them
+# For a tag such as v0.12.0, builds the static binary, the Debian package, the images and the Helm chart, and attaches them
 # to a draft release. The images and the chart also go to the repository's container registry. A manual run only keeps
 # the files as an artifact.
 name: release

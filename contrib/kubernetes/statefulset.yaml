@@ -46,7 +46,7 @@ spec:
       containers:
         - name: zabkeeper
           # Replace this with the image in your registry.
-          image: registry.example.com/zabkeeper:0.11.0
+          image: registry.example.com/zabkeeper:0.12.0
           command: [zabkeeper-start-node]
           env:
             - name: POD_NAME
