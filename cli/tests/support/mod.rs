@@ -5,6 +5,7 @@
 
 mod addresses;
 mod ensemble;
+pub(crate) mod flood;
 mod http;
 mod node;
 

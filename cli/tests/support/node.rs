@@ -137,6 +137,13 @@ impl TestNode {
         files.filter(|path| path.to_string_lossy().contains("/journal-")).max().expect("a journal")
     }
 
+    /// The total size of the journal's files whose names begin with `prefix`.
+    pub(crate) fn segment_bytes(&self, prefix: &str) -> u64 {
+        let entries = fs::read_dir(self.data_dir()).expect("a data directory").flatten();
+        let files = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+    }
+
     /// Replaces a file in one step, because the node may read it at any time.
     pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.path("staged"), text).expect("the file is written");
@@ -158,6 +165,17 @@ impl TestNode {
     /// Starts the process with the configuration file, without waiting for it.
     pub(crate) fn spawn(&mut self) {
         self.spawn_command(self.server_command(&["--config", &self.config_file]));
+    }
+
+    /// Starts the node in its own directory, with this C code as a library in `LD_PRELOAD`.
+    pub(crate) fn spawn_preloaded(&mut self, source: &str) {
+        self.write("preload.c", source);
+        let mut compiler = Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-o", "preload.so", "preload.c"]);
+        assert!(compiler.current_dir(self.path("")).status().expect("a C compiler").success());
+        let mut server = self.server_command(&["--config", &self.config_file]);
+        server.env("LD_PRELOAD", self.path("preload.so")).current_dir(self.path(""));
+        self.spawn_command(server);
     }
 
     /// Like [`Self::spawn`], but with `--join` instead of the configuration file.

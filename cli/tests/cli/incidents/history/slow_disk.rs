@@ -6,7 +6,6 @@ use crate::incidents::fixtures::ensemble;
 use crate::support::{TestEnsemble, key};
 use serde_json::json;
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 use zabkeeper_client::Operations;
 
@@ -14,14 +13,7 @@ use zabkeeper_client::Operations;
 fn ensemble_with_slow_journal(node_count: usize, disk_millis: u64) -> TestEnsemble {
     let mut ensemble =
         ensemble(node_count, json!({"History": {}, "Timeouts": {"DiskMs": disk_millis}}));
-    let node = &mut ensemble[0];
-    node.write("slow_journal.c", include_str!("slow_journal.c"));
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o", "slow_journal.so", "slow_journal.c"]);
-    assert!(compiler.current_dir(node.path("")).status().unwrap().success());
-    let mut server = node.server_command(&["--config", &node.config_file]);
-    server.env("LD_PRELOAD", node.path("slow_journal.so")).current_dir(node.path(""));
-    node.spawn_command(server);
+    ensemble[0].spawn_preloaded(include_str!("slow_journal.c"));
     ensemble.wait_until_serving();
     wait_until_recorded(&ensemble[0]);
     ensemble
