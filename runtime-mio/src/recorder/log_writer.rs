@@ -11,10 +11,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::Instant;
+use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::Entry;
 
 /// A larger flush would hold up those of the journal, and the journal's cache would overflow meanwhile.
 const MAX_UNFLUSHED_BYTES: usize = 2 << 20;
+/// A backlog reaches the page cache much faster than the disk. The journal waits behind its flush,
+/// and must not wait for so long that the disk counts as hung.
+const MAX_FLUSH_BYTES: usize = 32 << 20;
 
 pub(super) struct LogWriter {
     path: PathBuf,
@@ -22,6 +26,8 @@ pub(super) struct LogWriter {
     encoder: LogEncoder,
     start: Mark,
     end: Mark,
+    /// The last entry that survives a power cut.
+    durable: Txid,
     /// The marks of an idle node do not count, because they are not worth a flush.
     unflushed_bytes: usize,
     /// Flushes by size take at most half of the time, so that slow ones do not limit the throughput.
@@ -51,6 +57,7 @@ impl LogWriter {
             encoder,
             start: base,
             end: base,
+            durable: base.position.txid,
             unflushed_bytes: 0,
             earliest_flush_at: Instant::now(),
         })
@@ -71,6 +78,7 @@ impl LogWriter {
             encoder,
             start: log.start,
             end: log.mark,
+            durable: log.mark.position.txid,
             unflushed_bytes: 0,
             earliest_flush_at: Instant::now(),
         })
@@ -82,6 +90,10 @@ impl LogWriter {
 
     pub(super) const fn end(&self) -> Mark {
         self.end
+    }
+
+    pub(super) const fn durable(&self) -> Txid {
+        self.durable
     }
 
     pub(super) const fn bytes(&self) -> u64 {
@@ -106,7 +118,8 @@ impl LogWriter {
         dir.reserve(batch.len())?;
         self.file.write_all(&batch)?;
         self.end = end;
-        if self.unflushed_bytes >= MAX_UNFLUSHED_BYTES && Instant::now() >= self.earliest_flush_at {
+        let is_pausing = Instant::now() < self.earliest_flush_at;
+        if self.unflushed_bytes >= if is_pausing { MAX_FLUSH_BYTES } else { MAX_UNFLUSHED_BYTES } {
             let started_at = Instant::now();
             self.flush()?;
             self.earliest_flush_at = Instant::now() + started_at.elapsed();
@@ -115,7 +128,11 @@ impl LogWriter {
     }
 
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.unflushed_bytes) > 0 { self.file.sync_data() } else { Ok(()) }
+        if std::mem::take(&mut self.unflushed_bytes) > 0 {
+            self.file.sync_data()?;
+        }
+        self.durable = self.end.position.txid;
+        Ok(())
     }
 }
 
@@ -126,7 +143,7 @@ mod tests {
     use crate::recorder::directory::Retention;
     use crate::recorder::owner::Owner;
     use std::time::Duration;
-    use zabkeeper_core::types::{Epoch, Txid, WallTime};
+    use zabkeeper_core::types::{Epoch, WallTime};
     use zabkeeper_core::zab::{EntryBody, Position};
 
     fn append_command(log: &mut LogWriter, dir: &mut Directory, bytes: usize) {
@@ -159,7 +176,11 @@ mod tests {
         log.earliest_flush_at += Duration::from_secs(3600);
         append_command(&mut log, &mut dir, MAX_UNFLUSHED_BYTES);
         assert!(log.unflushed_bytes >= MAX_UNFLUSHED_BYTES);
+        assert!(log.durable() < log.end().position.txid);
         log.flush().unwrap();
-        assert_eq!(log.unflushed_bytes, 0);
+        assert_eq!((log.unflushed_bytes, log.durable()), (0, log.end().position.txid));
+
+        append_command(&mut log, &mut dir, MAX_FLUSH_BYTES);
+        assert_eq!(log.unflushed_bytes, 0, "even a pause does not let a flush grow without limit");
     }
 }
