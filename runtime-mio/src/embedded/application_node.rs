@@ -76,7 +76,7 @@ where
                 (config, sockets)
             }
         };
-        resources::fit_state_to_host(&mut config);
+        resources::fit_log_to_host(&mut config);
         // A call waits for a leader as long as its own timeout allows, and so keeps its order.
         config.core.timeouts.hold = Micros::new(MAX_TIMEOUT.as_micros() as u64);
         let max_waiting_clients = sockets.tls.as_ref().map(|_| MAX_CONNECTIONS);

@@ -2,7 +2,7 @@
 
 use crate::config::{MIN_CLIENT_MEMORY_BYTES, MIN_WATCH_BYTES, NetLimits, ServerConfig};
 use crate::memory::{client_share_bytes, memory_limit_bytes};
-use crate::storage;
+use crate::storage::{self, StorageEngine};
 use crate::tls::HANDSHAKE_RESERVED_FDS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use zabkeeper_core::zab::Limits;
@@ -10,6 +10,9 @@ use zabkeeper_core::zab::Limits;
 /// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
 /// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
 const TREE_MEMORY_DIVISOR: u64 = 3;
+/// What sled needs beside the tree, mostly for its cache. It exceeds the configured size of that
+/// cache, because each of the 256 shards keeps its last pages, however large they are.
+const SLED_MEMORY_BYTES: u64 = 96 << 20;
 /// On a small file system, limits each journal segment, and the log between two checkpoints, to
 /// 1/`DISK_SIZE_DIVISOR` of the file system's size. If that leaves the default, the log can still
 /// grow with a large state, which needs a larger disk anyway.
@@ -39,23 +42,13 @@ pub(crate) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
         net.clients = max_clients;
     }
     net.clients_memory = fit_client_memory_to_host(net);
-    fit_state_to_host(&mut config);
-    log::info!(
-        "memory limits: {} bytes for keys, {} bytes for clients",
-        config.core.limits.state_bytes,
-        config.net.clients_memory
-    );
+    fit_log_to_host(&mut config);
     config
 }
 
-/// Adapts the limits of the state and of the log to the memory and the disk.
-pub(crate) fn fit_state_to_host(config: &mut ServerConfig) {
-    let max_state_bytes = &mut config.core.limits.state_bytes;
-    if *max_state_bytes == usize::MAX
-        && let Some(limit) = default_tree_bytes()
-    {
-        *max_state_bytes = limit;
-    }
+/// Adapts the limits of the log to the disk, and warns if a restart might lack memory.
+pub(crate) fn fit_log_to_host(config: &mut ServerConfig) {
+    let max_state_bytes = max_tree_bytes(&config.core.limits, None);
     let limits = &mut config.core.limits;
     if let Some(disk_bytes) = storage::file_system_bytes(&config.data_dir) {
         let disk_share = usize::try_from(disk_bytes / DISK_SIZE_DIVISOR).unwrap_or(usize::MAX);
@@ -64,14 +57,14 @@ pub(crate) fn fit_state_to_host(config: &mut ServerConfig) {
     }
     if let Some(memory_bytes) = memory_limit_bytes() {
         let interval_bytes = limits.checkpoint_bytes as u64;
-        let max_bytes = max_checkpoint_bytes(memory_bytes, limits.state_bytes as u64);
+        let max_bytes = max_checkpoint_bytes(memory_bytes, max_state_bytes as u64);
         if interval_bytes > max_bytes {
             log::warn!(
                 "this node might run out of memory when it restarts: up to {} MiB of log, {} MiB of \
                  data (Limits.TreeBytes) and its buffers must fit into {} MiB. Set \
                  Limits.CheckpointBytes to at most {}, or give the node more memory",
                 interval_bytes.saturating_mul(MAX_UNSAVED_INTERVALS) >> 20,
-                limits.state_bytes >> 20,
+                max_state_bytes >> 20,
                 memory_bytes >> 20,
                 fixed_checkpoint_bytes(max_bytes)
             );
@@ -94,11 +87,29 @@ fn fixed_checkpoint_bytes(max_bytes: u64) -> u64 {
     if max_bytes == Limits::default().checkpoint_bytes as u64 { max_bytes - 1 } else { max_bytes }
 }
 
-/// The value of `Limits.TreeBytes` that a node on this machine has by default. `None` if the size of
-/// the memory is unknown.
-pub fn default_tree_bytes() -> Option<usize> {
-    let bytes = memory_limit_bytes()? / TREE_MEMORY_DIVISOR;
-    Some(usize::try_from(bytes).unwrap_or(usize::MAX))
+/// The value of `Limits.TreeBytes` that applies on this machine. Without an `engine`, it is that of a
+/// new tree. `usize::MAX` if neither the setting nor the size of the memory is known.
+pub fn max_tree_bytes(limits: &Limits, engine: Option<StorageEngine>) -> usize {
+    match limits.state_bytes {
+        usize::MAX => {
+            default_tree_bytes(engine.unwrap_or(StorageEngine::Tables)).unwrap_or(usize::MAX)
+        }
+        bytes => bytes,
+    }
+}
+
+/// The default of `Limits.TreeBytes`. `None` if the size of the memory is unknown.
+pub(crate) fn default_tree_bytes(engine: StorageEngine) -> Option<usize> {
+    Some(usize::try_from(tree_share_bytes(memory_limit_bytes()?, engine)).unwrap_or(usize::MAX))
+}
+
+fn tree_share_bytes(memory_bytes: u64, engine: StorageEngine) -> u64 {
+    let engine_bytes = match engine {
+        StorageEngine::Tables => 0,
+        // The cache of a small tree is small too.
+        StorageEngine::Sled => SLED_MEMORY_BYTES.min(memory_bytes / 2),
+    };
+    (memory_bytes - engine_bytes) / TREE_MEMORY_DIVISOR
 }
 
 /// Returns the number of clients that may wait for a TLS handshake. If descriptors are scarce, these
@@ -230,6 +241,16 @@ mod tests {
         assert_eq!(max_clients(4096, Some(1024)), 752);
         assert_eq!(max_clients(4096, Some(64)), 32);
         assert_eq!(max_clients(8, Some(1024)), 8);
+    }
+
+    #[test]
+    fn only_sled_takes_a_share_of_the_memory_and_never_more_than_half() {
+        let mebibytes = |memory: u64, engine| tree_share_bytes(memory << 20, engine) >> 20;
+        assert_eq!(mebibytes(384, StorageEngine::Tables), 128);
+        assert_eq!(mebibytes(384, StorageEngine::Sled), 96);
+        assert_eq!(mebibytes(60, StorageEngine::Sled), 10);
+        let limits = Limits { state_bytes: 1 << 50, ..Limits::default() };
+        assert_eq!(max_tree_bytes(&limits, Some(StorageEngine::Sled)), 1 << 50);
     }
 
     #[test]

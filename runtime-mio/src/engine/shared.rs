@@ -5,6 +5,7 @@ use super::monitoring::disk_space::DiskSpaceMonitor;
 use super::published::Published;
 use crate::host_filter::HostFilter;
 use crate::metrics::Metrics;
+use crate::storage::StorageEngine;
 use crate::tls::NodeTls;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use zabkeeper_core::types::NodeId;
 pub(crate) struct EngineShared {
     pub(crate) node: NodeId,
     pub(crate) max_state_bytes: usize,
+    pub(crate) storage_engine: StorageEngine,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) data_dir: PathBuf,
     pub(super) disk_space: Arc<DiskSpaceMonitor>,

@@ -52,6 +52,11 @@ fn build_frontend(
     memory: MemorySettings,
     codec_config: Option<CodecConfig>,
 ) -> Result<(TreeFrontend, Handle), StartError> {
+    log::info!(
+        "memory limits: {} bytes for keys, {} bytes for clients",
+        config.core.limits.state_bytes,
+        config.net.clients_memory
+    );
     replica.audit_refusals();
     let zoo_cfg = sockets.zookeeper.as_ref().and_then(|port| port.zoo_cfg.as_ref());
     if let Some(millis) = zoo_cfg.and_then(|zoo_cfg| zoo_cfg.container_delay_millis) {

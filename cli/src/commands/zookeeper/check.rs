@@ -281,7 +281,7 @@ impl CheckReport {
         self.copy_bytes = (server.servers.lines.len() > 1).then(|| snapshot_bytes(store));
         let (memory_bytes, keys) = (store.memory_bytes() as u64, store.element_count() as u64);
         let size = DataSize { disk_bytes: 0, memory_bytes, keys };
-        self.obstacles.extend(check_room(server.servers.own_id, options.node(), size).err());
+        self.obstacles.extend(check_room(server.servers.own_id, options, size).err());
         let needed = memory_bytes + options.node().storage.free_bytes;
         if let Some(free) = free_bytes(dir).filter(|free| *free < needed) {
             let dir = dir.display();

@@ -7,6 +7,7 @@ mod example;
 mod lending;
 mod loading;
 mod members;
+mod memory;
 mod stock;
 mod support;
 mod versions;

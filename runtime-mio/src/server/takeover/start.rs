@@ -72,6 +72,7 @@ pub fn prepare(
     let endpoints = options.join_endpoints().to_vec();
     let mut driver = Driver {
         startup: Startup::new(servers.clone(), paths.clone(), dir),
+        storage_engine: options.storage_engine(),
         config: options.node_mut(),
         files,
         on_wait: &on_wait,
@@ -110,6 +111,7 @@ pub fn prepare(
 
 struct Driver<'a> {
     startup: Startup,
+    storage_engine: Option<storage::StorageEngine>,
     config: &'a mut ServerConfig,
     files: &'a mut dyn ZooKeeperFiles,
     on_wait: &'a dyn Fn(),
@@ -144,7 +146,7 @@ impl Driver<'_> {
                     inputs.scanned = Some(self.files.scan()?);
                     // A promise lasts, so the position on which it rests must last too.
                     self.files.flush()?;
-                    inputs.room = room::measure(self.config);
+                    inputs.room = room::measure(self.config, self.storage_engine);
                 }
                 (Action::CheckFilesUnchanged, _) => self.files.check_unchanged()?,
                 (Action::CreateFence, _) => self.files.ensure_fence()?,
@@ -195,7 +197,7 @@ impl Driver<'_> {
         self.startup.inputs.admitted_to =
             self.admission.as_ref().and_then(|admission| admission.members.cluster());
         if self.startup.inputs.scanned.is_some() {
-            self.startup.inputs.room = room::measure(self.config);
+            self.startup.inputs.room = room::measure(self.config, self.storage_engine);
         }
     }
 }

@@ -72,6 +72,10 @@ impl Generations {
         }
     }
 
+    pub(crate) const fn engine(&self) -> StorageEngine {
+        self.engine
+    }
+
     /// The [`FlushPacer`], which determines the size of the flushes of all generations.
     pub(crate) fn pacer(&self) -> &FlushPacer {
         &self.pacer
@@ -118,6 +122,8 @@ impl Generations {
         else {
             return Ok(0);
         };
+        // Repeated for each part, because a checkpoint may still have been running before.
+        self.live.iter_mut().for_each(|store| store.release_cache());
         incoming.add(items)?;
         incoming.part_count += 1;
         Ok(incoming.part_count)

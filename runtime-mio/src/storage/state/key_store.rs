@@ -65,6 +65,10 @@ pub(crate) trait KeyStore: Send + Sync {
     /// Deletes the generation from the disk.
     fn destroy(self: Box<Self>) -> io::Result<()>;
 
+    /// Frees memory, because a snapshot will probably replace this store. Only checkpoints and
+    /// compactions may follow.
+    fn release_cache(&mut self) {}
+
     /// Runs the next step of a compaction, if one is due. Returns true if another should follow.
     fn compact_step(&mut self) -> Result<bool, StorageFailure> {
         Ok(false)

@@ -7,7 +7,7 @@
 //! - Incomplete snapshot files of sled are removed after a crash.
 //! - Panics of sled on damaged data are caught.
 //! - The `sled_pages` module finds a kind of damage on which a lookup would never return.
-//! - sled evicts pages only after many accesses, so reads of large values count as several.
+//! - sled evicts pages only after many accesses, so accesses to large values count as several.
 
 use super::sled_fsync;
 use super::sled_pages::find_merge_of_free_page;
@@ -89,6 +89,12 @@ impl SledDb {
     pub(super) fn handle(&self) -> Result<&sled::Db, OpenError> {
         let closed = || OpenError::io("read", &self.dir)(io::ErrorKind::NotConnected.into());
         self.db.as_ref().ok_or_else(closed)
+    }
+
+    /// Frees the cache. The next operation opens the database again, and must then read all that was
+    /// written since it was last opened.
+    pub(super) fn close(&mut self) {
+        self.db = None;
     }
 
     /// Even a read may write: sled splits and merges pages, and evicts them from its cache.
@@ -180,7 +186,13 @@ impl SledDb {
     }
 }
 
-/// Looks `key` up again in proportion to the `bytes` that were read there. Each of the 256 shards of
+/// Sets or removes an entry.
+pub(super) fn write_entry(db: &sled::Db, key: &[u8], value: Option<&[u8]>) -> sled::Result<()> {
+    let old = value.map_or_else(|| db.remove(key), |value| db.insert(key, value))?;
+    record_accesses(db, key, value.or(old.as_deref()).map_or(0, <[u8]>::len))
+}
+
+/// Looks `key` up again in proportion to the `bytes` that were used there. Each of the 256 shards of
 /// sled's cache evicts only at every 64th access. So reading each page once would keep up to 16,384
 /// pages in memory, whatever their size, and these can be a second copy of the whole state.
 pub(super) fn record_accesses(db: &sled::Db, key: &[u8], bytes: usize) -> sled::Result<()> {

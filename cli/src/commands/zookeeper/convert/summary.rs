@@ -4,8 +4,9 @@ use crate::output::{OutputFormat, escape_controls, pluralize, print_json, shell_
 use serde::Serialize;
 use std::io::{self, Write};
 use std::path::Path;
+use zabkeeper_core::zab::Limits;
 use zabkeeper_runtime_mio::config::{NetLimits, ServerOptions};
-use zabkeeper_runtime_mio::server::{ClientLimits, default_tree_bytes};
+use zabkeeper_runtime_mio::server::{ClientLimits, max_tree_bytes};
 
 const BYTES_PER_MEGABYTE: usize = 1_000_000;
 
@@ -14,14 +15,17 @@ const BYTES_PER_MEGABYTE: usize = 1_000_000;
 pub(super) struct NodeLimits {
     pub(super) net: NetLimits,
     pub(super) list_bytes: usize,
-    /// `None` if it depends on the memory of the machine.
-    tree_bytes: Option<usize>,
+    tree_bytes: usize,
 }
 
 impl Default for NodeLimits {
     fn default() -> Self {
         let list_bytes = ClientLimits::max_list_bytes(None);
-        Self { net: NetLimits::default(), list_bytes, tree_bytes: None }
+        Self {
+            net: NetLimits::default(),
+            list_bytes,
+            tree_bytes: max_tree_bytes(&Limits::default(), None),
+        }
     }
 }
 
@@ -31,7 +35,7 @@ impl NodeLimits {
         Self {
             net: NetLimits { clients: ClientLimits::of(options).connections, ..node.net.clone() },
             list_bytes: ClientLimits::max_list_bytes(Some(options)),
-            tree_bytes: Some(node.core.limits.state_bytes).filter(|bytes| *bytes != usize::MAX),
+            tree_bytes: max_tree_bytes(&node.core.limits, options.storage_engine()),
         }
     }
 }
@@ -101,8 +105,8 @@ impl Summary {
 
     pub(super) fn set_memory_bytes(&mut self, bytes: usize) {
         self.memory_bytes = bytes;
-        let limit = self.limits.tree_bytes.or_else(default_tree_bytes);
-        if let Some(limit) = limit.filter(|limit| bytes >= *limit) {
+        let limit = self.limits.tree_bytes;
+        if bytes >= limit {
             self.warnings.push(format!(
                 "the tree needs {} MB, but on this machine, a node refuses writes from {} MB on; \
                  give the nodes more memory, or raise Limits.TreeBytes",
