@@ -4,18 +4,18 @@
 use super::author::split_session;
 use super::point::{earlier_by, format_time, now};
 use super::progress::monitor_replay;
-use super::source::{describe_ranges, early_end, open_history};
+use super::source::open_history;
 use crate::exit::Failure;
-use crate::output::{pluralize, print_stderr};
+use crate::output::pluralize;
 use std::collections::HashSet;
-use std::fmt;
 use std::time::Duration;
-use zabkeeper_core::api::{Command, Owner, Path};
+use std::{fmt, iter, mem};
+use zabkeeper_core::api::{Command, KeyValue, Owner, Path};
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{EntryMeta, Revision, SessionId};
 use zabkeeper_core::zab::{Entry, EntryBody};
 use zabkeeper_runtime_mio::backup::{get_key, keys_below};
-use zabkeeper_runtime_mio::recorder::{HistoryError, Point, RecordedRange, Replay};
+use zabkeeper_runtime_mio::recorder::{History, HistoryError, Point, RecordedRange, Replay};
 
 /// The longest pause within a run, if one session deletes before and after it.
 const MAX_PAUSE_OF_SESSION_MILLIS: u64 = 60_000;
@@ -38,6 +38,19 @@ pub(crate) struct DeletionRun {
 struct Moment {
     revision: u64,
     millis: u64,
+}
+
+impl From<EntryMeta> for Moment {
+    fn from(entry: EntryMeta) -> Self {
+        Self { revision: entry.revision.get(), millis: entry.time.as_millis() }
+    }
+}
+
+/// The reason why a node with a complete history might find another run.
+pub(super) enum Doubt {
+    LaterGap,
+    BeginningNotRecorded,
+    BeginningDamaged(HistoryError),
 }
 
 impl DeletionRun {
@@ -79,19 +92,41 @@ struct RunTracker {
     session: Option<SessionId>,
     /// Deletions minus creations. At 0, the run has ended, so a queue that is in use forms no run.
     missing_keys: u64,
+    /// The moment up to which deletions may be unknown, until a pause has ended their run.
+    unknown_until: Option<Moment>,
+}
+
+const fn is_short_pause(from_millis: u64, to_millis: u64, is_same_session: bool) -> bool {
+    let max_pause = if is_same_session { MAX_PAUSE_OF_SESSION_MILLIS } else { MAX_PAUSE_MILLIS };
+    to_millis.saturating_sub(from_millis) <= max_pause
 }
 
 impl RunTracker {
     fn may_continue(&self, millis: u64, is_same_session: bool) -> bool {
-        let max_pause =
-            if is_same_session { MAX_PAUSE_OF_SESSION_MILLIS } else { MAX_PAUSE_MILLIS };
-        let is_recent = |run: DeletionRun| millis.saturating_sub(run.last.millis) <= max_pause;
+        let is_recent = |run: DeletionRun| is_short_pause(run.last.millis, millis, is_same_session);
         self.missing_keys > 0 && self.latest.is_some_and(is_recent)
+    }
+
+    /// False if the latest run may be the rest of one that has begun with unknown deletions.
+    fn has_beginning(&self) -> bool {
+        let continues = |(unknown, run): (Moment, DeletionRun)| {
+            is_short_pause(unknown.millis, run.first.millis, true)
+        };
+        !self.unknown_until.zip(self.latest).is_some_and(continues)
     }
 
     fn add(&mut self, Step { at, session, deleted, created }: Step) {
         let is_same_session = session.is_some() && session == self.session;
         if deleted > 0 {
+            self.unknown_until = self.unknown_until.filter(|unknown| match self.latest {
+                Some(run) => is_short_pause(run.last.millis, at.millis, is_same_session),
+                None => {
+                    // A session's id is the revision that opened it, unless it is from ZooKeeper.
+                    let known_revisions = unknown.revision.saturating_add(1)..=at.revision;
+                    let is_older = session.is_some_and(|id| !known_revisions.contains(&id.get()));
+                    is_short_pause(unknown.millis, at.millis, is_older)
+                }
+            });
             if !self.may_continue(at.millis, is_same_session) {
                 (self.latest, self.missing_keys) = (None, 0);
             }
@@ -106,42 +141,59 @@ impl RunTracker {
     }
 }
 
-/// The latest run in the subtree. With a `point`, it is the latest one that has begun shortly before
-/// that point, or lasts until then.
-pub(crate) fn find_run(
+/// The latest run in the subtree that has begun shortly before `point`, or lasts until then.
+pub(crate) fn find_run_at(
     dir: &std::path::Path,
     subtree: &Path,
-    point: Option<Point>,
+    point: Point,
 ) -> Result<Option<DeletionRun>, Failure> {
     let history = open_history(dir, Point::Time(now()))?;
-    // The search goes backwards, and warns once, when it has first passed changes that it lacks.
-    let first_range_before_gap = usize::from(early_end(&history, Point::Time(now())).is_none());
-    let ranges = history.ranges().iter().rev();
-    let ranges = ranges.filter(|range| point.is_none_or(|it| !it.is_before(range.start)));
-    for (index, range) in ranges.enumerate() {
-        if point.is_none() && index == first_range_before_gap {
-            let ranges = describe_ranges(&history);
-            print_stderr(format_args!("zabkeeper: {ranges}, so it may miss a later deletion"));
-        }
-        let mut seconds = FIRST_SEARCH_SECONDS;
-        loop {
-            let since = earlier(point.unwrap_or(Point::Time(range.end.time)), seconds);
-            let (run, is_certain) = match scan(range, subtree, since, point) {
-                Ok(result) => result,
-                Err(error) => {
-                    return Ok(Some(find_run_after_damage(range, error, subtree, point)?));
-                }
-            };
-            let is_whole_range = !since.is_after(range.start);
-            match run {
-                Some(_) if is_certain || is_whole_range => return Ok(run),
-                None if point.is_some() => return Ok(None),
-                None if is_whole_range => break,
-                _ => seconds = seconds.saturating_mul(SEARCH_GROWTH_FACTOR),
+    Ok(find_run(&history, subtree, Some(point))?.map(|(run, _)| run))
+}
+
+/// Without a `point`, returns the latest run of the whole history.
+pub(super) fn find_run(
+    history: &History,
+    subtree: &Path,
+    point: Option<Point>,
+) -> Result<Option<(DeletionRun, Option<Doubt>)>, HistoryError> {
+    let ranges = history.ranges().iter().enumerate().rev();
+    for (index, range) in ranges.filter(|(_, it)| point.is_none_or(|at| !at.is_before(it.start))) {
+        let Some((run, doubt)) = find_run_in_range(range, index == 0, subtree, point)? else {
+            if point.is_some() {
+                break;
             }
-        }
+            continue;
+        };
+        let is_last_range = index + 1 == history.ranges().len();
+        return Ok(Some((run, if is_last_range { doubt } else { Some(Doubt::LaterGap) })));
     }
     Ok(None)
+}
+
+fn find_run_in_range(
+    range: &RecordedRange,
+    is_first_range: bool,
+    subtree: &Path,
+    point: Option<Point>,
+) -> Result<Option<(DeletionRun, Option<Doubt>)>, HistoryError> {
+    let mut seconds = FIRST_SEARCH_SECONDS;
+    loop {
+        let since = earlier(point.unwrap_or(Point::Time(range.end.time)), seconds);
+        let is_whole_range = !since.is_after(range.start);
+        let tracker = match scan(range, is_first_range && is_whole_range, subtree, since, point) {
+            Ok(tracker) => tracker,
+            Err(error) => return find_run_after_damage(range, error, subtree, point).map(Some),
+        };
+        match tracker.latest {
+            Some(run) if tracker.has_beginning() => return Ok(Some((run, None))),
+            Some(run) if is_whole_range => {
+                return Ok(Some((run, Some(Doubt::BeginningNotRecorded))));
+            }
+            None if is_whole_range || point.is_some() => return Ok(None),
+            _ => seconds = seconds.saturating_mul(SEARCH_GROWTH_FACTOR),
+        }
+    }
 }
 
 /// Fails with `error` unless a later pair has a run, because the damage may hide the latest one.
@@ -150,19 +202,14 @@ fn find_run_after_damage(
     error: HistoryError,
     subtree: &Path,
     point: Option<Point>,
-) -> Result<DeletionRun, HistoryError> {
+) -> Result<(DeletionRun, Option<Doubt>), HistoryError> {
     let is_wanted = |rest: &RecordedRange| point.is_none_or(|point| !point.is_before(rest.start));
     let Some(rest) = range.after_damage(&error).filter(is_wanted) else { return Err(error) };
-    match scan(&rest, subtree, Point::Revision(rest.start.revision), point) {
-        Ok((Some(run), is_certain)) => {
-            if !is_certain {
-                print_stderr(format_args!(
-                    "zabkeeper: the deletion may have begun earlier, in a damaged file: {error}"
-                ));
-            }
-            Ok(run)
+    match scan(&rest, false, subtree, Point::Revision(rest.start.revision), point) {
+        Ok(tracker) => {
+            let Some(run) = tracker.latest else { return Err(error) };
+            Ok((run, (!tracker.has_beginning()).then_some(Doubt::BeginningDamaged(error))))
         }
-        Ok((None, _)) => Err(error),
         Err(error) => find_run_after_damage(&rest, error, subtree, point),
     }
 }
@@ -176,26 +223,38 @@ fn earlier(point: Point, seconds: u64) -> Point {
     }
 }
 
-/// Also returns whether the run has certainly begun after `since`.
+/// `is_first_state` is true if the history has nothing before `since`.
 fn scan(
     range: &RecordedRange,
+    is_first_state: bool,
     subtree: &Path,
     since: Point,
     point: Option<Point>,
-) -> Result<(Option<DeletionRun>, bool), HistoryError> {
+) -> Result<RunTracker, HistoryError> {
     let mut progress = monitor_replay();
     let mut replay = Replay::start(range, since, &mut progress)?;
-    let keys =
-        get_key(replay.store(), subtree).into_iter().chain(keys_below(replay.store(), subtree));
-    let mut ephemeral: HashSet<Path> = keys
-        .filter(|key| matches!(key.stat.owner, Owner::Session(_)))
-        .map(|key| key.path)
-        .collect();
-    let (mut tracker, mut first_millis) = (RunTracker::default(), None);
+    let store = replay.store();
+    // An earlier deletion has left a trace in its parent. The ancestors of a restored or converted
+    // tree nearly always have one, and it would hinder every use of a new ensemble.
+    let has_lost_child = |key: &KeyValue| key.stat.children_version > key.stat.children;
+    let mut ancestors = iter::successors(subtree.parent(), Path::parent);
+    let mut may_follow_deletion = !is_first_state
+        && ancestors.find_map(|path| get_key(store, &path)).is_some_and(|it| has_lost_child(&it));
+    let mut ephemeral = HashSet::new();
+    for key in get_key(store, subtree).into_iter().chain(keys_below(store, subtree)) {
+        may_follow_deletion |= has_lost_child(&key);
+        if matches!(key.stat.owner, Owner::Session(_)) {
+            ephemeral.insert(key.path);
+        }
+    }
+    let mut tracker = RunTracker::default();
     while let Some(entry) = replay.next_entry(Point::Revision(Revision::new(u64::MAX)))? {
         let meta: EntryMeta = entry.position().meta();
-        let at = Moment { revision: meta.revision.get(), millis: meta.time.as_millis() };
-        first_millis.get_or_insert(at.millis);
+        let at = Moment::from(meta);
+        if mem::take(&mut may_follow_deletion) {
+            let start = if since.is_after(range.start) { at } else { range.start.into() };
+            tracker.unknown_until = Some(start);
+        }
         let is_past_point = point.is_some_and(|point| point.is_before(meta));
         if is_past_point && !tracker.may_continue(at.millis, tracker.session.is_some()) {
             break;
@@ -209,10 +268,7 @@ fn scan(
             break;
         }
     }
-    let is_certain = |(run, millis): (DeletionRun, u64)| {
-        run.first.millis.saturating_sub(millis) > MAX_PAUSE_OF_SESSION_MILLIS
-    };
-    Ok((tracker.latest, tracker.latest.zip(first_millis).is_some_and(is_certain)))
+    Ok(tracker)
 }
 
 /// `None` unless a client's command has changed the subtree.
@@ -258,10 +314,11 @@ fn is_ephemeral(store: &Store, path: &Path) -> bool {
 mod tests {
     use super::*;
 
-    /// Each step is its second, its session, and by how many keys the subtree grows. Returns the
-    /// revision at which the latest run begins, where the first step has revision 1.
-    fn first_of_latest(steps: &[(u64, u64, i64)]) -> u64 {
-        let mut tracker = RunTracker::default();
+    /// Each step is its second, its session, and by how many keys the subtree grows. The first step
+    /// has revision 1, and what happened up to second 0 is unknown.
+    fn track(steps: &[(u64, u64, i64)]) -> RunTracker {
+        let unknown_until = Some(Moment { revision: 0, millis: 0 });
+        let mut tracker = RunTracker { unknown_until, ..RunTracker::default() };
         for (revision, &(second, session, growth)) in (1..).zip(steps) {
             tracker.add(Step {
                 at: Moment { revision, millis: second * 1000 },
@@ -270,7 +327,30 @@ mod tests {
                 created: growth.max(0).unsigned_abs(),
             });
         }
-        tracker.latest.unwrap().first.revision
+        tracker
+    }
+
+    fn first_of_latest(steps: &[(u64, u64, i64)]) -> u64 {
+        track(steps).latest.unwrap().first.revision
+    }
+
+    #[test]
+    fn only_a_pause_separates_a_run_from_unknown_deletions() {
+        const NEW: u64 = 1;
+        const OLD: u64 = 1 << 56;
+        for (steps, has_beginning) in [
+            (&[(2, NEW, -1)][..], false),
+            (&[(3, NEW, -1)], true),
+            (&[(60, OLD, -1), (100, OLD, -1)], false),
+            (&[(61, OLD, -1)], true),
+            (&[(1, OLD, -1), (4, NEW, -1)], true),
+            // One new key does not make up for an unknown number of deleted ones.
+            (&[(1, OLD, -1), (2, NEW, 1), (30, OLD, -1)], false),
+            // A queue that is in use never pauses.
+            (&[(40, OLD, -1), (41, NEW, 1), (80, OLD, -1)], true),
+        ] {
+            assert_eq!(track(steps).has_beginning(), has_beginning, "{steps:?}");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Finds a history directory, and says what it covers.
 
-use super::point::{earlier_by, format_time, now};
+use super::point::{earlier_by, format_time, just_before, now};
 use crate::config::drop_in::load_history_dir;
 use crate::exit::{Failure, REFUSED, unreadable_file_error};
 use std::fs;
@@ -73,6 +73,20 @@ pub(super) fn early_end(history: &History, until: Point) -> Option<Point> {
     (until.is_after(end) && !is_current).then_some(Point::Time(end.time))
 }
 
+/// Describes the last gap that may hide changes from `since` to `until`.
+pub(super) fn gap_between(history: &History, since: Point, until: Point) -> Option<Failure> {
+    // A range has the state at its start, but not the change that has led to this state.
+    let [before, after] = history.ranges().array_windows().rfind(|[before, after]| {
+        until.is_after(before.end) && just_before(since).is_before(after.start)
+    })?;
+    let [last, next] = [before.end, after.start].map(describe_entry);
+    Some(Failure::usage(format_args!(
+        "changes may be missing: the history has a gap between revisions {last} and {next}. Use \
+         the history of another node, or see only the later changes with --since {}",
+        after.start.revision.get().saturating_add(1)
+    )))
+}
+
 /// The newest history that `zookeeper revert` or a replacement has moved aside.
 fn find_moved_history(dir: &Path) -> Option<PathBuf> {
     let entries = fs::read_dir(dir.parent()?).ok()?.flatten().filter(|entry| {
@@ -107,11 +121,13 @@ pub(super) fn not_recorded(wanted: &str, history: &History) -> Failure {
     Failure::new(REFUSED, format_args!("{wanted} was not recorded; {}", describe_ranges(history)))
 }
 
+fn describe_entry(entry: EntryMeta) -> String {
+    format!("{} ({})", entry.revision.get(), format_time(entry.time.as_millis()))
+}
+
 pub(super) fn describe_ranges(history: &History) -> String {
     let describe =
-        |at: EntryMeta| format!("{} ({})", at.revision.get(), format_time(at.time.as_millis()));
-    let ranges = history.ranges().iter();
-    let ranges: Vec<_> =
-        ranges.map(|it| format!("{} to {}", describe(it.start), describe(it.end))).collect();
+        |it: &RecordedRange| format!("{} to {}", describe_entry(it.start), describe_entry(it.end));
+    let ranges: Vec<_> = history.ranges().iter().map(describe).collect();
     format!("the history has revisions {}", ranges.join(", and after a gap "))
 }

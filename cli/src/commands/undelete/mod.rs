@@ -5,7 +5,8 @@ mod writer;
 
 use crate::admin_http::admin_port::{AdminPortArgs, AdminPorts};
 use crate::admin_http::download::BackupStream;
-use crate::commands::history::deletions::{DeletionRun, find_run};
+use crate::commands::history::deletions::{DeletionRun, find_run_at};
+use crate::commands::history::latest_run::LatestRun;
 use crate::commands::history::past::PastArgs;
 use crate::commands::history::point::format_time;
 use crate::commands::history::source::find_dir;
@@ -30,6 +31,7 @@ Examples:
   zabkeeper undelete app --from yesterday.zkb --admin 5004 --token-file token --yes
 
 Without --at and a backup, it chooses the state before the latest run of deletions in the subtree.
+It exits with 2 unless the history is complete from before that run until now.
 
 Missing keys return with their values, ACLs, versions and sequence counters, and so do their missing
 ancestors. Nothing is deleted, and ephemeral keys never return. Keys that were deleted on purpose
@@ -67,7 +69,14 @@ pub(crate) fn run(args: &UndeleteArgs) -> Result<(), Failure> {
     let port_args = args.ports.with_default_config()?;
     let ports = AdminPorts::new(&port_args)?;
     let config = port_args.config()?;
-    let (source, deletions) = choose_source(&args.past, &top, config.as_deref())?;
+    let latest = find_latest_run(&args.past, &top, config.as_deref())?;
+    let before_latest = latest.as_ref().map(|latest| Revision::new(latest.run.revision_before()));
+    let at = args.past.at.or(before_latest.map(Point::Revision));
+    let source = PastArgs { at, from: args.past.from.clone() };
+    // The search only serves a warning, so damage after the point must not stop the command.
+    let deletions = args.past.at.and_then(|at| {
+        find_run_at(&find_dir(source.from.as_deref(), config.as_deref()).ok()?, &top, at).ok()?
+    });
     let past = source.load(config.as_deref())?;
     let mut plan = UndeletePlan::new(&past.store, &top, args.overwrite)
         .ok_or_else(|| absent_key(&top, &past.header, deletions))?;
@@ -75,6 +84,13 @@ pub(crate) fn run(args: &UndeleteArgs) -> Result<(), Failure> {
     let (address, mut current) = BackupStream::download_with_address(&ports)?;
     check_feature_level(current.header())?;
     compare(&mut plan, &mut current)?;
+    if let Some(latest) = &latest {
+        latest.check_is_current(&past.header, current.header())?;
+        output::print_stderr(format_args!(
+            "zabkeeper: clients last deleted {}; using --at {}",
+            latest.run, past.header.revision
+        ));
+    }
 
     // An age selects a later state in each run, so the next run must name the revision.
     let at_revision = source.at.map(|_| past.header.revision);
@@ -102,33 +118,16 @@ pub(crate) fn run(args: &UndeleteArgs) -> Result<(), Failure> {
     report.check_complete()
 }
 
-/// Also returns the run of deletions that has begun last, at or before the chosen point.
-fn choose_source(
+/// Returns `None` if the user has chosen a point or a backup.
+fn find_latest_run(
     args: &PastArgs,
     top: &Path,
     config: Option<&std::path::Path>,
-) -> Result<(PastArgs, Option<DeletionRun>), Failure> {
-    let from = args.from.clone();
-    if args.at.is_none() && from.as_ref().is_some_and(|path| !path.is_dir()) {
-        return Ok((PastArgs { at: None, from }, None));
+) -> Result<Option<LatestRun>, Failure> {
+    if args.at.is_some() || args.from.as_ref().is_some_and(|path| !path.is_dir()) {
+        return Ok(None);
     }
-    let dir = find_dir(from.as_deref(), config)?;
-    if args.at.is_some() {
-        // The search only serves a warning, so damage after the point must not stop the command.
-        return Ok((PastArgs { at: args.at, from }, find_run(&dir, top, args.at).ok().flatten()));
-    }
-    let ask_for_source = |cause: &dyn std::fmt::Display| {
-        Failure::usage(format_args!("choose a point with --at, or a backup with --from: {cause}"))
-    };
-    let run = find_run(&dir, top, None).map_err(|failure| ask_for_source(&failure.message))?;
-    let run = run.ok_or_else(|| {
-        ask_for_source(&format_args!("the history has no deletion in {}", printable_path(top)))
-    })?;
-    let revision = run.revision_before();
-    output::print_stderr(format_args!(
-        "zabkeeper: clients last deleted {run}; using --at {revision}"
-    ));
-    Ok((PastArgs { at: Some(Point::Revision(Revision::new(revision))), from }, Some(run)))
+    LatestRun::find(find_dir(args.from.as_deref(), config)?, top).map(Some)
 }
 
 fn absent_key(top: &Path, source: &BackupHeader, deletions: Option<DeletionRun>) -> Failure {

@@ -56,10 +56,12 @@ fn assert_records_again(node: &mut TestNode) {
     node.stop();
     node.restart();
     node.wait_until_serving();
+    wait_until_recorded(node);
     assert_eq!(value_at(node, "config", &revision), "precious");
     let history = run_on(node, &["history", "config", "--values"]);
     assert!(history.stdout.contains("delete  /config"), "{history:#?}");
-    assert!(history.exit_code == 0 || history.stderr.contains(": at revision"), "{history:#?}");
+    let names_cause = [": at revision", "has a gap"].iter().any(|it| history.stderr.contains(it));
+    assert!(history.exit_code == 0 || names_cause, "{history:#?}");
     let plan = expect_success(run_on(node, &["undelete", "config"]));
     assert!(plan.contains("create"), "{plan}");
 }

@@ -120,7 +120,8 @@ fn a_snapshot_leaves_a_gap_without_the_uncommitted_write_before_it() {
     let found = [&before[0], &missed[0], &after[0]].map(|sample| has_sampled_state(node, sample));
     assert_eq!(found, [true, false, true]);
     expect_failure(&run_on(node, &["get", "app", "--at", &missed_time]), 1, "and after a gap");
-    expect_failure(&run_on(node, &["history", "uncommitted"]), 1, "no such key");
+    let uncommitted = run_on(node, &["history", "uncommitted"]);
+    assert_eq!((uncommitted.exit_code, uncommitted.stdout.as_str()), (2, ""), "{uncommitted:#?}");
     assert_eq!(node.metric("history_gaps_total"), 1);
 }
 

@@ -52,7 +52,7 @@ pub(super) fn record(node: &TestNode, name: &str, value: &str) -> String {
 }
 
 /// Runs a command with the node's configuration.
-pub(super) fn run_on(node: &TestNode, args: &[&str]) -> RunOutput {
+pub(crate) fn run_on(node: &TestNode, args: &[&str]) -> RunOutput {
     node.run(&[args, &["--config", &node.config_file]].concat())
 }
 

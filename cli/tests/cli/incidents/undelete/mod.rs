@@ -4,5 +4,6 @@ mod access;
 mod command;
 mod faults;
 mod fixtures;
+mod gaps;
 mod round_trips;
 mod runs;
