@@ -161,6 +161,13 @@ impl WatchStream {
         })
     }
 
+    /// See [`Watcher::list_names_first`]. The watch holds back its events during that listing,
+    /// because a slow caller would delay it until changes are lost.
+    #[doc(hidden)]
+    pub const fn list_names_first(&mut self) {
+        self.watcher.list_names_first();
+    }
+
     /// Returns a handle with which another thread can end this watch.
     pub fn canceller(&self) -> Canceller {
         Canceller { is_cancelled: Arc::clone(&self.is_cancelled), waker: self.sockets.waker() }
@@ -238,7 +245,7 @@ impl WatchStream {
 
     /// True if the watch reports all changes: a node has accepted it, and is still connected.
     pub fn is_live(&self) -> bool {
-        self.is_request_answered && self.sockets.is_open()
+        self.is_request_answered && self.sockets.is_open() && !self.watcher.is_listing_names()
     }
 
     /// True if the watch is live, and its last message certainly arrived less than
@@ -271,6 +278,10 @@ impl WatchStream {
         Instant::from_micros(micros.saturating_sub(self.excluded_pause_time.get()))
     }
 
+    fn has_event(&self) -> bool {
+        !self.pending_events.is_empty() && !self.watcher.is_listing_names()
+    }
+
     fn wait_for_event(
         &mut self,
         timeout: Duration,
@@ -278,8 +289,8 @@ impl WatchStream {
     ) -> Result<Option<WatchEvent>, ClientError> {
         let deadline = StdInstant::now().checked_add(timeout);
         loop {
-            if let Some(event) = self.pending_events.pop_front() {
-                return Ok(Some(event));
+            if self.has_event() {
+                return Ok(self.pending_events.pop_front());
             }
             // Check for a cancellation before waiting: its wake-up may have interrupted an earlier
             // wait, and would then not interrupt this one.
@@ -300,7 +311,7 @@ impl WatchStream {
             let socket_events = socket_events.map_err(ClientError::from_poll_error)?;
             self.handle_socket_events(socket_events, previous_poll_at)?;
             self.handle(Event::Tick);
-            if remaining == Some(Duration::ZERO) && self.pending_events.is_empty() {
+            if remaining == Some(Duration::ZERO) && !self.has_event() {
                 return Ok(None);
             }
         }

@@ -96,6 +96,8 @@ pub struct Watcher {
     read_in_flight: Option<StateRead>,
     /// True if the current state must be read from the beginning, once the watch is set again.
     needs_resync: bool,
+    /// True from [`Watcher::list_names_first`] until that listing is complete, or changes are lost.
+    needs_names: bool,
     /// If set, the response to the read in progress must be ignored, and this part of the current
     /// state is read next.
     superseding_state_read: Option<StateRead>,
@@ -136,6 +138,7 @@ impl Watcher {
             deadline: now,
             read_in_flight: None,
             needs_resync: false,
+            needs_names: false,
             superseding_state_read: None,
             keys_changed_during_read: BTreeMap::new(),
             protected_keys: Vec::new(),
@@ -154,6 +157,20 @@ impl Watcher {
     ) -> Self {
         let after = Some(position.revision());
         Self { ensemble: position.ensemble(), ..Self::new(config, watch, after, seed, now) }
+    }
+
+    /// Lets a new watch also report the existing keys, without values and without a gap: as
+    /// [`WatchEvent::State`] and [`WatchEvent::Whole`], but after no [`WatchEvent::Lost`].
+    #[doc(hidden)]
+    pub const fn list_names_first(&mut self) {
+        self.needs_resync = true;
+        self.needs_names = true;
+    }
+
+    /// True while a node is connected, and the listing of [`Watcher::list_names_first`] is unfinished.
+    #[doc(hidden)]
+    pub const fn is_listing_names(&self) -> bool {
+        self.needs_names && matches!(self.conn, WatchConn::Open(_))
     }
 
     /// Position up to which the caller has all events, and from which another process can resume.
@@ -270,6 +287,7 @@ impl Watcher {
                     // no meaning there, so the watch must read the current state.
                     self.last_revision = None;
                     self.needs_resync = true;
+                    self.needs_names = false;
                 }
             }
         }
@@ -492,13 +510,14 @@ impl Watcher {
                 }
             }
             WatchStatus::Live | WatchStatus::ChangesLost => {
+                self.needs_names &= status == WatchStatus::Live;
                 self.last_revision = self.last_revision.max(Some(revision));
                 self.start_resync(conn, out, events);
             }
         }
     }
 
-    /// Tells the caller that changes were missed, and begins to read the current state.
+    /// Tells the caller whether changes were missed, and begins to read the current state.
     fn start_resync(
         &mut self,
         conn: ConnId,
@@ -507,7 +526,8 @@ impl Watcher {
     ) {
         self.needs_resync = false;
         self.protected_keys.clear();
-        events.push(WatchEvent::Lost(self.last_revision.unwrap_or_default()));
+        let event = if self.needs_names { WatchEvent::Upto } else { WatchEvent::Lost };
+        events.push(event(self.last_revision.unwrap_or_default()));
         // If a read is in progress, the watch waits for its response before it sends the next read.
         self.superseding_state_read =
             self.read_in_flight.is_some().then(|| self.first_state_read());
@@ -528,6 +548,7 @@ impl Watcher {
         let path = self.watch.path.clone();
         let query = match next.clone() {
             None => {
+                self.needs_names = false;
                 events.push(WatchEvent::Whole);
                 None
             }
@@ -537,7 +558,7 @@ impl Watcher {
                 recursive: self.watch.reach == WatchScope::Subtree,
                 after,
                 limit: MAX_KEYS_PER_PAGE,
-                with_values: self.watch.values,
+                with_values: self.watch.values && !self.needs_names,
             }),
         };
         self.read_in_flight = next;

@@ -48,8 +48,8 @@ ZABKEEPER_POSITION also reveals if the ensemble was set up again meanwhile. The 
 signal that ends the watch. If a command failed, the watch ends with exit code 1 after --count.
 
 If changes are missing, the command gets `present` for the current keys, and `deleted` for those
-that it got earlier in this run and that no longer exist. Use --initial to cover all keys. If
-another ensemble answers, as after a restore, the watch warns, and reports no such deletions.")]
+that have disappeared while the watch ran. If another ensemble answers, as after a restore, the
+watch warns, and reports no such deletions.")]
 pub(crate) struct WatchArgs {
     /// The key: names joined by / [default: all keys]
     pub(crate) key: Option<String>,
@@ -88,6 +88,9 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
     let options = args.connect.options()?;
     let members = MemberCache::new();
     let mut stream = WatchStream::start_with(options.clone(), watch, from, &members)?;
+    if args.exec.is_some() && !args.initial {
+        stream.list_names_first();
+    }
     let mut handler = WatchHandler::new(args, DeletionCheck::new(options, members))?;
     let mut is_established = false;
     let mut has_warned = false;
@@ -217,6 +220,11 @@ impl<'a> WatchHandler<'a> {
         let position_at = |revision| Position::new(revision, start.ensemble());
         match event {
             WatchEvent::Changes(changes) => self.on_changes(changes, start)?,
+            // Outside a gap, these two events belong to the listing of the names.
+            WatchEvent::State(entries) if self.resync_position.is_none() => {
+                entries.into_iter().for_each(|entry| self.remember(entry.path));
+            }
+            WatchEvent::Whole if self.resync_position.is_none() => {}
             WatchEvent::State(entries) => {
                 // If the watch is interrupted here, the next watch must read the whole state again.
                 // So print the start position with every key.

@@ -12,9 +12,9 @@ use zabkeeper_core::types::ClusterId;
 pub(super) struct ReportedKeys {
     /// The ensemble from which the keys came.
     ensemble: Option<ClusterId>,
-    /// The keys that were reported since the latest gap.
+    /// The keys that were listed or reported since the latest gap.
     present: BTreeSet<Path>,
-    /// The keys that were reported only before the latest gap.
+    /// The keys that were listed or reported only before the latest gap.
     missing: BTreeSet<Path>,
 }
 

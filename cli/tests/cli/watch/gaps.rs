@@ -1,6 +1,6 @@
 //! What the command of `watch --exec` learns about the keys that were deleted during a gap.
 
-use crate::cli_support::{DevEnsemble, TestProcess};
+use crate::cli_support::{DevEnsemble, TestProcess, wait_until};
 use crate::support::Addresses;
 use crate::zookeeper::acls;
 use std::fs;
@@ -40,6 +40,15 @@ fn start_watch(dev: &DevEnsemble, args: &[&str], last_key: &str) -> TestProcess 
     watch
 }
 
+/// Watches `/app` without `--initial`, and waits until the watch has begun.
+fn start_command(dev: &DevEnsemble, args: &[&str]) -> TestProcess {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let mut command = dev.command(&[&["watch", "app", "--exec", PRINT_EVENT], args].concat());
+    let watch = TestProcess::start(command.stderr(log.reopen().unwrap()));
+    wait_until("the watch has begun", || fs::read_to_string(&log).unwrap().contains("watching"));
+    watch
+}
+
 /// The node ends a watch whose key becomes unreadable, and replays nothing from before that change.
 fn during_gap(dev: &DevEnsemble, watch: &TestProcess, changes: impl FnOnce()) {
     watch.signal("STOP");
@@ -73,6 +82,52 @@ fn keys_that_were_deleted_during_a_gap_are_reported_once_and_children_first() {
 
     during_gap(&dev, &watch, || change(&dev, &["delete", "app/again"]));
     expect_lines(&watch, &["present /app", "deleted /app/again"]);
+}
+
+#[test]
+fn the_deletion_of_a_key_that_the_command_never_got_is_reported_after_a_gap() {
+    let dev = ensemble_with(&["app/gone/child", "app/hidden", "app/secret", "app/stays"]);
+    set_acl(&dev, &["/app/secret"], acls::unreadable());
+    let watch = start_command(&dev, &[]);
+    during_gap(&dev, &watch, || {
+        set_acl(&dev, &["/app/hidden"], acls::unreadable());
+        change(&dev, &["delete", "app/secret"]);
+        change(&dev, &["delete", "app/gone", "--recursive"]);
+    });
+    expect_lines(&watch, &["present /app", "present /app/stays"]);
+    expect_lines(&watch, &["deleted /app/gone/child", "deleted /app/gone"]);
+    change(&dev, &["set", "app/stays", "2"]);
+    expect_lines(&watch, &["set /app/stays"]);
+}
+
+#[test]
+fn a_continued_watch_knows_the_existing_keys_and_counts_only_changes() {
+    let dev = ensemble_with(&["app/a", "app/b", "app/c"]);
+    let from = dev.run_json(&["get", "app"])["revision"].to_string();
+    change(&dev, &["delete", "app/a"]);
+    let mut watch = start_command(&dev, &["--children", "--from", &from, "--count", "2"]);
+    expect_lines(&watch, &["deleted /app/a"]);
+    during_gap(&dev, &watch, || change(&dev, &["delete", "app/b"]));
+    expect_lines(&watch, &["present /app/c", "deleted /app/b"]);
+    assert_eq!(watch.wait_for_exit(), Some(0));
+}
+
+#[test]
+fn the_keys_that_were_listed_in_another_ensemble_are_not_reported_as_deleted() {
+    let ports = Addresses::reserve();
+    let start =
+        || DevEnsemble::start(&["--nodes", "1", "--base-port", &ports.base_port.to_string()]);
+    let first = start();
+    change(&first, &["set", "app/old", "1"]);
+    let watch = start_command(&first, &["--children"]);
+    watch.signal("STOP");
+    drop(first);
+    let second = start();
+    change(&second, &["set", "app/new", "1"]);
+    watch.signal("CONT");
+    expect_lines(&watch, &["present /app/new"]);
+    change(&second, &["set", "app/new", "2"]);
+    expect_lines(&watch, &["set /app/new"]);
 }
 
 #[test]

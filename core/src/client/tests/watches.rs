@@ -76,6 +76,69 @@ fn watch_reports_missed_changes_before_state_is_complete() {
     assert!(change_index < complete_index && complete_index + 1 == events.len(), "{events:#?}");
 }
 
+/// Gives a watch that lists the names first these replies, where `None` breaks the connection.
+/// Returns its events, and for each page that it has requested whether it wanted values.
+fn list_names(replies: Vec<Option<(u64, Response)>>) -> (Vec<WatchEvent>, Vec<bool>) {
+    let watch = Watch { path: path("a"), reach: WatchScope::Children, values: true };
+    let mut watcher = Watcher::new(Config::new(2), watch, None, 7, ms(0));
+    watcher.list_names_first();
+    let (mut out, mut events) = (Vec::new(), Vec::new());
+    let mut handle_event = |event| watcher.handle(ms(1), event, &mut out, &mut events);
+    let mut conn = ConnId::new(1);
+    handle_event(Event::Tick);
+    handle_event(Event::Connected(conn));
+    for reply in replies {
+        if let Some((revision, response)) = reply {
+            handle_event(Event::Received { conn, result: done_result(revision, response) });
+        } else {
+            handle_event(Event::Closed(conn));
+            conn = ConnId::new(2);
+            handle_event(Event::Connected(conn));
+        }
+    }
+    let wants_values = |action| match action {
+        Action::Send {
+            op: Op::Read { query: Query::PartialList { with_values, .. }, .. }, ..
+        } => Some(with_values),
+        _ => None,
+    };
+    (events, out.into_iter().filter_map(wants_values).collect())
+}
+
+#[test]
+fn a_listing_of_names_neither_causes_a_gap_nor_hides_one() {
+    let page = |more| Response::List(Some(Page { nodes: vec![key_value("a/1")], more }));
+    let report = |changes, status| Response::Changes(WatchReport { changes, status });
+    let effects = [Effect::new(&path("a/9"), (Some(0), None), None)].into();
+    let deletion = RevisionChanges { revision: Revision::new(11), effects };
+    let state = WatchEvent::State(vec![key_value("a/1")]);
+    for (status, event, wants_values) in [
+        (WatchStatus::Live, WatchEvent::Upto(Revision::new(12)), false),
+        (WatchStatus::ChangesLost, WatchEvent::Lost(Revision::new(12)), true),
+    ] {
+        let (events, requests) = list_names(vec![
+            Some((10, report(vec![], WatchStatus::Live))),
+            Some((10, page(true))),
+            Some((11, report(vec![deletion.clone()], WatchStatus::Live))),
+            None,
+            Some((12, report(vec![], status))),
+            Some((12, page(false))),
+            Some((13, report(vec![], WatchStatus::ChangesLost))),
+        ]);
+        let expected = [
+            WatchEvent::Upto(Revision::new(10)),
+            state.clone(),
+            WatchEvent::Changes(deletion.clone()),
+            event,
+            state.clone(),
+            WatchEvent::Whole,
+            WatchEvent::Lost(Revision::new(13)),
+        ];
+        assert_eq!(events, expected);
+        assert_eq!(requests, [false, false, wants_values, true]);
+    }
+}
+
 #[test]
 fn a_watch_stays_at_a_node_that_transfers_a_large_reply() {
     let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
