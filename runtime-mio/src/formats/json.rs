@@ -51,7 +51,7 @@ pub fn insert_value(fields: &mut Map<String, Value>, bytes: &[u8]) {
 fn stat_json(stat: &Stat) -> Map<String, Value> {
     let owner = match stat.owner {
         Owner::None => Value::Null,
-        Owner::Session(id) => json!({"session": id.get()}),
+        Owner::Session(id) => json!({"session": id.get(), "session_id": id.get().to_string()}),
         Owner::Container { .. } => json!({"container": true}),
         Owner::TimeToLive(millis) => json!({"time_to_live_ms": millis}),
     };
@@ -115,10 +115,12 @@ fn step_json(result: &StepResult) -> Value {
     }
 }
 
-/// A session, without the names of its keys.
+/// A session, without the names of its keys. Its id is also a string, because tools that parse
+/// numbers as floating point round an id from ZooKeeper to that of another session.
 pub fn session_json(info: &SessionInfo) -> Value {
     json!({
         "session": info.attachment.session.get(),
+        "id": info.attachment.session.get().to_string(),
         "attached": info.attachment.since.get(),
         "opened_at_ms": info.opened_at.as_millis(),
         "timeout_ms": info.timeout,

@@ -41,6 +41,7 @@ pub struct ClientLoad {
     pub address: Option<IpAddr>,
     pub port: Option<u16>,
     pub protocol: Option<String>,
+    #[serde(flatten, with = "session_fields")]
     pub session: Option<u64>,
     pub user: Option<String>,
     pub connections: u64,
@@ -50,6 +51,25 @@ pub struct ClientLoad {
     pub bytes_in: u64,
     pub bytes_out: u64,
     pub prefixes: BTreeMap<String, RequestCounts>,
+}
+
+/// A session's id as a number and as a string. Nodes before release 0.12.0 send only the number.
+mod session_fields {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    struct Fields {
+        session: Option<u64>,
+        session_id: Option<String>,
+    }
+
+    pub(super) fn serialize<S: Serializer>(id: &Option<u64>, out: S) -> Result<S::Ok, S::Error> {
+        Fields { session: *id, session_id: id.map(|id| id.to_string()) }.serialize(out)
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(input: D) -> Result<Option<u64>, D::Error> {
+        Ok(Fields::deserialize(input)?.session)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -80,5 +100,21 @@ impl ClientLoad {
         for (prefix, requests) in other.prefixes {
             self.prefixes.entry(prefix).or_default().add(requests);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sample_of_a_node_that_sends_only_the_number_gets_the_id_as_a_string() {
+        let sent = r#"{"session": 72057594037927937, "connections": 1, "watches": 0, "reads": 2,
+                       "writes": 0, "bytes_in": 0, "bytes_out": 0, "prefixes": {}}"#;
+        let client: ClientLoad = serde_json::from_str(sent).unwrap();
+        let json = serde_json::to_value(client).unwrap();
+        assert_eq!(json["session"], 72_057_594_037_927_937_u64);
+        assert_eq!(json["session_id"], "72057594037927937");
+        assert_eq!(json["reads"], 2);
     }
 }

@@ -50,6 +50,7 @@ impl Author {
         let mut json = json!({
             "cause": self.cause,
             "session": self.session.map(SessionId::get),
+            "session_id": self.session.map(|id| id.get().to_string()),
             "address": self.address,
             "logins": self.logins,
             "user": self.user,

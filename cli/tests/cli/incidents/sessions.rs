@@ -109,6 +109,25 @@ fn sessions_name_their_clients_on_all_nodes() {
 }
 
 #[test]
+fn every_object_that_names_a_session_has_its_id_as_a_string() {
+    let ensemble = ensemble(1, json!({}));
+    let node = &ensemble[0];
+    let mut holder = zookeeper_client(node);
+    holder.create("/lock", b"", CreateFlags::Ephemeral);
+    let (number, id) = (holder.session.session_id, holder.session.session_id.to_string());
+    for args in [&["list"][..], &["list", "--key", "lock"], &["show", &id]] {
+        let session = &session_json(node, args)[0];
+        assert_eq!(json!([session["session"], session["id"]]), json!([number, id]), "{args:?}");
+    }
+    let key = node.succeed(&["get", "lock", "--output", "json"]);
+    let over_http = node.http().get("/v1/kv/lock?meta").expect(200).text();
+    for text in [key, over_http] {
+        let key: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(key["owner"], json!({"session": number, "session_id": id}));
+    }
+}
+
+#[test]
 fn contenders_are_listed_in_the_order_of_their_keys_creation() {
     let ensemble = ensemble(1, json!({}));
     let node = &ensemble[0];

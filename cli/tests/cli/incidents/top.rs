@@ -226,6 +226,7 @@ fn large_and_protected_values_count_after_a_restore() {
     let row = under_load(|| read(&mut client, "/vault/large"), || busiest(node, &[], "reads", 1.0));
     assert_eq!(row["busiest_prefix"], "/vault/large");
     assert_eq!(row["session"], client.session.session_id);
+    assert_eq!(row["session_id"], client.session.session_id.to_string());
     // Of at least two requests, only the last may lack its reply.
     let bytes_per_read = rate(&row, "bytes_out") / rate(&row, "reads");
     assert!(bytes_per_read > LARGE_VALUE_BYTES as f64 / 3.0, "{row}");

@@ -158,6 +158,9 @@ fn check_planted_differences(a: &mut Node, b: &mut Node) {
 
     let output = run_zookeeper(&[&compare[..], &["--output", "json"]].concat(), &[]);
     let events = output.stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let owners = events.clone().find(|it| it["field"] == "ephemeralOwner").unwrap();
+    assert_eq!(owners["a_session_id"], Value::Null);
+    assert_eq!(owners["b_session_id"], b.client.session.session_id.to_string());
     let fields: BTreeSet<_> =
         events.filter_map(|it| it["field"].as_str().map(String::from)).collect();
     for field in ["czxid", "mzxid", "pzxid", "ctime", "mtime"] {

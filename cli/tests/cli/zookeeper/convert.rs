@@ -376,6 +376,7 @@ fn huge_epochs_and_session_ids_and_unknown_schemes_are_kept() {
     let listed: Value =
         serde_json::from_str(&session(&["list", "--output", "json"]).stdout).unwrap();
     assert_eq!(listed["session"], SESSION_ID.cast_unsigned());
+    assert_eq!(listed["id"], SESSION_ID.cast_unsigned().to_string());
     assert_eq!(session(&["kill", &format!("{SESSION_ID:#x}")]).exit_code, 0);
     assert!(node.resume(SESSION_ID, client.last_zxid).is_none());
 }

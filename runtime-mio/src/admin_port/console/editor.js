@@ -124,7 +124,7 @@ function openDeletion(entry, content) {
   const children = formatCount(entry.children, "child", "children");
   render(byId("deletion-scope"),
     entry.children > 0 && `This also deletes its ${children}, and all keys below them. `,
-    entry.owner?.session && `Session ${entry.owner.session} loses the lock or registration that this key stands for. `,
+    entry.owner?.session && `Session ${entry.owner.session_id} loses the lock or registration that this key stands for. `,
     "This cannot be undone.");
   render(byId("deletion-submit"), entry.children > 0 ? "Delete all" : "Delete");
   showDialogNotice("deletion", content);

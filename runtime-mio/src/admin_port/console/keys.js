@@ -151,7 +151,7 @@ function showChildren(key, { after, contains, order }, { keys, next, matches }) 
   const protectedRow = entry => [keyLink(entry.key, keyNames(entry.key).at(-1)), badge("neutral", "Protected by an ACL")];
   const readableRow = entry => [
     [keyLink(entry.key, keyNames(entry.key).at(-1) + (entry.children > 0 ? "/" : "")),
-      entry.owner?.session && hint("ephemeral, ", sessionLink(entry.owner.session))],
+      entry.owner?.session && hint("ephemeral, ", sessionLink(entry.owner.session_id))],
     valuePreview(entry),
     entry.children > 0 && hint(formatCount(entry.children, "key")),
     html("time", { class: "hint", title: formatTime(entry[timeField]) }, shortTime(entry[timeField])),
@@ -185,7 +185,7 @@ function valueView(entry, indentsJson = false) {
 }
 
 function describeLifetime(owner) {
-  if (owner?.session) return ["Ephemeral: ends with ", sessionLink(owner.session)];
+  if (owner?.session) return ["Ephemeral: ends with ", sessionLink(owner.session_id)];
   if (owner?.time_to_live_ms) return `Time to live of ${formatDuration(owner.time_to_live_ms)}`;
   return owner?.container ? "Container: ends with its last child" : "Persistent";
 }

@@ -99,7 +99,7 @@ function loadColumns(grouping, seconds) {
   return {
     "Client": row => [html("strong", {}, clientName(row.key)), hint(details(row))],
     "Node": row => row.key.node,
-    "Session": row => sessionCell(row.key.session),
+    "Session": row => sessionCell(row.key.session_id),
     "User": row => printable(row.key.user ?? NO_VALUE),
     ...figures,
   };

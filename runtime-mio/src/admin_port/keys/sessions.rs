@@ -98,7 +98,6 @@ async fn owned_keys(
     Ok(keys)
 }
 
-/// Ids are also given as text, because those from ZooKeeper are too large for JavaScript's numbers.
 fn page_json(
     sessions: &[SessionInfo],
     owned: &BTreeMap<SessionId, Vec<Path>>,
@@ -106,16 +105,15 @@ fn page_json(
     has_more: bool,
     revision: Revision,
 ) -> Value {
-    let id_text = |session: &SessionInfo| session.attachment.session.get().to_string();
     let to_json = |session: &SessionInfo| {
         let keys = owned.get(&session.attachment.session).into_iter().flatten();
         let mut fields = session_json(session);
-        fields["id"] = id_text(session).into();
         fields["owned"] = keys.map(Path::to_string).collect();
         insert_client(&mut fields, clients.get(session.attachment.session));
         fields
     };
-    let next = sessions.last().filter(|_| has_more).map(id_text);
+    let next =
+        sessions.last().filter(|_| has_more).map(|it| it.attachment.session.get().to_string());
     let mut fields =
         json!({"revision": revision.get(), "next": next, "warnings": clients.warnings()});
     fields["sessions"] = sessions.iter().map(to_json).collect();

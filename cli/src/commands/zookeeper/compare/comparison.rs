@@ -100,7 +100,7 @@ impl Comparison {
             ("mtime", stats.map(|stat| Number(stat.mtime)), self.ignores_times),
             ("version", stats.map(|stat| Number(stat.version.into())), false),
             ("aversion", stats.map(|stat| Number(stat.aversion.into())), false),
-            ("ephemeralOwner", stats.map(|stat| Id(stat.ephemeral_owner)), false),
+            ("ephemeralOwner", stats.map(|stat| FieldValue::Session(stat.ephemeral_owner)), false),
             ("dataLength", stats.map(|stat| Number(stat.data_length.into())), false),
         ];
         for (field, values, is_field_ignored) in fields {

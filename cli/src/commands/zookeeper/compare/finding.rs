@@ -23,8 +23,10 @@ pub(super) enum Finding {
 pub(super) enum FieldValue {
     Exists(bool),
     Number(i64),
-    /// A zxid or the id of a session, which ZooKeeper's tools show in hexadecimal.
+    /// A zxid, which ZooKeeper's tools show in hexadecimal.
     Id(i64),
+    /// The owner of an ephemeral znode, or 0.
+    Session(i64),
     NullData,
     Data {
         bytes: usize,
@@ -50,13 +52,17 @@ impl Finding {
 
     pub(super) fn to_json(&self) -> Value {
         match self {
-            Self::Difference { path, field, values: [a, b] } => json!({
-                "event": "difference",
-                "path": path,
-                "field": field,
-                "a": a.to_json(),
-                "b": b.to_json(),
-            }),
+            Self::Difference { path, field, values } => {
+                let mut json = json!({"event": "difference", "path": path, "field": field});
+                for (side, value) in SIDE_NAMES.iter().zip(values) {
+                    json[side] = value.to_json();
+                    if let FieldValue::Session(id) = value {
+                        json[format!("{side}_session_id")] =
+                            (*id != 0).then(|| id.cast_unsigned().to_string()).into();
+                    }
+                }
+                json
+            }
             Self::Unreadable { path, side, reason } => json!({
                 "event": "unreadable",
                 "path": path,
@@ -95,7 +101,7 @@ impl FieldValue {
             Self::Exists(true) => "yes".to_owned(),
             Self::Exists(false) => "no".to_owned(),
             Self::Number(number) => number.to_string(),
-            Self::Id(id) => format!("{id:#x}"),
+            Self::Id(id) | Self::Session(id) => format!("{id:#x}"),
             Self::NullData => "null".to_owned(),
             Self::Data { bytes, excerpt, .. } if excerpt.len() == *bytes => {
                 format!("\"{}\"", printable(excerpt))
@@ -110,7 +116,7 @@ impl FieldValue {
     fn to_json(&self) -> Value {
         match self {
             Self::Exists(exists) => json!(exists),
-            Self::Number(number) | Self::Id(number) => json!(number),
+            Self::Number(number) | Self::Id(number) | Self::Session(number) => json!(number),
             Self::NullData => Value::Null,
             Self::Data { bytes, offset, excerpt } => {
                 json!({"bytes": bytes, "offset": offset, "excerpt": printable(excerpt)})

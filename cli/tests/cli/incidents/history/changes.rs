@@ -100,6 +100,7 @@ fn zookeeper_writes_have_their_session_address_and_login_but_no_secrets() {
     );
     let session = client.session.session_id;
     assert!(changes.iter().all(|change| change["by"]["session"] == session));
+    assert_eq!(changes[0]["by"]["session_id"], session.to_string());
     assert!(changes[0]["by"]["address"].as_str().unwrap().starts_with("127."));
     assert_eq!(changes[0]["by"]["logins"], json!(["digest:ann", "digest:?"]));
     assert_eq!(changes[1]["old"], json!({"acl": ["world:anyone:cdrwa"]}));
