@@ -17,6 +17,46 @@ fn export_and_import_round_trip() {
     json_has_no_control_characters(&dev);
 }
 
+#[test]
+fn the_base64_of_consul_and_etcd_is_refused_with_the_command_that_converts_it() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let (consul, etcd) = ("value_base64: .value}'`", "`jq -c '.kvs[] | {key: (.key | @base64d)");
+    for (line, remedy) in [
+        (r#"[{"key": "a", "value": "NA=="}]"#, consul),
+        (r#"{"key": "a", "flags": 0, "value": "NA=="}"#, consul),
+        (r#"{"key": "YQ==", "create_revision": 2, "value": "NA=="}"#, etcd),
+        (r#"{"key": "YQ==", "mod_revision": 2}"#, etcd),
+        (r#"{"header": {}, "kvs": [{"key": "YQ==", "value": "NA=="}], "count": 1}"#, etcd),
+        (r#"{"value": "4"}"#, r#""key" is missing"#),
+    ] {
+        let refused = dev.run_with_input(&["import", "-"], line.as_bytes());
+        assert!(refused.exit_code == 2 && refused.stderr.contains(remedy), "{refused:#?}");
+    }
+    assert_eq!(dev.run(&["export"]).stdout, "");
+}
+
+#[test]
+fn an_unknown_field_is_named_once_and_no_value_is_guessed_to_be_base64() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let lines = r#"{"key": "a", "value": "NA==", "later": {"x": 1}}
+                   {"key": "b", "value_base64": "NA==", "later": 2, "flags": 0}"#;
+    let imported = dev.run_with_input(&["import", "-"], lines.as_bytes());
+    let expected =
+        ["ignoring the field \"later\"", "ignoring the field \"flags\"", "imported 2 keys"];
+    assert_eq!(imported.stderr, expected.map(|line| format!("zabkeeper: {line}\n")).concat());
+    assert_eq!(dev.run(&["list", "--values"]).stdout, "/a\tNA==\n/b\t4\n");
+
+    for args in [
+        &["get", "a", "--local"][..],
+        &["list", "--values"],
+        &["watch", "--initial", "--count", "0"],
+    ] {
+        let own = dev.run(&[args, &["--output", "json"]].concat()).stdout;
+        let imported = dev.run_with_input(&["import", "-"], own.lines().next().unwrap().as_bytes());
+        assert_eq!(imported.stderr, "zabkeeper: imported 1 key\n", "{own}");
+    }
+}
+
 fn json_has_no_control_characters(dev: &DevEnsemble) {
     const TEXT: &str = "a\u{7f}\u{9b}31m";
     let key = format!("controls/{TEXT}");
