@@ -109,7 +109,7 @@ def main(stack: ExitStack, arguments: Namespace) -> str:
     deployment.take_over()
     with super_client("zk1:2181") as client:
         client.create("/key", VALUE.encode())
-    by_default = ("loopback native", "member native", "loopback backup 5004")
+    by_default = ("loopback native", "member native")
     expect_access(deployment, *by_default)
 
     print("with RequestHosts and AdminKeyApi")

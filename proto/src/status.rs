@@ -53,6 +53,7 @@ impl From<&Status> for wire::Status {
             response_digest_sums: Vec::new(),
             dropped_state_bytes: 0,
             slow_flush_millis: 0,
+            blinded_digest: None,
         }
     }
 }

@@ -130,6 +130,9 @@ pub struct StatusDetails {
     pub dropped_state_bytes: u64,
     /// The duration of the journal's last flush if the disk stays slow. Otherwise 0.
     pub slow_flush_millis: u64,
+    /// A value that is equal on nodes with the same state at this revision. Unlike the digest of
+    /// the state, it lets nobody test guesses of a value.
+    pub blinded_digest: Option<(Revision, Digest)>,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -150,6 +153,10 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.response_digest_sums = digests_to_wire(&details.response_digest_sums);
     status.dropped_state_bytes = details.dropped_state_bytes;
     status.slow_flush_millis = details.slow_flush_millis;
+    status.blinded_digest = details.blinded_digest.map(|(revision, digest)| wire::ResponseDigest {
+        revision: revision.get(),
+        digest: digest.get(),
+    });
     if details.access_mode != AccessMode::Off {
         status.access_mode = mode_to_wire(details.access_mode);
     }
@@ -185,6 +192,9 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         response_digest_sums: digests_from_wire(&status.response_digest_sums),
         dropped_state_bytes: status.dropped_state_bytes,
         slow_flush_millis: status.slow_flush_millis,
+        blinded_digest: status
+            .blinded_digest
+            .map(|it| (Revision::new(it.revision), Digest::new(it.digest))),
     };
     Some((Incarnation::new(status.incarnation), details))
 }
@@ -318,6 +328,7 @@ mod tests {
                 response_digest_sums: [(Revision::new(5), Digest::new(6))].into(),
                 dropped_state_bytes: 7,
                 slow_flush_millis: 100,
+                blinded_digest: Some((Revision::new(7), Digest::new(8))),
             };
             let mut bytes = Vec::new();
             encode_status(1, &status(), &details, &mut bytes);

@@ -1,6 +1,7 @@
 //! The options and the HTTP client of the commands that use the admin port.
 
 use super::https::TlsConnector;
+use super::node_token::Challenge;
 use crate::config::drop_in::{load_admin_config, load_client_config, load_data_dir};
 use crate::config::own_ensemble::OwnEnsemble;
 use crate::exit::{Failure, NOT_EXECUTED};
@@ -11,6 +12,7 @@ use crate::output::excerpt;
 use crate::tls_options::TlsArgs;
 use crate::{duration, env};
 use clap::Args;
+use serde_json::Value;
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
@@ -18,10 +20,11 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use ureq::http::{HeaderValue, Response, StatusCode};
+use ureq::typestate::WithoutBody;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{self, TcpConnector};
 use ureq::{Agent, Body, BodyReader, RequestBuilder};
-use zabkeeper_runtime_mio::admin_port::UNDELETE_TOKEN_FILE;
+use zabkeeper_runtime_mio::admin_port::{CHALLENGE_HEADER, UNDELETE_TOKEN_FILE};
 use zabkeeper_runtime_mio::client::parts::Connector;
 use zabkeeper_runtime_mio::client::parts::tls::{
     DialConfig, TOKEN_PREFIX, TlsFailure, format_token,
@@ -90,6 +93,8 @@ pub(crate) struct RequestError {
     /// `None` if no response arrived.
     pub(crate) status: Option<StatusCode>,
     reason: String,
+    /// Null unless the response had a body in JSON.
+    body: Value,
 }
 
 impl fmt::Display for RequestError {
@@ -100,7 +105,7 @@ impl fmt::Display for RequestError {
 
 impl From<ureq::Error> for RequestError {
     fn from(error: ureq::Error) -> Self {
-        Self { status: None, reason: describe_http_error(error) }
+        Self { status: None, reason: describe_http_error(error), body: Value::Null }
     }
 }
 
@@ -110,8 +115,8 @@ pub(crate) struct AdminPorts {
     addresses: Vec<String>,
     scheme: &'static str,
     authorization: Option<HeaderValue>,
-    /// Why the node's `undelete-token` was not read. It matters only if a request is refused.
-    token_problem: Option<String>,
+    /// True if no file names a token, so that a node on this machine may say where its own is.
+    may_find_token: bool,
     agent: Agent,
 }
 
@@ -139,7 +144,6 @@ impl AdminPorts {
             && addresses.iter().all(|address| is_loopback(address));
         // A pipe cannot be read twice.
         let local_config = config_file.as_deref().filter(|it| may_use_local_token && it.is_file());
-        let mut token_problem = None;
         let tls = match own_tls {
             Some(settings) => Some(settings.load()?.dial_config()),
             None => node_tls.as_ref().map(node_dial_config).transpose()?,
@@ -152,9 +156,7 @@ impl AdminPorts {
         let authorization = match (&token_file, tls.as_ref().and_then(|tls| tls.token)) {
             (Some(file), _) => Some(read_auth_header(file, tls.is_some())?),
             (None, Some(token)) => auth_header(&format_token(&token)),
-            (None, None) => local_config.and_then(|config| {
-                read_local_token(config).map_err(|error| token_problem = Some(error.message)).ok()
-            }),
+            (None, None) => local_config.and_then(read_local_token),
         };
         if let Some(file) = &config_file {
             check_own_node(file, tls.clone())?;
@@ -164,7 +166,7 @@ impl AdminPorts {
             addresses,
             scheme,
             authorization,
-            token_problem,
+            may_find_token: token_file.is_none(),
             agent: create_agent(args.timeout, tls)?,
         })
     }
@@ -206,12 +208,31 @@ impl AdminPorts {
     ) -> Result<Body, RequestError> {
         let timeout = self.agent.config().timeouts().recv_response;
         let timeout = timeout.map(|timeout| timeout.saturating_add(delay));
-        let request = self.authorize(self.agent.get(self.url(address, target)));
-        let config = request.config().timeout_send_request(timeout);
-        let request = config.timeout_recv_response(timeout).timeout_per_read(timeout).build();
-        self.check_status(request.call()?)
+        let request = |address: &str| self.agent.get(self.url(address, target));
+        let send = |request: RequestBuilder<WithoutBody>| {
+            let config = request.config().timeout_send_request(timeout);
+            let request = config.timeout_recv_response(timeout).timeout_per_read(timeout).build();
+            self.check_status(request.call()?)
+        };
+        if self.may_find_token && is_loopback(address) {
+            let challenge = Challenge::new();
+            let first = self.authorize(request(address)).header(CHALLENGE_HEADER, challenge.text());
+            let refusal = match send(first) {
+                Err(error) if error.body["proof"].is_string() => error.body,
+                result => return result,
+            };
+            if let Some((addr, token)) = challenge.find_token(address, &refusal)
+                && let Some(authorization) = auth_header(&token)
+            {
+                return send(request(&addr.to_string()).header("Authorization", authorization));
+            }
+        }
+        // After a failed search for the token, this puts the refusal into the node's audit log.
+        send(self.authorize(request(address)))
     }
 
+    /// Never asks the node for its token, so that a write reaches only the node that was named by
+    /// its configuration or token.
     pub(crate) fn post(
         &self,
         address: &str,
@@ -235,21 +256,13 @@ impl AdminPorts {
         }
     }
 
-    fn explain_forbidden(&self, reason: &str) -> String {
-        let Some(problem) = &self.token_problem else { return reason.to_owned() };
-        format!(
-            "{reason}; or run this as the node's user ({problem}). If the node runs with \
-             --data-dir DIR, add --token-file DIR/{UNDELETE_TOKEN_FILE}"
-        )
-    }
-
     fn check_status(&self, response: Response<Body>) -> Result<Body, RequestError> {
         let (head, body) = response.into_parts();
         if head.status == StatusCode::OK {
             return Ok(body);
         }
         let body = body.into_reader().take(MAX_TEXT_BYTES as u64);
-        let body: serde_json::Value = serde_json::from_reader(body).unwrap_or_default();
+        let body: Value = serde_json::from_reader(body).unwrap_or_default();
         let reason = match body["error"].as_str() {
             // The node's own text asks for a header, which users of this command cannot send.
             Some(_) if head.status == StatusCode::UNAUTHORIZED && self.scheme == "http" => {
@@ -260,11 +273,10 @@ impl AdminPorts {
             Some(reason) if head.status == StatusCode::UNAUTHORIZED => {
                 format!("{reason}; this command takes its credentials from --tls and --token-file")
             }
-            Some(reason) if head.status == StatusCode::FORBIDDEN => self.explain_forbidden(reason),
             Some(reason) => reason.to_owned(),
             None => format!("it answered {}; is this the admin port of a node?", head.status),
         };
-        Err(RequestError { status: Some(head.status), reason })
+        Err(RequestError { status: Some(head.status), reason, body })
     }
 }
 
@@ -352,7 +364,7 @@ fn parse_address_list(text: &str) -> Result<AddressList, String> {
     }
 }
 
-/// Replaces a wildcard address by the loopback address, at which a backup needs no token.
+/// Replaces a wildcard address by the loopback address, at which the node's token works.
 fn wildcard_to_loopback(address: String) -> String {
     match address.parse::<SocketAddr>() {
         Ok(wildcard) if wildcard.ip().is_unspecified() => match wildcard {
@@ -381,8 +393,8 @@ fn is_loopback(address: &str) -> bool {
 }
 
 /// The token that a node without `AdminTokenFile` writes into its data directory.
-fn read_local_token(config: &Path) -> Result<HeaderValue, Failure> {
-    read_auth_header(&load_data_dir(config)?.join(UNDELETE_TOKEN_FILE), false)
+fn read_local_token(config: &Path) -> Option<HeaderValue> {
+    read_auth_header(&load_data_dir(config).ok()?.join(UNDELETE_TOKEN_FILE), false).ok()
 }
 
 /// Reads a token file, and returns the value of the `Authorization` header.

@@ -3,3 +3,4 @@
 pub(crate) mod admin_port;
 pub(crate) mod download;
 mod https;
+mod node_token;

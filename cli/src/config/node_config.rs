@@ -188,8 +188,7 @@ fn add_remarks_on_defaults(
         own.request_addr()
     )));
     remarks.push(file.diagnostic(format!(
-        "AdminAddr {} is a new port for metrics, probes, backups and the console; until you add an \
-         AdminTokenFile, every user of this machine can download all data",
+        "AdminAddr {} is a new port for metrics, probes, backups and the console",
         own.admin_addr()
     )));
     remarks.push(file.diagnostic(

@@ -90,8 +90,8 @@ fn new_connections_do_not_interrupt_a_backup() {
             0
         );
     }
-    let head = "GET /v1/backup HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let mut backup = send_request(&address, head);
+    let http = Http::new(&address).with_token(&dev.node_token(0));
+    let mut backup = http.send("GET", "/v1/backup", b"").unwrap();
     backup.read_head().unwrap().expect(200);
     let _flood: Vec<_> =
         (0..KEY_API_FLOOD_CONNECTIONS).map(|_| send_request(&address, "")).collect();
@@ -135,7 +135,10 @@ fn proxied_requests_get_the_status_page_but_no_backup() {
     let address = dev.admin_addr(0).to_owned();
     let page = http_get(&address, "/").1;
     assert!(page.contains("\"v1/status\"") && !page.contains("\"/v1/"));
-    let head = "GET /v1/backup HTTP/1.0\r\nHost: 127.0.0.1:5004\r\n";
+    let token = dev.node_token(0);
+    let head = format!(
+        "GET /v1/backup HTTP/1.0\r\nHost: 127.0.0.1:5004\r\nAuthorization: Bearer {token}\r\n"
+    );
     assert_eq!(status_of(&address, &format!("{head}Connection: close\r\n\r\n")), 403);
     assert_eq!(status_of(&address, &format!("{head}\r\n")), 200);
 }

@@ -305,8 +305,10 @@ fn api_responses_match_the_openapi_spec() {
         };
         let query = if path.ends_with("safe-to-stop") { "?nodes=n1" } else { "" };
         let value = match path.as_str() {
-            // Like a backup, this needs a local name in `Host`.
-            "/v1/top" => Http::new(&address).get(path).expect(200).json(),
+            // Like a backup, this needs a token, and a local name in `Host`.
+            "/v1/top" => {
+                Http::new(&address).with_token(&dev.node_token(1)).get(path).expect(200).json()
+            }
             _ => get_json(&address, &format!("{path}{query}")),
         };
         for field in schema["required"].as_array().unwrap() {
@@ -362,7 +364,7 @@ fn long_poll_returns_at_its_timeout() {
 #[test]
 fn backup_is_refused_for_a_foreign_host_header() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let http = Http::new(dev.admin_addr(0));
+    let http = Http::new(dev.admin_addr(0)).with_token(&dev.node_token(0));
     http.with("Host", "localhost:5004").get("/v1/backup").expect(200);
     http.with("Host", "evil.example").get("/v1/backup").expect(403);
 }

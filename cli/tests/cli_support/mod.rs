@@ -330,6 +330,14 @@ impl DevEnsemble {
         url.split_once("://").expect("a scheme").1.trim_end_matches('/')
     }
 
+    /// The token in a node's data directory.
+    pub(crate) fn node_token(&self, index: usize) -> String {
+        let dir = self.ready_event["data_dir"].as_str().expect("a directory");
+        let file = format!("{dir}/n{}/undelete-token", index + 1);
+        let text = std::fs::read_to_string(file).expect("a token");
+        text.trim().to_owned()
+    }
+
     pub(crate) fn pids(&self) -> Vec<u32> {
         let nodes = self.ready_event["nodes"].as_array().expect("nodes");
         let pid = |node: &Value| node["pid"].as_u64().expect("pid");

@@ -12,7 +12,7 @@ mod node;
 pub(crate) use addresses::{Addresses, Port, own_host, spare_host, unused_addr};
 pub(crate) use ensemble::{TestEnsemble, TestEnsembleBuilder};
 pub(crate) use http::{Connection, Http, HttpReply, http_get};
-pub(crate) use node::{TestNode, kill_leader_last};
+pub(crate) use node::{TestNode, kill_leader_last, read_node_token};
 
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::Path;

@@ -315,6 +315,11 @@ impl TestNode {
         Http::new(&self.admin_addr)
     }
 
+    /// Like [`Self::http`], with the token in the data directory.
+    pub(crate) fn http_as_owner(&self) -> Http {
+        self.http().with_token(&read_node_token(&self.data_dir()))
+    }
+
     /// The value of a metric, whose name lacks `zabkeeper_`. Waits for the event loop, because the
     /// gauges are missing if it does not answer in time.
     pub(crate) fn metric(&self, name: &str) -> u64 {
@@ -360,4 +365,10 @@ pub(crate) fn kill_leader_last<'a>(nodes: impl IntoIterator<Item = &'a mut TestN
     let mut nodes: Vec<&mut TestNode> = nodes.into_iter().collect();
     nodes.sort_by_cached_key(|node| matches!(node.status().role, RoleStatus::Leading { .. }));
     nodes.into_iter().for_each(TestNode::kill);
+}
+
+/// The token that a node without `AdminTokenFile` has written at its start.
+pub(crate) fn read_node_token(data_dir: &Path) -> String {
+    let text = fs::read_to_string(data_dir.join("undelete-token")).expect("the node's token");
+    text.trim().to_owned()
 }

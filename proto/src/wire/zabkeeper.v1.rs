@@ -2264,6 +2264,9 @@ pub struct Status {
     /// The duration of the journal's last flush if the disk stays slow. Otherwise 0.
     #[prost(uint64, tag = "48")]
     pub slow_flush_millis: u64,
+    /// Stands in for a withheld `digest` in comparisons between nodes. Set if nodes require TLS of each other.
+    #[prost(message, optional, tag = "49")]
+    pub blinded_digest: ::core::option::Option<ResponseDigest>,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

@@ -37,11 +37,12 @@ pub(super) async fn get_status(
     state: &Arc<AdminPortState>,
     permit: &Permit<'_>,
 ) -> Result<Value, HttpError> {
-    let mut cluster = query_cluster_status(state).await?;
-    if !permit.allows(Operation::ReadDigest) {
-        cluster.withhold_digests();
+    let mut status = query_cluster_status(state).await?.to_json();
+    if !permit.allows(Operation::ReadDigest) && !permit.has_node_token() {
+        let nodes = status["nodes"].as_array_mut().into_iter().flatten();
+        nodes.filter_map(|node| node.get_mut("digest")).for_each(|digest| *digest = Value::Null);
     }
-    Ok(cluster.to_json())
+    Ok(status)
 }
 
 /// The status of all nodes. The node is not asked for its own status over the network, because it

@@ -43,7 +43,9 @@ mod top;
 mod undelete;
 mod zookeeper;
 
-pub use crate::server::undelete_token::{UNDELETE_TOKEN_FILE, read_undelete_token};
+pub use crate::server::undelete_token::{
+    CHALLENGE_HEADER, UNDELETE_TOKEN_FILE, is_token_proof, read_undelete_token,
+};
 pub use zookeeper::ZooKeeperHttp;
 
 use crate::config::{AdminConfig, TlsConfig};
@@ -68,7 +70,7 @@ use tokio::sync::Semaphore;
 /// observation of the node, for each [`SharedLookup`], for the [`KeyBudget`], and for the clients
 /// of sessions, in addition to one for a backup on each connection. Threads are started only when
 /// they are needed.
-const SHARED_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + 7;
+const SHARED_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + 6;
 
 /// Without the key API, the node reserves no descriptors for requests for keys, so only few may run
 /// at a time.

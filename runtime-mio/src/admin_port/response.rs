@@ -11,6 +11,7 @@ use hyper::header::{
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -23,6 +24,15 @@ pub(super) struct HttpError {
     /// A machine-readable code for the kind of problem.
     pub(super) code: &'static str,
     pub(super) message: String,
+    pub(super) token_location: Option<Box<TokenLocation>>,
+}
+
+/// Where a command that has sent a challenge finds the node's token.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct TokenLocation {
+    pub(super) data_dir: PathBuf,
+    /// Shows that the sender of the response knows the token already.
+    pub(super) proof: String,
 }
 
 impl HttpError {
@@ -38,7 +48,7 @@ impl HttpError {
             StatusCode::SERVICE_UNAVAILABLE => "unavailable",
             _ => "internal",
         };
-        Self { status, code, message: message.to_string() }
+        Self { status, code, message: message.to_string(), token_location: None }
     }
 
     pub(super) fn with_code(self, code: &'static str) -> Self {
@@ -134,7 +144,14 @@ pub(super) fn static_json(body: &'static str) -> HttpResponse {
 pub(super) fn json(result: Result<Value, HttpError>) -> HttpResponse {
     let (status, value) = match result {
         Ok(value) => (StatusCode::OK, value),
-        Err(error) => (error.status, json!({"error": error.message, "code": error.code})),
+        Err(error) => {
+            let mut value = json!({"error": error.message, "code": error.code});
+            if let Some(location) = error.token_location {
+                value["data_dir"] = location.data_dir.to_string_lossy().into();
+                value["proof"] = location.proof.into();
+            }
+            (error.status, value)
+        }
     };
     let text = crate::formats::escape::escape_json(value) + "\n";
     let mut response = with_full_body(status, "application/json", text);

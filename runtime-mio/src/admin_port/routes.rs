@@ -62,6 +62,7 @@ fn operation_of(state: &AdminPortState, parts: &Parts) -> Operation {
         (_, "/livez" | "/readyz") => Operation::Probe,
         (&Method::GET | &Method::HEAD, BACKUP_PATH) => Operation::Backup,
         (&Method::GET | &Method::HEAD, TOP_PATH) => Operation::Top,
+        (&Method::GET | &Method::HEAD, "/v1/status") => Operation::Status,
         (&Method::GET | &Method::HEAD, "/v1/safe-to-stop") => Operation::Diagnose,
         (&Method::POST, UNDELETE_PATH) => Operation::Undelete,
         (&Method::POST, "/v1/changes") => Operation::Change,

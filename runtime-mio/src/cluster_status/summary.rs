@@ -3,7 +3,7 @@
 use super::reports::{NodeReport, absent_members, is_same_ensemble, newest_status};
 use crate::admin_client::transport::describe_unreached_leader;
 use std::collections::{BTreeMap, BTreeSet};
-use zabkeeper_core::types::{Digest, Incarnation, NodeId, Txid};
+use zabkeeper_core::types::{Digest, Incarnation, NodeId};
 use zabkeeper_core::zab::{HealthIssue, RoleStatus, Status};
 use zabkeeper_proto::StatusDetails;
 
@@ -125,13 +125,23 @@ impl ClusterStatus {
     /// `None` if there are no such nodes, if the nodes have withheld their digests, or if the
     /// digests do not cover the state, as with a user's machine.
     pub fn has_matching_digest(&self, status: &Status) -> Option<bool> {
-        let own_digest = self.state_digest(status)?;
-        let mut digests: BTreeMap<Txid, Vec<Digest>> = BTreeMap::new();
-        for other in self.statuses().filter(|other| is_same_ensemble(other, status)) {
-            digests.entry(other.applied).or_default().extend(self.state_digest(other));
-        }
-        let same_position = digests.get(&status.applied)?;
-        (same_position.len() > 1).then(|| same_position.iter().all(|digest| *digest == own_digest))
+        let is_comparable = |other: &&Status| {
+            (other.node, other.incarnation) != (status.node, status.incarnation)
+                && is_same_ensemble(other, status)
+                && other.applied == status.applied
+        };
+        let compare = |other: &Status| {
+            let digests = self.state_digest(status).zip(self.state_digest(other));
+            let blinded = self.blinded_digest(status).zip(self.blinded_digest(other));
+            digests.or(blinded).map(|(own, others)| own == others)
+        };
+        self.statuses().filter(is_comparable).filter_map(compare).reduce(|all, next| all && next)
+    }
+
+    /// The details of a status can be newer than the status itself.
+    fn blinded_digest(&self, status: &Status) -> Option<Digest> {
+        let (revision, digest) = self.details.get(&status.incarnation)?.blinded_digest?;
+        (revision == status.revision).then_some(digest)
     }
 
     /// The tree's digest always covers its state. For other applications, the node must say so.
@@ -140,13 +150,6 @@ impl ClusterStatus {
         let covers_state = status.membership.application().is_none()
             || details.is_some_and(|details| details.has_state_digest);
         status.known_digest().filter(|_| covers_state)
-    }
-
-    /// Removes the digests, which only admins and nodes may see.
-    pub(crate) fn withhold_digests(&mut self) {
-        for status in self.reports.iter_mut().filter_map(|report| report.said.as_mut().ok()) {
-            status.digest = Status::WITHHELD_DIGEST;
-        }
     }
 
     /// All nodes that were queried, sorted by id. Nodes that did not reply come last.
@@ -164,6 +167,7 @@ impl ClusterStatus {
 mod tests {
     use super::*;
     use std::sync::Arc;
+    use zabkeeper_core::types::Revision;
     use zabkeeper_core::zab::Membership;
 
     fn comparisons(digests: [Digest; 3]) -> Vec<Option<bool>> {
@@ -183,5 +187,27 @@ mod tests {
         assert_eq!(comparisons([one, withheld, withheld]), [None; 3]);
         assert_eq!(comparisons([one, one, withheld]), [Some(true), Some(true), None]);
         assert_eq!(comparisons([one, two, withheld]), [Some(false), Some(false), None]);
+    }
+
+    #[test]
+    fn blinded_digests_are_compared_if_they_belong_to_the_status() {
+        let members = Arc::new(Membership::initial(BTreeMap::new()));
+        let compare = |blinded: [(u64, u64); 2]| {
+            let report = |id: u32| {
+                let incarnation = Incarnation::new(id.into());
+                let initial = Status::initial(NodeId::new(id), incarnation, members.clone());
+                let status = Status { digest: Status::WITHHELD_DIGEST, ..initial };
+                NodeReport { addr: format!("h{id}:1"), said: Ok(status) }
+            };
+            let mut cluster = ClusterStatus::from_reports(vec![report(1), report(2)]);
+            for (id, (revision, digest)) in (1..).zip(blinded) {
+                let details = cluster.details.entry(Incarnation::new(id)).or_default();
+                details.blinded_digest = Some((Revision::new(revision), Digest::new(digest)));
+            }
+            cluster.has_matching_digest(cluster.statuses().next().unwrap())
+        };
+        assert_eq!(compare([(0, 5), (0, 5)]), Some(true));
+        assert_eq!(compare([(0, 5), (0, 6)]), Some(false));
+        assert_eq!(compare([(0, 5), (1, 6)]), None);
     }
 }

@@ -1,6 +1,6 @@
 //! The fields of a server's configuration file for the admin port.
 
-use super::anonymous::{AnonymousAccess, TrustedUsers};
+use super::anonymous::AnonymousAccess;
 use super::error::{ConfigError, ConfigErrorKind};
 use super::file::{parse_root, read_config, resolve_path_field};
 use super::json::{JsonValue, ObjectFields};
@@ -32,7 +32,6 @@ pub struct AdminConfig {
     /// the names in the node's certificate.
     pub host_names: Vec<String>,
     pub(crate) allows_anonymous_keys: bool,
-    pub(crate) trusted_users: TrustedUsers,
 }
 
 impl AdminConfig {
@@ -45,7 +44,6 @@ impl AdminConfig {
             has_key_api: false,
             host_names: Vec::new(),
             allows_anonymous_keys: true,
-            trusted_users: TrustedUsers::Everybody,
         }
     }
 
@@ -127,7 +125,6 @@ impl AdminConfig {
             has_key_api,
             host_names,
             allows_anonymous_keys: is_open,
-            trusted_users: if is_open { TrustedUsers::Everybody } else { TrustedUsers::Nobody },
             ..Self::new(addr)
         }))
     }

@@ -23,12 +23,3 @@ impl AnonymousAccess {
         Ok(if is_open { Self::Open } else { Self::Closed })
     }
 }
-
-/// The users of the node's machine who need no token for a backup, or to measure the load.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TrustedUsers {
-    Nobody,
-    /// Root and the node's own user, who can read the data directory anyway.
-    DataOwners,
-    Everybody,
-}

@@ -1,7 +1,7 @@
 //! The options of a node that runs from `zoo.cfg`. They are as closed as that ZooKeeper server was,
 //! unless the operator's own settings say otherwise.
 
-use super::anonymous::{ANONYMOUS_ACCESS_FIELD, AnonymousAccess, TrustedUsers};
+use super::anonymous::{ANONYMOUS_ACCESS_FIELD, AnonymousAccess};
 use super::error::ConfigError;
 use super::file::{parse_json, parse_patched_root, parse_root, read_config};
 use super::json::JsonValue;
@@ -57,20 +57,17 @@ impl TranslatedConfig<'_> {
     /// `setting` is the field `AnonymousAccess` of the operator's file.
     fn restrict_anonymous_callers(&self, options: &mut ServerOptions, setting: Option<&JsonValue>) {
         if options.anonymous_access == AnonymousAccess::Closed
-            || matches!(setting, Some(JsonValue::Bool(true)))
+            || !self.has_quorum_security
+            || setting.is_some()
         {
             return;
         }
-        if self.has_quorum_security && setting.is_none() {
-            // A new member would receive all data, which the quorum's security is meant to prevent.
-            let has_open_keys = options.zookeeper().is_some_and(ZooKeeperConfig::admits_strangers);
-            options.anonymous_access =
-                if has_open_keys { AnonymousAccess::Keys } else { AnonymousAccess::Closed };
-        }
+        // A new member would receive all data, which the quorum's security is meant to prevent.
+        let has_open_keys = options.zookeeper().is_some_and(ZooKeeperConfig::admits_strangers);
+        options.anonymous_access =
+            if has_open_keys { AnonymousAccess::Keys } else { AnonymousAccess::Closed };
         if let Some(admin) = &mut options.admin {
-            admin.allows_anonymous_keys = options.anonymous_access != AnonymousAccess::Closed;
-            // A backup ignores ACLs, and ZooKeeper gives other users no such way around them.
-            admin.trusted_users = TrustedUsers::DataOwners;
+            admin.allows_anonymous_keys = has_open_keys;
         }
     }
 }
@@ -79,7 +76,6 @@ impl TranslatedConfig<'_> {
 mod tests {
     use super::*;
     use AnonymousAccess::{Closed, Keys, Open};
-    use TrustedUsers::{DataOwners, Everybody, Nobody};
 
     /// `fields` are further fields of the translation, each with a comma behind it.
     fn load(fields: &str, has_quorum_security: bool, settings: &str) -> ServerOptions {
@@ -101,26 +97,23 @@ mod tests {
         config.load(&ConfigOverrides::default()).unwrap()
     }
 
-    fn access(options: &ServerOptions) -> (AnonymousAccess, TrustedUsers) {
+    fn access(options: &ServerOptions) -> AnonymousAccess {
         let admin = options.admin().unwrap();
         assert_eq!(admin.allows_anonymous_keys, options.anonymous_access != Closed);
-        (options.anonymous_access, admin.trusted_users)
+        options.anonymous_access
     }
 
     #[test]
     fn operators_setting_replaces_what_zoo_cfg_implies() {
         const LOGIN: &str = r#""AnonymousAccess": false,"#;
-        for (fields, has_quorum_security, implied) in [
-            ("", false, (Open, DataOwners)),
-            ("", true, (Keys, DataOwners)),
-            (LOGIN, false, (Closed, Nobody)),
-            (LOGIN, true, (Closed, Nobody)),
-        ] {
+        for (fields, has_quorum_security, implied) in
+            [("", false, Open), ("", true, Keys), (LOGIN, false, Closed), (LOGIN, true, Closed)]
+        {
             let access_with = |settings| access(&load(fields, has_quorum_security, settings));
             assert_eq!(access_with(""), implied);
-            assert_eq!(access_with(r#""anonymousaccess": true"#), (Open, Everybody));
-            assert_eq!(access_with(r#""AnonymousAccess": false"#), (Closed, Nobody));
-            assert_eq!(access_with(r#""AnonymousAccess": null"#), (Open, DataOwners));
+            assert_eq!(access_with(r#""anonymousaccess": true"#), Open);
+            assert_eq!(access_with(r#""AnonymousAccess": false"#), Closed);
+            assert_eq!(access_with(r#""AnonymousAccess": null"#), Open);
         }
     }
 
@@ -138,7 +131,7 @@ mod tests {
             (&tls_only("need"), Closed),
             (&tls_only("want"), Keys),
         ] {
-            assert_eq!(access(&load("", true, settings)), (expected, DataOwners), "{settings}");
+            assert_eq!(access(&load("", true, settings)), expected, "{settings}");
         }
     }
 

@@ -30,11 +30,10 @@ Examples:
   zabkeeper backup today.zkb --admin 10.0.0.1:5004 --tls certs/admin
   zabkeeper backup before.zkb --at 1h --config zabkeeper.json    # from the history of the node
 
-You need the token if the node has an AdminTokenFile. Without this file, the node sends backups only
-to its own machine, at a loopback address; if it runs from zoo.cfg, only to root and its own user.
-If it requires logins, or AnonymousAccess is false, run this as its user with --config. A node that
-requires TLS, or has access control on, needs the certificate or token of an admin in any case. A
-node sends one backup at a time.
+A backup needs a token. On the node's machine, run this as root or as the node's user: it then finds
+the token in the data directory, or with --config that in AdminTokenFile. From another machine, name
+a copy of AdminTokenFile with --token-file. If the node requires TLS, or has access control on, use
+the certificate or token of an admin. A node sends one backup at a time.
 
 To restore a compressed backup, run `gunzip today.zkb.gz` first.")]
 pub(crate) struct BackupArgs {

@@ -8,7 +8,7 @@ use crate::cli_support::{TEST_TIMEOUT, run, wait_until};
 use crate::console::browser::Browser;
 use crate::http::event_reader::EventReader;
 use crate::security::{expect_failure, expect_success};
-use crate::support::{Connection, Port, TestNode, key};
+use crate::support::{Connection, Port, TestNode, key, read_node_token};
 use crate::zookeeper::acls;
 use crate::zookeeper_client::ZkClient;
 use serde_json::{Value, json};
@@ -305,7 +305,7 @@ fn a_second_measurement_is_refused_and_the_first_does_not_delay_a_shutdown() {
     let mut ensemble = ensemble(1, json!({}));
     let (sender, replies) = channel();
     for sender in [sender.clone(), sender] {
-        let request = ensemble[0].http().send("GET", "/v1/top?seconds=30", b"").unwrap();
+        let request = ensemble[0].http_as_owner().send("GET", "/v1/top?seconds=30", b"").unwrap();
         thread::spawn(move || drop(sender.send(request.finish())));
     }
     let refusal = replies.recv().unwrap().unwrap().expect_error(503, "unavailable");
@@ -317,7 +317,7 @@ fn a_second_measurement_is_refused_and_the_first_does_not_delay_a_shutdown() {
 #[test]
 fn an_abandoned_measurement_gives_way_to_the_next() {
     let ensemble = ensemble(1, json!({}));
-    let http = ensemble[0].http();
+    let http = ensemble[0].http_as_owner();
     wait_until("the long measurement was first", || {
         let _abandoned = http.send("GET", "/v1/top?seconds=30", b"").unwrap();
         http.get("/v1/top?seconds=1").status == 503
@@ -368,6 +368,9 @@ fn the_console_ranks_clients_and_prefixes_for_admins() {
     };
     under_load(load, || {
         browser.activate("Load");
+        browser.wait_for_text(&node.data_dir().join("undelete-token").display().to_string());
+        browser.fill("Token", &read_node_token(&node.data_dir()));
+        browser.press_enter();
         measure_until_first_row_has(&browser, "/app/jobs");
         let page = browser.visible_text();
         for text in [&addr.to_string(), "digest:ann", "/config/<b>limit", "http"] {

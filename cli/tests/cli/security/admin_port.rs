@@ -202,7 +202,7 @@ fn the_port_and_the_status_follow_the_steps_of_a_migration() {
     assert_eq!(http_get(&node.admin_addr, "/metrics").0, 200);
     assert_eq!(run(&backup).exit_code, 0);
     assert_eq!(counter(&carol.get("/metrics").1, "zabkeeper_admin_would_refuse_total"), 2);
-    node.wait_for_log(&["audit: the admin port would refuse a backup by an anonymous client"]);
+    node.wait_for_log(&["audit: the admin port would refuse a backup by undelete-token"]);
 
     node.succeed(&["access", "on"]);
     assert_eq!(plain_status(&node, "/metrics", &token), 401, "a token needs TLS");

@@ -13,6 +13,7 @@ mod handshake_storm;
 mod load;
 mod member_commands;
 mod migration;
+mod node_token;
 mod openssl;
 mod peers;
 mod refusals;

@@ -82,7 +82,7 @@ fn settings_carry_over_and_the_others_are_listed() {
 fn absent_and_unlimited_settings_are_kept_or_remarked() {
     let (config, remarks) = ConfigDir::new("dataDir=/d\nclientPort=5004").convert(&[]);
     assert_eq!(config["AdminAddr"], "127.0.0.1:5014");
-    for remark in ["needs stat", "accepts 4096 connections", "AdminTokenFile"] {
+    for remark in ["needs stat", "accepts 4096 connections", "is a new port for metrics"] {
         assert!(remarks.contains(remark), "{remarks}");
     }
     let dir = ConfigDir::new("dataDir=/d\nserver.1=a:2888:3888;0.0.0.0:2181\nmaxCnxns=9000");

@@ -119,7 +119,7 @@ def single_node():
     assert status == 200 and kind.startswith("text/html"), (status, kind)
     api("GET", "/v1/openapi.json", {"openapi": str, "paths": dict})
     api("GET", "/v1/health", {"node": "n1", "role": "leading", "live": True, "ready": True, "problems": list})
-    api("GET", "/v1/status", {"leader": "n1", "nodes": [NODE]})
+    api("GET", "/v1/status", {"leader": "n1", "nodes": [NODE]}, headers=TOKEN)
     rev = api("GET", "/v1/topology", {**TOPOLOGY, "confirmed": True})["rev"]
     api("GET", f"/v1/topology?rev={rev}&wait=0", {"rev": rev})
     api("GET", "/v1/topology?rev=0.0&wait=30", {"rev": rev})
@@ -152,7 +152,7 @@ def changes(second):
     refused("DELETE", f"/v1/tasks/{2**53}", 409, "refused", headers=TOKEN)
     until("the new node serves", lambda: request("GET", "/readyz", port=SECOND)[0] == 200)
     refused("POST", "/v1/changes", 403, "forbidden", body=add, headers=TOKEN, port=SECOND)
-    api("GET", "/v1/status", {"leader": "n1", "nodes": [NODE]}, port=SECOND)
+    api("GET", "/v1/status", {"leader": "n1", "nodes": [NODE]}, headers=TOKEN, port=SECOND)
 
     subprocess.run(["zabkeeper", "set", "key", "value", "--endpoints", f"{HOST}:4323"], check=True)
     found = metrics()

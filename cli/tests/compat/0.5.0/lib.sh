@@ -5,8 +5,10 @@
 . "$(dirname "$0")/../0.4.0/lib.sh"
 unset ZABKEEPER_CONFIG KAFKA_OPTS
 
-# fetch URL: prints the body of a successful response.
+# fetch URL [TOKEN_FILE]: prints the body of a successful response.
 fetch() {
     python3 -c 'import sys, urllib.request as http
-print(http.build_opener(http.ProxyHandler({})).open(sys.argv[1], timeout=60).read().decode())' "$1"
+headers = {"Authorization": "Bearer " + open(it).read().strip() for it in sys.argv[2:]}
+request = http.Request(sys.argv[1], headers=headers)
+print(http.build_opener(http.ProxyHandler({})).open(request, timeout=60).read().decode())' "$@"
 }

@@ -51,7 +51,7 @@ eventually zabkeeper status --output json
 has 'leader":"n1"' 'server":"server.3"' application
 prints 4 zabkeeper get app/limit --config zoo-3.cfg
 
-ends 0 fetch "http://$HOST:4324/v1/top?seconds=1&nodes=all"
+ends 0 fetch "http://$HOST:4324/v1/top?seconds=1&nodes=all" data-1/zabkeeper/undelete-token
 has 'node":"n1"' 'node":"n2"' 'node":"n3"' clients
 ends 0 fetch "http://$HOST:4324/metrics"
 for metric in zabkeeper_server_lines_pending zabkeeper_server_lines_warnings; do

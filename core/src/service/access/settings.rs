@@ -65,7 +65,7 @@ impl Service {
 
     /// The status that every user may see: while access is or may be `on`, it has no digest. Valid
     /// directly after [`Service::write_replies`].
-    pub fn public_status(&self, mut status: Status) -> Status {
+    pub(super) fn public_status(&self, mut status: Status) -> Status {
         if self.access.policy.is_enforced() || self.has_outdated_roles(CallerId::Anonymous) {
             status.digest = Status::WITHHELD_DIGEST;
         }

@@ -5,17 +5,18 @@ use super::headers::{bearer_token, is_local, strip_port};
 use super::origin::{OriginGuard, is_same_name};
 use super::policy::{CredentialProblem, Denial, Operation, Policy, Privilege};
 use super::sender::{Authenticator, HttpClient, Sender};
-use super::socket_owner::SocketOwners;
 use crate::admin_port::node::NodeMonitor;
-use crate::admin_port::response::HttpError;
-use crate::config::{AdminConfig, TrustedUsers};
+use crate::admin_port::response::{HttpError, TokenLocation};
+use crate::config::AdminConfig;
 use crate::metrics::Counter;
 use crate::server::Handle;
-use crate::server::undelete_token::UNDELETE_TOKEN_FILE;
+use crate::server::undelete_token::{CHALLENGE_HEADER, UNDELETE_TOKEN_FILE};
 use crate::tls::{NodeTls, describe_refusal_with_tls12};
+use hyper::StatusCode;
 use hyper::http::request::Parts;
 use std::io;
 use std::net::SocketAddr;
+use std::path;
 use zabkeeper_core::api::{AccessMode, VerifiedIdentity};
 
 #[derive(Debug)]
@@ -23,9 +24,7 @@ pub(in crate::admin_port) struct AccessControl {
     authenticator: Authenticator,
     origin_guard: OriginGuard,
     audit_log: AuditLog,
-    socket_owners: SocketOwners,
     allows_anonymous_keys: bool,
-    trusted_users: TrustedUsers,
 }
 
 /// A request that has passed the check.
@@ -49,9 +48,7 @@ impl AccessControl {
             authenticator: Authenticator::new(config, tls),
             origin_guard: OriginGuard::new(config),
             audit_log: AuditLog::default(),
-            socket_owners: SocketOwners::default(),
             allows_anonymous_keys: config.allows_anonymous_keys,
-            trusted_users: config.trusted_users,
         }
     }
 
@@ -115,8 +112,6 @@ impl AccessRequest<'_> {
             let (name, identity) = (UNDELETE_TOKEN_FILE.to_owned(), VerifiedIdentity::Admin);
             return Ok((policy, Sender { name, identity, ..stranger }));
         }
-        self.look_up_socket_owner(policy, stranger.privilege).await;
-        let policy = self.policy();
         let is_open = policy.check(self.operation, stranger.privilege).is_ok();
         let sender = if self.needs_sender(policy, is_open) {
             match self.control.authenticator.identify(self.node, self.client, self.head).await {
@@ -136,35 +131,54 @@ impl AccessRequest<'_> {
                 Err(Policy::explain_assumed_mode())
             }
             Err(denial) => {
-                self.audit(Counter::AdminRefused, "refused", &sender, denial);
-                Err(policy.explain(denial))
+                let error = match self.operation {
+                    Operation::Backup | Operation::Top | Operation::Undelete
+                        if policy.accepts_node_token() =>
+                    {
+                        self.ask_for_node_token()?
+                    }
+                    _ => policy.explain(denial),
+                };
+                // A command that only asks for the token's location repeats its request.
+                if error.token_location.is_none() || bearer_token(self.head).is_some() {
+                    self.audit(Counter::AdminRefused, "refused", &sender, denial);
+                }
+                Err(error)
             }
         }
     }
 
-    /// The lookup reads a table of all sockets, so it is skipped where it cannot matter.
-    async fn look_up_socket_owner(&self, policy: Policy, privilege: Privilege) {
-        let allows = |policy: Policy| policy.check(self.operation, privilege).is_ok();
-        if self.control.trusted_users == TrustedUsers::DataOwners
-            && !allows(policy)
-            && allows(Policy { is_trusted_user: true, ..policy })
-            && let Some(server_addr) = self.client.server_addr
-            && self.control.socket_owners.is_data_owner(self.client.addr, server_addr).await
-        {
-            self.client.data_owner.get_or_init(|| ());
-        }
+    /// The refusal that says where the token is. Fails while the node has no token.
+    fn ask_for_node_token(&self) -> Result<HttpError, HttpError> {
+        let Some(node) = self.node.attached_node() else {
+            let text = "the node is starting, or is not a member of an ensemble yet";
+            return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        };
+        let data_dir = node.handle.data_dir();
+        let data_dir = path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+        let text = format!(
+            "this request needs the token in {}, which root and the node's user can read. Commands \
+             take the file with --token-file, and HTTP clients send the header `Authorization: \
+             Bearer TOKEN`",
+            data_dir.join(UNDELETE_TOKEN_FILE).display()
+        );
+        let challenge = self.head.headers.get(CHALLENGE_HEADER);
+        let token_location =
+            challenge.zip(self.client.server_addr).and_then(|(challenge, addr)| {
+                let proof = node.handle.undelete_token().prove(challenge.as_bytes(), addr)?;
+                Some(Box::new(TokenLocation { data_dir, proof }))
+            });
+        Ok(HttpError { token_location, ..HttpError::new(StatusCode::FORBIDDEN, text) })
     }
 
     fn has_valid_undelete_token(&self, policy: Policy) -> bool {
         let is_allowed = match self.operation {
-            Operation::Undelete | Operation::Backup | Operation::Top => true,
+            Operation::Undelete | Operation::Backup | Operation::Top | Operation::Status => true,
             Operation::Keys | Operation::BrowseKeys => self.head.method.is_safe(),
             _ => false,
         };
         is_allowed
-            && policy.is_local
-            && !policy.is_restricted()
-            && !policy.has_token_file
+            && policy.accepts_node_token()
             && bearer_token(self.head)
                 .zip(self.node.attached_node())
                 .is_some_and(|(token, node)| node.handle.undelete_token().matches(token))
@@ -203,7 +217,7 @@ impl AccessRequest<'_> {
         match self.operation {
             Operation::Page => false,
             Operation::Keys => has_credentials,
-            Operation::BrowseKeys => has_credentials || !is_open,
+            Operation::BrowseKeys | Operation::Status => has_credentials || !is_open,
             Operation::Probe => has_credentials && policy.is_restricted(),
             _ => !is_open || (has_credentials && policy.mode == AccessMode::LogOnly),
         }
@@ -225,11 +239,6 @@ impl AccessRequest<'_> {
             is_mode_assumed: mode.is_none(),
             has_token_file: token_file.is_some(),
             allows_anonymous_keys: self.control.allows_anonymous_keys,
-            is_trusted_user: match self.control.trusted_users {
-                TrustedUsers::Nobody => false,
-                TrustedUsers::DataOwners => self.client.data_owner.get().is_some(),
-                TrustedUsers::Everybody => true,
-            },
             is_encrypted: self.client.certificates.is_some(),
             is_local: is_local(self.client.addr, self.head),
         }

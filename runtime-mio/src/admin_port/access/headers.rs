@@ -60,8 +60,7 @@ pub(super) fn strip_port(host: &str) -> &str {
     port.map_or(host, |(name, _)| name).trim_matches(['[', ']'])
 }
 
-/// True if the request shows signs of a proxy. A proxy need not leave any, so the manual demands a
-/// token behind one.
+/// True if the request shows signs of a proxy.
 fn is_forwarded(request: &Parts) -> bool {
     let mut names = request.headers.keys();
     // By default, nginx adds no forwarding header, but uses HTTP/1.0 with a `Connection` header.

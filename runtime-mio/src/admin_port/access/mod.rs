@@ -6,7 +6,6 @@ mod headers;
 mod origin;
 mod policy;
 mod sender;
-mod socket_owner;
 mod token_file;
 
 pub(super) use control::{AccessControl, Permit};

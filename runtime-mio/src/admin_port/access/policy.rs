@@ -12,6 +12,8 @@ pub(in crate::admin_port) enum Operation {
     /// The console's page, which contains no data.
     Page,
     Read,
+    /// A read whose response has the digests if the sender may see them.
+    Status,
     /// The node's log, which the client port shows to nobody.
     ReadLog,
     /// The digest of the state, with which guesses of any value can be tested.
@@ -34,7 +36,12 @@ pub(in crate::admin_port) enum Operation {
 impl Operation {
     pub(super) const fn name(self) -> &'static str {
         match self {
-            Self::Probe | Self::Page | Self::Read | Self::ReadLog | Self::ReadDigest => "read",
+            Self::Probe
+            | Self::Page
+            | Self::Read
+            | Self::Status
+            | Self::ReadLog
+            | Self::ReadDigest => "read",
             Self::Diagnose => "safe-to-stop request",
             Self::Change => "change of members",
             Self::Undelete => "request to undelete",
@@ -90,8 +97,6 @@ pub(super) struct Policy {
     pub(super) is_mode_assumed: bool,
     pub(super) has_token_file: bool,
     pub(super) allows_anonymous_keys: bool,
-    /// True if the sender needs no token for a backup, provided that the request is local.
-    pub(super) is_trusted_user: bool,
     pub(super) is_encrypted: bool,
     /// True if the request comes directly from this machine.
     pub(super) is_local: bool,
@@ -103,6 +108,11 @@ impl Policy {
         self.requires_tls || self.is_enforced()
     }
 
+    /// True if the token in the data directory counts.
+    pub(super) fn accepts_node_token(self) -> bool {
+        self.is_local && !self.is_restricted() && !self.has_token_file
+    }
+
     fn is_enforced(self) -> bool {
         !matches!(self.mode, AccessMode::Off | AccessMode::LogOnly)
     }
@@ -110,7 +120,7 @@ impl Policy {
     pub(super) fn check(self, operation: Operation, privilege: Privilege) -> Result<(), Denial> {
         let operation = match operation {
             Operation::Probe => return Ok(()),
-            Operation::BrowseKeys => Operation::Read,
+            Operation::BrowseKeys | Operation::Status => Operation::Read,
             other => other,
         };
         if self.requires_tls && !self.is_encrypted {
@@ -120,15 +130,15 @@ impl Policy {
             Operation::Probe | Operation::Page => true,
             Operation::Read
             | Operation::ReadLog
-            | Operation::ReadDigest
+            | Operation::Status
             | Operation::Diagnose
             | Operation::BrowseKeys => !self.is_restricted(),
             Operation::Keys if !self.allows_anonymous_keys => false,
-            Operation::Backup | Operation::Top => {
-                let is_trusted = self.is_local && self.is_trusted_user;
-                is_trusted && !self.is_restricted() && !self.has_token_file
-            }
-            Operation::Change | Operation::Undelete => false,
+            Operation::ReadDigest
+            | Operation::Backup
+            | Operation::Top
+            | Operation::Change
+            | Operation::Undelete => false,
             // As on the client port, invalid credentials are refused even if none are needed.
             Operation::Keys => {
                 !self.is_restricted() && privilege == Privilege::None(CredentialProblem::Missing)
@@ -224,11 +234,9 @@ impl Policy {
                 "send the header `Authorization: Bearer TOKEN` with the token of this node",
             ),
             _ => forbidden(
-                "this request needs a token. For a backup, `top` or `undelete` on the node's \
-                 machine, run the command as the node's user with --config, which finds the file \
-                 undelete-token in the data directory. That token works only over loopback, so \
-                 AdminAddr must have a host such as 127.0.0.1. Otherwise, set AdminTokenFile in \
-                 the configuration of this node",
+                "this request needs a token: set AdminTokenFile in the configuration of this node. \
+                 For a backup, `top` or `undelete`, the token in its data directory suffices. That \
+                 token works only over loopback, so AdminAddr must have a host such as 127.0.0.1",
             ),
         }
     }
@@ -269,7 +277,6 @@ mod tests {
 
     const OPEN: Policy = Policy {
         allows_anonymous_keys: true,
-        is_trusted_user: true,
         requires_tls: false,
         mode: AccessMode::Off,
         is_mode_assumed: false,
@@ -297,15 +304,10 @@ mod tests {
     }
 
     #[test]
-    fn without_restrictions_only_changes_and_remote_backups_need_an_admin() {
+    fn without_restrictions_only_changes_and_backups_need_an_admin() {
         for mode in [AccessMode::Off, AccessMode::LogOnly] {
-            let open = Policy { mode, ..OPEN };
-            assert_eq!(allowed(open), "-cuna|-cuna|-cuna|-cuna|-cuna|a|-cuna");
-            for policy in [
-                Policy { is_local: false, ..open },
-                Policy { is_trusted_user: false, ..open },
-                Policy { has_token_file: true, ..open },
-            ] {
+            for is_local in [false, true] {
+                let policy = Policy { mode, is_local, ..OPEN };
                 assert_eq!(allowed(policy), "-cuna|-cuna|-cuna|-cuna|-cuna|a|a");
             }
         }

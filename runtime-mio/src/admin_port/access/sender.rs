@@ -13,7 +13,6 @@ use hyper::StatusCode;
 use hyper::http::request::Parts;
 use rustls::pki_types::CertificateDer;
 use std::net::SocketAddr;
-use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::timeout;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
@@ -33,8 +32,6 @@ pub(in crate::admin_port) struct HttpClient {
     pub addr: SocketAddr,
     /// The address to which the client has connected, unless the system cannot tell it.
     pub(super) server_addr: Option<SocketAddr>,
-    /// Is set once the client's socket has turned out to belong to root or the node's user.
-    pub(super) data_owner: OnceLock<()>,
     /// The client's certificate chain, which may be empty. `None` for plain HTTP.
     pub certificates: Option<Vec<CertificateDer<'static>>>,
 }
@@ -45,7 +42,7 @@ impl HttpClient {
         addr: SocketAddr,
         server_addr: Option<SocketAddr>,
     ) -> Self {
-        Self { addr, server_addr, data_owner: OnceLock::new(), certificates: None }
+        Self { addr, server_addr, certificates: None }
     }
 
     pub(super) fn has_certificate(&self) -> bool {

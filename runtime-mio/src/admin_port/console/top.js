@@ -38,9 +38,8 @@ async function measureLoad() {
 
 function loadFailureNotice(error) {
   if (!error.isDenied) return notice("bad", "Cannot measure the load", sentence(error.message));
-  return notice("warn", "No permission to measure the load", "This needs the same credentials as a backup. Run ",
-    html("code", { class: "mono" }, "zabkeeper top --config FILE"), " on the node's machine, or enter a token: that ",
-    "of an admin, that in AdminTokenFile, or on the node's machine that in the file undelete-token of its data directory.");
+  return notice("warn", "No permission to measure the load", sentence(error.message), " Enter the token here, or run ",
+    html("code", { class: "mono" }, "zabkeeper top"), " on the node's machine.");
 }
 
 const addressName = client => client.address ?? "(other)";

@@ -30,7 +30,7 @@ pub(super) fn check(
         && shared.undelete_token.matches(token.reveal())
     {
         // The client stays anonymous for the service, so ACLs and roles still apply.
-        codec.awaits_login = false;
+        codec.log_in();
     }
     if !codec.awaits_login {
         return;

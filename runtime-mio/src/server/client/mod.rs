@@ -6,6 +6,7 @@
 
 mod anonymous;
 mod audit;
+mod blinded_digest;
 mod codec;
 mod credentials;
 pub(super) mod handler;

@@ -9,6 +9,7 @@ use zabkeeper_core::api::{AccessResponse, CallerId, Op, Refusal, RequestResult, 
 use zabkeeper_core::service::{InboundRequest, Reply};
 use zabkeeper_core::store::request_cost;
 use zabkeeper_core::types::Micros;
+use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{self, ClientRequest};
 use zabkeeper_proto::frame::{self, Frame};
 use zabkeeper_proto::{DecodeError, FrameError, encode_status};
@@ -35,6 +36,8 @@ pub(super) struct NativeCodec {
     bytes_to_skip: usize,
     /// The id for notifications, if the client has subscribed to the membership.
     pub(super) members_subscription_id: Option<u64>,
+    /// True until the client has shown a certificate or a token.
+    pub(super) is_anonymous: bool,
     /// True while `AnonymousAccess` restricts the client.
     pub(super) awaits_login: bool,
     /// Stays empty unless the client is restricted to keys and its own sessions.
@@ -48,6 +51,7 @@ impl NativeCodec {
             max_request_bytes: max_command_bytes + REQUEST_OVERHEAD_BYTES,
             bytes_to_skip: 0,
             members_subscription_id: None,
+            is_anonymous: false,
             awaits_login: false,
             session_secrets: SessionSecrets::new(),
             accepts_large_replies: false,
@@ -61,13 +65,17 @@ impl NativeCodec {
 
     /// Only the reply proves a login: a token can time out before the service has checked it.
     pub(super) fn on_reply(&mut self, result: &RequestResult<Response>) {
-        if self.awaits_login
-            && let RequestResult::Done { response: Response::Access(response), .. } = result
+        if let RequestResult::Done { response: Response::Access(response), .. } = result
             && let AccessResponse::Authenticated(found) = &**response
             && found.caller != CallerId::Anonymous
         {
-            self.awaits_login = false;
+            self.log_in();
         }
+    }
+
+    pub(super) const fn log_in(&mut self) {
+        self.is_anonymous = false;
+        self.awaits_login = false;
     }
 
     pub(super) fn decode_request(&mut self, input: &[u8]) -> Result<DecodedRequest, InvalidInput> {
@@ -92,7 +100,13 @@ impl NativeCodec {
         let start = output.len();
         match reply.result {
             RequestResult::Done { response: Response::Status(status), .. } => {
-                encode_status(reply.id, status, &cache.status_details, output);
+                let details = &cache.status_details;
+                if self.is_anonymous && details.blinded_digest.is_some() {
+                    let status = Status { digest: Status::WITHHELD_DIGEST, ..(**status).clone() };
+                    encode_status(reply.id, &status, details, output);
+                } else {
+                    encode_status(reply.id, status, details, output);
+                }
             }
             result => cache.native.encode_result(reply.id, result, output),
         }

@@ -1,5 +1,6 @@
 //! The sockets of all clients, each with its codec.
 
+use super::blinded_digest::blinded_digest;
 use super::codec::{EncodingCache, InvalidInput, RequestProgress};
 use super::credentials::{ClientCertificate, PlainTextClients};
 use super::latency::LatencyTracker;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use zabkeeper_core::api::{RequestResult, Response, VerifiedIdentity};
 use zabkeeper_core::service::{AuditEvent, Reply, Service};
 use zabkeeper_core::types::{ConnId, Instant, Txid, slot_index};
+use zabkeeper_core::zab::Status;
 use zabkeeper_proto::StatusDetails;
 
 /// Size in bytes up to which a reply needs no memory reservation.
@@ -142,6 +144,7 @@ impl ClientSockets {
         let is_anonymous =
             certificate.as_ref().is_none_or(|it| it.identity == VerifiedIdentity::Anonymous);
         if let Protocol::Native(codec) = &mut protocol {
+            codec.is_anonymous = is_anonymous;
             codec.awaits_login =
                 is_anonymous && self.shared.anonymous_access != AnonymousAccess::Open;
         }
@@ -250,6 +253,7 @@ impl ClientSockets {
 
     pub(super) fn status_details(&self, cx: &Context) -> StatusDetails {
         let mut details = status_details(cx);
+        details.blinded_digest = blinded_digest(cx);
         details.access_mode = cx.replica.app().access().mode();
         details.takeover_report.clone_from(&self.shared.published.lock().report);
         if let Some(storage) = &mut details.storage {
@@ -305,7 +309,7 @@ impl ClientSockets {
             return;
         }
         self.announced_members_version = version;
-        let status = service.public_status(cx.status());
+        let status = Status { digest: Status::WITHHELD_DIGEST, ..cx.status() };
         let result = RequestResult::Done {
             revision: status.revision,
             response: Response::Status(Box::new(status)),

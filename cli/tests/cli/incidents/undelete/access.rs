@@ -44,9 +44,9 @@ fn token_in_the_data_directory_is_private_and_valid_only_locally_until_a_restart
 
     let backup = back_up_and_delete_app(node);
     let args = ["undelete", "app", "--from", &backup, "--admin", &node.admin_addr, "--yes"];
-    expect_failure(&node.run(&args), 1, "--config finds");
+    expect_failure(&node.run(&args), 1, "needs the token in");
     fs::remove_file(file).unwrap();
-    expect_failure(&undelete(node, &backup, &["--yes"]), 1, "run this as the node's user");
+    expect_failure(&undelete(node, &backup, &["--yes"]), 3, "the node's user can read");
 }
 
 #[test]

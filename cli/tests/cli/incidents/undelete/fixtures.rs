@@ -2,9 +2,9 @@
 
 use crate::cli_support::RunOutput;
 use crate::incidents::fixtures::{save_backup, zookeeper_client};
-use crate::support::{Http, HttpReply, TestNode, key};
+use crate::support::{Http, HttpReply, TestNode, key, read_node_token};
 use crate::zookeeper_client::{ZkClient, create_request, set_request};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::BufReader;
 use zabkeeper_core::api::{Acl, Command, Path, Permissions, UndeleteAction, UndeleteKey};
 use zabkeeper_runtime_mio::backup::{BackupReader, load_tree};
@@ -97,7 +97,7 @@ pub(super) fn assert_app_is_as_in(node: &TestNode, backup: &str) {
 }
 
 pub(super) fn read_token(node: &TestNode) -> String {
-    fs::read_to_string(node.data_dir().join("undelete-token")).unwrap().trim().to_owned()
+    read_node_token(&node.data_dir())
 }
 
 /// Sends a valid command directly to the route.

@@ -1,15 +1,12 @@
-//! Which users of its machine a node from `zoo.cfg` gives all data without a token.
+//! What the users of its machine get from a node that runs from `zoo.cfg`.
 
-use super::machine::{Machine, machines, run_all};
-use crate::cli_support::{run_with_input, to_run_output};
+use super::machine::{machines, run_all};
 use serde_json::json;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 
 const ROUTES: [&str; 2] = ["/v1/backup", "/v1/top?seconds=1"];
 
 #[test]
-fn user_of_the_node_needs_no_token_unless_it_uses_a_proxy() {
+fn commands_of_the_nodes_user_need_only_the_admin_port() {
     let mut machines = machines::<2>();
     run_all(&mut machines, 2);
     let node = &machines[0].node;
@@ -20,21 +17,22 @@ fn user_of_the_node_needs_no_token_unless_it_uses_a_proxy() {
     assert!(succeed(&["du"]).contains("/app"));
     node.succeed(&["delete", "app/key"]);
     assert!(succeed(&["undelete", "app", "--from", &file]).contains("/app/key"));
-    let load = node.http().get("/v1/top?seconds=1&nodes=all").expect(200).json();
-    assert_eq!(load["others"].as_array().unwrap().len(), 1, "{load}");
+    succeed(&["top", "--seconds", "1"]);
     for route in ROUTES {
-        node.http().with("X-Forwarded-For", "10.0.0.1").get(route).expect(403);
+        node.http().get(route).expect(403);
     }
     node.http().request("POST", "/v1/changes", b"{}").expect(403);
 }
 
 #[test]
-fn closed_settings_apply_to_the_user_of_the_node_too() {
+fn backup_with_the_configuration_works_with_all_settings() {
     let mut machines = machines::<1>();
     machines[0].node.write("token", "the-token");
-    for (settings, status) in
-        [(json!({"AnonymousAccess": false}), 403), (json!({"AdminTokenFile": "token"}), 401)]
-    {
+    for (settings, status) in [
+        (json!({"AnonymousAccess": true}), 403),
+        (json!({"AnonymousAccess": false}), 403),
+        (json!({"AdminTokenFile": "token"}), 401),
+    ] {
         machines[0].set(settings);
         run_all(&mut machines, 1);
         for route in ROUTES {
@@ -42,36 +40,6 @@ fn closed_settings_apply_to_the_user_of_the_node_too() {
         }
         let file = machines[0].node.path("today.zkb").display().to_string();
         machines[0].succeed(&["backup", &file, "--config"]);
-        machines[0].node.stop();
-    }
-}
-
-fn status_for_another_user(machine: &Machine, route: &str) -> String {
-    let mut curl = Command::new("curl");
-    curl.args([
-        "--silent",
-        "--noproxy",
-        "*",
-        "--output",
-        "/dev/null",
-        "--write-out",
-        "%{http_code}",
-    ]);
-    curl.arg(format!("http://{}{route}", machine.node.admin_addr)).uid(12_345).gid(12_345);
-    to_run_output(&run_with_input(&mut curl, b"")).stdout
-}
-
-#[test]
-#[ignore = "needs root"]
-fn other_user_needs_a_token_unless_the_settings_open_the_node() {
-    let mut machines = machines::<1>();
-    for (settings, status) in [(json!({}), "403"), (json!({"AnonymousAccess": true}), "200")] {
-        machines[0].set(settings);
-        run_all(&mut machines, 1);
-        assert_eq!(status_for_another_user(&machines[0], "/v1/status"), "200");
-        for route in ROUTES {
-            assert_eq!(status_for_another_user(&machines[0], route), status, "{route}");
-        }
         machines[0].node.stop();
     }
 }

@@ -70,7 +70,7 @@ fn anonymous_caller_uses_the_keys_that_no_acl_protects() {
         expect_failure(&node.run(&["get", "job"]), 1, "job");
         expect_failure(&node.run(&["get", "vault"]), 1, "ACL");
         node.http().get("/v1/kv/vault").expect(403);
-        node.http().get("/v1/backup").expect(200);
+        node.http().get("/v1/backup").expect(403);
 
         node.succeed(&["access", "on", "--tls", &certs.path("admin")]);
         assert_ne!(node.run(&["set", "open", "2"]).exit_code, 0);

@@ -3,6 +3,7 @@
 #
 # Such a script runs as the node's user, in the environment that 0.1.0/lib.sh describes. In addition, ZOO_CFG names the
 # node's file, ADMIN its admin port, METRICS the port of its metrics provider, and ADMIN_SERVER that of its AdminServer.
+# NODE_TOKEN is the file with the node's token.
 # shellcheck source=../../0.1.0/lib.sh
 . "$(dirname "$0")/../../0.1.0/lib.sh"
 export ZABKEEPER_TIMEOUT=60s
@@ -16,8 +17,10 @@ eventually() {
     done
 }
 
-# fetch URL: prints the body of a successful response.
+# fetch URL [TOKEN_FILE]: prints the body of a successful response.
 fetch() {
     python3 -c 'import sys, urllib.request as http
-sys.stdout.buffer.write(http.build_opener(http.ProxyHandler({})).open(sys.argv[1], timeout=60).read())' "$1"
+headers = {"Authorization": "Bearer " + open(it).read().strip() for it in sys.argv[2:]}
+request = http.Request(sys.argv[1], headers=headers)
+sys.stdout.buffer.write(http.build_opener(http.ProxyHandler({})).open(request, timeout=60).read())' "$@"
 }
