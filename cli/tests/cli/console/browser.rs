@@ -1,13 +1,14 @@
 //! Chromium with one tab, controlled through its debugging pipe.
 
-use crate::cli_support::TEST_TIMEOUT;
+use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -19,8 +20,13 @@ pub(crate) struct Browser {
     process: Child,
     messages: Receiver<Value>,
     session: Value,
+    /// True once the browser has asked whether to leave the page.
+    has_asked: Cell<bool>,
     _profile: TempDir,
 }
+
+/// The place and time of a click, as the fields of a mouse event.
+pub(crate) struct Click(Value);
 
 impl Browser {
     pub(crate) fn open(url: &str) -> Self {
@@ -41,25 +47,41 @@ impl Browser {
                 let _ = sender.send(serde_json::from_slice(&bytes).unwrap());
             }
         });
-        let mut browser = Self { process, messages, session: "".into(), _profile: profile };
+        let mut browser = Self {
+            process,
+            messages,
+            session: "".into(),
+            has_asked: Cell::default(),
+            _profile: profile,
+        };
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         browser.session = browser.call("Target.attachToTarget", attach)["sessionId"].take();
         browser.call("Runtime.enable", json!({}));
         browser.call("Log.enable", json!({}));
+        browser.call("Page.enable", json!({}));
         browser.set_width(DESKTOP_WIDTH);
         browser.navigate(url);
         browser
     }
 
+    fn send(&self, id: u8, method: &str, params: Value) {
+        let call = json!({"id": id, "method": method, "params": params, "sessionId": self.session});
+        write!(self.process.stdin.as_ref().unwrap(), "{call}\0").unwrap();
+    }
+
     /// Fails if the page has thrown an exception, or has violated its security policy.
     pub(crate) fn call(&self, method: &str, params: Value) -> Value {
-        let call = json!({"id": 1, "method": method, "params": params, "sessionId": self.session});
-        write!(self.process.stdin.as_ref().unwrap(), "{call}\0").unwrap();
+        self.send(1, method, params);
         loop {
             let mut message = self.messages.recv_timeout(TEST_TIMEOUT).expect("chromium answers");
             assert_ne!(message["method"], "Runtime.exceptionThrown", "{message}");
             assert_ne!(message["params"]["entry"]["source"], "security", "{message}");
+            if message["method"] == "Page.javascriptDialogOpening" {
+                assert_eq!(message["params"]["type"], "beforeunload", "{message}");
+                self.has_asked.set(true);
+                self.send(2, "Page.handleJavaScriptDialog", json!({"accept": false}));
+            }
             if message["id"] == 1 {
                 return message["result"].take();
             }
@@ -68,6 +90,15 @@ impl Browser {
 
     pub(crate) fn navigate(&self, url: &str) {
         self.call("Page.navigate", json!({"url": url}));
+    }
+
+    /// Reloads the page, unless the browser asks first.
+    pub(crate) fn asks_before_reload(&self) -> bool {
+        self.evaluate("window.isOld = true; setTimeout(() => location.reload())");
+        wait_until("the browser asks or reloads", || {
+            self.evaluate("'isOld' in window") == false || self.has_asked.get()
+        });
+        self.has_asked.take()
     }
 
     /// Null if the script fails, as it may while a page loads.
@@ -105,6 +136,20 @@ impl Browser {
         self.press("Enter", 13, "\r");
     }
 
+    /// Sends two of the events that a keyboard repeats while Enter stays down.
+    pub(crate) fn keep_holding_enter(&self) {
+        let event = json!({
+            "type": "keyDown", "key": "Enter", "windowsVirtualKeyCode": 13, "text": "\r",
+            "autoRepeat": true,
+        });
+        self.call("Input.dispatchKeyEvent", event.clone());
+        self.call("Input.dispatchKeyEvent", event);
+    }
+
+    pub(crate) fn press_space(&self) {
+        self.press(" ", 32, " ");
+    }
+
     pub(crate) fn press_escape(&self) {
         self.press("Escape", 27, "");
     }
@@ -129,6 +174,41 @@ impl Browser {
         self.press_enter();
     }
 
+    /// Clicks the button of the open dialog that has this text.
+    pub(crate) fn click(&self, name: &str) -> Click {
+        self.click_at(name, SystemTime::now())
+    }
+
+    /// The click carries a later time, so the test need not wait.
+    pub(crate) fn click_after_a_pause(&self, name: &str) {
+        self.click_at(name, SystemTime::now() + Duration::from_secs(2));
+    }
+
+    fn click_at(&self, name: &str, time: SystemTime) -> Click {
+        let buttons = "[...document.querySelectorAll('dialog[open] button')]";
+        let button = format!("{buttons}.find(it => it.innerText === {})", json!(name));
+        self.wait_for(&button);
+        let center = |start: &str, size: &str| {
+            let area = format!("{button}.getBoundingClientRect()");
+            self.evaluate(&format!("{area}.{start} + {area}.{size} / 2"))
+        };
+        let seconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs_f64();
+        let (x, y) = (center("x", "width"), center("y", "height"));
+        let click = Click(json!({"x": x, "y": y, "timestamp": seconds, "button": "left"}));
+        self.repeat_click(&click, 1);
+        click
+    }
+
+    /// Keeps the time of the click, so that a busy machine does not turn it into a later one.
+    pub(crate) fn repeat_click(&self, Click(click): &Click, count: u8) {
+        for kind in ["mousePressed", "mouseReleased"] {
+            let mut event = click.clone();
+            event["type"] = kind.into();
+            event["clickCount"] = count.into();
+            self.call("Input.dispatchMouseEvent", event);
+        }
+    }
+
     /// Replaces the text of the field with this label.
     pub(crate) fn fill(&self, label: &str, text: &str) {
         self.tab_to(label);
@@ -150,7 +230,7 @@ impl Browser {
 
     pub(crate) fn toggle(&self, checkbox: &str) {
         self.tab_to(checkbox);
-        self.press(" ", 32, " ");
+        self.press_space();
     }
 
     /// Saves the page in both widths, if the variable `SCREENSHOT_DIR` names a directory.

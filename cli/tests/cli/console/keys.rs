@@ -8,7 +8,7 @@ use zabkeeper_core::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, CreateFlags, Request};
 
 impl Console {
-    fn go_to_key(&self, key: &str) {
+    pub(super) fn go_to_key(&self, key: &str) {
         self.browser.fill("Go to key", key);
         self.browser.press_enter();
     }
@@ -18,12 +18,12 @@ impl Console {
         self.browser.wait_for(&format!("{shown} === {}", json!(value)));
     }
 
-    fn submit(&self, button: &str) {
+    pub(super) fn submit(&self, button: &str) {
         self.browser.activate(button);
         self.browser.wait_for("!document.querySelector('dialog[open]')");
     }
 
-    fn stored_value(&self, key: &str) -> String {
+    pub(super) fn stored_value(&self, key: &str) -> String {
         self.run(&["get", key, "--no-newline"])
     }
 }
@@ -105,6 +105,7 @@ pub(super) fn reports_an_unknown_outcome(console: &Console) {
     browser.activate("Save");
     browser.wait_for_text("Outcome unknown");
     browser.press_escape();
+    console.submit("Discard");
     browser.wait_for("document.activeElement.innerText === 'Edit'");
     console.wait_for_value("unconfirmed");
 }
@@ -199,7 +200,7 @@ pub(super) fn marks_protected_keys(console: &Console) {
     browser.activate("Edit");
     console.run(&["delete", "team/vault"]);
     browser.activate("Save");
-    browser.wait_for_text("The key had a ZooKeeper ACL");
+    assert!(!browser.wait_for_text("The key had a ZooKeeper ACL").contains("Create again"));
     browser.press_escape();
     browser.wait_for("!document.querySelector('dialog[open]')");
 }

@@ -1,8 +1,9 @@
-//! Tests the console in a browser. All steps share one browser and one ensemble, because these take
-//! long to start. They reach the page under a path prefix, and use only the keyboard.
+//! Tests the console in a browser. The steps of a test share one browser and one ensemble, because
+//! these take long to start. They reach the page under a path prefix, and use the keyboard.
 //! `security/console.rs` tests tokens and permissions.
 
 pub(crate) mod browser;
+mod choices;
 mod keys;
 mod proxy;
 
@@ -19,6 +20,12 @@ struct Console {
 }
 
 impl Console {
+    fn start(dev_args: &[&str]) -> Self {
+        let dev = DevEnsemble::start(dev_args);
+        let proxy = PrefixProxy::start(dev.admin_addr(0));
+        Self { browser: Browser::open(&proxy.url), proxy, dev }
+    }
+
     fn run(&self, args: &[&str]) -> String {
         let output = self.dev.run(args);
         assert_eq!(output.exit_code, 0, "{args:?}: {output:#?}");
@@ -47,9 +54,7 @@ impl Console {
 #[ignore = "needs chromium"]
 fn an_operator_uses_the_console() {
     // The browser competes with the nodes for the processors, which must not cause an election.
-    let dev = DevEnsemble::start(&["--set", "Timeouts.SyncMs=5000"]);
-    let proxy = PrefixProxy::start(dev.admin_addr(0));
-    let console = Console { browser: Browser::open(&proxy.url), proxy, dev };
+    let console = Console::start(&["--set", "Timeouts.SyncMs=5000"]);
     shows_a_healthy_ensemble(&console);
     keys::shows_changes_live_without_counting_its_reads(&console);
     keys::creates_edits_and_deletes(&console);

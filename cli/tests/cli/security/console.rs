@@ -62,6 +62,28 @@ fn the_console_acts_as_the_user_of_its_token() {
     let page = browser.wait_for_text("The token was refused");
     assert!(!page.contains("n1") && !page.contains("second"), "{page}");
 
+    // The unsaved text outlives the token, and also a wrong one.
+    browser.save_screenshot("signed-out");
+    browser.activate("Keep it and sign in");
+    assert!(browser.asks_before_reload());
+    sign_in(&browser, "wrong");
+    browser.wait_for(
+        "document.activeElement.id === 'token' && document.activeElement.checkVisibility()",
+    );
+    node.succeed(&["role", "grant", "reader", "write:/shared"]);
+    sign_in(&browser, &node.succeed(&["user", "add", "erin", "--role", "reader"]));
+    browser.wait_for_text("This text is not saved yet");
+    browser.activate("Save");
+    browser.wait_for("!document.querySelector('dialog[open]')");
+    assert_eq!(node.succeed(&["get", "shared/motto"]), "forbidden\n");
+
+    // An editor without changes shows only what the user has read.
+    browser.wait_for_text("forbidden");
+    browser.activate("Edit");
+    node.succeed(&["user", "delete", "erin"]);
+    browser.wait_for_text("The token was refused");
+    assert_eq!(browser.evaluate("document.querySelector('dialog[open]') === null"), true);
+
     without_keys.wait_until_serving();
     let token = without_keys.succeed(&["user", "add", "dave"]);
     browser.navigate(&format!("https://{}/#/keys/", without_keys.admin_addr));

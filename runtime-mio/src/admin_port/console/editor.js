@@ -1,55 +1,57 @@
-// The dialogs that create, edit and delete keys. Every write is conditional, so it never replaces a change that the
-// user has not seen, and it is safe to repeat if its outcome is unknown.
+// The dialog that creates and edits keys. Every write is conditional, so it never replaces a change that the user has
+// not seen, and it is safe to repeat if its outcome is unknown. A draft stays until it is saved or discarded.
 
-/** `revision` is that of the value which the user has seen, or null if the key must not exist. */
+/** `entry` is the key as it was opened, or null for a new key. `awaitsSignIn` hides the draft behind the login. */
 let draft = null;
-let deletion = null;
 
-const ifMatch = revision => revision === null ? { "If-None-Match": "*" } : { "If-Match": `"${revision}"` };
-
-function writeFailureNotice(error, action) {
-  if (error.isOutcomeUnknown) {
-    return notice("warn", "Outcome unknown", "No answer came, so the change may have happened, or may still happen. ",
-      "It is safe to try again: that cannot overwrite a newer value.");
-  }
-  const title = error.isDenied ? `No permission to ${action} this key` : `Cannot ${action} this key`;
-  return notice("bad", title, sentence(error.message), " Nothing was changed by this attempt.");
-}
-
-/** Runs one submission of a dialog at a time. A disabled button would lose the focus. */
-function onSubmit(dialog, submit) {
-  const button = byId(`${dialog}-submit`);
-  byId(`${dialog}-cancel`).onclick = () => byId(dialog).close();
-  byId(`${dialog}-form`).onsubmit = async event => {
-    event.preventDefault();
-    if (button.getAttribute("aria-disabled")) return;
-    button.setAttribute("aria-disabled", true);
-    render(byId(`${dialog}-notice`));
-    await submit().finally(() => button.removeAttribute("aria-disabled"));
-  };
-}
-
-/** Opens the dialog again if it was closed meanwhile, because the user must learn that a write has failed. */
-function showDialogNotice(dialog, content) {
-  render(byId(`${dialog}-notice`), content);
-  if (!byId(dialog).open) byId(dialog).showModal();
-}
-
-const isSubmitting = dialog => byId(`${dialog}-submit`).hasAttribute("aria-disabled");
+const hasValue = (entry, bytes) => {
+  const stored = valueBytes(entry ?? {});
+  return stored.length === bytes.length && stored.every((byte, index) => byte === bytes[index]);
+};
 
 function openEditor(key, entry) {
-  if (isSubmitting("editor")) return byId("editor").showModal();
-  draft = { key, revision: entry?.modified ?? null, hasAcl: entry?.has_acl, format: "text" };
-  const bytes = entry ? valueBytes(entry) : new Uint8Array();
+  if (draft) return resumeDraft();
+  draft = { key, entry, format: "text", awaitsSignIn: false };
+  const bytes = valueBytes(entry ?? {});
   setEditorValue(bytes, editableText(bytes) === null ? "hex" : "text");
   byId("editor-key").value = key;
   byId("editor-key").readOnly = Boolean(entry);
   byId("editor-ttl").value = "";
-  byId("editor-ttl-field").hidden = Boolean(entry);
+  byId("editor-new-fields").hidden = Boolean(entry);
   render(byId("editor-title"), entry ? "Edit key" : "New key");
+  render(byId("editor-effect"), describeSideEffect(entry));
   render(byId("editor-submit"), entry ? "Save" : "Create");
-  showDialogNotice("editor", null);
-  byId(entry ? "editor-value" : "editor-key").focus();
+  showEditorNotice(null);
+  // In the field for a complete name, a second Enter would create the key.
+  byId(!entry && key.endsWith("/") ? "editor-key" : "editor-value").focus();
+}
+
+/** What a write to an existing key does besides changing its value. */
+function describeSideEffect(entry) {
+  const { session, time_to_live_ms: ttl } = entry?.owner ?? {};
+  if (session) {
+    return `Session ${session} owns this key. If it is a lock, a new value breaks the holder's fencing token: ` +
+      "transactions that check the token will fail.";
+  }
+  return ttl && `A new value restarts the key's time to live of ${formatDuration(ttl)}.`;
+}
+
+/** While the user is signed out, the editor covers the login, so it must always lead there. */
+function showEditorNotice(content) {
+  const signIn = () => {
+    draft.awaitsSignIn = true;
+    byId("editor").close();
+    byId("token").focus();
+  };
+  draft.awaitsSignIn = false;
+  showDialogNotice("editor", content, byId("main").hidden && notice("warn", "You are signed out",
+    "Your text is not saved. ", isEncrypted
+      ? ["It comes back after the next sign-in on this page.", choices({ "Keep it and sign in": signIn })]
+      : "Copy it, and open the console with https://."));
+}
+
+function resumeDraft() {
+  showEditorNotice(!isSubmitting("editor") && notice("neutral", "This text is not saved yet"));
 }
 
 function setEditorValue(bytes, format) {
@@ -58,100 +60,146 @@ function setEditorValue(bytes, format) {
   byId("editor-value").value = format === "hex" ? toHex(bytes) : editableText(bytes);
 }
 
-/** Null, with a notice, if the value is invalid. */
-function readEditorValue() {
+/** Null if the value is invalid. */
+function editorBytes() {
   const text = byId("editor-value").value;
-  const bytes = draft.format === "hex" ? fromHex(text) : new TextEncoder().encode(text);
-  if (!bytes) showDialogNotice("editor", notice("bad", "This is not hexadecimal", "Write two digits for each byte."));
-  return bytes;
+  return draft.format === "hex" ? fromHex(text) : new TextEncoder().encode(text);
 }
+
+const showInvalidValue = () =>
+  showEditorNotice(notice("bad", "This is not hexadecimal", "Write two digits for each byte."));
 
 byId("editor-format").onchange = () => {
   const format = byId("editor-format").value;
   byId("editor-format").value = draft.format;
-  render(byId("editor-notice"));
-  const bytes = readEditorValue();
-  if (!bytes) return;
+  showEditorNotice(null);
+  const bytes = editorBytes();
+  if (!bytes) return showInvalidValue();
   if (format === "hex" || editableText(bytes) !== null) return setEditorValue(bytes, format);
-  showDialogNotice("editor", notice("neutral", "This value is not plain text", "Editing it as text would damage it."));
+  showEditorNotice(notice("neutral", "This value is not plain text", "Editing it as text would damage it."));
 };
 
-async function saveDraft() {
-  const bytes = readEditorValue();
-  if (!bytes) return;
-  const isNew = !byId("editor-key").readOnly;
-  const key = isNew ? joinKey(keyNames(byId("editor-key").value)) : draft.key;
-  const ttl = byId("editor-ttl").value.trim();
+/**
+ * Replaces the value of `seen`, or creates the key with the time to live `ttl` if `seen` is null. Only with
+ * `isConfirmed` does it change a key that a session owns.
+ */
+async function saveDraft(seen, { ttl, isConfirmed }) {
+  const bytes = editorBytes();
+  if (!bytes) return showInvalidValue();
+  const key = draft.entry ? draft.key : joinKey(keyNames(byId("editor-key").value));
+  // Even the same value would change the key's revision, renew its time to live, and replace null data.
+  const isUnchanged = seen && hasValue(seen, bytes);
+  if (seen?.owner?.session && !isUnchanged && !isConfirmed) {
+    return showEditorNotice(notice("warn", "Change a key that a session owns?", saveChoice("Save anyway", seen)));
+  }
   // The API refuses a write to an empty key, which is usually a mistake.
-  const url = keyUrl(key) + (key === "/" ? "%2F" : "") + (ttl && `?ttl=${encodeURIComponent(ttl)}`);
-  const { error } = await attempt(url, { method: "PUT", headers: ifMatch(draft.revision), body: bytes });
+  const url = withParams(keyUrl(key) + (key === "/" ? "%2F" : ""), { ttl });
+  const { error } = isUnchanged
+    ? await attempt(`${keyUrl(key)}?meta`, { headers: ifMatch(seen) })
+    : await attempt(url, { method: "PUT", headers: ifMatch(seen), body: bytes });
   if (!error) {
-    byId("editor").close();
+    closeEditor();
     location.hash = keyHref(key);
-  } else if (!error.isConflict) {
-    showDialogNotice("editor", writeFailureNotice(error, isNew ? "create" : "change"));
-  } else if (isNew) {
-    showDialogNotice("editor", notice("warn", "This key already exists", "Choose another name, or edit that key."));
+  } else if (!error.isConflict && !error.isMissingKey) {
+    showEditorNotice(isUnchanged
+      ? notice("bad", "Cannot read this key", sentence(error.message), " Nothing was changed by this attempt.")
+      : writeFailureNotice(error, seen ? "change" : "create"));
+  } else if (draft.entry) {
+    showEditorNotice(await conflictNotice(seen ?? draft.entry));
   } else {
-    await showEditConflict();
+    showEditorNotice(notice("warn", "This key already exists", "Choose another name, or edit that key."));
   }
 }
 
-/** Shows what is stored now, and lets the next submission replace exactly that. */
-async function showEditConflict() {
+const saveChoice = (label, seen, ttl) =>
+  choices({ [label]: () => submitDialog("editor", () => saveDraft(seen, { ttl, isConfirmed: true })) });
+
+/** Shows what is stored now, and offers to replace exactly that. */
+async function conflictNotice(seen) {
   const { value: entry, error } = await attempt(`${keyUrl(draft.key)}?meta`);
-  if (entry) {
-    draft.revision = entry.modified;
-    draft.hasAcl ||= entry.has_acl;
-    render(byId("editor-submit"), "Overwrite");
-    showDialogNotice("editor", notice("warn", "The key has changed since you opened it",
-      "This attempt saved nothing. The value is now:", valueView(entry)));
-  } else if (error.isMissingKey) {
-    draft.revision = null;
-    render(byId("editor-submit"), "Create again");
-    showDialogNotice("editor", notice("warn", "The key was deleted since you opened it",
-      "This attempt saved nothing.",
-      draft.hasAcl && " The key had a ZooKeeper ACL. If you create it again, everybody can read and change it."));
-  } else {
-    showDialogNotice("editor", notice("warn", "The key has changed since you opened it",
-      "This attempt saved nothing, and the new value cannot be read. ", sentence(error.message)));
+  if (error?.isMissingKey) {
+    return notice("warn", "The key was deleted since you opened it", "This attempt saved nothing. ",
+      offerCreation(seen));
   }
+  return notice("warn", "The key has changed since you opened it", "This attempt saved nothing. ", error
+    ? ["The new value cannot be read. ", sentence(error.message)]
+    : [entry.created !== draft.entry.created && "The key was deleted and created again. ",
+      draft.entry.has_acl && !entry.has_acl && "It has lost its ZooKeeper ACL. ",
+      "The value is now:", valueView(entry), html("p", {}, describeSideEffect(entry)), saveChoice("Overwrite", entry)]);
 }
 
-function openDeletion(entry, content) {
-  deletion = entry;
-  render(byId("deletion-key"), printable(entry.key));
-  const children = formatCount(entry.children, "child", "children");
-  render(byId("deletion-scope"),
-    entry.children > 0 && `This also deletes its ${children}, and all keys below them. `,
-    entry.owner?.session && `Session ${entry.owner.session_id} loses the lock or registration that this key stands for. `,
-    "This cannot be undone.");
-  render(byId("deletion-submit"), entry.children > 0 ? "Delete all" : "Delete");
-  showDialogNotice("deletion", content);
+/** Offers only to create the same kind of key. A persistent key in place of a lock would block that lock for good. */
+function offerCreation(seen) {
+  const obstacle = ({ owner, has_acl }) => (owner?.session && "was ephemeral") ||
+    (owner?.container && "was a container") || (has_acl && "had a ZooKeeper ACL");
+  const reason = obstacle(draft.entry) || obstacle(seen);
+  if (reason) return `The key ${reason}, so the console cannot create it again. Copy your text if you need it.`;
+  const ttl = draft.entry.owner?.time_to_live_ms;
+  const lifetime = ttl === undefined ? "as a persistent key" : `with its time to live of ${formatDuration(ttl)}`;
+  return [`You can create it again, ${lifetime}. Missing parents become persistent keys without an ACL.`,
+    saveChoice("Create again", null, ttl !== undefined && `${ttl}ms`)];
 }
 
-async function deleteKey() {
-  const { key, children, modified } = deletion;
-  const url = keyUrl(key) + (children > 0 ? "?recursive" : "");
-  const { error } = await attempt(url, { method: "DELETE", headers: ifMatch(modified) });
-  const current = error?.isConflict ? await attempt(`${keyUrl(key)}?meta`) : { error };
-  if (current.value) {
-    openDeletion(current.value, notice("warn", "The key has changed, and was not deleted", "The value is now:",
-      valueView(current.value)));
-  } else if (error && !current.error.isMissingKey) {
-    showDialogNotice("deletion", writeFailureNotice(error, "delete"));
+function hasUnsavedText() {
+  if (!draft) return false;
+  const bytes = editorBytes();
+  const hasNewName = !draft.entry && byId("editor-key").value !== draft.key;
+  return !bytes || !hasValue(draft.entry, bytes) || hasNewName || byId("editor-ttl").value !== "";
+}
+
+function closeEditor() {
+  draft = null;
+  byId("editor").close();
+}
+
+/** Closes the editor, or asks first and returns false. A draft that is being saved returns if that fails. */
+function leaveEditor(onDiscard) {
+  if (isSubmitting("editor")) {
+    byId("editor").close();
+  } else if (hasUnsavedText()) {
+    showEditorNotice(notice("warn", "Discard your changes?", "They are not saved.", choices({
+      Discard() {
+        closeEditor();
+        onDiscard?.();
+      },
+      "Keep editing"() {
+        showEditorNotice(null);
+        byId("editor-value").focus();
+      },
+    })));
   } else {
-    byId("deletion").close();
-    location.hash = keyHref(joinKey(keyNames(key).slice(0, -1)));
+    closeEditor();
   }
+  return !byId("editor").open;
 }
 
-onSubmit("editor", saveDraft);
-onSubmit("deletion", deleteKey);
+/** Closes what the user has only read. Unsaved text stays. */
+function closeDialogsForLogin() {
+  byId("deletion").close();
+  if (!byId("editor").open) return;
+  if (hasUnsavedText()) showEditorNotice(null);
+  else leaveEditor();
+}
+
+onSubmit("editor", () => saveDraft(draft.entry, { ttl: byId("editor-ttl").value.trim() }));
+byId("editor-cancel").onclick = () => leaveEditor();
+byId("editor").oncancel = event => {
+  event.preventDefault();
+  leaveEditor();
+};
+// At the second Escape in a row, a browser closes the dialog regardless.
+byId("editor").onclose = () => {
+  if (draft && !draft.awaitsSignIn && !byId("editor").open) leaveEditor();
+};
+// This runs before the view follows the URL. The entry that the user wanted ends up just before the restored one.
+addEventListener("hashchange", ({ oldURL }) => {
+  if (byId("editor").open && !leaveEditor(() => history.back())) history.pushState(null, "", oldURL);
+});
+addEventListener("beforeunload", event => {
+  if (hasUnsavedText()) event.preventDefault();
+});
 byId("edit-key").onclick = () => openEditor(shownKey.key, shownKey.entry);
 byId("create-key").onclick = () => {
   const isParent = shownKey.entry && shownKey.key !== "/";
   openEditor(isParent ? `${shownKey.key}/` : shownKey.key, null);
 };
-byId("delete-key").onclick = () =>
-  isSubmitting("deletion") ? byId("deletion").showModal() : openDeletion(shownKey.entry, null);
