@@ -66,7 +66,10 @@ pub(super) const FOREIGN_COMMANDS: &[(&str, &str, HabitAction)] = &[
     (TOP_LEVEL, "sync", Hint("`zabkeeper get app` always returns the latest value")),
 
     // Writing
-    ("set|add", EXTRA_ARGUMENT, Hint(
+    ("set", EXTRA_ARGUMENT, Hint(
+        "put a value with spaces in quotes: `zabkeeper set motd 'hello world'`; for a version, run \
+         `zabkeeper cas app new --version 3`")),
+    ("add", EXTRA_ARGUMENT, Hint(
         "put a value with spaces in quotes: `zabkeeper set motd 'hello world'`")),
     ("set", "-v", Hint("`zabkeeper cas app new --version 3` sets a key only if it has that version")),
     ("set", "-s", Hint("`zabkeeper set app new --output json` also prints the metadata")),

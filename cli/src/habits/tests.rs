@@ -61,6 +61,7 @@ fn other_habits_get_a_hint() {
         ("rmr /a", "zabkeeper delete app --recursive"),
         ("set motd hello world", "in quotes"),
         ("set -v 3 /a x", "zabkeeper cas"),
+        ("set /a x 3", "zabkeeper cas"),
         ("put k v --lease=694d", "--ttl 30s"),
         ("create -e /a x", "zabkeeper register"),
         ("create -s -e /a x", "zabkeeper register"),

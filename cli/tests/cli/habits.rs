@@ -64,6 +64,31 @@ fn habits_work_or_get_a_hint_and_change_nothing() {
 }
 
 #[test]
+fn a_number_after_an_absolute_path_is_not_taken_as_a_count() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let run_script = |script: &str| dev.run_with_input(&["client", "--prompts"], script.as_bytes());
+    let allowed = run_script("set /k 2\nSet k v 2\nSet\n/asked\nv\n2\nDelete asked 2\nGet /k 2\n");
+    assert_eq!(allowed.exit_code, 0, "{allowed:#?}");
+    let keys = "/k\t2\n/k-0\tv-0\n/k-1\tv-1\n";
+    assert_eq!(dev.run(&["list", "--values"]).stdout, keys);
+    for (line, remedy) in [
+        ("set /k new 2", "`cas KEY VALUE --version 2`"),
+        ("Set /k new 1", "`cas KEY VALUE --version 1`"),
+        ("put /k 'a b' 0", "`cas KEY VALUE --version 0`"),
+        ("set /k new -1", "leave it out"),
+        ("delete /k 2", "`delete KEY --version 2`"),
+        ("del /k 1", "`delete KEY --version 1`"),
+        ("rm /k 0", "`delete KEY --version 0`"),
+    ] {
+        let output = run_script(line);
+        let has_remedies = [remedy, "without the leading /"].map(|it| output.stderr.contains(it));
+        assert_eq!((output.exit_code, has_remedies), (2, [true; 2]), "{line}: {output:#?}");
+    }
+    assert_eq!(dev.run(&["list", "--values"]).stdout, keys);
+    assert_eq!(run_script("cas /k new --version 0\ndelete /k --version 1\n").exit_code, 0);
+}
+
+#[test]
 fn the_endpoints_of_etcdctl_are_not_ignored_silently() {
     // The missing directory ends the command before it connects to the default endpoints.
     let mut command = zabkeeper_command(&["get", "key", "--tls", "/nonexistent"]);

@@ -14,7 +14,7 @@ use crate::output::{self, OutputFormat, print_stderr, printable};
 use clap::Args;
 use completion::ReplHelper;
 use input::{InputLine, LineReader};
-use request::{RepeatedRequest, parse_repetitions};
+use request::{RepeatedRequest, parse_repetitions, refuse_version};
 use signal_hook::consts::SIGINT;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::process::CommandExt;
@@ -225,7 +225,10 @@ impl Repl {
                 self.run_subcommand(name, &words)?;
             }
             "add" | "create" => self.write("creates", words, Client::add)?,
-            "set" | "put" => self.write("sets", words, Client::set)?,
+            "set" | "put" => {
+                refuse_version(&words, 2, "cas KEY VALUE")?;
+                self.write("sets", words, Client::set)?;
+            }
             "delete" | "del" | "rm" => self.delete(words)?,
             "get" => self.get(words)?,
             "list" | "ls" => self.list(words)?,
@@ -326,6 +329,7 @@ impl Repl {
     }
 
     fn delete(&mut self, words: Vec<String>) -> Result<(), Failure> {
+        refuse_version(&words, 1, "delete KEY")?;
         let request = self.read_request(words, false)?;
         self.confirm("deletes", &request)?;
         self.send_repeated(&request, |client, path, _| client.delete(path, false))

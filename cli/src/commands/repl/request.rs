@@ -37,6 +37,26 @@ impl RepeatedRequest {
     }
 }
 
+/// Refuses a number after an absolute path and the other operands, because zkCli takes it as a
+/// version. `conditional_command` is the command that accepts `--version`.
+pub(super) fn refuse_version(
+    words: &[String],
+    operand_count: usize,
+    conditional_command: &str,
+) -> Result<(), Failure> {
+    let Some(([key, ..], [last])) = words.split_at_checked(operand_count) else { return Ok(()) };
+    let (true, Ok(number)) = (key.starts_with('/'), last.parse::<i64>()) else { return Ok(()) };
+    let remedy = if number < 0 {
+        "to accept any version, leave it out".to_owned()
+    } else {
+        format!("for a version, write `{conditional_command} --version {number}`")
+    };
+    Err(Failure::usage(format_args!(
+        "the number at the end is ambiguous: {remedy}; for repetitions, write the key without the \
+         leading /"
+    )))
+}
+
 /// Parses the number of repetitions, which is 1 by default.
 pub(super) fn parse_repetitions(word: &str) -> Result<u32, Failure> {
     match word.trim() {
