@@ -254,7 +254,7 @@ impl Store {
             // Below this level there are no ACLs, and older releases know only transactions.
             let has_acls = self.feature_level >= ZOOKEEPER_FEATURE_LEVEL;
             let to_command = if has_acls { Command::Expiry } else { Command::Txn };
-            let txns = self.delete_expired_keys(expiry, keepalives, now.at);
+            let txns = self.delete_expired_keys(expiry, keepalives, now);
             commands.extend(txns.into_iter().map(to_command));
         }
         (commands.iter().map(Command::encode).collect(), expiry.next_step_at())
@@ -386,7 +386,7 @@ impl Store {
         &self,
         expiry: &mut ExpiryState,
         keepalives: &mut Keepalives,
-        now: Instant,
+        now: Now,
     ) -> Vec<Txn> {
         let expired = keepalives.key_timers.expired_keys(
             self.all_elements(),

@@ -2,7 +2,8 @@
 //!
 //! Lifetimes are measured with monotonic clocks, since wall clocks can be set. Every replica
 //! measures them, since it may become the leader. Wall clocks only determine the age of changes
-//! that were made before the replica first caught up with its leader.
+//! that were made before the replica first caught up with its leader. That clock may have been
+//! corrected since, so it must confirm such an age before the key is deleted.
 
 use crate::api::{Key, Owner, Stat};
 use crate::store::tree::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
@@ -28,6 +29,17 @@ struct Lifetime {
     /// `None` if the stat does not record this time.
     start_time: Option<WallTime>,
     duration: Micros,
+}
+
+impl Lifetime {
+    /// The age according to the wall clock.
+    fn age_at(&self, wall: WallTime) -> Micros {
+        Micros::millis(wall.as_millis().saturating_sub(self.start_time.unwrap_or(wall).as_millis()))
+    }
+
+    fn remaining_at(&self, age: Micros) -> Micros {
+        Micros::new(self.duration.get().saturating_sub(age.get()))
+    }
 }
 
 /// Lifetime of a key. `None` if it is unlimited or depends on a session.
@@ -165,11 +177,8 @@ impl ExpiryTimers {
     }
 
     fn set_timer(&mut self, key: &Key, node: &Node, now: Now) {
-        let Some(Lifetime { start_revision, start_time, duration }) =
-            lifetime_of(node, self.container_delay_millis)
-        else {
-            return;
-        };
+        let Some(lifetime) = lifetime_of(node, self.container_delay_millis) else { return };
+        let start_revision = lifetime.start_revision;
         let entry = self.by_key.entry(key.clone());
         let existing =
             if let Entry::Occupied(existing) = &entry { Some(*existing.get()) } else { None };
@@ -179,13 +188,9 @@ impl ExpiryTimers {
             match existing.filter(|existing| existing.start_revision == start_revision) {
                 Some(existing) => (existing.observed_at, existing.initial_age),
                 None if is_caught_up => (now.at, Micros::new(0)),
-                None => {
-                    let start_time = start_time.unwrap_or(now.wall);
-                    let initial_age = now.wall.as_millis().saturating_sub(start_time.as_millis());
-                    (now.at, Micros::millis(initial_age))
-                }
+                None => (now.at, lifetime.age_at(now.wall)),
             };
-        let remaining = Micros::new(duration.get().saturating_sub(initial_age.get()));
+        let remaining = lifetime.remaining_at(initial_age);
         let expires_at = (node.stat().children == 0).then(|| observed_at.after(remaining));
         mutant!(KeepInheritedKeys: expires_at = expires_at.filter(|_| is_caught_up));
         if let Some(old_deadline) = existing.and_then(|existing| existing.expires_at) {
@@ -195,6 +200,26 @@ impl ExpiryTimers {
             self.by_deadline.insert((expires_at, key.clone()));
         }
         entry.insert_entry(ExpiryTimer { start_revision, observed_at, initial_age, expires_at });
+    }
+
+    /// Sets a timer that has fired again, unless the wall clock confirms the key's age, or this
+    /// replica has seen the whole lifetime pass. Returns true if it has set the timer.
+    fn postpone_if_early(&mut self, key: &Key, nodes: ElementView<'_>, now: Now) -> bool {
+        let lifetime =
+            nodes.get(key).and_then(|node| lifetime_of(node, self.container_delay_millis));
+        let (Some(lifetime), Some(timer)) = (lifetime, self.by_key.get_mut(key)) else {
+            return false;
+        };
+        let by_wall_clock = now.at.after(lifetime.remaining_at(lifetime.age_at(now.wall)));
+        let expires_at = by_wall_clock.min(timer.observed_at.after(lifetime.duration));
+        if expires_at <= now.at {
+            return false;
+        }
+        if let Some(old_deadline) = timer.expires_at.replace(expires_at) {
+            self.by_deadline.remove(&(old_deadline, key.clone()));
+        }
+        self.by_deadline.insert((expires_at, key.clone()));
+        true
     }
 
     /// Planted bug: once a key has expired, the keys of the next second count as expired too.
@@ -215,18 +240,18 @@ impl ExpiryTimers {
     pub(super) fn expired_keys(
         &mut self,
         nodes: ElementView<'_>,
-        now: Instant,
+        now: Now,
         max_keys: usize,
         mut max_bytes: usize,
     ) -> Vec<(Key, Stat)> {
-        mutant!(ExpireEarly: now = Instant::from_micros(u64::MAX));
-        mutant!(FillBatchEarly: now = self.premature_expiry_cutoff(now));
+        mutant!(ExpireEarly: now = Now { at: Instant::from_micros(u64::MAX), ..now });
+        mutant!(FillBatchEarly: now = Now { at: self.premature_expiry_cutoff(now.at), ..now });
         // Up to `max_keys` timers belong to keys that the last call returned, and that are deleted
         // now.
         let expired = self
             .by_deadline
             .iter()
-            .take_while(|(expires_at, _)| *expires_at <= now)
+            .take_while(|(expires_at, _)| *expires_at <= now.at)
             .take(2 * max_keys);
         let candidates: Vec<Key> = expired.map(|(_, key)| key.clone()).collect();
         let mut keys = Vec::new();
@@ -235,6 +260,9 @@ impl ExpiryTimers {
                 break;
             }
             let Some(stat) = self.validate_timer(&key, nodes) else { continue };
+            if self.postpone_if_early(&key, nodes, now) {
+                continue;
+            }
             let Some(bytes_left) = max_bytes.checked_sub(key.as_bytes().len()) else { break };
             max_bytes = bytes_left;
             keys.push((key, stat));

@@ -93,6 +93,46 @@ fn a_restarted_node_derives_the_age_of_keys_from_wall_clocks() {
     assert_eq!(restarted.step_as_leader(&fixture, 61_100), 1);
 }
 
+/// A key that was created after one second, and a node that has started after 20 seconds, while
+/// its clock was wrong by `skew_millis`. The clock is right again.
+fn start_with_wrong_clock(mode: CreateMode, skew_millis: i64) -> (TreeFixture, SkewedReplica) {
+    let mut fixture = TreeFixture::new();
+    let mut node = SkewedReplica::default();
+    node.apply_as_leader(&mut fixture, &txn(alloc::vec![add("a", mode)]), 1_000);
+    node.skew_millis = skew_millis;
+    node.step_as_follower(&fixture, 20_000);
+    node.skew_millis = 0;
+    (fixture, node)
+}
+
+#[test]
+fn clock_that_was_ahead_at_the_start_neither_shortens_nor_prolongs_a_lifetime() {
+    for skew_millis in [10_000, 2 * HOUR_MILLIS] {
+        for (mode, millis) in
+            [(CreateMode::TtlMillis(60_000), 60_000), (CreateMode::Container, 300_000)]
+        {
+            let (fixture, mut node) = start_with_wrong_clock(mode, skew_millis);
+            assert_eq!(node.step_as_leader(&fixture, 21_000), 0);
+            assert_eq!(node.step_as_leader(&fixture, millis + 900), 0);
+            assert_eq!(node.step_as_leader(&fixture, millis + 1_100), 1);
+        }
+    }
+}
+
+#[test]
+fn clock_that_is_set_back_keeps_a_key_for_at_most_one_lifetime_after_the_start() {
+    let (fixture, mut node) = start_with_wrong_clock(CreateMode::TtlMillis(60_000), 0);
+    node.skew_millis = -HOUR_MILLIS;
+    assert_eq!(node.step_as_leader(&fixture, 79_900), 0);
+    assert_eq!(node.step_as_leader(&fixture, 80_100), 1);
+}
+
+#[test]
+fn key_that_ran_out_before_the_start_expires_at_once() {
+    let (fixture, mut node) = start_with_wrong_clock(CreateMode::TtlMillis(10_000), 0);
+    assert_eq!(node.step_as_leader(&fixture, 20_000), 1);
+}
+
 #[test]
 fn recreated_key_does_not_inherit_the_old_ttl() {
     let mut fixture = TreeFixture::new();
