@@ -14,6 +14,10 @@ use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Config, Membership};
 
+/// The folder for the data directories of nodes without `DataDir`.
+pub(crate) const DEFAULT_DATA_DIR: &str = "zabkeeper-data";
+pub(crate) const JOINED_DIR_NAME: &str = "joined";
+
 /// The settings of the node itself. [`ServerOptions`](super::ServerOptions) contains them, and the
 /// rest of a configuration file.
 #[derive(Clone, Debug)]
@@ -207,8 +211,8 @@ impl ParsedNode {
             Some(dir) => dir,
             // The ensemble will assign the node's id later, so the directory's name cannot contain
             // it.
-            None if is_joining => PathBuf::from("zabkeeper-data/joined"),
-            None => PathBuf::from(format!("zabkeeper-data/{}", node.get())),
+            None if is_joining => Path::new(DEFAULT_DATA_DIR).join(JOINED_DIR_NAME),
+            None => Path::new(DEFAULT_DATA_DIR).join(node.get().to_string()),
         };
         let mut server = ServerConfig::new(node, Arc::new(membership), request_addr, data_dir);
         server.listen_ip = listen_ip;

@@ -16,6 +16,7 @@
 
 pub(crate) mod address_change;
 pub(crate) mod context;
+pub(crate) mod default_dir;
 pub(crate) mod diagnostics;
 mod disk;
 mod election;

@@ -80,6 +80,9 @@ pub enum StartError {
     UndecodableState { name: &'static str, reason: String },
     /// The program has given up waiting until the node is added to an ensemble.
     JoinCancelled,
+    /// The node would form an empty ensemble in its default directory, although this other default
+    /// directory has the data of an ensemble.
+    OtherDefaultDir(PathBuf),
 }
 
 impl StartError {
@@ -109,6 +112,7 @@ impl StartError {
             | Self::AmbiguousJoin(_)
             | Self::ZooKeeperConfig(_)
             | Self::ZooKeeperData(_)
+            | Self::OtherDefaultDir(_)
             | Self::Takeover(_)
             | Self::HistoryDir(_)
             | Self::UnsupportedSetting(_)
@@ -175,6 +179,15 @@ impl fmt::Display for StartError {
                  ZooKeeper's zoo.cfg as --config. Or run `zabkeeper zookeeper convert` and \
                  `zabkeeper restore` for one node, and give the others Join instead of Peer. To \
                  begin empty, move that directory or DataDir elsewhere",
+                dir.display()
+            ),
+            Self::OtherDefaultDir(dir) => write!(
+                f,
+                "{} has the data of an ensemble, but this node would begin empty: without DataDir, \
+                 its directory depends on Peer, Id and Join. To keep the data, set DataDir to that \
+                 directory, and undo any change of Peer. Start a further node, or one that has \
+                 lost its data, with Join instead of Peer. To begin a new ensemble, set DataDir to \
+                 a directory outside of zabkeeper-data",
                 dir.display()
             ),
             Self::Takeover(reason) => write!(f, "cannot take over from ZooKeeper: {reason}"),

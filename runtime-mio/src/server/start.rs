@@ -8,6 +8,7 @@ use super::handle::Handle;
 use super::shared::ServerShared;
 use crate::config::AnonymousAccess;
 use crate::config::{JoinConfig, ServerConfig, ServerOptions, ZooKeeperConfig};
+use crate::engine::default_dir::{UnformedDir, check_default_dir};
 use crate::engine::handle::INBOX_CAPACITY;
 use crate::engine::resources;
 use crate::engine::sockets::{ACCEPT_BACKLOG, Sockets};
@@ -25,6 +26,7 @@ use std::sync::mpsc::sync_channel;
 use zabkeeper_core::service::{Limits, Service};
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Incarnation, Instant, RequestId};
+use zabkeeper_core::zab::Position;
 use zabkeeper_zookeeper::CodecConfig;
 
 pub(super) fn prepare(
@@ -171,6 +173,9 @@ pub fn check_data_dir(options: &ServerOptions) -> Result<(), StartError> {
     }
     let bootstrap = bootstrap_config_for_data(&config, options.is_translated);
     let offline = OfflineDir::open_as(dir, Some(&bootstrap))?;
+    if offline.journal_state.log.last() == Position::ZERO {
+        check_default_dir(&config, UnformedDir::Initialised)?;
+    }
     check_history_owner(options, Some(offline.identity.incarnation))?;
     let state = offline.open_state(None)?;
     load_state::<Store>(state.items, state.meta.digest, state.meta.applied).map(drop)

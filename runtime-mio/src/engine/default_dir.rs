@@ -1,0 +1,52 @@
+//! The name of the default data directory depends on the node's id, and the id on the list of
+//! peers. So an edited file can select an empty directory, in which a new ensemble would form and
+//! serve in place of the old one.
+
+use super::start_error::StartError;
+use crate::config::{DEFAULT_DATA_DIR, JOINED_DIR_NAME, ServerConfig};
+use crate::storage::fs::DirFs;
+use crate::storage::{OfflineDir, OpenError, has_node_data, inspect_journal};
+use std::fs;
+use std::path::{Path, PathBuf};
+use zabkeeper_core::zab::{Membership, Position};
+
+/// What the directory of a node contains before the node's ensemble has formed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnformedDir {
+    Empty,
+    /// The node has run there, so peers in the same folder may have formed its ensemble since.
+    Initialised,
+}
+
+/// Fails if a node would form an ensemble in its default directory, although another default
+/// directory in the same folder belongs to an ensemble.
+pub(crate) fn check_default_dir(config: &ServerConfig, own: UnformedDir) -> Result<(), StartError> {
+    let dir = &config.data_dir;
+    let is_default = dir.ends_with(format!("{DEFAULT_DATA_DIR}/{}", config.node.get()));
+    let Some(folder) = dir.parent().filter(|_| is_default) else { return Ok(()) };
+    let own_addr = |members: &Membership| {
+        members.members().get(&config.node).map(|member| member.election_addr().to_owned())
+    };
+    let is_foreign = |members: &Membership| {
+        own == UnformedDir::Empty || own_addr(members) != own_addr(&config.membership)
+    };
+    let is_formed = |other: &PathBuf| match inspect_journal(&DirFs::new(other), other) {
+        Ok(journal) => {
+            let last = journal.log.last();
+            last != Position::ZERO && is_foreign(&journal.log.membership_at(last.txid))
+        }
+        // The journal was read without a lock, which would make the start of a peer fail. So a
+        // running peer may have changed it meanwhile. Otherwise, it may be the node's old one.
+        Err(_) => !matches!(OfflineDir::open(other), Err(OpenError::InUse { .. })),
+    };
+    let mut others = default_dirs(folder).filter(|other| other != dir && has_node_data(other));
+    others.find(is_formed).map_or(Ok(()), |found| Err(StartError::OtherDefaultDir(found)))
+}
+
+/// Includes the folder itself, which is the default of a node without a configuration file.
+fn default_dirs(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let is_default = |name: &str| name == JOINED_DIR_NAME || name.parse::<u32>().is_ok();
+    let names = names.filter(move |name| name.to_str().is_some_and(is_default));
+    names.map(|name| folder.join(name)).chain([folder.to_owned()]).filter(|dir| dir.is_dir())
+}
