@@ -232,7 +232,8 @@ impl<M: Machine> Application for MachineApp<M> {
         let input = (mem::take(&mut self.inner), revision);
         self.decoding = Some(Task::new(input, |(mut inner, revision)| {
             inner.finish_load(revision)?;
-            inner.machine_mut().count_dropped_bytes();
+            // The number concerns the sender.
+            inner.machine_mut().trailer.dropped_bytes = 0;
             Ok(inner)
         }));
     }
@@ -252,15 +253,6 @@ impl<M: Machine> Application for MachineApp<M> {
         let result = self.load_result.take().unwrap_or_else(|| self.inner.finish_load(revision));
         if let Err(error @ LoadError::Undecodable { .. }) = &result {
             log::error!("{error}");
-        } else if self.dropped_state_bytes() > 0 {
-            log::error!(
-                "this node has dropped {} bytes of a state of {} that it received, probably fields \
-                 of another version. Its state may differ: keep it from leading, and replace it \
-                 with a node that runs the leader's version. A version with a shorter encoding \
-                 causes this error too",
-                self.dropped_state_bytes(),
-                M::NAME
-            );
         }
         result
     }

@@ -25,6 +25,9 @@ pub(crate) enum CborError {
     Panicked(String),
     /// Contains the message of serde or ciborium.
     Invalid(String),
+    UnknownField(String),
+    UnknownVariant(String),
+    SurplusFields,
 }
 
 impl fmt::Display for CborError {
@@ -33,12 +36,46 @@ impl fmt::Display for CborError {
             Self::TooDeep => f.write_str("it is nested too deeply"),
             Self::Panicked(message) => write!(f, "a panic: {message}"),
             Self::Invalid(message) => f.write_str(message),
+            Self::UnknownField(name) => write!(f, "unknown field `{}`", name.escape_debug()),
+            Self::UnknownVariant(name) => write!(f, "unknown variant `{}`", name.escape_debug()),
+            Self::SurplusFields => f.write_str("a tuple or variant has more fields than expected"),
         }
     }
 }
 
+impl From<ciborium::de::Error<io::Error>> for CborError {
+    fn from(error: ciborium::de::Error<io::Error>) -> Self {
+        match error {
+            ciborium::de::Error::Semantic(_, message) => Self::Invalid(message),
+            error => Self::Invalid(error.to_string()),
+        }
+    }
+}
+
+/// A checksum that ignores the order of the bytes, since a value can contain a hash map. It is part
+/// of the digest of a state, so it must never change.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ByteSum(pub(crate) u64);
+
+impl ByteSum {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        Self(bytes.iter().map(|byte| (u64::from(*byte) + 1).pow(3)).fold(0, u64::wrapping_add))
+    }
+}
+
+impl Write for ByteSum {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 = self.0.wrapping_add(Self::of(bytes).0);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Appends the value to `bytes`.
-pub(crate) fn encode(value: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), CborError> {
+pub(crate) fn encode(value: &impl Serialize, bytes: &mut impl Write) -> Result<(), CborError> {
     let mut writer = StackGuard::new(bytes, SAVE_STACK_BYTES);
     let result = catch_panic(|| ciborium::into_writer(value, &mut writer))?;
     result.map_err(|error| match error {
@@ -48,18 +85,15 @@ pub(crate) fn encode(value: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), 
     })
 }
 
+/// Removes the value from the front of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(
-    bytes: &[u8],
+    bytes: &mut &[u8],
     max_stack_bytes: usize,
 ) -> Result<T, CborError> {
     let mut reader = StackGuard::new(bytes, max_stack_bytes);
     let result =
         catch_panic(|| ciborium::de::from_reader_with_recursion_limit(&mut reader, usize::MAX))?;
-    result.map_err(|error| match error {
-        _ if reader.is_exceeded => CborError::TooDeep,
-        ciborium::de::Error::Semantic(_, message) => CborError::Invalid(message),
-        error => CborError::Invalid(error.to_string()),
-    })
+    result.map_err(|error| if reader.is_exceeded { CborError::TooDeep } else { error.into() })
 }
 
 fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, CborError> {

@@ -15,6 +15,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod trailer;
+mod unknown_fields;
 
 pub use machine::Machine;
 pub use proposal::ProposalId;

@@ -8,14 +8,17 @@ use zabkeeper_core::types::EntryMeta;
 /// A state that every node holds in memory, and changes by the same commands in the same order.
 ///
 /// [`Default`] must return the state before the first command. The state, commands and responses
-/// are stored as CBOR, so all their fields must survive serialization. The calls on a node wait
-/// while it encodes the state for a checkpoint, unless you set [`Machine::CLONE_IS_SNAPSHOT`].
+/// are stored as CBOR, so all their fields must survive serialization. A node refuses a state or
+/// command with a field that its types lack. The calls on a node wait while it encodes the state
+/// for a checkpoint, unless you set [`Machine::CLONE_IS_SNAPSHOT`].
 ///
 /// A state cannot be saved if it contains one of the following:
 ///
 /// - a type with both a binary and a text form, such as `SocketAddr`, inside a type that uses
 ///   `#[serde(tag)]`, `#[serde(untagged)]` or `#[serde(flatten)]`;
 /// - a map with `#[serde(flatten)]` that has a key of more than 4,096 bytes;
+/// - a field that is written, but neither read nor written again, as with `skip_deserializing` and
+///   `skip_serializing_if` together. Use `#[serde(skip)]`;
 /// - a recursive type with so many levels that encoding or decoding needs more than 32 MiB of
 ///   stack. That is over 30,000 levels of a small struct in a release build, and fewer in a debug
 ///   build. If cloning or dropping the state needs more than 256 MiB of stack, the process aborts.

@@ -1,5 +1,7 @@
 //! A command in the log: the byte 0, or the byte 1 and a [`ProposalId`], followed by CBOR.
 
+use crate::cbor::CborError;
+use crate::unknown_fields::check_nothing_dropped;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zabkeeper_core::types::{Payload, Revision};
@@ -49,17 +51,30 @@ pub fn encode_command(id: Option<ProposalId>, command: &impl Serialize) -> Resul
     }
 }
 
-/// Reverses [`encode_command`]. `None` if this version of the machine does not know the command.
+/// Reverses [`encode_command`]. `None` if the bytes are not a command of this type.
 pub fn decode_command<C: DeserializeOwned>(mut bytes: &[u8]) -> Option<(Option<ProposalId>, C)> {
-    let id = match *bytes.split_off_first()? {
-        PLAIN_TAG => None,
+    Some((take_id(&mut bytes)?, ciborium::from_reader(bytes).ok()?))
+}
+
+/// Fails unless [`decode_command`] returns the whole command.
+pub(crate) fn check_command<C: Serialize + DeserializeOwned>(
+    mut bytes: &[u8],
+) -> Result<(), CborError> {
+    take_id(&mut bytes).ok_or_else(|| CborError::Invalid("an unknown format".to_owned()))?;
+    let mut unread = bytes;
+    let command: C = ciborium::from_reader(&mut unread)?;
+    check_nothing_dropped(&command, bytes, unread.len())
+}
+
+fn take_id(bytes: &mut &[u8]) -> Option<Option<ProposalId>> {
+    match *bytes.split_off_first()? {
+        PLAIN_TAG => Some(None),
         ONCE_TAG => {
-            let mut number = || take_number(&mut bytes);
-            Some(ProposalId { random: [number()?, number()?], seen: number()? })
+            let mut number = || take_number(bytes);
+            Some(Some(ProposalId { random: [number()?, number()?], seen: number()? }))
         }
-        _ => return None,
-    };
-    Some((id, ciborium::from_reader(bytes).ok()?))
+        _ => None,
+    }
 }
 
 pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {

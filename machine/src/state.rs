@@ -3,11 +3,12 @@
 //! The serialized state is a version byte, the digest (8 bytes), the recent responses, the
 //! machine as CBOR, and perhaps a [`Trailer`].
 
-use crate::cbor::{self, LOAD_STACK_BYTES, SAVE_STACK_BYTES, panic_message};
+use crate::cbor::{self, ByteSum, LOAD_STACK_BYTES, SAVE_STACK_BYTES, panic_message};
 use crate::machine::Machine;
-use crate::proposal::{decode_command, take_number};
+use crate::proposal::{check_command, decode_command, take_number};
 use crate::responses::{Lookup, RecentResponses};
 use crate::trailer::Trailer;
+use crate::unknown_fields::check_nothing_dropped;
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use zabkeeper_core::replica::{LoadError, SaveError, StateMachine};
@@ -38,8 +39,6 @@ pub struct MachineState<M> {
     /// would depend on the order of its hash maps.
     digest: Digest,
     pub(crate) trailer: Trailer,
-    /// The size of the bytes from which the machine was decoded.
-    decoded_bytes: usize,
 }
 
 impl<M> MachineState<M> {
@@ -50,7 +49,6 @@ impl<M> MachineState<M> {
             responses: RecentResponses::forgotten_up_to(revision),
             digest: Digest::ZERO,
             trailer: Trailer::default(),
-            decoded_bytes: 0,
         }
     }
 
@@ -75,17 +73,6 @@ impl<M: Machine> MachineState<M> {
         cbor::encode(&self.machine, &mut bytes).map_err(|error| error.to_string())?;
         self.trailer.encode(self.digest, machine_start, &mut bytes);
         Ok(bytes)
-    }
-
-    /// Finds out whether the decoder has skipped fields, by encoding the machine again.
-    pub(crate) fn count_dropped_bytes(&mut self) {
-        let mut bytes = Vec::new();
-        let kept_bytes = match cbor::encode(&self.machine, &mut bytes) {
-            Ok(()) => bytes.len(),
-            // The next checkpoint reports this failure.
-            Err(_) => self.decoded_bytes,
-        };
-        self.trailer.dropped_bytes = self.decoded_bytes.saturating_sub(kept_bytes) as u64;
     }
 
     /// Moves the state out. Only the digests remain, which a status needs.
@@ -116,9 +103,13 @@ impl<M: Machine> MachineState<M> {
         if encoded.is_damaged() {
             return Err(LoadError::Malformed(DESCRIPTION));
         }
-        let machine = cbor::decode(encoded.bytes, max_stack_bytes)
+        let mut unread = encoded.bytes;
+        let machine = cbor::decode(&mut unread, max_stack_bytes)
+            .and_then(|machine| {
+                check_nothing_dropped(&machine, encoded.bytes, unread.len()).map(|()| machine)
+            })
             .map_err(|error| LoadError::Undecodable { name: M::NAME, reason: error.to_string() })?;
-        Ok(Self { machine, responses, digest, trailer, decoded_bytes: encoded.bytes.len() })
+        Ok(Self { machine, responses, digest, trailer })
     }
 
     pub(crate) fn may_grow(&self, bytes: &[u8]) -> bool {
@@ -149,8 +140,8 @@ impl<M: Machine> StateMachine for MachineState<M> {
         let (id, command) = decode_command(bytes).ok_or(NoResponse::Unsupported)?;
         match id.map_or(Lookup::NotApplied, |id| self.responses.find(id)) {
             Lookup::NotApplied => {}
-            Lookup::Applied(response) => {
-                return cbor::decode(response, LOAD_STACK_BYTES)
+            Lookup::Applied(mut response) => {
+                return cbor::decode(&mut response, LOAD_STACK_BYTES)
                     .map_err(|_| NoResponse::ResponseLost);
             }
             Lookup::ResponseDropped => return Err(NoResponse::ResponseLost),
@@ -164,9 +155,7 @@ impl<M: Machine> StateMachine for MachineState<M> {
         if let Some(id) = id {
             self.responses.insert(id.key(), meta.revision, &encoded);
         }
-        // A response may contain a hash map too, so the order of its bytes must not count.
-        let sum =
-            encoded.iter().map(|byte| (u64::from(*byte) + 1).pow(3)).fold(0, u64::wrapping_add);
+        let ByteSum(sum) = ByteSum::of(&encoded);
         self.digest = Digester::after(self.digest).bytes(bytes).number(sum).finish();
         self.trailer.response_digest.add(meta.revision, sum);
         Ok(response)
@@ -187,7 +176,10 @@ impl<M: Machine> StateMachine for MachineState<M> {
     }
 
     fn supports(command: &[u8]) -> bool {
-        decode_command::<M::Command>(command).is_some()
+        let log_refusal = |error: &_| {
+            log::error!("this version of {} cannot decode a command: {error}", M::NAME);
+        };
+        check_command::<M::Command>(command).inspect_err(log_refusal).is_ok()
     }
 
     fn digest(&self) -> Digest {

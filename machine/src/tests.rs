@@ -450,7 +450,6 @@ fn release_0_7_0_reads_the_digest_of_a_new_state_and_its_own_state_keeps_that_di
     state.trailer = Trailer::default();
     let saved_by_old = [&state.snapshot(), &bytes[bytes.len() - DIGEST_BYTES..]].concat();
     let mut upgraded = MachineState::<Filler>::restore(&saved_by_old).unwrap();
-    upgraded.count_dropped_bytes();
     assert_eq!(upgraded.trailer.dropped_bytes, 0);
     run_epochs(&mut upgraded, 4..5, 1);
     assert_eq!(upgraded.trailer.response_digest.by_revision(Revision::new(8))[&at], digest);

@@ -14,7 +14,8 @@ use zabkeeper_core::types::{Digest, Digester};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trailer {
     pub(crate) response_digest: ResponseDigest,
-    /// By how much the last received machine shrank when this node decoded it.
+    /// The bytes that a release before 0.12.0 has dropped of the last received machine. The state
+    /// lacks them until the node receives another one.
     pub(crate) dropped_bytes: u64,
 }
 

@@ -11,7 +11,6 @@ const MAX_EVENTS: usize = 1_000;
 pub(super) type JobId = u64;
 
 #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Queue {
     pub(super) waiting: VecDeque<Job>,
     pub(super) leases: BTreeMap<JobId, Lease>,
@@ -23,7 +22,6 @@ pub(super) struct Queue {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Job {
     pub(super) id: JobId,
     pub(super) text: String,
@@ -32,7 +30,6 @@ pub(super) struct Job {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Lease {
     pub(super) job: Job,
     /// In milliseconds since 1970.
@@ -40,7 +37,6 @@ pub(super) struct Lease {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) enum Command {
     Push(String),
     Take {
@@ -65,7 +61,6 @@ pub(super) enum Response {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) enum Event {
     Pushed(JobId),
     Taken(JobId),

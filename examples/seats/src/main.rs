@@ -7,13 +7,11 @@ use zabkeeper_runtime_mio::Node;
 use zabkeeper_runtime_mio::config::ServerOptions;
 
 #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Seats {
     owners: HashMap<u32, String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 enum Command {
     Book(u32, String),
     Cancel(u32),

@@ -11,7 +11,6 @@ const MAX_KEYS: usize = 1000;
 pub type App = MachineApp<Dictionary>;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Dictionary {
     pub values: BTreeMap<String, String>,
 }

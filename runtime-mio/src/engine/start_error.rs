@@ -204,7 +204,8 @@ impl fmt::Display for StartError {
             Self::UndecodableState { name, reason } => write!(
                 f,
                 "this version of {name} cannot decode its stored state: {reason}. Nothing is lost: \
-                 start the version that wrote it, or give new fields #[serde(default)]"
+                 start the version that wrote it, put removed fields back, or give new fields \
+                 #[serde(default)]"
             ),
             Self::Tls(error) => write!(f, "{error}"),
             Self::Storage(error) => write!(f, "{error}"),

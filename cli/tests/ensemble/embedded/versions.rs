@@ -3,14 +3,15 @@
 use super::support::{forgetful, handle, options, start};
 use crate::cli_support::wait_until;
 use crate::support::{TestEnsemble, TestNode};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::fmt::Debug;
 use zabkeeper_machine::{EntryMeta, Machine};
 use zabkeeper_runtime_mio::Node;
 
 /// Grants this number of calls.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Quota<const LIMIT: u64> {
     calls: u64,
 }
@@ -29,7 +30,6 @@ impl<const LIMIT: u64> Machine for Quota<LIMIT> {
 
 /// The next version of an unlimited [`Quota`], with a new field and a new command.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct WithBans {
     calls: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -51,21 +51,32 @@ impl Machine for WithBans {
     }
 }
 
-/// An unlimited [`Quota`] that ignores unknown fields.
+/// Keeps its last command, so a new field of `T` is one of both the command and the state.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-struct Lenient {
-    calls: u64,
+struct Last<T>(T);
+
+impl<T: Clone + Default + Debug + Serialize + DeserializeOwned + Send + 'static> Machine
+    for Last<T>
+{
+    const NAME: &'static str = "last";
+    type Command = T;
+    type Response = ();
+
+    fn apply(&mut self, _: EntryMeta, command: T) {
+        self.0 = command;
+    }
 }
 
-impl Machine for Lenient {
-    const NAME: &'static str = "quota";
-    type Command = ();
-    type Response = bool;
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+struct Booking {
+    seat: u32,
+}
 
-    fn apply(&mut self, _: EntryMeta, (): ()) -> bool {
-        self.calls += 1;
-        true
-    }
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+struct PaidBooking {
+    seat: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    price: Option<u32>,
 }
 
 fn call<M: Machine<Command: Default>>(node: &Node<M>, count: usize) {
@@ -134,17 +145,31 @@ fn leader_with_a_ban(ensemble: &TestEnsemble) -> (Node<WithBans>, TestNode) {
 }
 
 #[test]
-fn status_warns_of_a_node_that_has_dropped_a_field_also_after_its_upgrade() {
+fn old_version_stops_at_a_command_with_a_new_field_and_catches_up_after_its_upgrade() {
     let ensemble = TestEnsemble::builder().nodes(1).build();
-    let (_leader, joining) = leader_with_a_ban(&ensemble);
-    let is_reported = || ensemble[0].run(&["status"]).stdout.contains("it has dropped 12 bytes");
-    let old = Node::<Lenient>::start(options(&joining).with_learner(true)).unwrap();
-    assert_eq!(state(&old).calls, 0);
-    assert!(is_reported());
-    drop(old);
-    let upgraded = start::<WithBans>(&joining);
-    assert!(state(&upgraded).banned.is_empty());
-    assert!(is_reported());
+    let leader = start::<Last<PaidBooking>>(&ensemble[0]);
+    let joining = TestNode::new().with(json!({"Join": [ensemble[0].endpoint]}));
+    let old = Node::<Last<Booking>>::start(options(&joining).with_learner(true)).unwrap();
+    handle(&leader).propose(PaidBooking { seat: 1, price: None }).wait().unwrap();
+    assert_eq!(state(&old).0.seat, 1);
+    handle(&leader).propose(PaidBooking { seat: 2, price: Some(9) }).wait().unwrap();
+    assert!(handle(&old).read(|_| ()).wait().is_err());
+    let reason = old.wait().to_string();
+    assert!(reason.contains("a command that only a newer version"), "{reason}");
+    assert_eq!(state(&start::<Last<PaidBooking>>(&joining)).0.price, Some(9));
+}
+
+#[test]
+fn old_version_does_not_start_with_a_new_field_in_its_log() {
+    let test_node = TestNode::new();
+    let node = start::<Last<PaidBooking>>(&test_node);
+    for price in [Some(9), None] {
+        handle(&node).propose(PaidBooking { seat: 1, price }).wait().unwrap();
+    }
+    drop(node);
+    let error = Node::<Last<Booking>>::start(options(&test_node)).unwrap_err();
+    assert!(error.to_string().contains("a newer version of this program"), "{error}");
+    assert_eq!(state(&start::<Last<PaidBooking>>(&test_node)).0.seat, 1);
 }
 
 #[test]
@@ -156,7 +181,6 @@ fn node_halts_if_it_cannot_decode_the_leaders_state_and_catches_up_after_its_upg
     assert!(reason.contains("unknown field `banned`"), "{reason}");
     let upgraded = start::<WithBans>(&joining);
     assert_eq!(state(&upgraded).banned, ["eve"]);
-    assert!(!ensemble[0].run(&["status"]).stdout.contains("dropped"));
 }
 
 #[test]
