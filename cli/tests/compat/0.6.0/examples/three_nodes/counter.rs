@@ -1,1 +1,0 @@
-../../../0.5.0/examples/three_nodes/counter.rs

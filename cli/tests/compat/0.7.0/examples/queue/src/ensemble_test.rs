@@ -1,1 +1,0 @@
-../../../../0.6.0/examples/queue/src/ensemble_test.rs

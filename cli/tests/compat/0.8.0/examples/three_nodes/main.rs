@@ -1,1 +1,0 @@
-../../../0.6.0/examples/three_nodes/main.rs
