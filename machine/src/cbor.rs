@@ -26,7 +26,6 @@ pub(crate) enum CborError {
     /// Contains the message of serde or ciborium.
     Invalid(String),
     UnknownField(String),
-    UnknownVariant(String),
     SurplusFields,
 }
 
@@ -37,7 +36,6 @@ impl fmt::Display for CborError {
             Self::Panicked(message) => write!(f, "a panic: {message}"),
             Self::Invalid(message) => f.write_str(message),
             Self::UnknownField(name) => write!(f, "unknown field `{}`", name.escape_debug()),
-            Self::UnknownVariant(name) => write!(f, "unknown variant `{}`", name.escape_debug()),
             Self::SurplusFields => f.write_str("a tuple or variant has more fields than expected"),
         }
     }

@@ -12,7 +12,7 @@ use crate::cbor::{self, ByteSum, CborError, LOAD_STACK_BYTES};
 use ciborium_ll::{Decoder, Header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use zabkeeper_core::types::{Digest, Digester};
 
@@ -21,9 +21,6 @@ const MAX_TESTED_NAMES: usize = 32;
 const MAX_SHOWN_CHARS: usize = 100;
 /// The map `{{}: null, false: null}`, which is valid for no struct, enum or typed map.
 const INVALID_VALUE: &[u8] = b"\xa2\xa0\xf6\xf4\xf6";
-/// An unknown unit variant, in forms that are valid for no string: a map that ends after its key,
-/// and for the tag of an internally tagged enum, bytes that are not UTF-8.
-const UNKNOWN_VARIANTS: [&[u8]; 2] = [b"\xa1\x61\0", b"\x41\xff"];
 
 /// Fails if `value` lacks data of the bytes `stored`, from which it was decoded. The decoder has left
 /// `unread` of these bytes.
@@ -46,57 +43,86 @@ pub(crate) fn check_nothing_dropped<T: Serialize + DeserializeOwned>(
     if sum == Some(ByteSum::of(stored)) || cbor::encode(value, &mut kept).is_err() {
         return Ok(());
     }
-    let is_ignored = |range: Range<usize>, nonsense: &[u8]| {
-        let bytes = [&stored[..range.start], nonsense, &stored[range.end..]].concat();
+    let is_ignored = |start: usize| {
+        let range = item_at(stored, start);
+        let bytes = [&stored[..range.start], INVALID_VALUE, &stored[range.end..]].concat();
         cbor::decode(&mut &bytes[..], LOAD_STACK_BYTES).is_ok_and(|other| sum_of(&other) == sum)
     };
-    for (name, item) in missing_texts(stored, &kept).take(MAX_TESTED_NAMES) {
-        let name = || String::from_utf8_lossy(name).chars().take(MAX_SHOWN_CHARS).collect();
-        // The second condition of each case excludes the content of a field that is skipped whole.
-        match item.parent_start {
-            Some(map_start) if item.is_key => {
-                if is_ignored(item_at(stored, item.range.end), INVALID_VALUE)
-                    && !is_ignored(item_at(stored, map_start), INVALID_VALUE)
-                {
-                    return Err(CborError::UnknownField(name()));
-                }
-            }
-            // An enum with `#[serde(other)]` accepts every name.
-            _ => {
-                if UNKNOWN_VARIANTS.iter().any(|variant| is_ignored(item.range.clone(), variant))
-                    && !is_ignored(item.range, INVALID_VALUE)
-                {
-                    return Err(CborError::UnknownVariant(name()));
-                }
-            }
+    let (mut tested_count, mut skipped_depths) = (0, HashSet::new());
+    for key in missing_keys(stored, &kept) {
+        if key.is_whole_map_missing && skipped_depths.contains(&key.depth) {
+            continue;
+        }
+        if is_ignored(key.map_start) {
+            // This is the content of a field with `skip_deserializing`, of which there can be many.
+            skipped_depths.insert(key.depth);
+        } else if is_ignored(key.value_start) {
+            let name = String::from_utf8_lossy(key.name).chars().take(MAX_SHOWN_CHARS).collect();
+            return Err(CborError::UnknownField(name));
+        }
+        tested_count += 1;
+        if tested_count == MAX_TESTED_NAMES {
+            break;
         }
     }
     Ok(())
 }
 
-/// The texts that are rarer at their depth in `kept` than in `stored`, each with an occurrence in a
-/// map or array that has changed. Keys come first, and among them the outer ones. The result does
-/// not depend on the order of hash maps in `kept`, so all nodes get the same.
-fn missing_texts<'a>(stored: &'a [u8], kept: &[u8]) -> impl Iterator<Item = (&'a [u8], Item)> {
+/// The order of the fields is that in which keys are tested.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MissingKey<'a> {
+    /// True if all keys of the map are missing, so that it is probably no struct.
+    is_whole_map_missing: bool,
+    depth: usize,
+    name: &'a [u8],
+    map_start: usize,
+    value_start: usize,
+}
+
+/// The keys that are rarer at their depth in `kept` than in `stored`, each with one occurrence for
+/// each kind of map that has changed. The result does not depend on the order of hash maps in
+/// `kept`, so all nodes get the same.
+fn missing_keys<'a>(stored: &'a [u8], kept: &[u8]) -> BTreeSet<MissingKey<'a>> {
+    #[derive(Default)]
+    struct ChangedMap {
+        /// Tells the types of structs apart.
+        digest_of_keys: u64,
+        has_kept_key: bool,
+    }
+
     let mut surplus = HashMap::<u64, i64>::new();
     walk(kept, |item| *surplus.entry(item.digest).or_default() -= 1);
-    let mut changed_starts = HashSet::new();
+    let mut changed = HashMap::new();
     walk(stored, |item| {
         if !surplus.contains_key(&item.digest) && item.text.is_none() {
-            changed_starts.insert(item.range.start);
+            changed.insert(item.range.start, ChangedMap::default());
         }
     });
     walk(stored, |item| *surplus.entry(item.digest).or_default() += 1);
-    let mut missing = BTreeMap::new();
+    let is_missing = |item: &Item| surplus.get(&item.digest).is_some_and(|count| *count > 0);
     walk(stored, |item| {
-        if let Some(text) = item.text.clone()
-            && surplus.get(&item.digest).is_some_and(|count| *count > 0)
-            && item.parent_start.is_none_or(|start| changed_starts.contains(&start))
-        {
-            missing.entry((!item.is_key, item.depth, &stored[text])).or_insert(item);
+        if let Some(map) = item.map_start.and_then(|start| changed.get_mut(&start)) {
+            map.digest_of_keys = map.digest_of_keys.wrapping_add(item.digest);
+            map.has_kept_key |= !is_missing(&item);
         }
     });
-    missing.into_iter().map(|((_, _, text), item)| (text, item))
+    let (mut seen, mut missing) = (HashSet::new(), BTreeSet::new());
+    walk(stored, |item| {
+        if let (Some(text), Some(map_start)) = (item.text.clone(), item.map_start)
+            && let Some(map) = changed.get(&map_start)
+            && is_missing(&item)
+            && seen.insert((item.digest, map.digest_of_keys))
+        {
+            missing.insert(MissingKey {
+                is_whole_map_missing: !map.has_kept_key,
+                depth: item.depth,
+                name: &stored[text],
+                map_start,
+                value_start: item.range.end,
+            });
+        }
+    });
+    missing
 }
 
 /// A text, map or array in CBOR.
@@ -105,8 +131,8 @@ struct Item {
     /// The characters of a text.
     text: Option<Range<usize>>,
     depth: usize,
-    parent_start: Option<usize>,
-    is_key: bool,
+    /// The start of the map whose key this item is.
+    map_start: Option<usize>,
     /// Covers the depth and the content, but not the order of the content.
     digest: u64,
 }
@@ -120,6 +146,10 @@ struct OpenItem {
 }
 
 impl OpenItem {
+    const fn expects_key(&self) -> bool {
+        matches!(self.header, Header::Map(_)) && self.children.is_multiple_of(2)
+    }
+
     fn is_complete(&self) -> bool {
         match self.header {
             Header::Array(length) => length == Some(self.children),
@@ -165,10 +195,7 @@ fn walk(bytes: &[u8], mut visit: impl FnMut(Item)) -> Option<usize> {
                     range: start..end,
                     text: matches!(header, Header::Text(Some(_))).then_some(content_start..end),
                     depth: open.len(),
-                    parent_start: open.last().map(|parent| parent.start),
-                    is_key: open.last().is_some_and(|parent| {
-                        matches!(parent.header, Header::Map(_)) && parent.children.is_multiple_of(2)
-                    }),
+                    map_start: open.last().filter(|it| it.expects_key()).map(|map| map.start),
                     digest,
                 });
             }

@@ -2,6 +2,7 @@ use crate::proposal::{check_command, encode_command};
 use ciborium::{Value, cbor};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The reason why a version with the type `T` refuses a value that another version has written.
@@ -93,7 +94,7 @@ fn unknown_fields_without_names_are_refused() {
 }
 
 #[test]
-fn unknown_variant_is_refused_although_the_enum_has_a_fallback() {
+fn enum_with_a_fallback_accepts_unknown_variants_but_not_their_fields() {
     #[derive(Serialize, Deserialize)]
     enum Colour {
         #[serde(alias = "Crimson")]
@@ -101,9 +102,9 @@ fn unknown_variant_is_refused_although_the_enum_has_a_fallback() {
         #[serde(other)]
         Other,
     }
-    assert_refuses::<Vec<Colour>>(cbor!(["Red", "Blue"]), "unknown variant `Blue`");
-    assert_refuses::<Tagged>(cbor!({"kind" => "New"}), "unknown variant `New`");
-    assert_accepts::<Vec<Colour>>(cbor!(["Crimson", "Other"]));
+    assert_accepts::<Vec<Colour>>(cbor!(["Crimson", "Blue", "Other"]));
+    assert_accepts::<Tagged>(cbor!({"kind" => "New"}));
+    assert_refuses::<Tagged>(cbor!({"kind" => "New", "note" => 1}), "unknown field `note`");
 }
 
 /// Reads more forms than it writes.
@@ -129,6 +130,40 @@ fn known_fields_are_accepted_although_they_are_not_written_again() {
     assert_accepts::<Evolved>(cbor!({}));
     assert_refuses::<Evolved>(cbor!({"owner" => {"id" => 1, "note" => 1}}), "`note`");
     assert_refuses::<Evolved>(cbor!({"banned" => [], "_local" => 1}), "`_local`");
+}
+
+#[test]
+fn skipped_maps_hide_no_unknown_field_and_cause_few_tests() {
+    thread_local!(static DECODE_COUNT: Cell<usize> = const { Cell::new(0) });
+    #[derive(Serialize, Deserialize)]
+    struct State {
+        #[serde(skip_deserializing, default = "count_decode")]
+        _counter: (),
+        entries: Vec<Evolved>,
+    }
+    fn count_decode() {
+        DECODE_COUNT.set(DECODE_COUNT.get() + 1);
+    }
+    let state = |user: Value| {
+        let entry =
+            |id: u32| cbor!({"user" => user, "cache" => {format!("a{id}") => "b"}}).unwrap();
+        cbor!({"entries" => (0..100).map(entry).collect::<Vec<_>>()})
+    };
+    assert_accepts::<State>(state(cbor!({"id" => 1}).unwrap()));
+    assert_eq!(DECODE_COUNT.get(), 2);
+    assert_refuses::<State>(state(cbor!({"id" => 1, "note" => 1}).unwrap()), "`note`");
+}
+
+#[test]
+fn unknown_field_is_found_although_another_changed_type_has_its_name() {
+    #[derive(Serialize, Deserialize)]
+    struct Named {
+        name: String,
+        #[serde(default)]
+        added: u8,
+    }
+    let stored = cbor!([[{"name" => "a"}], [{"id" => 1, "name" => "b"}]]);
+    assert_refuses::<(Vec<Named>, Vec<User>)>(stored, "unknown field `name`");
 }
 
 #[test]
