@@ -19,6 +19,9 @@ use zabkeeper_runtime_mio::recorder::{History, HistoryError, Point, RecordedRang
 
 /// The longest pause within a run, if one session deletes before and after it.
 const MAX_PAUSE_OF_SESSION_MILLIS: u64 = 60_000;
+/// Revisions grow more slowly than microseconds, except at a restore or a takeover. So a run does not
+/// continue the deletions of an earlier ensemble.
+const MAX_PAUSE_REVISIONS: u64 = MAX_PAUSE_OF_SESSION_MILLIS * 1000;
 /// The same for different senders, as in a loop of a shell.
 const MAX_PAUSE_MILLIS: u64 = 2_000;
 /// The search begins this far before the point, and goes back further only if it must.
@@ -234,9 +237,13 @@ fn scan(
     let mut progress = monitor_replay();
     let mut replay = Replay::start(range, since, &mut progress)?;
     let store = replay.store();
-    // An earlier deletion has left a trace in its parent. The ancestors of a restored or converted
-    // tree nearly always have one, and it would hinder every use of a new ensemble.
-    let has_lost_child = |key: &KeyValue| key.stat.children_version > key.stat.children;
+    // An earlier deletion has left a trace in its parent. The ancestors nearly always have one, which
+    // would hinder every use of a new history.
+    let oldest_revision = range.start.revision.get().saturating_sub(MAX_PAUSE_REVISIONS);
+    let has_lost_child = |key: &KeyValue| {
+        key.stat.children_version > key.stat.children
+            && key.stat.children_changed.get() >= oldest_revision
+    };
     let mut ancestors = iter::successors(subtree.parent(), Path::parent);
     let mut may_follow_deletion = !is_first_state
         && ancestors.find_map(|path| get_key(store, &path)).is_some_and(|it| has_lost_child(&it));

@@ -4,29 +4,30 @@
 //! must be complete from before the run until now.
 
 use super::deletions::{DeletionRun, Doubt, find_run};
-use super::point::now;
 use super::source::{describe_ranges, open_history};
 use crate::exit::Failure;
 use crate::keys::printable_path;
 use std::fmt::Display;
-use std::path::PathBuf;
 use zabkeeper_core::api::Path;
-use zabkeeper_core::types::{Revision, WallTime};
+use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::backup::BackupHeader;
 use zabkeeper_runtime_mio::recorder::{History, Point};
 
 pub(crate) struct LatestRun {
     pub(crate) run: DeletionRun,
-    dir: PathBuf,
-    started_at: WallTime,
+    /// The revision of the running ensemble before the search.
+    current_revision: Revision,
     /// The history as it was searched.
     history: History,
 }
 
 impl LatestRun {
-    pub(crate) fn find(dir: PathBuf, subtree: &Path) -> Result<Self, Failure> {
-        let started_at = now();
-        let history = open_history(&dir, Point::Time(started_at))
+    pub(crate) fn find(
+        dir: &std::path::Path,
+        subtree: &Path,
+        current_revision: Revision,
+    ) -> Result<Self, Failure> {
+        let history = open_history(dir, Point::Revision(current_revision))
             .map_err(|failure| ask_for_source(failure.message))?;
         let (run, doubt) =
             find_run(&history, subtree, None).map_err(ask_for_source)?.ok_or_else(|| {
@@ -36,7 +37,7 @@ impl LatestRun {
                     describe_ranges(&history)
                 ))
             })?;
-        let latest = Self { run, dir, started_at, history };
+        let latest = Self { run, current_revision, history };
         let Some(doubt) = doubt else { return Ok(latest) };
         Err(match doubt {
             Doubt::LaterGap => latest.refuse("a gap follows, which may hide a later deletion"),
@@ -61,21 +62,12 @@ impl LatestRun {
                 self.refuse("it belongs to another ensemble, and may lack its last changes")
             );
         }
-        let reaches = |history: &History, point: Point| {
-            history.ranges().last().is_some_and(|range| !point.is_after(range.end))
-        };
-        // A busy ensemble is always ahead of the search. The time alone proves nothing then,
-        // because a leader's clock can be fast, so the recording must also catch up.
-        let revision = Point::Revision(Revision::new(current.revision));
-        if reaches(&self.history, revision)
-            || (reaches(&self.history, Point::Time(self.started_at))
-                && reaches(&open_history(&self.dir, revision)?, revision))
-        {
+        if self.history.ranges().last().is_some_and(|it| it.end.revision >= self.current_revision) {
             return Ok(());
         }
         Err(self.refuse(format_args!(
             "it ends before the current revision {}, so it may lack a later deletion",
-            current.revision
+            self.current_revision.get()
         )))
     }
 

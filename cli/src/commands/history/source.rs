@@ -54,8 +54,10 @@ pub(super) fn open_history(dir: &Path, until: Point) -> Result<History, Failure>
                 .damage_between(until, until)
                 .map_or_else(|| no_history(dir), Into::into));
         };
-        let is_recording = end.time > earlier_by(now(), MAX_RECORDER_DELAY);
-        if !until.is_after(end) || !is_recording || started_at.elapsed() > MAX_RECORDER_DELAY {
+        // An old end may also come from a leader whose clock is behind.
+        let may_grow =
+            matches!(until, Point::Revision(_)) || end.time > earlier_by(now(), MAX_RECORDER_DELAY);
+        if !until.is_after(end) || !may_grow || started_at.elapsed() > MAX_RECORDER_DELAY {
             return Ok(history);
         }
         sleep(POLL_INTERVAL);

@@ -10,17 +10,22 @@ use crate::commands::history::latest_run::LatestRun;
 use crate::commands::history::past::PastArgs;
 use crate::commands::history::point::format_time;
 use crate::commands::history::source::find_dir;
-use crate::exit::{Failure, INCOMPATIBLE, REFUSED, ignore_broken_pipe};
+use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, REFUSED, ignore_broken_pipe};
 use crate::keys::{parse_path, partial_failure_code, printable_path};
 use crate::output::{self, OutputFormat};
 use clap::Args;
 use report::{Outcome, Report};
+use serde_json::Value;
+use std::io::Read;
+use std::time::Duration;
 use writer::BatchWriter;
 use zabkeeper_core::api::{Path, UNDELETE_FEATURE_LEVEL};
 use zabkeeper_core::store::{UndeletePlan, UndeleteStep};
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::backup::BackupHeader;
 use zabkeeper_runtime_mio::recorder::Point;
+
+const MAX_STATUS_BYTES: u64 = 16 << 20;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -69,7 +74,7 @@ pub(crate) fn run(args: &UndeleteArgs) -> Result<(), Failure> {
     let port_args = args.ports.with_default_config()?;
     let ports = AdminPorts::new(&port_args)?;
     let config = port_args.config()?;
-    let latest = find_latest_run(&args.past, &top, config.as_deref())?;
+    let latest = find_latest_run(&args.past, &top, config.as_deref(), &ports)?;
     let before_latest = latest.as_ref().map(|latest| Revision::new(latest.run.revision_before()));
     let at = args.past.at.or(before_latest.map(Point::Revision));
     let source = PastArgs { at, from: args.past.from.clone() };
@@ -123,11 +128,34 @@ fn find_latest_run(
     args: &PastArgs,
     top: &Path,
     config: Option<&std::path::Path>,
+    ports: &AdminPorts,
 ) -> Result<Option<LatestRun>, Failure> {
     if args.at.is_some() || args.from.as_ref().is_some_and(|path| !path.is_dir()) {
         return Ok(None);
     }
-    LatestRun::find(find_dir(args.from.as_deref(), config)?, top).map(Some)
+    let dir = find_dir(args.from.as_deref(), config)?;
+    LatestRun::find(&dir, top, query_revision(ports)?).map(Some)
+}
+
+/// The highest revision of any member, according to the first node that answers.
+fn query_revision(ports: &AdminPorts) -> Result<Revision, Failure> {
+    let query = |address| {
+        let body = ports.get(address, "/v1/status", Duration::ZERO).map_err(|it| it.to_string())?;
+        let status: Value = serde_json::from_reader(body.into_reader().take(MAX_STATUS_BYTES))
+            .map_err(|error| format!("cannot read its answer: {error}"))?;
+        let nodes = status["nodes"].as_array().into_iter().flatten();
+        let revision = nodes.filter_map(|node| node["revision"].as_u64()).max();
+        revision.ok_or_else(|| "no member has answered".to_owned())
+    };
+    let mut reasons = Vec::new();
+    for address in ports.addresses() {
+        match query(address) {
+            Ok(revision) => return Ok(Revision::new(revision)),
+            Err(reason) => reasons.push(format!("from {address}: {reason}")),
+        }
+    }
+    let reasons = reasons.join("; nor ");
+    Err(Failure::new(NOT_EXECUTED, format_args!("cannot get the current revision {reasons}")))
 }
 
 fn absent_key(top: &Path, source: &BackupHeader, deletions: Option<DeletionRun>) -> Failure {

@@ -45,7 +45,7 @@ fn token_in_the_data_directory_is_private_and_valid_only_locally_until_a_restart
     let backup = back_up_and_delete_app(node);
     let args = ["undelete", "app", "--from", &backup, "--admin", &node.admin_addr, "--yes"];
     expect_failure(&node.run(&args), 1, "needs the token in");
-    fs::remove_file(file).unwrap();
+    fs::write(file, "").unwrap();
     expect_failure(&undelete(node, &backup, &["--yes"]), 3, "the node's user can read");
 }
 

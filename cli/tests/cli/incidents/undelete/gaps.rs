@@ -7,8 +7,8 @@ use crate::security::{expect_failure, expect_success, path_str};
 use crate::support::{Port, TestEnsemble, key};
 use crate::zookeeper_client::ZkClient;
 use serde_json::json;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 use zabkeeper_client::Operations;
 use zabkeeper_runtime_mio::recorder::History;
 use zabkeeper_zookeeper::client::Request;
@@ -72,6 +72,8 @@ fn a_deletion_that_the_history_lacks_is_neither_denied_nor_replaced_by_an_earlie
     return_with_full_copy(&mut ensemble, away);
     let node = &ensemble[away];
     expect_failure(&run_on(node, &["undelete", "app", "--yes"]), 2, &remedy);
+    let next = (node.status().revision.get() + 1).to_string();
+    expect_success(run_on(node, &["history", "filler", "--since", &next]));
     assert_eq!(node.run(&["get", "app/db"]).exit_code, 1);
     let history = run_on(node, &["history", "app/db", "--since", &latest]);
     assert!(history.exit_code == 2 && history.stdout.contains("create"), "{history:#?}");
@@ -142,17 +144,19 @@ fn a_run_that_may_have_begun_before_the_history_is_refused() {
 fn a_restored_ensemble_uses_its_own_history_at_once_and_an_earlier_one_only_with_at() {
     let original = ensemble(1, json!({"History": {}}));
     wait_until_recorded(&original[0]);
-    original.succeed(&["set", "old", "1"]);
+    for name in ["app/kept", "app/gone", "old"] {
+        original.succeed(&["set", name, "1"]);
+    }
+    original.succeed(&["delete", "app/gone"]);
     let before = wait_until_recorded(&original[0]);
     original.succeed(&["delete", "old"]);
     wait_until_recorded(&original[0]);
     let restored = restored_ensemble(&save_backup(&original[0], "backup"), json!({"History": {}}));
     let node = &restored[0];
     wait_until_recorded(node);
-    node.succeed(&["set", "new", "1"]);
-    node.succeed(&["delete", "new"]);
-    wait_until_recorded(node);
-    expect_success(run_on(node, &["undelete", "new", "--yes"]));
+    node.succeed(&["delete", "app/kept"]);
+    expect_success(run_on(node, &["undelete", "app", "--yes"]));
+    assert_eq!(node.succeed(&["get", "app/kept"]), "1\n");
 
     let dir = original[0].data_dir().join("history");
     let from_original = ["undelete", "old", "--yes", "--from", path_str(&dir)];
@@ -161,9 +165,14 @@ fn a_restored_ensemble_uses_its_own_history_at_once_and_an_earlier_one_only_with
 }
 
 #[test]
-fn writes_during_the_command_do_not_make_the_history_incomplete() {
-    let ensemble = ensemble(1, json!({"History": {}}));
+fn neither_writes_during_the_command_nor_a_slow_clock_make_the_history_incomplete() {
+    let mut ensemble = ensemble(1, json!({"History": {}}));
+    // The times of entries never go back, so the node needs a new log.
+    ensemble[0].stop();
+    fs::remove_dir_all(ensemble[0].data_dir()).unwrap();
+    ensemble[0].spawn_preloaded(include_str!("slow_clock.c"));
     let node = &ensemble[0];
+    node.wait_until_serving();
     wait_until_recorded(node);
     node.succeed(&["set", "app", "1"]);
     node.succeed(&["delete", "app"]);
