@@ -169,13 +169,17 @@ impl TestNode {
 
     /// Starts the node in its own directory, with this C code as a library in `LD_PRELOAD`.
     pub(crate) fn spawn_preloaded(&mut self, source: &str) {
+        self.spawn_command(self.preloaded_command(source));
+    }
+
+    pub(crate) fn preloaded_command(&self, source: &str) -> Command {
         self.write("preload.c", source);
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-o", "preload.so", "preload.c"]);
         assert!(compiler.current_dir(self.path("")).status().expect("a C compiler").success());
         let mut server = self.server_command(&["--config", &self.config_file]);
         server.env("LD_PRELOAD", self.path("preload.so")).current_dir(self.path(""));
-        self.spawn_command(server);
+        server
     }
 
     /// Like [`Self::spawn`], but with `--join` instead of the configuration file.

@@ -1,11 +1,11 @@
 //! A history that falls behind the journal.
 
 use super::support::{files, history_dir, record, run_on, value_at, wait_until_recorded};
-use crate::cli_support::wait_until;
+use crate::cli_support::{wait_until, wrap_command};
 use crate::incidents::fixtures::ensemble;
 use crate::security::expect_success;
 use crate::support::flood::{BUSY_JOURNAL, flood_until};
-use crate::support::{TestEnsemble, TestNode};
+use crate::support::{Port, TestEnsemble, TestNode};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::{Value, json};
 use std::fs;
@@ -106,6 +106,25 @@ fn journal_keeps_no_more_than_the_history_may_have() {
     node.wait_for_log(&["so there will be a gap"]);
     assert_eq!(value_at(node, "app", &record(node, "app", "later")), "later");
     wait_until("nothing is kept", || node.segment_bytes("past-") == 0);
+}
+
+#[test]
+#[ignore = "needs mounts"]
+fn hung_history_that_fills_a_small_disk_makes_the_node_refuse_no_write() {
+    let settings = json!({"History": {}, "Limits": {"FreeBytes": 64 * MIB}});
+    let mut ensemble = TestEnsemble::builder().nodes(1).port(Port::Admin).config(settings).build();
+    let node = &mut ensemble[0];
+    let server = node.preloaded_command(include_str!("slow_journal.c"));
+    let script = "mkdir data; mount -t tmpfs -o size=1200m,mode=700 tmpfs data; exec \"$@\"";
+    let mut server = wrap_command(&["unshare", "--mount", "sh", "-ec", script, "sh"], &server);
+    server.current_dir(node.path(""));
+    node.spawn_command(server);
+    ensemble.wait_until_serving();
+    let node = &ensemble[0];
+    flood_until(&ensemble, |_| node.metric("history_size_bytes") > 560 * MIB);
+    node.write("history-held", "");
+    flood_until(&ensemble, |bytes| bytes > 600 * MIB);
+    assert!(!node.log().contains("space is short for"));
 }
 
 #[test]
