@@ -78,4 +78,13 @@ fn nodes_in_one_folder_form_an_ensemble_which_another_one_joins() {
     start(&mut ensemble, joining);
     ensemble.succeed(&["member", "add", &ensemble.endpoint(joining)]);
     assert!(folder.join("zabkeeper-data/joined").is_dir());
+
+    // A node that has lost its directory must not be advised to use that of a peer.
+    ensemble[joining].kill();
+    ensemble[1].kill();
+    for name in ["2", "joined"] {
+        fs::remove_dir_all(folder.join("zabkeeper-data").join(name)).unwrap();
+    }
+    start(&mut ensemble, 1);
+    ensemble[1].wait_for_log(&["zabkeeper member replace"]);
 }

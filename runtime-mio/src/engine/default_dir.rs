@@ -10,30 +10,24 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use zabkeeper_core::zab::{Membership, Position};
 
-/// What the directory of a node contains before the node's ensemble has formed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum UnformedDir {
-    Empty,
-    /// The node has run there, so peers in the same folder may have formed its ensemble since.
-    Initialised,
-}
-
 /// Fails if a node would form an ensemble in its default directory, although another default
 /// directory in the same folder belongs to an ensemble.
-pub(crate) fn check_default_dir(config: &ServerConfig, own: UnformedDir) -> Result<(), StartError> {
+pub(crate) fn check_default_dir(config: &ServerConfig) -> Result<(), StartError> {
     let dir = &config.data_dir;
     let is_default = dir.ends_with(format!("{DEFAULT_DATA_DIR}/{}", config.node.get()));
     let Some(folder) = dir.parent().filter(|_| is_default) else { return Ok(()) };
     let own_addr = |members: &Membership| {
         members.members().get(&config.node).map(|member| member.election_addr().to_owned())
     };
-    let is_foreign = |members: &Membership| {
-        own == UnformedDir::Empty || own_addr(members) != own_addr(&config.membership)
+    // A peer whose ensemble lists this node under its present id shows that the id has not changed.
+    // If the node has then lost its data, its peers refuse it, and name the remedy.
+    let is_of_peer = |other: &Path, members: &Membership| {
+        has_id_as_name(other) && own_addr(members) == own_addr(&config.membership)
     };
     let is_formed = |other: &PathBuf| match inspect_journal(&DirFs::new(other), other) {
         Ok(journal) => {
             let last = journal.log.last();
-            last != Position::ZERO && is_foreign(&journal.log.membership_at(last.txid))
+            last != Position::ZERO && !is_of_peer(other, &journal.log.membership_at(last.txid))
         }
         // The journal was read without a lock, which would make the start of a peer fail. So a
         // running peer may have changed it meanwhile. Otherwise, it may be the node's old one.
@@ -45,8 +39,11 @@ pub(crate) fn check_default_dir(config: &ServerConfig, own: UnformedDir) -> Resu
 
 /// Includes the folder itself, which is the default of a node without a configuration file.
 fn default_dirs(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let is_default = |name: &str| name == JOINED_DIR_NAME || name.parse::<u32>().is_ok();
-    let names = names.filter(move |name| name.to_str().is_some_and(is_default));
-    names.map(|name| folder.join(name)).chain([folder.to_owned()]).filter(|dir| dir.is_dir())
+    let dirs = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let dirs = dirs.filter(|dir| dir.ends_with(JOINED_DIR_NAME) || has_id_as_name(dir));
+    dirs.chain([folder.to_owned()]).filter(|dir| dir.is_dir())
+}
+
+fn has_id_as_name(dir: &Path) -> bool {
+    dir.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.parse::<u32>().is_ok())
 }

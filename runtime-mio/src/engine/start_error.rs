@@ -183,11 +183,11 @@ impl fmt::Display for StartError {
             ),
             Self::OtherDefaultDir(dir) => write!(
                 f,
-                "{} has the data of an ensemble, but this node would begin empty: without DataDir, \
-                 its directory depends on Peer, Id and Join. To keep the data, set DataDir to that \
-                 directory, and undo any change of Peer. Start a further node, or one that has \
-                 lost its data, with Join instead of Peer. To begin a new ensemble, set DataDir to \
-                 a directory outside of zabkeeper-data",
+                "{} has the data of an ensemble, but this node would begin empty beside it: the \
+                 default directory depends on Peer, Id and Join. To keep the data, set DataDir to \
+                 that directory, and undo any change of Peer. To add a node, start it with Join \
+                 instead of Peer, and run `zabkeeper member add`. To begin a new ensemble, set \
+                 DataDir to a directory outside of zabkeeper-data",
                 dir.display()
             ),
             Self::Takeover(reason) => write!(f, "cannot take over from ZooKeeper: {reason}"),

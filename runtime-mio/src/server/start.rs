@@ -8,7 +8,7 @@ use super::handle::Handle;
 use super::shared::ServerShared;
 use crate::config::AnonymousAccess;
 use crate::config::{JoinConfig, ServerConfig, ServerOptions, ZooKeeperConfig};
-use crate::engine::default_dir::{UnformedDir, check_default_dir};
+use crate::engine::default_dir::check_default_dir;
 use crate::engine::handle::INBOX_CAPACITY;
 use crate::engine::resources;
 use crate::engine::sockets::{ACCEPT_BACKLOG, Sockets};
@@ -174,7 +174,7 @@ pub fn check_data_dir(options: &ServerOptions) -> Result<(), StartError> {
     let bootstrap = bootstrap_config_for_data(&config, options.is_translated);
     let offline = OfflineDir::open_as(dir, Some(&bootstrap))?;
     if offline.journal_state.log.last() == Position::ZERO {
-        check_default_dir(&config, UnformedDir::Initialised)?;
+        check_default_dir(&config)?;
     }
     check_history_owner(options, Some(offline.identity.incarnation))?;
     let state = offline.open_state(None)?;
