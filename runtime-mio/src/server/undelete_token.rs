@@ -80,6 +80,15 @@ impl UndeleteToken {
         });
     }
 
+    /// Writes the file again if another program has deleted it.
+    pub(crate) fn restore_file(&self, data_dir: &Path) {
+        let file = data_dir.join(UNDELETE_TOKEN_FILE);
+        if let Some(token) = self.0.get().filter(|_| !file.exists()) {
+            // After a failure, the next refusal tries again.
+            let _ = write_private_file(&file, token);
+        }
+    }
+
     pub(crate) fn has_format(token: &[u8]) -> bool {
         token.starts_with(PREFIX.as_bytes())
     }

@@ -70,6 +70,15 @@ fn nodes_with_certificates_are_compared_without_showing_their_digests_to_strange
 }
 
 #[test]
+fn a_deleted_token_file_does_not_prevent_a_backup() {
+    let node = TestNode::new().with_port(Port::Admin).start();
+    node.succeed(&["set", "app", "1"]);
+    fs::remove_file(node.data_dir().join("undelete-token")).unwrap();
+    let file = node.path("now.zkb").display().to_string();
+    expect_success(run(&["backup", &file, "--admin", &node.admin_addr]));
+}
+
+#[test]
 fn commands_find_the_token_through_the_admin_port() {
     let node = TestNode::new().with_port(Port::Admin).start();
     node.succeed(&["set", "app", "1"]);
@@ -83,7 +92,7 @@ fn commands_find_the_token_through_the_admin_port() {
     let wrong = node.path("wrong").display().to_string();
     let output = run(&["du", "--admin", &node.admin_addr, "--token-file", &wrong]);
     expect_failure(&output, 3, "needs the token in");
-    fs::remove_file(node.data_dir().join("undelete-token")).unwrap();
+    node.write("data/undelete-token", "no token");
     expect_failure(&run(&["du", "--admin", &node.admin_addr]), 3, "needs the token in");
     node.wait_for_log(&[REFUSAL_LINE, "by an anonymous client"]);
 }

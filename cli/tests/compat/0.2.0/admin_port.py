@@ -152,7 +152,8 @@ def changes(second):
     refused("DELETE", f"/v1/tasks/{2**53}", 409, "refused", headers=TOKEN)
     until("the new node serves", lambda: request("GET", "/readyz", port=SECOND)[0] == 200)
     refused("POST", "/v1/changes", 403, "forbidden", body=add, headers=TOKEN, port=SECOND)
-    api("GET", "/v1/status", {"leader": "n1", "nodes": [NODE]}, headers=TOKEN, port=SECOND)
+    own_token = {"Authorization": "Bearer " + Path("second/undelete-token").read_text().strip()}
+    api("GET", "/v1/status", {"leader": "n1", "nodes": [NODE]}, headers=own_token, port=SECOND)
 
     subprocess.run(["zabkeeper", "set", "key", "value", "--endpoints", f"{HOST}:4323"], check=True)
     found = metrics()

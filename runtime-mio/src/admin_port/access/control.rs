@@ -155,6 +155,7 @@ impl AccessRequest<'_> {
             return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text));
         };
         let data_dir = node.handle.data_dir();
+        node.handle.undelete_token().restore_file(data_dir);
         let data_dir = path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         let text = format!(
             "this request needs the token in {}, which root and the node's user can read. Commands \
