@@ -11,7 +11,7 @@ const VALUE_BYTES: usize = 4000;
 const WRITER_COUNT: usize = 16;
 
 /// What sled may add to the peak of a full copy.
-pub(crate) const MAX_SLED_KIB: u64 = 80 << 10;
+pub(crate) const MAX_SLED_KIB: u64 = 64 << 10;
 
 pub(crate) fn status_kib(pid: u32, name: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();

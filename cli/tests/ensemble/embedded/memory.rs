@@ -1,6 +1,6 @@
 //! The memory that sled adds to an embedded node.
 
-use super::support::{forgetful, handle, start};
+use super::support::{forgetful, handle, metrics_text, start};
 use crate::cli_support::{TestProcess, wait_until};
 use crate::memory::{MAX_SLED_KIB, status_kib};
 use serde::{Deserialize, Serialize};
@@ -19,15 +19,21 @@ struct Documents(Vec<String>);
 
 impl Machine for Documents {
     const NAME: &'static str = "documents";
-    /// The letter with which 75 MB are filled, or `None` to change nothing.
-    type Command = Option<char>;
+    type Command = Change;
     type Response = ();
 
-    fn apply(&mut self, _: EntryMeta, letter: Option<char>) {
-        if let Some(letter) = letter {
+    fn apply(&mut self, _: EntryMeta, change: Change) {
+        if let Change::Fill(letter) = change {
             self.0 = vec![letter.to_string().repeat(100_000); 750];
         }
     }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Change {
+    Fill(char),
+    /// Only takes space in the journal.
+    Pad(String),
 }
 
 /// Runs a node until its state has the letter, and then until the parent has measured it.
@@ -38,6 +44,7 @@ fn run_child(config_file: &str, letter: char) {
         let read = handle(&node).read(move |state| state.0.iter().any(|it| it.starts_with(letter)));
         read.wait().unwrap_or(false)
     });
+    assert!(metrics_text(&node).contains(r#"zabkeeper_events_total{event="installed"} 1"#));
     println!("\ncaught up");
     io::stdin().lines().for_each(drop);
 }
@@ -50,18 +57,22 @@ fn sled_adds_little_memory_to_a_full_copy_of_a_machine() {
     }
     let mut ensemble = forgetful(3).config(json!({"Storage": "tables"})).build();
     let mut nodes: Vec<Node<Documents>> = (0..3).map(|node| start(&ensemble[node])).collect();
-    handle(&nodes[0]).propose(None).wait().unwrap();
+    handle(&nodes[0]).propose(Change::Pad(String::new())).wait().unwrap();
     handle(&nodes[2]).read(|_| ()).wait().unwrap();
     drop(nodes.pop());
     // The first copy only gives the child a state, which the others must replace.
-    let rounds = [('a', "tables"), ('b', "tables"), ('c', "sled"), ('d', "sled")];
-    let [_, tables_kib, _, sled_kib] = rounds.map(|(letter, engine)| {
-        let changed = handle(&nodes[0]).propose(Some(letter)).wait();
-        assert!(changed.is_ok(), "{changed:?}");
-        let applied = nodes[0].handle().status().unwrap().applied;
-        wait_until("no log has the command", || {
-            let _ = handle(&nodes[0]).propose(None).wait();
-            nodes.iter().all(|node| node.handle().status().unwrap().base > applied)
+    let rounds = [('a', "tables"), ('b', "tables"), ('c', "sled")];
+    let [_, tables_kib, sled_kib] = rounds.map(|(letter, engine)| {
+        let handle = handle(&nodes[0]);
+        handle.propose(Change::Fill(letter)).wait().unwrap();
+        let pad = |bytes| handle.propose(Change::Pad("x".repeat(bytes))).wait().unwrap();
+        // These exceed two segments, so that the child cannot catch up from the journal.
+        (0..20).for_each(|_| pad(900_000));
+        wait_until("no journal has the command", || {
+            pad(0);
+            let kept_bytes =
+                |node| ["journal-", "past-"].map(|it| ensemble[node].segment_bytes(it));
+            (0..2).all(|node: usize| kept_bytes(node).iter().sum::<u64>() <= 16 << 20)
         });
         ensemble[2].configure(json!({"Storage": engine}));
         let mut command = Command::new(env::current_exe().unwrap());

@@ -10,6 +10,7 @@ pub(crate) mod key_store;
 pub(crate) mod manifest;
 pub(crate) mod merge_iter;
 mod schedule;
+mod sled_cache;
 mod sled_cleaner;
 pub(crate) mod sled_db;
 mod sled_entries;

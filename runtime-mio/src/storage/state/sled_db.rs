@@ -7,14 +7,16 @@
 //! - Incomplete snapshot files of sled are removed after a crash.
 //! - Panics of sled on damaged data are caught.
 //! - The `sled_pages` module finds a kind of damage on which a lookup would never return.
-//! - sled evicts pages only after many accesses, so accesses to large values count as several.
+//! - The `sled_cache` module makes sled evict large pages.
 
+use super::sled_cache::record_accesses;
 use super::sled_fsync;
 use super::sled_pages::find_merge_of_free_page;
 use super::table::parse_table_name;
 use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
 use crate::storage::error::{Corruption, OpenError};
+use crate::storage::heap::trim_heap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::symlink;
@@ -22,8 +24,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The amount of data that counts as one access to the cache. See [`record_accesses`].
-pub(super) const BYTES_PER_ACCESS: usize = 1 << 10;
 /// The tree that [`SledDb::clean_segments`] changes. Its content has no meaning.
 const CLEANER_TREE: &str = "cleaner";
 /// sled consolidates a page after this many changes.
@@ -94,7 +94,10 @@ impl SledDb {
     /// Frees the cache. The next operation opens the database again, and must then read all that was
     /// written since it was last opened.
     pub(super) fn close(&mut self) {
-        self.db = None;
+        if self.db.take().is_some() {
+            // The pages lie between the values of the tree, so larger values cannot reuse their space.
+            trim_heap();
+        }
     }
 
     /// Even a read may write: sled splits and merges pages, and evicts them from its cache.
@@ -190,16 +193,6 @@ impl SledDb {
 pub(super) fn write_entry(db: &sled::Db, key: &[u8], value: Option<&[u8]>) -> sled::Result<()> {
     let old = value.map_or_else(|| db.remove(key), |value| db.insert(key, value))?;
     record_accesses(db, key, value.or(old.as_deref()).map_or(0, <[u8]>::len))
-}
-
-/// Looks `key` up again in proportion to the `bytes` that were used there. Each of the 256 shards of
-/// sled's cache evicts only at every 64th access. So reading each page once would keep up to 16,384
-/// pages in memory, whatever their size, and these can be a second copy of the whole state.
-pub(super) fn record_accesses(db: &sled::Db, key: &[u8], bytes: usize) -> sled::Result<()> {
-    for _ in 0..bytes / BYTES_PER_ACCESS {
-        db.contains_key(key)?;
-    }
-    Ok(())
 }
 
 /// Tells damage from errors of the system, of which sled keeps the kind, but not always the code.

@@ -12,8 +12,9 @@
 //! the key.
 
 use super::element::{Element, element_digest};
+use super::sled_cache::{BYTES_PER_ACCESS, record_accesses};
 use super::sled_cleaner::DataSize;
-use super::sled_db::{BYTES_PER_ACCESS, catch_sled_panic, read_error, record_accesses};
+use super::sled_db::{catch_sled_panic, read_error};
 use crate::storage::error::{Corruption, OpenError};
 use ring::digest::{SHA256, digest};
 use std::borrow::Cow;
