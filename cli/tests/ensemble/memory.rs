@@ -123,8 +123,8 @@ fn limit_of_the_tree_leaves_memory_for_the_engine_of_the_existing_data() {
     let mut node = TestNode::new().with_port(Port::Admin);
     let steps = [
         (json!({}), 512 << 20),
-        (json!({"Storage": "sled"}), 480 << 20),
-        (json!({"Storage": null}), 480 << 20),
+        (json!({"Storage": "sled"}), ((1536 - 64) << 20) / 3),
+        (json!({"Storage": null}), ((1536 - 64) << 20) / 3),
         (json!({"Limits": {"TreeBytes": 1 << 30}}), 1 << 30),
     ];
     for (settings, expected_bytes) in steps {

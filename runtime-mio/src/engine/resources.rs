@@ -10,9 +10,8 @@ use zabkeeper_core::zab::Limits;
 /// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
 /// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
 const TREE_MEMORY_DIVISOR: u64 = 3;
-/// What sled needs beside the tree, mostly for its cache. It exceeds the configured size of that
-/// cache, because each of the 256 shards keeps its last pages, however large they are.
-const SLED_MEMORY_BYTES: u64 = 96 << 20;
+/// What sled needs beside the tree, for its cache and its buffers.
+const SLED_MEMORY_BYTES: u64 = 64 << 20;
 /// On a small file system, limits each journal segment, and the log between two checkpoints, to
 /// 1/`DISK_SIZE_DIVISOR` of the file system's size. If that leaves the default, the log can still
 /// grow with a large state, which needs a larger disk anyway.
@@ -247,7 +246,7 @@ mod tests {
     fn only_sled_takes_a_share_of_the_memory_and_never_more_than_half() {
         let mebibytes = |memory: u64, engine| tree_share_bytes(memory << 20, engine) >> 20;
         assert_eq!(mebibytes(384, StorageEngine::Tables), 128);
-        assert_eq!(mebibytes(384, StorageEngine::Sled), 96);
+        assert_eq!(mebibytes(448, StorageEngine::Sled), 128);
         assert_eq!(mebibytes(60, StorageEngine::Sled), 10);
         let limits = Limits { state_bytes: 1 << 50, ..Limits::default() };
         assert_eq!(max_tree_bytes(&limits, Some(StorageEngine::Sled)), 1 << 50);
