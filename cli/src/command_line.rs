@@ -40,7 +40,7 @@ use clap::{Parser, Subcommand};
 use zabkeeper_runtime_mio::build_info::LONG_VERSION;
 use zabkeeper_runtime_mio::exit_code;
 
-/// Zabkeeper is a replacement for ZooKeeper in one binary.
+/// Zabkeeper is a replicated metadata store.
 #[derive(Debug, Parser)]
 #[command(name = "zabkeeper", version, long_version = LONG_VERSION)]
 #[command(max_term_width = 100, after_help = exit_codes_help())]
