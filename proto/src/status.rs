@@ -2,9 +2,6 @@
 //!
 //! Clients request the status at the start of every connection, so they must be able to read the
 //! status of later releases. The decoder skips or replaces unknown values.
-//!
-//! Clients of 0.1.0 reject a status with an unknown role, health issue or kind of member. So a
-//! release may add fields to the status, but no roles, health issues or kinds of members.
 
 use crate::convert::{decode_node_id, decode_repeated, decode_required};
 use crate::error::DecodeError;

@@ -71,7 +71,7 @@ pub struct TlsStatus {
     pub plain_text_clients: u64,
     /// Some of the IP addresses of these connections.
     pub plain_text_client_addrs: Vec<String>,
-    /// How many of these connections are on the ZooKeeper port. 0 before 0.4.0.
+    /// How many of these connections are on the ZooKeeper port.
     pub plain_text_zookeeper_clients: u64,
 }
 
@@ -97,36 +97,35 @@ pub struct StorageStatus {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct StatusDetails {
-    /// The release of the node. Empty before 0.3.0.
+    /// The release of the node.
     pub release: String,
     /// The access mode in the node's applied state.
     pub access_mode: AccessMode,
     /// `None` if the node has no TLS.
     pub tls: Option<TlsStatus>,
-    /// `None` before 0.3.0.
+    /// The size of the node's data, and the space on its disk.
     pub storage: Option<StorageStatus>,
-    /// Why the node keeps the previous contents of files that it reads again. Empty before 0.4.0.
+    /// Why the node keeps the previous contents of files that it reads again.
     pub refused_reloads: Vec<String>,
-    /// The certificates that expire soon, other than those in [`Self::tls`]. Empty before 0.4.0.
+    /// The certificates that expire soon, other than those in [`Self::tls`].
     pub expiry_warnings: Vec<String>,
-    /// The number of open connections on the ZooKeeper port that have no user. 0 without TLS, and
-    /// before 0.4.0.
+    /// The number of open connections on the ZooKeeper port that have no user. 0 without TLS.
     pub zookeeper_clients_without_user: u64,
     /// JSON for the other nodes, if this one runs from `zoo.cfg`.
     pub takeover_report: String,
-    /// Why the node cannot save its application's state. Empty if it can, and before 0.6.0.
+    /// Why the node cannot save its application's state. Empty if it can.
     pub checkpoint_error: String,
-    /// True for an embedded node whose digest covers its state. False before 0.6.0.
+    /// True for an embedded node whose digest covers its state.
     pub has_state_digest: bool,
-    /// The running voters whose ports the node cannot reach. Empty before 0.7.0.
+    /// The running voters whose ports the node cannot reach.
     pub port_warnings: Vec<String>,
-    /// Digests of the recent responses of an embedded node. Empty before 0.7.0.
+    /// Digests of the recent responses of an embedded node.
     pub response_digests: BTreeMap<Revision, Digest>,
-    /// The remedy if the node has no quorum because it refuses old copies. Empty before 0.8.0.
+    /// The remedy if the node has no quorum because it refuses old copies.
     pub old_copy_warning: String,
-    /// Running sums of the digests of an embedded node's ended epochs. Empty before 0.8.0.
+    /// Running sums of the digests of an embedded node's ended epochs.
     pub response_digest_sums: BTreeMap<Revision, Digest>,
-    /// The bytes that an embedded node has dropped of a received state. 0 before 0.8.0.
+    /// The bytes that an embedded node has dropped of a received state.
     pub dropped_state_bytes: u64,
     /// The duration of the journal's last flush if the disk stays slow. Otherwise 0.
     pub slow_flush_millis: u64,

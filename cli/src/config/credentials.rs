@@ -123,7 +123,7 @@ struct StoreFiles<'a> {
 }
 
 impl StoreFiles<'_> {
-    /// Release 0.5.0 needs stores converted into files with fixed names. Where one exists, the node
+    /// A store may have been converted into a file with a fixed name. Where one exists, the node
     /// may not be allowed to read the store itself, or the store may be out of date.
     fn prefers_converted(&mut self, name: &str, store: &JavaStore) -> bool {
         let file = self.base_dir.join(name);

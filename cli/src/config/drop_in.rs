@@ -164,8 +164,8 @@ impl Translation {
     }
 }
 
-/// Describes a server without depending on flags or the working directory. Commands of release
-/// 0.5.0 compare the whole text, so it must stay as it is.
+/// Describes a server without depending on flags or the working directory. Commands of the
+/// previous release read the text too, so it must stay as it is.
 pub(super) fn origin_of(server: &ZkServerConfig, members: &Members) -> String {
     let (config, own) = (&server.config, &members.own.server);
     let port =

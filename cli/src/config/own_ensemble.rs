@@ -61,7 +61,7 @@ impl OwnEnsemble {
         let addrs = || status.membership.members().values().map(|member| member.message_addr());
         let is_own = origin.as_deref().is_some_and(|origin| self.has_origin(origin))
             || self.quorum_addrs.iter().any(|own| addrs().any(|it| it.eq_ignore_ascii_case(own)))
-            // A node that runs from JSON, or with release 0.4.0, reports no origin.
+            // A node that runs from JSON reports no origin.
             || origin.is_none() && self.quorum_addrs.is_empty() && self.may_be_replaced;
         if is_own {
             return Ok(());

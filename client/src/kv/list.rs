@@ -23,7 +23,7 @@ pub struct Entries(pub(super) AsyncEntries);
 impl Entries {
     /// Continues past the keys that an ACL forbids the client to read, instead of failing. They are
     /// returned as [protected](Entry::is_protected), and the keys below them are left out. If the
-    /// listed key itself is such a key, it is the only entry. Needs nodes of release 0.4.0.
+    /// listed key itself is such a key, it is the only entry.
     #[must_use]
     pub fn partial(self) -> Self {
         Self(self.0.partial())

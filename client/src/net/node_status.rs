@@ -44,7 +44,7 @@ impl fmt::Display for StatusError {
 }
 
 impl Connector {
-    /// The status of the node at `endpoint`, and its details, which are empty before 0.3.0.
+    /// The status of the node at `endpoint`, and its details.
     pub fn request_status(
         &self,
         endpoint: &str,

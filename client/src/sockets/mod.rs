@@ -52,8 +52,8 @@ pub(super) enum SocketEvent {
     Event(Event),
 }
 
-/// Interval at which the client repeats the status request on open connections, to learn of new
-/// members from nodes before release 0.3.0, which send no notifications.
+/// Interval at which the client repeats the status request on open connections, to learn whether
+/// their nodes serve.
 const STATUS_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The token of the waker, which interrupts the poll, for example after a lookup. The tokens of
 /// connections start from 1.

@@ -157,14 +157,10 @@ pub enum Query {
     /// Like [`Query::List`], but an ACL does not make it fail. A key that the caller may not read
     /// is listed as [protected](super::KeyValue::is_protected), and the keys below it are left out.
     /// If that key is `path`, it is the only one in the page.
-    ///
-    /// Nodes before release 0.4.0 answer as they do for [`Query::List`].
     PartialList { path: Path, recursive: bool, after: Option<Path>, limit: u32, with_values: bool },
     /// Lists the ephemeral keys of a session, in order and without their values. Leaves out those
     /// whose parent the caller may not list. The response is a page, or `None` if
     /// [`Query::Sessions`] would not list the session.
-    ///
-    /// Nodes before release 0.4.0 reply that the request is invalid.
     SessionKeys {
         session: SessionId,
         /// Only the keys below this path are listed.
@@ -175,8 +171,6 @@ pub enum Query {
         limit: u32,
     },
     /// Reads the ACL of a key, with the permissions that ZooKeeper's getACL needs.
-    ///
-    /// Nodes before release 0.4.0 reply that the request is invalid.
     Acl { path: Path },
 }
 
@@ -245,8 +239,6 @@ pub enum Op {
     /// Asks one node which of its connections use these sessions, of which there may be
     /// [`MAX_SESSIONS_PER_LOOKUP`](super::MAX_SESSIONS_PER_LOOKUP). Leaves out those that
     /// [`Query::Sessions`] would not list.
-    ///
-    /// Nodes before release 0.4.0 reply that the request is invalid.
     SessionClients(Box<[SessionId]>),
 }
 

@@ -83,7 +83,7 @@ impl Context<'_> {
     }
 
     /// Sends the newest membership to an absent member, even if the members have never changed: a
-    /// node of another ensemble may run at its address. Release 0.1.0 cannot decode the datagram.
+    /// node of another ensemble may run at its address.
     pub(crate) fn send_invitation(&mut self, to: NodeId) {
         mutant!(NoInvitation => return);
         if self.state.ensemble.committed().level() >= MIN_RECONFIG_LEVEL {

@@ -599,7 +599,7 @@ pub struct KeyExchange {
     pub node: u32,
 }
 /// Asks a node for its ensemble. Sent instead of FollowerInfo, in version 1. The receiver answers
-/// with ProbeReply, and closes the connection. Releases before 0.3.0 close it without an answer.
+/// with ProbeReply, and closes the connection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Probe {
     /// The sender's election address.
@@ -1281,7 +1281,7 @@ pub struct ClientRequest {
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
     /// Only for `status`. If not 0, the node also sends its status with this id whenever the membership
-    /// changes, between other replies. Nodes before release 0.3.0 skip this field.
+    /// changes, between other replies.
     #[prost(uint64, tag = "3")]
     pub members_id: u64,
     /// Only for `status`. If true, later replies on this connection may exceed 8 MiB.
@@ -1343,7 +1343,7 @@ pub mod admin_request {
 }
 /// Asks a node to test the ports of a member, or its own disk. Until the test has ended, the node
 /// refuses the request as busy, and the client repeats it. The final reply is the node's status if
-/// the test has passed, and otherwise `invalid` with the reason. Available since 0.3.0.
+/// the test has passed, and otherwise `invalid` with the reason.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Diagnostic {
     /// A random number that identifies the test.
@@ -1688,7 +1688,7 @@ pub mod read {
         Access(super::AccessRead),
         #[prost(message, tag = "16")]
         SessionKeys(super::SessionKeys),
-        /// The answer is `acl` or `no_acl`. Nodes before release 0.4.0 reply with `invalid`.
+        /// The answer is `acl` or `no_acl`.
         #[prost(message, tag = "17")]
         Acl(super::Get),
     }
@@ -1726,8 +1726,7 @@ pub struct Sessions {
     pub limit: u32,
 }
 /// Lists the ephemeral keys of a session, except those whose parent the caller may not list. The
-/// answer is a `page`, or `no_parent` if `Sessions` would not list the session. Nodes before release
-/// 0.4.0 reply with `invalid`.
+/// answer is a `page`, or `no_parent` if `Sessions` would not list the session.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SessionKeys {
     #[prost(uint64, tag = "1")]
@@ -1761,8 +1760,7 @@ pub struct List {
     #[prost(bool, tag = "5")]
     pub values: bool,
     /// Do not fail because of an ACL. An unreadable key has no value and an empty stat, and the keys
-    /// below it are left out. If that key is `path`, it is the only one in the page. Nodes before
-    /// release 0.4.0 skip this field.
+    /// below it are left out. If that key is `path`, it is the only one in the page.
     #[prost(bool, tag = "6")]
     pub partial: bool,
 }
@@ -1897,7 +1895,7 @@ pub struct SessionPage {
     pub more: bool,
 }
 /// Asks one node which of its connections use these sessions. The reply is `session_clients`, without
-/// the sessions that `Sessions` would not list. Nodes before release 0.4.0 reply with `invalid`.
+/// the sessions that `Sessions` would not list.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindSessionClients {
     /// At most 1,000.
@@ -1905,7 +1903,7 @@ pub struct FindSessionClients {
     pub sessions: ::prost::alloc::vec::Vec<u64>,
 }
 /// Asks a node to measure the load of its clients. It refuses as busy until it can reply with
-/// `load_sample`, so the sender repeats the request. Nodes before release 0.5.0 reply with `invalid`.
+/// `load_sample`, so the sender repeats the request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SampleLoad {
     /// A random number that identifies the measurement.
@@ -2070,8 +2068,7 @@ pub struct Stat {
     #[prost(uint32, tag = "10")]
     pub acl: u32,
 }
-/// Readers treat an unknown owner as a time to live of 0. Clients of 0.1.0 close the connection
-/// instead.
+/// Readers treat an unknown owner as a time to live of 0.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Owner {
     #[prost(oneof = "owner::Owner", tags = "1, 2, 3")]
@@ -2157,9 +2154,6 @@ pub struct Page {
     pub more: bool,
 }
 /// The status of a node, for operators. Clients also request it when they open a connection.
-///
-/// Clients of 0.1.0 close the connection if they do not know a role, an obstacle or a kind of
-/// member. So a later release must report new ones in new fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Status {
     #[prost(uint32, tag = "1")]
@@ -2216,7 +2210,7 @@ pub struct Status {
     /// Votes that did not come from their voter's address.
     #[prost(message, repeated, tag = "31")]
     pub strays: ::prost::alloc::vec::Vec<Stray>,
-    /// The version of the node's program, such as "0.3.0". Empty before 0.3.0.
+    /// The version of the node's program, such as "0.12.0".
     #[prost(string, tag = "40")]
     pub release: ::prost::alloc::string::String,
     /// Absent if the node has no TLS.
@@ -2225,7 +2219,7 @@ pub struct Status {
     /// Unspecified while access is off.
     #[prost(enumeration = "AccessMode", tag = "34")]
     pub access_mode: i32,
-    /// Absent before 0.3.0.
+    /// The size of the node's data, and the space on its disk.
     #[prost(message, optional, tag = "35")]
     pub storage: ::core::option::Option<StorageStatus>,
     /// Why the node keeps the previous contents of files that it reads again.
@@ -2471,8 +2465,7 @@ impl Reach {
         }
     }
 }
-/// Readers treat an unknown value as THEN_ASK, so every new value must end the watch. Clients of
-/// 0.1.0 close the connection instead.
+/// Readers treat an unknown value as THEN_ASK, so every new value must end the watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Then {
@@ -2509,8 +2502,7 @@ impl Then {
         }
     }
 }
-/// Readers treat an unknown value as SESSION_ERROR_ANSWERED. Clients of 0.1.0 close the connection
-/// instead.
+/// Readers treat an unknown value as SESSION_ERROR_ANSWERED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum SessionError {

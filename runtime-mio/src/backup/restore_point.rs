@@ -14,7 +14,7 @@ const MAX_EPOCHS: usize = 32;
 pub(crate) struct RestorePoint {
     /// The new ensemble.
     pub(crate) cluster: u64,
-    /// Comes from the clock, so no decision may rest on it. Release 0.7.0 needs the field.
+    /// Comes from the clock, so no decision may rest on it. It is a part of the stored file.
     pub(crate) first_revision: u64,
     /// The ensemble from which the data comes, if any, and how far that had come.
     pub(crate) source_cluster: Option<u64>,

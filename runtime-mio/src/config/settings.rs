@@ -110,7 +110,7 @@ pub(super) fn parse_timeouts(file: &str, json: Option<JsonValue>) -> Result<Time
         return contradiction("ResendMinMs", "must not be greater than ResendMaxMs");
     }
     if timeouts.ping > MAX_PING_INTERVAL {
-        // Release 0.1.0 accepted such a file, so this is not an error.
+        // Files with such a value must keep working, so this is not an error.
         log::warn!("{file}: Timeouts.PingMs is above 30000, so followers may leave an idle leader");
     }
     if timeouts.ping.get().saturating_mul(2) > timeouts.sync.get() {

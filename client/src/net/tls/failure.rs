@@ -59,8 +59,8 @@ impl fmt::Display for TlsFailure {
         match self {
             Self::Protocol(error) => f.write_str(&describe_error(error)),
             Self::ClosedInHandshake => f.write_str(
-                "it closed the connection during the TLS handshake; if it runs without Tls \
-                 or a release before 0.3.0, connect without TLS, and otherwise see its log",
+                "it closed the connection during the TLS handshake; if it runs without Tls, \
+                 connect without TLS, and otherwise see its log",
             ),
         }
     }

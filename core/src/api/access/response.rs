@@ -104,7 +104,6 @@ pub struct Explanation {
     /// The user's roles, each with only those grants that cover the key. Empty for `admin`.
     pub roles: Vec<RoleInfo>,
     /// The key whose ACL refuses the user's native and HTTP requests, although the roles allow them.
-    /// Nodes before release 0.4.0 never report one.
     pub refusing_acl: Option<Path>,
 }
 

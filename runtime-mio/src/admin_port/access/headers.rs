@@ -64,7 +64,7 @@ pub(super) fn strip_port(host: &str) -> &str {
 fn is_forwarded(request: &Parts) -> bool {
     let mut names = request.headers.keys();
     // By default, nginx adds no forwarding header, but uses HTTP/1.0 with a `Connection` header.
-    // `zabkeeper backup` of release 0.2.0 uses HTTP/1.0 too, with only these two headers.
+    // A plain local client of HTTP/1.0 sends only these two headers.
     if request.version == Version::HTTP_10 {
         return names.any(|name| name != HOST && name != AUTHORIZATION);
     }

@@ -103,7 +103,6 @@ function replicationCell({ lag, same }) {
   return [lag === 0 ? "Up to date" : `${formatCount(lag, "entry", "entries")} behind`, same && hint("data matches")];
 }
 
-/** Nodes before release 0.3.0 report no storage. */
 function storageCells(storage) {
   if (!storage) return [NO_VALUE, NO_VALUE];
   const { state_bytes, state_limit_bytes, disk_free_bytes, disk_size_bytes } = storage;

@@ -57,8 +57,7 @@ impl ProbeTarget {
         addresses.map(|address| Self { client_addr: address.to_string(), ..self.clone() }).collect()
     }
 
-    /// Tries the client port first, because releases before 0.3.0 answer only there. Between nodes,
-    /// it may be blocked, or lead back to this node.
+    /// Tries the client port first. Between nodes, it may be blocked, or lead back to this node.
     fn send(&self, connector: &Connector, probe: &Probe) -> Option<ProbeResult> {
         let (peer, reply) = match self.query_status(connector, probe) {
             Some(reply) => (&self.client_addr, reply),

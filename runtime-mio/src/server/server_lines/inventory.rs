@@ -158,7 +158,7 @@ pub(crate) struct Inventory {
     pub(crate) log_end: [u64; 3],
     /// The epoch and counter of the entry with the newest members.
     pub(crate) members_version: [u64; 2],
-    /// `None` for a node that runs, whose members are committed, and before release 0.8.0.
+    /// `None` for a node that runs, whose members are committed.
     #[serde(default)]
     pub(crate) committed: Option<[u64; 2]>,
     pub(crate) voter_count: usize,

@@ -158,7 +158,7 @@ impl<'a> ListedLogs<'a> {
             && !restore.source_lacks(last_entries)
     }
 
-    /// True if other ensembles answer, and all will give way. Nodes of release 0.6.0 do not.
+    /// True if other ensembles answer, and all will give way.
     pub(crate) fn prevails(&self) -> bool {
         let Some(point) = &self.own_restore else { return false };
         let gives_way = |server: &ListedLog<'_>| {

@@ -337,7 +337,7 @@ impl<'a> Planner<'a> {
             let Some(server) = self.survey.empty_server(Some(id), &line.addresses()) else {
                 continue;
             };
-            // As in release 0.4.0, an observer without data needs no changed line.
+            // An observer without data needs no changed line.
             if !record.pending.contains(&id) && !line.is_observer
                 || self.member_of(id).is_some()
                 || self.member_at(line).is_some()

@@ -200,7 +200,6 @@ pub(crate) struct Offer {
     pub(crate) is_ready: bool,
     /// The ballot for which the node has created the fence.
     pub(crate) promise: Option<Ballot>,
-    /// `None` in release 0.4.0.
     pub(crate) room: Option<DataSize>,
 }
 
@@ -222,8 +221,10 @@ pub(crate) enum Stage {
 pub(crate) struct Report {
     pub(crate) servers: ServerList,
     pub(crate) stage: Stage,
-    /// True if the node changes the members when it leads. Release 0.4.0 lacks this field, and the
-    /// following ones.
+    /// True if the node changes the members when it leads.
+    ///
+    /// This field and the following ones have defaults, because a report that cannot be parsed is
+    /// taken for that of a member which runs from JSON.
     #[serde(default)]
     pub(crate) follows_lines: bool,
     /// True if the node has no data, but its server has files of ZooKeeper, and no fence.
@@ -235,7 +236,7 @@ pub(crate) struct Report {
     /// Lets a command tell whether the node runs from its `zoo.cfg`.
     #[serde(default)]
     pub(crate) origin: Option<String>,
-    /// `None` without data. Release 0.5.0 lacks this field, and the following ones.
+    /// `None` without data.
     #[serde(default)]
     pub(crate) inventory: Option<Inventory>,
     /// True if the node serves no client until a majority of its listed voters has joined.
@@ -247,7 +248,7 @@ pub(crate) struct Report {
     /// True while the node contacts only the addresses in its own lines.
     #[serde(default)]
     pub(crate) has_moved: bool,
-    /// `None` without data, and for a clone. Release 0.6.0 lacks this field, and the following ones.
+    /// `None` without data, and for a clone.
     #[serde(default)]
     pub(crate) log: Option<LogSummary>,
     /// The members whose votes the node ignores, because their directories are old copies.
@@ -259,8 +260,7 @@ pub(crate) struct Report {
     /// True if the restored ensemble has run with the node's lines.
     #[serde(default)]
     pub(crate) is_restore_active: bool,
-    /// The restore point while the node awaits a majority. Release 0.7.0 lacks this field, and the
-    /// following one.
+    /// The restore point while the node awaits a majority.
     #[serde(default)]
     pub(crate) suspended_restore: Option<RestorePoint>,
     /// True if the node has had a leader since its process began.

@@ -119,7 +119,7 @@ struct Driver<'a> {
     published: Published,
     tls: Option<NodeTls>,
     admission: Option<Admission>,
-    /// With this id, an observer asks a leader of release 0.4.0 to add it.
+    /// With this id, an observer asks a leader that runs from JSON to add it.
     change_id: ChangeId,
     started_at: Instant,
 }

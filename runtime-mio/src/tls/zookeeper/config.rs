@@ -83,8 +83,8 @@ impl ZooKeeperTlsConfig {
         }
     }
 
-    /// Scripts for release 0.5.0 convert the stores after `zookeeper config`, and do not write the
-    /// password files that its output now names.
+    /// A script may convert the stores after `zookeeper config`, and not write the password files
+    /// that its output names.
     pub(crate) fn fall_back_to_converted_files(&mut self) {
         if self.key.is_none() {
             let mut take =
