@@ -17,9 +17,13 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt --no-self-update
-      - uses: actions/cache@v5
+      - uses: actions/setup-node@v7
+        if: matrix.stage == 'lint'
+        with:
+          node-version: 26
+      - uses: actions/cache@v6
         with:
           path: |
             ~/.cargo/registry
@@ -36,12 +40,13 @@ jobs:
     # The differential test needs Debian's build of ZooKeeper, and root to install it.
     runs-on: ubuntu-latest
     container:
-      image: rust:bookworm
+      # The suites expect ZooKeeper 3.8.0, which is that of Debian 12.
+      image: rust:1.100-bookworm
       # The round trip gives each server a network namespace.
       options: --cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt apparmor=unconfined
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: apt-get update && apt-get install -y python3-pip
       - run: .ci/run zookeeper
 
@@ -49,7 +54,7 @@ jobs:
     # Checks that all crates compile with the oldest supported compiler, `rust-version` in Cargo.toml.
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: |
           oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$oldest" --profile minimal --no-self-update
@@ -59,7 +64,7 @@ jobs:
     # Checks the security advisories, licences and sources of all dependencies.
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: cargo install cargo-deny --locked
       - run: cargo deny --config .ci/deny.toml check
 
@@ -67,7 +72,7 @@ jobs:
     # Builds the images, and starts the Compose file. .ci/debian needs root, so it runs here too.
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: docker build -f contrib/Containerfile -t zabkeeper .
       - run: docker run --rm zabkeeper --version
       - run: |

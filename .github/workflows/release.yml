@@ -19,7 +19,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - name: Build the image
         run: docker build -f contrib/Containerfile -t zabkeeper --build-arg "ZABKEEPER_COMMIT=${GITHUB_SHA::10}" .
       - name: Build and start the image that stands in for ZooKeeper's
@@ -54,7 +54,7 @@ jobs:
           contrib/helm/package dist "ghcr.io/${GITHUB_REPOSITORY,,}/zabkeeper-zookeeper" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
           cd dist
           sha256sum zabkeeper* >SHA256SUMS
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -68,7 +68,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           name: dist
       - run: sha256sum --check SHA256SUMS
@@ -84,7 +84,7 @@ jobs:
     permissions:
       packages: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           name: dist
       - run: sha256sum --check SHA256SUMS

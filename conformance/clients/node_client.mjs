@@ -2,6 +2,11 @@
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 
+if (parseInt(process.versions.node) < 26) {
+  console.log(`found Node.js ${process.versions.node}; install Node.js 26 or later, and put it first on the PATH`);
+  process.exit(2);
+}
+
 const endpoints = process.argv[2];
 const zookeeper = createRequire(join(process.env.NODE_CLIENT_DIR, 'package.json'))('node-zookeeper-client');
 const { ACL, CreateMode, Exception, Id, Permission } = zookeeper;
