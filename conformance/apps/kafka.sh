@@ -5,7 +5,7 @@
 . "$(dirname "$0")/lib.sh"
 
 # Kafka has no package of its own, but Solr's contains the broker for its cross-DC manager.
-broker_jar=$(find "$SOLR_DIR" -name 'kafka_2.13-*.jar' -path '*/cross-dc-manager/*')
+broker_jar=$(find "$SOLR9_DIR" -name 'kafka_2.13-*.jar' -path '*/cross-dc-manager/*')
 solr=${broker_jar%/cross-dc-manager/*}
 classpath="$solr/cross-dc-manager/lib/*:$solr/modules/cross-dc/lib/*:$solr/server/solr-webapp/webapp/WEB-INF/lib/*:$solr/server/lib/ext/*"
 

@@ -11,8 +11,8 @@ node() { # NAME
     mkdir -p "$run/$1/logs"
     # --force lets Solr run as root.
     start "$1" env SOLR_INCLUDE=/dev/null SOLR_HOME="$run/$1" SOLR_LOGS_DIR="$run/$1/logs" SOLR_PID_DIR="$run/$1" \
-        SOLR_HOST=127.0.0.1 SOLR_JETTY_HOST=127.0.0.1 SOLR_PORT="${at[$1]}" STOP_PORT=$((at[$1] + 2)) \
-        ZK_HOST="$endpoints$root" ZK_CREATE_CHROOT=true ZK_CLIENT_TIMEOUT=10000 \
+        SOLR_HOST_ADVERTISE=127.0.0.1 SOLR_HOST_BIND=127.0.0.1 SOLR_PORT_LISTEN="${at[$1]}" STOP_PORT=$((at[$1] + 2)) \
+        ZK_HOST="$endpoints$root" ZK_CREATE_CHROOT=true ZK_CLIENT_TIMEOUT=10000 SOLR_JAVA_HOME="$SOLR_DIR/env/lib/jvm" \
         SOLR_HEAP=256m GC_TUNE="$small_jvm" GC_LOG_OPTS= SOLR_ULIMIT_CHECKS=false SOLR_SECURITY_MANAGER_ENABLED=false \
         SOLR_OPTS="-Djava.io.tmpdir=$run/$1" bash "$solr/bin/solr" start -f --force
 }

@@ -14,7 +14,7 @@ from recipes.faults import CURATOR_JARS
 from security.java_library import LOGGER_JARS
 
 SOURCE = Path(__file__).with_name("CuratorFaults.java")
-SOLR = Path(os.environ["SOLR_DIR"])
+SOLR = Path(os.environ["SOLR9_DIR"])
 JARS = {
     "5.4": [f"/usr/share/java/{name}.jar" for name in CURATOR_JARS],
     "5.9": [

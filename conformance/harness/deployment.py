@@ -41,7 +41,7 @@ SETTINGS = (
 
 
 def solr_directory() -> Path:
-    return Path(os.environ["SOLR_DIR"], "env/libexec/apache-solr")
+    return Path(os.environ["SOLR9_DIR"], "env/libexec/apache-solr")
 
 
 def class_path(version: str) -> str:

@@ -47,11 +47,20 @@ def script(name: str, version: str, text: str) -> Package:
     return Package(name, version, ("sh", "-ec", text, "sh", version, sys.executable))
 
 
+def conda(name: str, version: str, requirement: str, argument: str) -> Package:
+    """A package from conda-forge, in the subdirectory env."""
+    text = f"""CONDA_PKGS_DIRS=$PWD/packages micromamba create --quiet --yes \
+        --root-prefix "$PWD" --prefix "$PWD/env" --channel conda-forge \
+        "{requirement}=$1" {argument}
+    rm -r packages"""
+    return script(name, version, text)
+
+
 KAZOO = pypi(
     "kazoo",
     "2.11.0",
     "kazoo[test,sasl]",
-    "pyopenssl<26",
+    "pyopenssl==26.5.1",
     "pytest==9.2.0",
     "gevent==26.9.0",
     "eventlet==0.41.4",
@@ -60,29 +69,26 @@ KERBEROS = pypi("kerberos", "1.3.1", "kerberos")
 LINTERS = pypi("linters", "0.17.9", "ruff", "mypy==2.5.0")
 # In 26.12, shared functions do not reach another engine, even with Apache ZooKeeper.
 CHDB = pypi("chdb", "26.9.0", "chdb-core", "--no-deps")
-KAFKA_CLIENT = pypi("kafka-client", "2.16.2", "confluent-kafka")
+KAFKA_CLIENT = pypi("kafka-client", "2.17.0", "confluent-kafka")
 NODE_CLIENT = script(
     "node-client",
-    "1.1.3",
+    "1.2.1",
     'npm install --silent --no-audit --no-fund --prefix . "node-zookeeper-client@$1"',
 )
 # For Debian's Python, because the user who runs PostgreSQL must be able to run it.
 PATRONI = script(
     "patroni",
-    "4.1.6",
+    "5.0.0",
     f""" "$2" -m pip --python /usr/bin/python3 --quiet install --target . \
         "patroni[zookeeper,psycopg2-binary]==$1" kazoo=={KAZOO.version}""",
 )
-SOLR = script(
-    "solr",
-    "9.10.1",
-    """CONDA_PKGS_DIRS=$PWD/packages micromamba create --quiet --yes --no-deps \
-        --root-prefix "$PWD" --prefix "$PWD/env" --channel conda-forge "apache-solr=$1"
-    rm -r packages""",
-)
+# Solr 10 needs Java 21 or later, and Debian 12 has 17.
+SOLR = conda("solr", "10.0.0", "apache-solr", "openjdk=25")
+# Also the source of jars for Debian's Java. Solr 10 lacks Hadoop and Curator's recipes.
+SOLR9 = conda("solr9", "9.10.1", "apache-solr", "--no-deps")
 SPARK = script(
     "spark",
-    "4.1.2",
+    "4.3.0",
     """ "$2" -m pip --quiet --no-cache-dir download --no-deps "pyspark==$1"
     tar -xzf ./*.tar.gz --strip-components=2 --wildcards '*/deps/*'
     rm ./*.tar.gz""",

@@ -109,7 +109,7 @@ def kerberos(name: str, script: str) -> Suite:
     return Suite(
         f"kerberos/{name}",
         (sys.executable, "-m", f"security.{script}", "{zabkeeper}"),
-        (packages.KAZOO, packages.KERBEROS, packages.SOLR),
+        (packages.KAZOO, packages.KERBEROS, packages.SOLR9),
         (*kdc, JDK, "libzookeeper-java", "libkrb5-dev", "gcc", "libc6-dev"),
     )
 
@@ -118,7 +118,7 @@ def drop_in(name: str, script: str, version: str, *arguments: str) -> Suite:
     """A suite with hosts of its own, and this version of ZooKeeper."""
     command = (sys.executable, "-m", f"drop_in.{script}", "{zabkeeper}", version)
     cached = (
-        (packages.KAZOO,) if version == "3.8.0" else (packages.KAZOO, packages.SOLR)
+        (packages.KAZOO,) if version == "3.8.0" else (packages.KAZOO, packages.SOLR9)
     )
     debian = (*ZooKeeper.DEBIAN_PACKAGES, *network.DEBIAN_PACKAGES, "curl", "openssl")
     return Suite(name, (*network.UNSHARE, *command, *arguments), cached, debian)
@@ -224,7 +224,7 @@ PITFALLS = Suite(
 SASL = Suite(
     "sasl",
     module("security.sasl"),
-    (packages.KAZOO, packages.SOLR),
+    (packages.KAZOO, packages.SOLR9),
     (JDK, "libzookeeper-java"),
     reference_arguments=("--reference",),
     security=(
@@ -303,7 +303,7 @@ PROTOCOL_SUITES = [
     migration("secured", "secured"),
 ]
 
-KAFKA_SUITES = application("kafka", (packages.SOLR, packages.KAFKA_CLIENT), (JRE,))
+KAFKA_SUITES = application("kafka", (packages.SOLR9, packages.KAFKA_CLIENT), (JRE,))
 APPLICATION_SUITES = [
     *application("curator", (), CURATOR),
     *application("patroni", (packages.PATRONI,), ("postgresql", "python3")),
@@ -311,7 +311,7 @@ APPLICATION_SUITES = [
     *application("chdb", (packages.CHDB,), ()),
     *KAFKA_SUITES,
     with_sasl(KAFKA_SUITES[0]),
-    *application("solr", (packages.SOLR,), (JRE,)),
+    *application("solr", (packages.SOLR,), ()),
     # No failover: by design, an active master exits when it loses its connection.
     application("spark", (packages.SPARK,), (JDK,))[0],
 ]
@@ -351,7 +351,7 @@ CHAOS_SUITES = [
     *map(chaos, ("kazoo", "faults", "guards", "proxy")),
     replace(
         chaos("curator"),
-        cached_packages=(packages.KAZOO, packages.SOLR),
+        cached_packages=(packages.KAZOO, packages.SOLR9),
         debian_packages=(*network.DEBIAN_PACKAGES, *CURATOR),
     ),
 ]

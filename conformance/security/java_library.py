@@ -117,7 +117,7 @@ class JavaConnection(Client):
 
 
 def solr_directory() -> Path:
-    return Path(os.environ["SOLR_DIR"], "env/libexec/apache-solr")
+    return Path(os.environ["SOLR9_DIR"], "env/libexec/apache-solr")
 
 
 def solr_jars() -> tuple[str, ...]:
