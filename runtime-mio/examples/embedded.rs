@@ -15,10 +15,8 @@ use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::server::{ExitReason, Server, Sockets};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let dir = std::env::temp_dir().join(format!("zabkeeper-embedded-{}", std::process::id()));
-    let result = run(&dir);
-    std::fs::remove_dir_all(&dir)?;
-    println!("read back: {}", result?);
+    let dir = tempfile::tempdir()?;
+    println!("read back: {}", run(dir.path())?);
     Ok(())
 }
 

@@ -128,9 +128,10 @@ pub fn run(args: &Args, checker: Box<dyn HistoryChecker>) -> Result<Report, Stri
         format!("{}: {error}; build it: cargo build --release", args.binary.display())
     })?;
     let start = Instant::now();
-    let name = format!("zabkeeper-real-{seed}-{}", std::process::id());
-    let dir = std::env::temp_dir().join(name);
-    std::fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+    // The directory stays, with the nodes' logs, unless the run passes.
+    let dir = tempfile::TempDir::with_prefix(format!("zabkeeper-real-{seed}-"))
+        .map_err(|error| error.to_string())?
+        .keep();
     let rng = Rng::new(seed);
     let history = History::new(start, checker);
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 use zabkeeper_core::types::{Epoch, Rng};
 use zabkeeper_core::zab::{RoleStatus, Status};
 
@@ -23,27 +24,10 @@ struct SlowLinkEnsemble {
     _dir: TempDir,
 }
 
-/// Path of a directory, which is removed when this value is dropped.
-struct TempDir(PathBuf);
-
-impl TempDir {
-    fn new(name: &str) -> Result<Self, String> {
-        let dir = std::env::temp_dir().join(format!("{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-        Ok(Self(dir))
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 impl SlowLinkEnsemble {
     fn start(binary: &Path, name: &str) -> Result<Self, String> {
-        let dir = TempDir::new(name)?;
-        let ensemble = Ensemble::new(binary, &dir.0, &Rng::new(1))?;
+        let dir = TempDir::with_prefix(format!("{name}-")).map_err(|error| error.to_string())?;
+        let ensemble = Ensemble::new(binary, dir.path(), &Rng::new(1))?;
         let mut cluster = Self { ensemble, binary: binary.to_path_buf(), _dir: dir };
         for node in 0..NODE_COUNT {
             cluster.ensemble.start(node).map_err(|error| error.to_string())?;

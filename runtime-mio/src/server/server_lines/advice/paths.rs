@@ -58,7 +58,7 @@ impl ServerPaths {
 }
 
 fn quote(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = text.chars().all(|it| it.is_alphanumeric() || "/._-+:@".contains(it));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    let text = path.to_string_lossy();
+    // Only a NUL cannot be quoted, and no file has one in its path.
+    shlex::try_quote(&text).map_or_else(|_| text.to_string(), Into::into)
 }
