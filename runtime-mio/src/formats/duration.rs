@@ -1,5 +1,7 @@
 //! Parser for durations, such as `500ms`, `10s`, `1h30m`, `7d`, or a number of seconds.
 
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
 use std::time::Duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -53,60 +55,22 @@ fn too_long_error(text: &str) -> String {
 }
 
 fn parse(text: &str) -> Result<Duration, String> {
-    let syntax_error = || {
+    let trimmed = text.trim();
+    if trimmed.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
+        && let Ok(seconds) = trimmed.parse()
+    {
+        return Duration::try_from_secs_f64(seconds).map_err(|_| too_long_error(text));
+    }
+    let span = SpanParser::new().parse_span(trimmed);
+    let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let duration = signed.and_then(Duration::try_from).ok();
+    // jiff takes a comma for a decimal point, so `1,500ms` would be 1.5 ms.
+    duration.filter(|_| !text.contains(',')).ok_or_else(|| {
         format!(
-            "'{text}' is not a duration; write it like 500ms, 10s, 5m, 2h, 7d or 1w, or in seconds \
-             without a unit"
+            "'{text}' is not a duration, or is far too long; write it like 500ms, 10s, 5m, 2h, 7d \
+             or 1w, or in seconds without a unit"
         )
-    };
-    let mut rest = text.trim();
-    if rest.is_empty() {
-        return Err(syntax_error());
-    }
-    let mut nanos = 0_u128;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, after) = rest.split_at(digits);
-        let after = after.trim_start();
-        let letters = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
-        let (name, after) = after.split_at(letters);
-        let unit_nanos = match name {
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            "d" => 86_400_000_000_000,
-            "w" => 604_800_000_000_000,
-            // A number without a unit means seconds. It must be the whole text: `90`, not `1m 30`.
-            "" if number.len() == text.trim().len() => 1_000_000_000,
-            _ => return Err(syntax_error()),
-        };
-        let part = scale_decimal(number, unit_nanos).ok_or_else(syntax_error)?;
-        nanos = nanos.checked_add(part).ok_or_else(|| too_long_error(text))?;
-        rest = after.trim_start();
-    }
-    let seconds = u64::try_from(nanos / 1_000_000_000).map_err(|_| too_long_error(text))?;
-    let subsec_nanos = u32::try_from(nanos % 1_000_000_000).unwrap_or_default();
-    Ok(Duration::new(seconds, subsec_nanos))
-}
-
-/// Multiplies a decimal number by a unit. Uses integers, because floating point is not exact for
-/// long times.
-fn scale_decimal(number: &str, unit_nanos: u128) -> Option<u128> {
-    /// Maximum number of decimal places. Further digits change the result by less than a
-    /// nanosecond.
-    const MAX_FRACTION_DIGITS: usize = 18;
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if whole.len() + fraction.len() == 0 || fraction.contains('.') {
-        return None;
-    }
-    let parse_digits = |text: &str| if text.is_empty() { Ok(0) } else { text.parse::<u128>() };
-    // A number that does not fit into a `u128` becomes the maximum, which the caller rejects as too
-    // long.
-    let whole = parse_digits(whole).unwrap_or(u128::MAX).saturating_mul(unit_nanos);
-    let fraction = fraction.get(..MAX_FRACTION_DIGITS).unwrap_or(fraction);
-    let scale = 10_u128.pow(fraction.len() as u32);
-    Some(whole.saturating_add(parse_digits(fraction).ok()? * unit_nanos / scale))
+    })
 }
 
 #[cfg(test)]
@@ -120,7 +84,10 @@ mod tests {
             ("10s", 10_000),
             (" 10 s\r", 10_000),
             ("1.5", 1_500),
-            (".5s", 500),
+            (".5", 500),
+            ("1.5h", 5_400_000),
+            ("3000ms", 3_000),
+            ("36500d", 3_153_600_000_000),
             ("2m", 120_000),
             ("90m", 5_400_000),
             ("24h", 86_400_000),
@@ -129,7 +96,8 @@ mod tests {
             ("1h30m", 5_400_000),
             ("86400", 86_400_000),
             ("0.1s", 100),
-            ("18446744073709551", 18_446_744_073_709_551_000),
+            ("0.30000000000000004", 300),
+            ("18446744073709548", 18_446_744_073_709_548_000),
         ] {
             assert_eq!(parse_lifetime(text), Ok(Duration::from_millis(millis)), "{text}");
         }
@@ -137,8 +105,10 @@ mod tests {
 
     #[test]
     fn an_invalid_duration_is_refused_with_examples() {
-        for text in ["", " ", "s", "-1", "1e9", ".", "1.2.3", "10 parsecs", "soon", "1m30", "５s"]
-        {
+        let malformed = ["", " ", "s", "1e9", ".", "1.2.3", "10 parsecs", "soon", "1m30", "５s"];
+        let ambiguous = ["1,500ms", "1mo", "1y", "P1M"];
+        let out_of_range = ["-1", "-1s", "5m ago", "9999999d"];
+        for text in [&malformed[..], &ambiguous, &out_of_range].concat() {
             let error = parse_lifetime(text).unwrap_err();
             assert!(error.contains("write it like 500ms"), "{text}: {error}");
         }

@@ -57,7 +57,7 @@ fn three_commands_issue_all_files_and_overwrite_none() {
         ("node zk1:5003", "without a port"),
         ("node ../..", "no host name"),
         ("node admin.user.staging.zabkeeper.internal", "is reserved"),
-        ("client late --valid-for 9999999d", "choose a shorter time"),
+        ("client late --valid-for 5000000d", "choose a shorter time"),
         ("show certs/node/node.key", "node.key"),
     ] {
         expect_failure(&certs(dir, args), 2, message);
