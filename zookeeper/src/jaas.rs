@@ -9,6 +9,8 @@ use std::fmt;
 const SERVER_SECTION: &str = "Server";
 const USER_PREFIX: &str = "user_";
 const KERBEROS_MODULE_SUFFIX: &str = "Krb5LoginModule";
+/// Remains between the sections of concatenated files.
+const BYTE_ORDER_MARK: char = '\u{feff}';
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// The section `Server`.
@@ -43,9 +45,8 @@ impl fmt::Debug for ServerLogin {
 impl ServerLogin {
     /// Returns `None` if the file has no section `Server`.
     pub fn parse(file_name: &str, bytes: &[u8]) -> Result<Option<Self>, Diagnostic> {
-        let text = String::from_utf8_lossy(bytes).replace("\r\n", "\n").replace('\r', "\n");
-        let rest = text.trim_start_matches('\u{feff}');
-        let mut parser = Parser { rest, line: 1, file: Location::file(file_name) };
+        let text = encoding_rs::UTF_8.decode(bytes).0.replace("\r\n", "\n").replace('\r', "\n");
+        let mut parser = Parser { rest: &text, line: 1, file: Location::file(file_name) };
         let mut login = None;
         loop {
             parser.skip_blanks()?;
@@ -215,6 +216,8 @@ impl<'a> Parser<'a> {
         loop {
             let length = if self.rest.starts_with(is_blank) {
                 1
+            } else if self.rest.starts_with(BYTE_ORDER_MARK) {
+                BYTE_ORDER_MARK.len_utf8()
             } else if self.rest.starts_with("//") {
                 self.rest.find('\n').unwrap_or(self.rest.len())
             } else if let Some(comment) = self.rest.strip_prefix("/*") {
@@ -312,6 +315,17 @@ mod tests {
             let error = parse(&format!("Server /*\r\n*/ {{ //\r{line}")).unwrap_err().to_string();
             assert!(error.starts_with("jaas:3: ") && error.contains(cause), "{line}: {error}");
             assert!(!error.contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn concatenated_files_from_windows_give_the_same_users() {
+        let text = "\u{feff}Client { M required; };\r\n\
+                    \u{feff}Server { M required user_a=\"ä\"; };\r\n";
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.as_bytes(), &utf16] {
+            let login = ServerLogin::parse("jaas", bytes).unwrap().unwrap();
+            assert_eq!(login.users, [("a".to_owned(), "ä".to_owned())]);
         }
     }
 }

@@ -7,6 +7,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
+use zabkeeper_client::parts::tls::TlsFile;
 
 /// The file with the trusted CAs, in the directory of a node or client.
 pub const CA_FILE: &str = "ca.crt";
@@ -111,8 +112,9 @@ pub(super) fn read_pem(file: &Path) -> Result<Vec<Pem>, CertsError> {
     File::open(file)
         .and_then(|opened| opened.take(MAX_FILE_BYTES).read_to_end(&mut bytes))
         .map_err(|error| CertsError::Read(file.to_owned(), error))?;
+    let text = TlsFile::from_bytes(file, bytes).text();
     // The parser's error may quote a part of a private key.
-    pem::parse_many(bytes).map_err(|_| CertsError::invalid_file(file, "its PEM text is damaged"))
+    pem::parse_many(text).map_err(|_| CertsError::invalid_file(file, "its PEM text is damaged"))
 }
 
 pub(super) fn certificate_pem(der: &[u8]) -> String {

@@ -176,6 +176,9 @@ pub(super) fn read_single_line(file: &Path) -> io::Result<String> {
         return Err(invalid(format!("the file has more than {MAX_TOKEN_BYTES} bytes")));
     }
     let text = text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    if text.contains('\0') {
+        return Err(invalid("the file contains a NUL character; save it as UTF-8".to_owned()));
+    }
     match text.trim().lines().count() {
         1 => Ok(text.trim().to_owned()),
         _ => Err(invalid("the file must contain exactly one line".to_owned())),
@@ -196,5 +199,22 @@ pub fn parse_listen_address(text: &str) -> Result<String, &'static str> {
     match port.parse::<u16>() {
         Ok(1..) => Ok(format!("{host}:{port}")),
         _ => Err("the port must be a number from 1 to 65535"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_in_utf16_is_read_only_with_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |text: &str| {
+            let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            std::fs::write(&file, bytes).unwrap();
+            read_single_line(file.path())
+        };
+        assert_eq!(read("\u{feff}secret\r\n").unwrap(), "secret");
+        assert!(read("secret").unwrap_err().to_string().contains("save it as UTF-8"));
     }
 }

@@ -13,7 +13,9 @@ use std::path::{Path, PathBuf};
 use zabkeeper_core::api::{AccessName, TokenDigest};
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::certs::{CA_FILE, StagedFile, create_private_dir};
-use zabkeeper_runtime_mio::client::parts::tls::{digest_token, format_token, generate_token};
+use zabkeeper_runtime_mio::client::parts::tls::{
+    TlsFile, digest_token, format_token, generate_token,
+};
 
 /// Has a new token until the ensemble has accepted it, while clients still use the old one.
 const PENDING_TOKEN_FILE: &str = "token.new";
@@ -97,7 +99,8 @@ fn read_own_ca(connect: &ConnectOptions) -> Result<String, Failure> {
         return Err(Failure::usage("--out copies ca.crt from the directory of --tls; add --tls"));
     };
     let file = settings.dir.join(CA_FILE);
-    let text = fs::read_to_string(&file).map_err(|error| unreadable_file_error(&file, error))?;
+    let bytes = fs::read(&file).map_err(|error| unreadable_file_error(&file, error))?;
+    let text = TlsFile::from_bytes(&file, bytes).text();
     if text.contains("PRIVATE KEY") {
         let problem = "it contains a private key, which must not be copied; remove the key from it";
         return Err(unreadable_file_error(&file, problem));

@@ -211,7 +211,9 @@ impl Repl {
 
     fn execute_line(&mut self, line: &[u8]) -> Result<ReplAction, Failure> {
         let line = decode_utf8(line.to_vec())?;
-        self.execute(&line).map_err(|failure| failure.with_hint(&line))
+        // Each of several concatenated scripts may begin with a byte order mark.
+        let line = line.trim_start_matches('\u{feff}');
+        self.execute(line).map_err(|failure| failure.with_hint(line))
     }
 
     fn execute(&mut self, line: &str) -> Result<ReplAction, Failure> {

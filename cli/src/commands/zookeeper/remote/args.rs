@@ -10,6 +10,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use zabkeeper_runtime_mio::text;
 
 /// Indexes into the following lists of names.
 const ALL_SIDES: usize = 0;
@@ -28,6 +29,8 @@ const DIGEST_ENV_VAR: &str = "ZABKEEPER_ZOOKEEPER_DIGEST";
 const SASL_ENV_VAR: &str = "ZABKEEPER_ZOOKEEPER_SASL";
 
 const MAX_LOGIN_BYTES: usize = 4 << 10;
+const LINE_ENDS: &[char] = &['\r', '\n'];
+const BLANKS: &[char] = &['\r', '\n', ' ', '\t', '\x0c'];
 
 /// The options for all servers that a command connects to.
 #[derive(Args, Debug)]
@@ -128,24 +131,24 @@ fn load_login(file: Option<&Path>, env_var: &str, side: usize) -> Result<Option<
             .and_then(|opened| opened.take(MAX_LOGIN_BYTES as u64 + 1).read_to_end(&mut bytes))
             .map_err(|error| unreadable_file_error(file, error))?;
         // An editor does not show blanks at the end. A password that has some needs the variable.
-        let line = if bytes.len() > MAX_LOGIN_BYTES { &bytes } else { bytes.trim_ascii_end() };
-        return parse_login(line).map(Some).map_err(|error| unreadable_file_error(file, error));
+        let login = parse_login(&bytes, BLANKS);
+        return login.map(Some).map_err(|error| unreadable_file_error(file, error));
     }
     for name in [&format!("{env_var}{}", ENV_VAR_SUFFIX[side]), env_var] {
         // `env::read_var` would remove blanks and quotes, which a password may contain.
         if let Some(text) = std::env::var_os(name).filter(|text| !text.is_empty()) {
-            let login = parse_login(text.as_encoded_bytes());
+            let login = parse_login(text.as_encoded_bytes(), LINE_ENDS);
             return login.map(Some).map_err(|error| Failure::usage(env::var_error(name, error)));
         }
     }
     Ok(None)
 }
 
-fn parse_login(bytes: &[u8]) -> Result<Login, &'static str> {
+fn parse_login(bytes: &[u8], ignored_at_end: &[char]) -> Result<Login, &'static str> {
     const FORMAT_ERROR: &str = "it must be one line of UTF-8 with USER:PASSWORD, at most 4 KiB";
-    let text = str::from_utf8(bytes).map_err(|_| FORMAT_ERROR)?;
-    let line = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    if bytes.len() > MAX_LOGIN_BYTES || line.contains('\n') {
+    let text = text::decode(bytes).map_err(|_| FORMAT_ERROR)?;
+    let line = text.trim_end_matches(ignored_at_end);
+    if bytes.len() > MAX_LOGIN_BYTES || line.contains(['\n', '\0']) {
         return Err(FORMAT_ERROR);
     }
     let (user, password) = line.split_once(':').ok_or(FORMAT_ERROR)?;
@@ -165,12 +168,23 @@ mod tests {
     }
 
     #[test]
+    fn file_from_powershell_gives_the_same_login() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let units = "\u{feff}jörg:pässword \r\n".encode_utf16();
+        std::fs::write(&file, units.flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+        let login = load_login(Some(file.path()), DIGEST_ENV_VAR, ALL_SIDES).unwrap().unwrap();
+        assert_eq!((login.user.as_str(), login.password.as_str()), ("jörg", "pässword"));
+    }
+
+    #[test]
     fn password_keeps_everything_but_the_end_of_its_line() {
-        let login = parse_login("\u{feff}user: a:'b' \r\n".as_bytes()).unwrap();
+        let login = parse_login("\u{feff}user: a:'b' \r\n".as_bytes(), LINE_ENDS).unwrap();
         assert_eq!((login.user.as_str(), login.password.as_str()), ("user", " a:'b' "));
         let long_line = "a:".repeat(MAX_LOGIN_BYTES);
-        for invalid in [b"", &b"secret"[..], b"a:b\nc:d\n", b"a:\xff", long_line.as_bytes()] {
-            assert!(parse_login(invalid).is_err());
+        for invalid in
+            [b"", &b"secret"[..], b"a:b\nc:d\n", b"a:\xff", b"a\0:\0b\0", long_line.as_bytes()]
+        {
+            assert!(parse_login(invalid, LINE_ENDS).is_err());
         }
     }
 }

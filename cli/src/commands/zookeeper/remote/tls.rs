@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
-use zabkeeper_runtime_mio::client::parts::tls::load_key;
+use zabkeeper_runtime_mio::client::parts::tls::{TlsFile, load_key};
 
 /// A system's bundle of all public CAs has a few hundred KiB.
 const MAX_PEM_BYTES: u64 = 16 << 20;
@@ -125,5 +125,6 @@ fn read_pem(file: &Path) -> Result<Vec<u8>, Failure> {
     File::open(file)
         .and_then(|opened| opened.take(MAX_PEM_BYTES).read_to_end(&mut bytes))
         .map_err(|error| unreadable_file_error(file, error))?;
-    Ok(bytes)
+    // The callers explain a file without blocks, with the remedy for Java's stores.
+    Ok(TlsFile::from_bytes(file, bytes).pem_blocks().unwrap_or_default().concat().into_bytes())
 }
