@@ -96,7 +96,7 @@ mod tests {
         let curl = request(Version::HTTP_11, &[("Accept", "*/*"), ("Connection", "close")]);
         assert!(is_local(loopback, &curl));
         assert!(!is_local(SocketAddr::from(([10, 0, 0, 1], 9)), &curl));
-        assert!(is_local(loopback, &request(Version::HTTP_10, &[])), "`backup` of release 0.2.0");
+        assert!(is_local(loopback, &request(Version::HTTP_10, &[])));
         let nginx = request(Version::HTTP_10, &[("Connection", "close")]);
         assert!(!is_local(loopback, &nginx));
         for name in ["Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Proto", "X-Real-IP"] {

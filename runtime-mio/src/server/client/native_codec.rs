@@ -26,7 +26,8 @@ const REQUEST_ID_PREFIX_BYTES: usize = 11;
 /// Size in bytes up to which a request is accepted without counting its checks and steps, because
 /// it cannot contain many.
 const SHORT_REQUEST_BYTES: usize = 1 << 10;
-/// Clients before 0.4.0 take a longer reply for a broken connection, and retry until they time out.
+/// A client that has not set `accepts_large_replies` may take a longer reply for a broken
+/// connection, and retry until it times out.
 const MAX_ORDINARY_REPLY_BYTES: usize = 8 << 20;
 
 pub(super) struct NativeCodec {
@@ -117,8 +118,8 @@ impl NativeCodec {
             output.truncate(start);
             output.shrink_to_fit();
             let reason = format!(
-                "a value exceeds the {MAX_ORDINARY_REPLY_BYTES} bytes that this client accepts, so \
-                 it needs release 0.4.0 or later"
+                "a value exceeds the {MAX_ORDINARY_REPLY_BYTES} bytes that this client accepts; \
+                 set accepts_large_replies in its status request"
             );
             client::encode_result(reply.id, &RequestResult::Invalid(reason), output);
         }
