@@ -3,6 +3,7 @@
 use super::responses::describe_dropped_state;
 use super::server_lines;
 use super::summary::ClusterStatus;
+use crate::build_info::describe_outdated_release;
 use crate::tls::TlsStatus;
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -45,6 +46,7 @@ impl ClusterStatus {
             format!("{problem}. The node may not start again: run `zabkeeper server --check` there")
         });
         let mut warnings: Vec<_> = reloads.chain(details.expiry_warnings.clone()).collect();
+        warnings.extend(describe_outdated_release(&details.release));
         warnings.extend(server_lines::warnings(details));
         warnings.extend(details.port_warnings.clone());
         if !details.old_copy_warning.is_empty() {

@@ -186,6 +186,7 @@ impl JoinListener {
 
     fn details(&self) -> StatusDetails {
         let mut details = StatusDetails::default();
+        crate::build_info::VERSION.clone_into(&mut details.release);
         details.takeover_report.clone_from(&self.published.lock().report);
         details
     }

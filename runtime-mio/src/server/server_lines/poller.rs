@@ -3,6 +3,7 @@
 
 use super::report::{Peer, Peers, Report, ServerLine, ServerList, Stage};
 use super::survey::{Answer, Survey};
+use crate::build_info::describe_outdated_release;
 use crate::engine::join::listener::{PING, PONG};
 use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
 use crate::tls::is_refused_as_unlisted;
@@ -305,8 +306,7 @@ fn request_answer(conn: &mut BlockingConn) -> io::Result<Answer> {
             else {
                 return Some(None);
             };
-            let details = decode_status_details(frame).unwrap_or_default().1;
-            Some(Some((*status, serde_json::from_str::<Report>(&details.takeover_report).ok())))
+            Some(Some((*status, decode_status_details(frame).unwrap_or_default().1)))
         };
         conn.exchange(&bytes, Kind::Reply, TCP_TIMEOUT, decode)
     };
@@ -315,15 +315,17 @@ fn request_answer(conn: &mut BlockingConn) -> io::Result<Answer> {
     let identify = Op::Operator(Box::new(OperatorRequest::Identify));
     for op in [Op::Status, identify, Op::Status] {
         let is_member = op == Op::Status;
-        match request(op)? {
-            Some((status, Some(report))) => return Ok(Answer { status, report }),
-            Some((status, None)) if is_member => {
-                let report = Report { stage: Stage::Member, ..Report::default() };
-                return Ok(Answer { status, report });
-            }
-            Some(_) => return Err(io::Error::other("its node does not run from zoo.cfg")),
-            None => {}
+        let Some((status, details)) = request(op)? else { continue };
+        // The rules for lines and restores differ between releases, so such a report is no evidence.
+        if let Some(problem) = describe_outdated_release(&details.release) {
+            return Err(io::Error::other(problem));
         }
+        let report = match serde_json::from_str(&details.takeover_report) {
+            Ok(report) => report,
+            Err(_) if is_member => Report { stage: Stage::Member, ..Report::default() },
+            Err(_) => return Err(io::Error::other("its node does not run from zoo.cfg")),
+        };
+        return Ok(Answer { status, report });
     }
     Err(io::Error::new(ErrorKind::PermissionDenied, "it refuses this node; compare Tls on both"))
 }

@@ -12,6 +12,7 @@ mod lines;
 mod local_users;
 mod lost_site;
 pub(crate) mod machine;
+mod old_release;
 mod quorum_stores;
 mod quorum_tls;
 mod reloads;
