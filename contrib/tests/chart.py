@@ -10,8 +10,6 @@ page = partial(manual, "kubernetes.md")
 ZABKEEPER = "kubectl exec zk-zookeeper-0 -- zabkeeper"
 UPGRADE = "helm upgrade zk contrib/helm/zabkeeper --reuse-values"
 ROLLOUT = "kubectl rollout status statefulset/zk-zookeeper"
-RELEASE_0_5_0 = "ca17f671166c686b2fe527640a69899af6a0d850"
-RELEASE_0_6_0 = "4cf99d69c61f4181aa61920f42d8bbbe8699aa4b"
 READY_PODS = "kubectl get statefulset zk-zookeeper -o jsonpath={.status.readyReplicas}"
 JAAS = (
     "Server { org.apache.zookeeper.server.auth.DigestLoginModule required "
@@ -149,8 +147,9 @@ def unusable_setting() -> None:
     shell.log("the node keeps its settings, and the pod is not ready")
 
 
-def released_chart(shell: Shell, commit: str) -> str:
-    """Copies the chart of a release into the lab, and returns its path there."""
+def released_chart(shell: Shell) -> str:
+    """Copies the chart of the previous release into the lab, and returns its path."""
+    _, commit = (REPOSITORY / ".ci/previous-release").read_text().split()
     tree = f"{commit}:contrib/helm/zabkeeper"
     archive = ["git", "archive", "--prefix=zabkeeper/", "--format=tgz", tree]
     chart = subprocess.check_output(archive, cwd=REPOSITORY)
@@ -166,8 +165,9 @@ def upgrade_adds_no_policy() -> None:
     values = "--set nodeSelector.machine=none,persistence.enabled=false"
     upgrade = f"helm upgrade --install zk contrib/helm/zabkeeper {values}"
     policies = "kubectl get networkpolicies -o jsonpath={.items[*].spec}"
+    install_released = f"helm install zk {released_chart(shell)} {values}"
 
-    shell.run(f"helm install zk {released_chart(shell, RELEASE_0_5_0)} {values}")
+    shell.run(f"{install_released},networkPolicy.enabled=false")
     for preparation in "true", "true", "kubectl delete statefulset zk-zookeeper":
         notes = shell.run(preparation, upgrade)
         assert shell.run(policies) == ""
@@ -176,7 +176,7 @@ def upgrade_adds_no_policy() -> None:
     assert "zk-zookeeper-client" in shell.run(policies)
 
     shell.run("helm uninstall zk --wait")
-    shell.run(f"helm install zk {released_chart(shell, RELEASE_0_6_0)} {values}")
+    shell.run(install_released)
     released = shell.run(policies)
     assert "endPort" in released
     for preparation in "true", "helm uninstall zk --wait":
@@ -185,19 +185,23 @@ def upgrade_adds_no_policy() -> None:
     shell.log("an upgrade keeps a policy, but adds none")
 
 
-def upgrade_from_0_5_0() -> None:
+def upgrade_from_previous_release() -> None:
     """Only the chart is that of the release. Both run the present program."""
     shell = new_namespace("upgrade")
-    chart = released_chart(shell, RELEASE_0_5_0)
+    chart = released_chart(shell)
     values = (
         "image.repository=registry.example.com/zabkeeper-zookeeper,image.tag=NEW_VERSION,"
+        "persistence.labels.team=a,persistence.annotations.owner=b,"
         "commonLabels.team=a,commonAnnotations.owner=b,persistence.size=8192Mi,"
         "extraEnvVars[0].name=ZOO_LOG_LEVEL,extraEnvVars[0].value=INFO,heapSize=256"
     )
     shell.run(f"helm install zk {chart} --set '{values}' --wait")
     writer = through_service(shell, "zk-zookeeper:2181")
     with writer.step("the upgrade"):
-        shell.run(f"{UPGRADE} --set commonLabels.tier=c", ROLLOUT, "helm test zk")
+        # The claims keep what the values no longer name, because they cannot change.
+        removed = "persistence.labels.team=null,persistence.annotations.owner=null"
+        upgrade = f"{UPGRADE} --set commonLabels.tier=c,{removed}"
+        shell.run(upgrade, ROLLOUT, "helm test zk")
     with writer.step("the rollback"):
         shell.run("helm rollback zk", ROLLOUT)
     writer.stop()

@@ -45,7 +45,7 @@ GROUPS: list[tuple[str, list[Scenario]]] = [
             chart.wrong_setting,
             chart.unusable_setting,
             chart.lost_majority,
-            chart.upgrade_from_0_5_0,
+            chart.upgrade_from_previous_release,
             chart.upgrade_adds_no_policy,
             moves.rendered,
         ],

@@ -40,7 +40,7 @@ fn pages_that_code_and_deployment_files_name_exist() {
     let extensions = ["rs", "md", "py", "sh", "js", "json", "yaml", "yml", "service", "tpl", "txt"];
     let files = folders.flat_map(|folder| extensions.map(|it| find_files(folder, it))).flatten();
     let mut checked = 0;
-    // The scripts of earlier releases stay as they were.
+    // Recorded files stay as they were.
     for file in files.filter(|file| !file.starts_with("cli/tests/compat/0.")) {
         let text = read(&file);
         for rest in text.split("docs/").skip(1) {

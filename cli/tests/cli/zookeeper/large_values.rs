@@ -1,5 +1,5 @@
 //! Feature level 5: values and multis above 1 MiB, and ZooKeeper's session passwords.
-//! `compat/large_values.rs` adds TLS and earlier releases.
+//! `compat/large_values.rs` adds TLS and a lower feature level.
 
 use crate::cli_support::{TestProcess, run_with_input, wait_until};
 use crate::console::browser::Browser;

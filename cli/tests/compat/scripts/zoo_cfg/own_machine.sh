@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# Jobs of 0.5.0 that find their node and its token through zoo.cfg. NEVER CHANGE THIS FILE.
-# shellcheck source=../../0.4.0/zoo_cfg/lib.sh
-. "$(dirname "$0")/../../0.4.0/zoo_cfg/lib.sh"
+# Jobs that find their node and its token through zoo.cfg.
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
 unset ZABKEEPER_ENDPOINTS
 export ZABKEEPER_CONFIG="$ZOO_CFG"
 

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# ZooKeeper's monitoring, as it works with 0.4.0 without credentials. NEVER CHANGE THIS FILE.
+# ZooKeeper's monitoring.
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 

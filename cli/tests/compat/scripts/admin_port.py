@@ -1,7 +1,7 @@
-"""The admin port, as cluster managers and Prometheus use it in 0.2.0. NEVER CHANGE THIS FILE.
+"""The admin port, as cluster managers and Prometheus use it.
 
-Runs in the environment that 0.1.0/lib.sh describes. On the address HOST, the ports 4321 to 4334 are free.
-Later releases may add fields, metrics and labels. With --record, prints the content of metrics.txt.
+Runs in the environment that lib.sh describes. On the address HOST, the ports 4321 to 4334 are free.
+Later releases may add fields, metrics and labels. With --record, prints the content of admin_port_metrics.txt.
 """
 
 import http.client
@@ -161,7 +161,7 @@ def changes(second):
         for metric, labels in sorted(found.items()):
             print(*metric, *sorted(labels))
     else:
-        for line in Path(__file__).with_name("metrics.txt").read_text().splitlines():
+        for line in Path(__file__).with_name("admin_port_metrics.txt").read_text().splitlines():
             name, kind, *labels = line.split()
             assert (name, kind) in found and found[name, kind] >= set(labels), f"no metric {line}"
 

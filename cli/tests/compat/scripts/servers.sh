@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# Members that follow the lines server.N, as scripts of 0.5.0 change them. NEVER CHANGE THIS FILE.
-# shellcheck source=lib.sh
-. "$(dirname "$0")/lib.sh"
+# Members that follow the lines server.N.
+# shellcheck source=nodes_lib.sh
+. "$(dirname "$0")/nodes_lib.sh"
 unset ZABKEEPER_ENDPOINTS
 
 # list COUNT: gives all three servers a zoo.cfg with this number of lines.

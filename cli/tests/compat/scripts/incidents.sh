@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# The tools for incidents, as scripts of 0.4.0 use them. NEVER CHANGE THIS FILE.
-# shellcheck source=lib.sh
-. "$(dirname "$0")/lib.sh"
+# The tools for incidents.
+# shellcheck source=nodes_lib.sh
+. "$(dirname "$0")/nodes_lib.sh"
 
 config 432 '"History": {"Hours": 24, "Bytes": 1073741824, "Dir": "past"}, "AnonymousAccess": true,
   "RequestHosts": ["127.0.0.0/8"]' >node.json

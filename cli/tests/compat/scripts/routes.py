@@ -1,7 +1,7 @@
-"""The routes, ports and metrics that 0.4.0 added. NEVER CHANGE THIS FILE.
+"""Routes, ports and metrics for operators.
 
 Runs in the environment that lib.sh describes. Later releases may add fields, metrics
-and labels. With --record, prints the content of metrics.txt.
+and labels. With --record, prints the content of routes_metrics.txt.
 """
 
 import http.client
@@ -15,9 +15,9 @@ import time
 from pathlib import Path
 
 HOST = os.environ["HOST"]
-RECORDED = Path(__file__).parent
+RECORDED = Path(__file__).parent.parent / "0.4.0"
 ADMIN, ZOOKEEPER, ADMIN_SERVER, ZOOKEEPER_METRICS = 4324, 4325, 4326, 4327
-# Creates /a, /a/b, /a-b and /t, as `zabkeeper undelete` of 0.4.0 asks for it.
+# Creates /a, /a/b, /a-b and /t, as `zabkeeper undelete` asks for it.
 UNDELETE = bytes.fromhex(
     "010e040161070101017617011f020a616c6963653a68617368000106616e796f6e65ac0202000361"
     "2f62070101017617011f020a616c6963653a68617368000106616e796f6e65ac02020103612d6207"
@@ -135,7 +135,7 @@ def metrics():
         for metric, labels in sorted(found.items()):
             print(*metric, *sorted(labels))
         return
-    for line in (RECORDED / "metrics.txt").read_text().splitlines():
+    for line in Path(__file__).with_name("routes_metrics.txt").read_text().splitlines():
         name, kind, *labels = line.split()
         assert (name, kind) in found and found[name, kind] >= set(labels), line
 

@@ -1,5 +1,7 @@
-# Commands that change the members, as scripts of 0.2.0 use them. NEVER CHANGE THIS FILE after the release of 0.2.0.
-. "$(dirname "$0")/../0.1.0/lib.sh"
+# shellcheck shell=sh
+# Commands that change the members.
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
 
 ends 0 zabkeeper member list --output json
 has version 'feature_level":3' 'leader":"n1"' members 'node":"n1"' 'role":"voter"' 'target_role":null' \
@@ -9,7 +11,7 @@ zabkeeper server --join "$ZABKEEPER_ENDPOINTS" --address "$HOST:4323" --data-dir
 new=$!
 trap 'kill "$new" 2>/dev/null' EXIT
 ends 0 zabkeeper member add "$HOST:4323" --learner --dry-run --output json
-has now then majority may_fail
+has now 'then' majority may_fail
 ends 0 zabkeeper member add "$HOST:4323" --learner --change-id 7 --output json
 has 'change":7' state
 ends 0 zabkeeper member change-status 7 --output json

@@ -1,11 +1,11 @@
 # shellcheck shell=sh
-# The switch from ZooKeeper and back, as scripts of 0.4.0 make it. NEVER CHANGE THIS FILE.
-# shellcheck source=lib.sh
-. "$(dirname "$0")/lib.sh"
+# The switch from ZooKeeper and back.
+# shellcheck source=nodes_lib.sh
+. "$(dirname "$0")/nodes_lib.sh"
 unset ZABKEEPER_ENDPOINTS
 fence=zk/version-2/log.7fffffffffffffff
 
-cp -r "$recorded/../0.3.0/zookeeper" zk
+cp -R "$fixtures/0.3.0/zookeeper" zk
 echo 1 >zk/myid
 echo "{\"AdminAddr\": \"$HOST:4324\", \"Limits\": {\"FreeBytes\": 0}}" >settings.json
 printf '%s\n' "dataDir=$PWD/zk" "clientPortAddress=$HOST" clientPort=4325 admin.enableServer=false \

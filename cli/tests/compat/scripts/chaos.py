@@ -1,4 +1,4 @@
-"""`dev --chaos` and its control URL, as in 0.4.0. NEVER CHANGE THIS FILE.
+"""`dev --chaos` and its control URL.
 
 Runs in the environment that lib.sh describes. Later releases may add fields.
 """

@@ -1,6 +1,8 @@
-# Commands that save and restore data, as scripts of 0.2.0 use them. NEVER CHANGE THIS FILE.
+# shellcheck shell=sh
+# Commands that save and restore data.
 # On the address HOST, the ports 4321 to 4334 are free.
-. "$(dirname "$0")/../0.1.0/lib.sh"
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
 
 # config DATA_DIR: prints the configuration of a single node.
 config() {
@@ -43,7 +45,7 @@ grep -q /cache out && fail "an export of app contains other keys"
 
 config data >first.json
 start --config first.json
-export ZABKEEPER_ENDPOINTS=$HOST:4323
+export ZABKEEPER_ENDPOINTS="$HOST:4323"
 ends 0 zabkeeper import keys.json --output json
 has 'keys":4'
 echo '{"key": "/piped", "value": "1"}' | zabkeeper import - 2>err >out || fail "an import from stdin: $(cat err)"
@@ -65,7 +67,7 @@ ends 0 zabkeeper backup token.zkb --admin "$HOST:4324" --token-file token
 ends 1 zabkeeper inspect data
 stop
 
-for source in today.zkb piped.zkb token.zkb "$(dirname "$0")/3a04788/backup.zkb" data; do
+for source in today.zkb piped.zkb token.zkb "$(dirname "$0")/../0.2.0/3a04788/backup.zkb" data; do
     ends 0 zabkeeper inspect "$source" --output json
     has head keys revision node cluster members
 done

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# The options for keys that 0.6.0 has added. NEVER CHANGE THIS FILE.
-# shellcheck source=../0.5.0/lib.sh
-. "$(dirname "$0")/../0.5.0/lib.sh"
+# The options of the commands for keys.
+# shellcheck source=nodes_lib.sh
+. "$(dirname "$0")/nodes_lib.sh"
 
 prints '' zabkeeper set app/limit 4
 prints world:anyone:cdrwa zabkeeper get app/limit --acl

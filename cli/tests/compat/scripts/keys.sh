@@ -1,4 +1,6 @@
-# Commands about keys, as scripts of 0.1.0 use them. NEVER CHANGE THIS FILE.
+# shellcheck shell=sh
+# Commands about keys.
+# shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 
 # What works says nothing, and 1 means that the tree does not allow it.
@@ -98,6 +100,7 @@ from=$(($(number revision) - 1))
 prints "$((from + 1)) created /watched 1" zabkeeper watch watched --from $from --count 1
 ends 0 zabkeeper watch watched --only --from $from --count 1 --output json
 has 'event":"created"' 'key":"/watched"' 'version":0' 'value":"1"' "revision\":$((from + 1))"
+# shellcheck disable=SC2016 # The handler's shell expands these.
 prints "created /watched 1" zabkeeper watch watched --from $from --count 1 \
     --exec 'echo "$ZABKEEPER_EVENT $ZABKEEPER_KEY $(cat)"'
 

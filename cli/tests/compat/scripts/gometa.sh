@@ -1,4 +1,6 @@
-# The interactive client, and gometa's spellings, as scripts of 0.1.0 use them. NEVER CHANGE THIS FILE.
+# shellcheck shell=sh
+# The interactive client, and gometa's spellings.
+# shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 
 echo "{\"Peer\": [{\"RequestAddr\": \"$ZABKEEPER_ENDPOINTS\"}]}" >client.json
@@ -27,7 +29,7 @@ grep -q '^zabkeeper: line 1: ' err || fail "the number of the line is not told: 
 types 'frobnicate\n' zabkeeper client
 [ $? = 2 ] || fail "the exit code of a command that there is not"
 types 'put words "two words"\nget words\nlist\n' zabkeeper client || fail "other spellings: $(cat err)"
-grep -qx 'two words' out && grep -qx /words out || fail "other spellings printed $(cat out)"
+{ grep -qx 'two words' out && grep -qx /words out; } || fail "other spellings printed $(cat out)"
 
 # gometa asks for the words that are missing.
 for flag in -client=true -client --client; do

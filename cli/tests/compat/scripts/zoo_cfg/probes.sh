@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# The checks of a node that 0.6.0 has added. NEVER CHANGE THIS FILE.
-# shellcheck source=../../0.4.0/zoo_cfg/lib.sh
-. "$(dirname "$0")/../../0.4.0/zoo_cfg/lib.sh"
+# The probes of a node.
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
 server=$(sed -n 's/^clientPortAddress=//p' "$ZOO_CFG"):$(sed -n 's/^clientPort=//p' "$ZOO_CFG")
 
 ends 0 zabkeeper zookeeper probe "$server"

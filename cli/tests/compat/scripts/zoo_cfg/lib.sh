@@ -1,11 +1,11 @@
 # shellcheck shell=sh
-# What the scripts for a node that runs from zoo.cfg share. NEVER CHANGE THIS FILE.
+# What the scripts for a node that runs from zoo.cfg share.
 #
-# Such a script runs as the node's user, in the environment that 0.1.0/lib.sh describes. In addition, ZOO_CFG names the
+# Such a script runs as the node's user, in the environment that ../lib.sh describes. In addition, ZOO_CFG names the
 # node's file, ADMIN its admin port, METRICS the port of its metrics provider, and ADMIN_SERVER that of its AdminServer.
 # NODE_TOKEN is the file with the node's token.
-# shellcheck source=../../0.1.0/lib.sh
-. "$(dirname "$0")/../../0.1.0/lib.sh"
+# shellcheck source=../lib.sh
+. "$(dirname "$0")/../lib.sh"
 export ZABKEEPER_TIMEOUT=60s
 
 # eventually COMMAND...: repeats the command until it works, for up to a minute.

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# The tools for ZooKeeper, and other new options, as scripts of 0.3.0 use them. NEVER CHANGE THIS FILE.
-# shellcheck source=lib.sh
-. "$(dirname "$0")/lib.sh"
+# The tools for ZooKeeper, and the options around them.
+# shellcheck source=nodes_lib.sh
+. "$(dirname "$0")/nodes_lib.sh"
 
 printf '%s\n' tickTime=3000 initLimit=10 syncLimit=5 "dataDir=$PWD/missing" clientPort=2181 \
     server.1=zk1:2888:3888 server.2=zk2:2888:3888 server.3=zk3:2888:3888 >zoo.cfg
@@ -13,11 +13,11 @@ ends 0 zabkeeper zookeeper config zoo.cfg --id 2 --join --host zk4
 has Join
 ends 2 zabkeeper zookeeper config zoo.cfg --id 4
 
-ends 0 zabkeeper zookeeper convert "$recorded/zookeeper" converted.zkb --output json
+ends 0 zabkeeper zookeeper convert "$fixtures/0.3.0/zookeeper" converted.zkb --output json
 has source snapshot logs transactions last_zxid kept 'znodes":23' 'ephemeral_znodes":2' 'containers":2' 'ttl_znodes":2' \
     'znodes_with_acl":4' 'sessions":1' dropped quotas reserved_znodes file file_bytes memory_bytes warnings next_command
-ends 2 zabkeeper zookeeper convert "$recorded/zookeeper" converted.zkb
-ends 0 zabkeeper zookeeper convert "$recorded/zookeeper/version-2" converted.zkb --force
+ends 2 zabkeeper zookeeper convert "$fixtures/0.3.0/zookeeper" converted.zkb
+ends 0 zabkeeper zookeeper convert "$fixtures/0.3.0/zookeeper/version-2" converted.zkb --force
 ends 2 zabkeeper zookeeper convert nothing never.zkb
 ends 0 zabkeeper inspect converted.zkb --values --output json
 has 'key":"/late/acl"' acl
@@ -29,7 +29,7 @@ settings='"ZooKeeper": {"SuperDigestFile": "super-digest", "Words": ["*"], "MaxS
 config 432 "\"ZooKeeperAddr\": \"$HOST:4325\", $settings" >a.json
 config 433 "\"ZooKeeperAddr\": \"$HOST:4335\", $settings" >b.json
 ends 0 zabkeeper restore converted.zkb --config a.json
-ends 0 zabkeeper restore "$recorded/converted.zkb" --config b.json
+ends 0 zabkeeper restore "$fixtures/0.3.0/converted.zkb" --config b.json
 start a.json
 [ "${ready##* }" = "zookeeper=$HOST:4325" ] || fail "the line of a node that is ready: $ready"
 start b.json
@@ -39,6 +39,7 @@ ends 1 zabkeeper get late/acl
 
 # The converted session may expire meanwhile, so ephemeral nodes are ignored.
 # shellcheck disable=SC2317 # `ends` calls it.
+# shellcheck disable=SC2329 # `ends` calls it.
 compare() { zabkeeper zookeeper compare "$HOST:4325" "$HOST:4335" --output json "$@"; }
 ends 0 compare --digest-file super --ignore ephemeral
 has 'event":"summary"' 'equal":true' nodes 'differences":0' 'unreadable":0' ignored changed

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# Certificates, users and roles, as scripts of 0.3.0 use them. NEVER CHANGE THIS FILE.
-# shellcheck source=lib.sh
-. "$(dirname "$0")/lib.sh"
+# Certificates, users and roles.
+# shellcheck source=nodes_lib.sh
+. "$(dirname "$0")/nodes_lib.sh"
 
 ends 0 zabkeeper certs init --dir new --ensemble staging --valid-for 90d --output json
 has 'kind":"authority"' path expires_at_ms 'ensemble":"staging"'
@@ -20,8 +20,8 @@ for file in authority/ca.key certs/ca.crt certs/node-zk1.example.com/node.crt ce
 done
 
 # The CA of the release issues and renews certificates, which a node with its original files accepts.
-cp -r "$recorded/tls/." .
-cp -r certs/node-localhost node
+cp -R "$fixtures/0.3.0/tls/." .
+cp -R certs/node-localhost node
 ends 0 zabkeeper certs renew certs/admin --valid-for 1d
 ends 0 zabkeeper certs client reports
 echo 'kafka:secret' >sasl

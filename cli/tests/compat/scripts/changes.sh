@@ -1,6 +1,8 @@
-# More commands that change the members, as scripts of 0.2.0 use them. NEVER CHANGE THIS FILE.
+# shellcheck shell=sh
+# More commands that change the members.
 # On the address HOST, the ports 4321 to 4353 are free.
-. "$(dirname "$0")/../0.1.0/lib.sh"
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
 
 nodes=
 trap 'kill $nodes 2>/dev/null; wait' EXIT
@@ -46,7 +48,7 @@ ends 2 zabkeeper member set-address n4 --election "$HOST"
 
 join 4353
 ends 0 zabkeeper member replace n3 "$HOST:4353" --dry-run --output json
-has now then members 'majority":2' 'may_fail":1'
+has now 'then' members 'majority":2' 'may_fail":1'
 ends 0 zabkeeper member replace n3 "$HOST:4353" --output json
 has 'state":"done"' 'node":"n5"'
 wait "$third"

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# A wildcard in RequestAddr, and gometa's flag -watch-stdin, as 0.9.0 accepts them. NEVER CHANGE THIS FILE.
-# shellcheck source=../0.5.0/lib.sh
-. "$(dirname "$0")/../0.5.0/lib.sh"
+# A wildcard in RequestAddr, and gometa's flag -watch-stdin.
+# shellcheck source=nodes_lib.sh
+. "$(dirname "$0")/nodes_lib.sh"
 
 # A wildcard needs a port that is free on all addresses.
 port=$(python3 -c 'import socket; print(socket.create_server(("", 0)).getsockname()[1])')

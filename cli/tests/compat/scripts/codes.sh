@@ -1,4 +1,6 @@
-# Exit codes and the commands around a node, as scripts of 0.1.0 use them. NEVER CHANGE THIS FILE.
+# shellcheck shell=sh
+# Exit codes and the commands around a node.
+# shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 
 # 2: the command line, a key or a file is wrong.

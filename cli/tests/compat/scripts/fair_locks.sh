@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# The fair locks of 0.9.0. NEVER CHANGE THIS FILE.
-# shellcheck source=../0.1.0/lib.sh
-. "$(dirname "$0")/../0.1.0/lib.sh"
+# The fair locks.
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
 export ZABKEEPER_TIMEOUT=60s
 
 prints held zabkeeper lock --fair jobs/a -- echo held

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Jobs of 0.4.0 that know only the ports of their node, and its token for plain HTTP. NEVER CHANGE THIS FILE.
+# Jobs that know only the ports of their node, and its token for plain HTTP.
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 

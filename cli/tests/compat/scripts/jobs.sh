@@ -1,5 +1,7 @@
-# Locks, elections and other additions to the client commands, as scripts of 0.2.0 use them. NEVER CHANGE THIS FILE.
-. "$(dirname "$0")/../0.1.0/lib.sh"
+# shellcheck shell=sh
+# Locks, elections and registrations with the client commands.
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
 
 # The job runs while the key exists, and its exit code is passed on.
 for command in lock elect; do
@@ -23,7 +25,7 @@ ends 0 zabkeeper elect jobs/report -- sh -c 'echo "$ZABKEEPER_TOKEN"'
 [ "$(cat out)" -gt "$first" ] || fail "the token $(cat out) is not above $first"
 ends 0 zabkeeper lock jobs/report -- sh -c \
     'printf "if jobs/report revision %s\nthen set jobs/result done\n" "$ZABKEEPER_TOKEN" >txn && zabkeeper txn txn'
-prints done zabkeeper get jobs/result
+prints 'done' zabkeeper get jobs/result
 
 # 1: the key is permanent. 4: the key was lost, and the job was stopped.
 ends 1 zabkeeper lock jobs/result -- true

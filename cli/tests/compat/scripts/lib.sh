@@ -1,12 +1,14 @@
-# What the scripts of 0.1.0 share. NEVER CHANGE THIS FILE.
+# shellcheck shell=sh
+# What the scripts share.
 #
 # A script is run with `zabkeeper` and `gometa` in its PATH, in an empty directory, and with ZABKEEPER_ENDPOINTS
 # set to an ensemble of one node that nobody else uses. On the address HOST the ports 4321 to 4323 are free.
-# It ends with 0 if all is as it was in 0.1.0.
+# It ends with 0 if all its checks pass.
 set -u
 unset ZABKEEPER_TIMEOUT
 failed=0
 
+# shellcheck disable=SC2034 # Each script ends with `exit $failed`.
 fail() {
     echo "$*" >&2
     failed=1
@@ -33,7 +35,7 @@ prints() {
 has() {
     for field in "$@"; do
         case $field in
-        *:*) pattern="\"$field[,}]" ;;
+        *:*) pattern="\"${field}[,}]" ;;
         *) pattern="\"$field\":" ;;
         esac
         grep -q "$pattern" out || fail "no $field in $(cat out)"
